@@ -17,12 +17,12 @@ from zoneinfo import ZoneInfo
 import anyio
 
 from cronstable.cron.expression import Schedule
+from cronstable.engine.journal.capture import LineBatch
+from cronstable.engine.journal.request import RunRequest
+from cronstable.engine.runs.command import RunTools, run_command
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 from cronstable.process.spawn import PosixSpawner
-from cronstable.runs.capture import LineBatch
-from cronstable.runs.command import RunTools, run_command
-from cronstable.runs.request import RunRequest
 from cronstable.system.clock import SystemClock
 from cronstable.system.threads import ThreadLanes
 

@@ -33,14 +33,14 @@ from support import read_rss_mib, start_etcd
 from cronstable.api import TlsLoader
 from cronstable.config.model import StateConfig
 from cronstable.daemon.host import DaemonHost, Seams
+from cronstable.engine.journal.recent_output import RecentOutput
+from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.rules.records import WriteKind, encode, encode_run, make_stream_name
 from cronstable.model.job import Json
 from cronstable.model.lease import StoreUnavailable
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 from cronstable.plugin.contract.system import Http
 from cronstable.plugin.descriptors import StateStoreBackend
-from cronstable.runs.recent_output import RecentOutput
-from cronstable.state.client import StateClient
-from cronstable.state.rules.records import WriteKind, encode, encode_run, make_stream_name
 from cronstable.system.clock import SystemClock, SystemIds, SystemRng
 from cronstable.system.event_bus import EventBus
 from cronstable.system.files import SystemFiles

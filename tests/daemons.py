@@ -37,6 +37,9 @@ from cronstable.cron.expression import Schedule
 from cronstable.daemon.assembly import assemble
 from cronstable.daemon.dependencies import Dependencies
 from cronstable.daemon.host import Seams
+from cronstable.engine.journal.capture import LineBatch
+from cronstable.engine.schedule.rules.reboot import BOOT_ID_PATH
+from cronstable.engine.state.rules import records
 from cronstable.leadership import LeaseBackend, LeaseTiming
 from cronstable.model.events import RunStarted
 from cronstable.model.fingerprint import compute_job_set_id
@@ -45,9 +48,6 @@ from cronstable.plugin.manager import load_factory, load_plugins
 from cronstable.process.process_table import Orphan
 from cronstable.process.reaper import Reaper
 from cronstable.process.spawn import SpawnFailed
-from cronstable.runs.capture import LineBatch
-from cronstable.scheduler.rules.reboot import BOOT_ID_PATH
-from cronstable.state.rules import records
 from cronstable.system.files import SystemFiles
 from cronstable.testing.clock import VirtualClock, run_virtual, until
 from cronstable.testing.host import InlineThreads, NoProcesses, SeededIds, SeededRng

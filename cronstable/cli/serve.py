@@ -20,6 +20,7 @@ from cronstable.daemon.assembly import assemble
 from cronstable.daemon.dependencies import Dependencies, Supervisor
 from cronstable.daemon.host import Seams
 from cronstable.daemon.json_log import JsonFormatter, format_json_lines
+from cronstable.engine.journal.capture import LineBatch
 from cronstable.model.clock import Seconds
 from cronstable.plugin.contract.election import Election, ElectionContext
 from cronstable.plugin.contract.host import Host, Service
@@ -32,7 +33,6 @@ from cronstable.process.posix_spawn import keep_descriptors_from_children, probe
 from cronstable.process.process_table import ProcTable
 from cronstable.process.reaper import Reaper
 from cronstable.process.spawn import PosixSpawner, clean_signal_state
-from cronstable.runs.capture import LineBatch
 from cronstable.system.clock import SystemClock, SystemIds, SystemRng, read_monotonic
 from cronstable.system.console import Console, ConsoleHandler, hold_standard_descriptors
 from cronstable.system.files import SystemFiles

@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from cronstable.config import Config, LoadResult
-from cronstable.daemon.commands import Commands
 from cronstable.daemon.daemon import Daemon, Phases, Step
 from cronstable.daemon.dependencies import Dependencies
 from cronstable.daemon.host import DaemonAccess
 from cronstable.daemon.layers import Layers
 from cronstable.daemon.reload import Reloader
 from cronstable.daemon.services import Services
-from cronstable.idempotency.starts import IdempotentStarts
-from cronstable.idempotency.stores import KeyStores
-from cronstable.runs.observer import RunObserver
+from cronstable.engine.commands.commands import Commands
+from cronstable.engine.commands.idempotency_stores import KeyStores
+from cronstable.engine.commands.idempotent_starts import IdempotentStarts
+from cronstable.engine.journal.observer import RunObserver
 
 
 def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from cronstable.admission.lookups import Lookups
-from cronstable.control.board import Board
-from cronstable.control.calls import LeaderCalls
-from cronstable.control.differences import Differences
-from cronstable.control.draining import Draining
-from cronstable.control.pausing import Pausing
-from cronstable.control.rerunning import Rerunning
-from cronstable.control.rooms import Rooms
 from cronstable.daemon.lower_layers import Base, Dispatching, Launching, Storage
+from cronstable.engine.admission.lookups import Lookups
+from cronstable.engine.commands.draining import Draining
+from cronstable.engine.commands.pausing import Pausing
+from cronstable.engine.commands.pool_permits import Rooms
+from cronstable.engine.commands.rerunning import Rerunning
+from cronstable.engine.peers.differences import Differences
+from cronstable.engine.peers.leader_calls import LeaderCalls
+from cronstable.engine.peers.status_exchange import Board
 
 
 class Control:

@@ -12,14 +12,14 @@ from cronstable.config import LoadResult
 from cronstable.daemon.host import Seams
 from cronstable.daemon.services import MakeService
 from cronstable.election.manager import MakeElection
+from cronstable.engine.journal.capture import LineBatch
+from cronstable.engine.reporting.reports import MakeNotifier
+from cronstable.engine.state.client import MakeStore
 from cronstable.model.clock import Seconds
-from cronstable.monitoring.reports import MakeNotifier
 from cronstable.plugin.manager import Plugins
 from cronstable.process.process_table import ProcessTable
 from cronstable.process.reaper import Reaper
 from cronstable.process.spawn import Spawner
-from cronstable.runs.capture import LineBatch
-from cronstable.state.client import MakeStore
 from cronstable.system.console import Console
 
 Phase: TypeAlias = Literal["starting", "ready", "reloading", "stopping"]

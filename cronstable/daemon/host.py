@@ -10,6 +10,7 @@ from typing import Literal
 
 from msgspec import Struct
 
+from cronstable.engine.journal.recent_output import RecentOutput
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import DecisionRecord, DecisionRing, finalise_old_skip
 from cronstable.model.events import Event
@@ -18,7 +19,6 @@ from cronstable.plugin.contract.cluster_runs import PeerExchange
 from cronstable.plugin.contract.commands import Actor, Command, CommandOutcome
 from cronstable.plugin.contract.host import FleetReport, HostSnapshot
 from cronstable.plugin.contract.system import FileSystem, Http, Ids, Processes, Rng, Threads
-from cronstable.runs.recent_output import RecentOutput
 from cronstable.system.event_bus import EventBus
 
 

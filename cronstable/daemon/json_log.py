@@ -6,7 +6,7 @@ import json
 import logging
 from datetime import UTC, datetime
 
-from cronstable.runs.capture import LineBatch
+from cronstable.engine.journal.capture import LineBatch
 
 
 def _format_time(wall: float) -> str:

@@ -6,48 +6,48 @@ Every component exists in every daemon. It stays idle while the configuration la
 
 from __future__ import annotations
 
-from cronstable.admission.admissions import Admissions
-from cronstable.admission.lookups import Lookups
-from cronstable.claims.wakeup import EventWakeup
 from cronstable.config import Config
 from cronstable.daemon.control import Control
 from cronstable.daemon.dependencies import Dependencies
 from cronstable.daemon.lower_layers import Base, Dispatching, Launching, Recovery, Storage
 from cronstable.daemon.plugin_observers import DaemonContext, PluginObservers
-from cronstable.daemon.warm_up import WarmUp
-from cronstable.fleet.sharing import RunSharing
-from cronstable.launch.gate import Gate
-from cronstable.monitoring.alerts import Alerts
-from cronstable.monitoring.debts import Debts
-from cronstable.monitoring.lateness import LatenessWatch
-from cronstable.monitoring.outcomes import Outcomes
-from cronstable.monitoring.reports import Reports
-from cronstable.retry.duties import RetryDuties
-from cronstable.retry.earlier_starts import EarlierStarts
-from cronstable.retry.ends import RetryEnds
-from cronstable.retry.lookup import RetryLookup
-from cronstable.retry.persistence import SavedRetries
-from cronstable.retry.record_log import RetryLog
-from cronstable.retry.reservations import Reservations
-from cronstable.retry.retries import Retries
-from cronstable.retry.scan import RetryScan
-from cronstable.runs.events import RunEvents
-from cronstable.scheduler.boot_markers import BootMarkers
-from cronstable.scheduler.catch_up import CatchUp
-from cronstable.scheduler.checkpoints import Checkpoints
-from cronstable.scheduler.downtime import Downtime
-from cronstable.scheduler.early import EarlyStarts
-from cronstable.scheduler.evidence import Evidence
-from cronstable.scheduler.last_leader import LastLeader
-from cronstable.scheduler.log_gaps import LogGaps
-from cronstable.scheduler.lookup import OccurrenceLookup
-from cronstable.scheduler.missed import MissedRuns
-from cronstable.scheduler.reboot import RebootJobs
-from cronstable.scheduler.roster import Rosters
-from cronstable.scheduler.rules.due import DueQueue
-from cronstable.scheduler.saved_waits import SavedWaits
-from cronstable.scheduler.scheduler import Scheduler
-from cronstable.takeover.run_list_watch import RunListWatch
+from cronstable.engine.admission.admissions import Admissions
+from cronstable.engine.admission.lookups import Lookups
+from cronstable.engine.gate.gate import Gate
+from cronstable.engine.journal.events import RunEvents
+from cronstable.engine.missed.catch_up import CatchUp
+from cronstable.engine.missed.checkpoints import Checkpoints
+from cronstable.engine.missed.downtime import Downtime
+from cronstable.engine.missed.history_reader import Evidence
+from cronstable.engine.missed.job_snapshots import Rosters
+from cronstable.engine.missed.last_leader import LastLeader
+from cronstable.engine.missed.log_gaps import LogGaps
+from cronstable.engine.missed.lookup import OccurrenceLookup
+from cronstable.engine.missed.missed import MissedRuns
+from cronstable.engine.missed.saved_waits import SavedWaits
+from cronstable.engine.occurrences.due import DueQueue
+from cronstable.engine.peers.sharing import RunSharing
+from cronstable.engine.recovery.run_list_watch import RunListWatch
+from cronstable.engine.reporting.alerts import Alerts
+from cronstable.engine.reporting.debts import Debts
+from cronstable.engine.reporting.lateness import LatenessWatch
+from cronstable.engine.reporting.outcomes import Outcomes
+from cronstable.engine.reporting.reports import Reports
+from cronstable.engine.retry.duties import RetryDuties
+from cronstable.engine.retry.earlier_starts import EarlierStarts
+from cronstable.engine.retry.ends import RetryEnds
+from cronstable.engine.retry.lookup import RetryLookup
+from cronstable.engine.retry.persistence import SavedRetries
+from cronstable.engine.retry.record_log import RetryLog
+from cronstable.engine.retry.reservations import Reservations
+from cronstable.engine.retry.retries import Retries
+from cronstable.engine.retry.scan import RetryScan
+from cronstable.engine.schedule.boot_markers import BootMarkers
+from cronstable.engine.schedule.early import EarlyStarts
+from cronstable.engine.schedule.reboot import RebootJobs
+from cronstable.engine.schedule.scheduler import Scheduler
+from cronstable.engine.schedule.warm_up import WarmUp
+from cronstable.system.wakeup import EventWakeup
 
 
 class Gaps:

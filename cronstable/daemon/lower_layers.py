@@ -4,55 +4,55 @@ from __future__ import annotations
 
 import anyio
 
-from cronstable.admission.admissions import Admissions, AdmittingLauncher
-from cronstable.admission.surroundings import DaemonSurroundings
-from cronstable.claims.abandoned import AbandonedClaims
-from cronstable.claims.driver import ClaimsDriver
-from cronstable.claims.launch import ClaimLauncher
-from cronstable.claims.local import LocalClaims
-from cronstable.claims.wakeup import EventWakeup
 from cronstable.config import Config
 from cronstable.config.current import Current
 from cronstable.daemon.dependencies import Dependencies
 from cronstable.daemon.host import DaemonHost
 from cronstable.daemon.runners import Runners
-from cronstable.dispatcher import Dispatcher
 from cronstable.election.manager import ClusterManager
-from cronstable.launch.gate import Gate
-from cronstable.launch.launcher import Launcher
-from cronstable.launch.lease_guard import LeaseGuard
-from cronstable.launch.pauses import Pauses
+from cronstable.engine.admission.admissions import Admissions, AdmittingLauncher
+from cronstable.engine.admission.surroundings import DaemonSurroundings
+from cronstable.engine.claims.abandoned import AbandonedClaims
+from cronstable.engine.claims.driver import ClaimsDriver
+from cronstable.engine.claims.launch import ClaimLauncher
+from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.dispatcher import Dispatcher
+from cronstable.engine.gate.gate import Gate
+from cronstable.engine.gate.pauses import Pauses
+from cronstable.engine.journal.active import ActiveRuns
+from cronstable.engine.journal.deferred_ends import DeferredEnds
+from cronstable.engine.journal.journal import Journal
+from cronstable.engine.journal.observer import Observers
+from cronstable.engine.journal.recent_output import RecentOutput
+from cronstable.engine.recovery.claimed_runs import ClaimedRuns
+from cronstable.engine.recovery.durable_runs import DurableRuns
+from cronstable.engine.recovery.interruptions import Interruptions
+from cronstable.engine.recovery.listed_runs import ListedRuns
+from cronstable.engine.recovery.old_streams import OldStreams
+from cronstable.engine.recovery.once import OncePerCluster
+from cronstable.engine.recovery.overlap import ListedOverlap
+from cronstable.engine.recovery.skips import LoggedSkips
+from cronstable.engine.recovery.survivors import Survivors
+from cronstable.engine.reporting.metrics import MetricsCollector
+from cronstable.engine.runs.command import RunTools
+from cronstable.engine.runs.launcher import Launcher
+from cronstable.engine.runs.lease_guard import LeaseGuard
+from cronstable.engine.runs.lost_runs import LostRuns
+from cronstable.engine.runs.output_sink import OutputSink
+from cronstable.engine.runs.remote_run import RemoteRuns
+from cronstable.engine.runs.runner_factories import RunnerFactories
+from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.garbage_collection import GarbageCollector
+from cronstable.engine.state.history import RunHistory
+from cronstable.engine.state.locks import StoreLeases
+from cronstable.engine.state.node_records import Counters, Manifests
+from cronstable.engine.state.output_archive import Archive
+from cronstable.engine.state.run_lists import RunLists
+from cronstable.engine.state.slots import Slots
 from cronstable.model.open_run import DaemonId
-from cronstable.monitoring.metrics import MetricsCollector
-from cronstable.recovery.interruptions import Interruptions
-from cronstable.recovery.old_streams import OldStreams
-from cronstable.recovery.once import OncePerCluster
-from cronstable.recovery.skips import LoggedSkips
-from cronstable.recovery.survivors import Survivors
-from cronstable.runs.active import ActiveRuns
-from cronstable.runs.command import RunTools
-from cronstable.runs.deferred_ends import DeferredEnds
-from cronstable.runs.journal import Journal
-from cronstable.runs.lost_runs import LostRuns
-from cronstable.runs.observer import Observers
-from cronstable.runs.output_sink import OutputSink
-from cronstable.runs.recent_output import RecentOutput
-from cronstable.runs.remote_run import RemoteRuns
-from cronstable.runs.runner_factories import RunnerFactories
-from cronstable.state.client import StateClient
-from cronstable.state.garbage_collection import GarbageCollector
-from cronstable.state.history import RunHistory
-from cronstable.state.locks import StoreLeases
-from cronstable.state.node_records import Counters, Manifests
-from cronstable.state.output_archive import Archive
-from cronstable.state.run_lists import RunLists
-from cronstable.state.slots import Slots
 from cronstable.system.background_tasks import BackgroundTasks
 from cronstable.system.event_bus import EventBus
-from cronstable.takeover.claimed import ClaimedRuns
-from cronstable.takeover.durable_runs import DurableRuns
-from cronstable.takeover.listed import ListedRuns
-from cronstable.takeover.overlap import ListedOverlap
+from cronstable.system.wakeup import EventWakeup
 
 
 class Base:

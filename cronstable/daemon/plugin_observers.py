@@ -11,14 +11,14 @@ import anyio
 from anyio.abc import TaskGroup
 from msgspec import Struct, field
 
+from cronstable.engine.journal.active import ActiveRuns
+from cronstable.engine.journal.observer import Observers
 from cronstable.model.clock import Seconds
 from cronstable.model.runs import Resources, RunKey
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.observer import Deliveries, Observer, ObserverContext
 from cronstable.plugin.descriptors import ObserverProvider
 from cronstable.plugin.manager import Provided, load_factory
-from cronstable.runs.active import ActiveRuns
-from cronstable.runs.observer import Observers
 from cronstable.system.delivery_queue import DeliveryQueue
 
 START_TIMEOUT: Seconds = 5.0

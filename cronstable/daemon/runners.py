@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
+from cronstable.engine.journal.request import RunRequest
+from cronstable.engine.recovery.durable_runs import DurableRuns
+from cronstable.engine.runs.command import RunTools, run_command
+from cronstable.engine.runs.remote_run import RemoteRuns
+from cronstable.engine.runs.runner_factories import RunnerFactories
 from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, RunRecord
 from cronstable.plugin.errors import PluginError
-from cronstable.runs.command import RunTools, run_command
-from cronstable.runs.remote_run import RemoteRuns
-from cronstable.runs.request import RunRequest
-from cronstable.runs.runner_factories import RunnerFactories
-from cronstable.takeover.durable_runs import DurableRuns
 
 
 class Runners:

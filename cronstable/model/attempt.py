@@ -14,7 +14,7 @@ from cronstable.model.runs import Params, RunKey, Trigger
 
 
 class Cause(Enum):
-    """Why an attempt is made. The cause selects the checks in ``launch/gate.py``."""
+    """Why an attempt is made. The cause selects the checks in ``engine/gate/gate.py``."""
 
     DUE = auto()
     """The schedule has reached an occurrence."""

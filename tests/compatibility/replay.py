@@ -10,8 +10,8 @@ from unittest.mock import patch
 import anyio
 from click.testing import CliRunner
 
-from cronstable.claims.rules import clocks
 from cronstable.cli.state.commands import state_command
+from cronstable.engine.claims.rules import clocks
 from cronstable.leadership import CasBackend
 from cronstable.testing.clock import VirtualLoop
 from cronstable.testing.host import RealHttp

@@ -9,16 +9,17 @@ import anyio
 import pytest
 from click.testing import CliRunner
 
-from cronstable.claims.rules import records as claim_records
 from cronstable.cli.state.commands import load_store_spec, open_store, state_command
 from cronstable.config import load
-from cronstable.launch.rules import pauses
+from cronstable.engine.claims.rules import records as claim_records
+from cronstable.engine.gate.rules import pauses
+from cronstable.engine.missed.rules import missed
+from cronstable.engine.recovery import old_streams
+from cronstable.engine.retry.rules import records as retry_records
+from cronstable.engine.schedule.rules import reboot
+from cronstable.engine.state.rules import counters, records, retention
 from cronstable.model.runs import Outcome, RunKey, Trigger
 from cronstable.plugin.manager import load_factory
-from cronstable.recovery import old_streams
-from cronstable.retry.rules import records as retry_records
-from cronstable.scheduler.rules import missed, reboot
-from cronstable.state.rules import counters, records, retention
 from cronstable.testing.clock import run_virtual
 from tests.daemons import Fleet, Node
 

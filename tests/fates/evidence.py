@@ -7,7 +7,7 @@ from functools import cached_property
 from itertools import pairwise
 
 from cronstable.api import Outcome, RunRecord
-from cronstable.retry.rules.ownership import LOCK_TTL
+from cronstable.engine.retry.rules.ownership import LOCK_TTL
 from tests.daemons import DUE
 from tests.fates.plan import TTL, WINDOW
 

@@ -13,13 +13,13 @@ from msgspec import structs
 
 from cronstable.api import Capability, NotDelivered, ObserverProvider, StoreInfo, StoreUnavailable, Topology
 from cronstable.builtin.memory_state import MemoryStateStore
+from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.state.rules.records import decode_run
 from cronstable.leadership import LeaseBackend, LeaseTiming
 from cronstable.model.clock import Instant
 from cronstable.model.lease import Fenced, Full, Won
 from cronstable.model.runs import identify_row
 from cronstable.plugin.manager import Provided
-from cronstable.runs.observer import RunObserver
-from cronstable.state.rules.records import decode_run
 from cronstable.testing.clock import VirtualClock
 from cronstable.testing.memory import MemoryLeaseStore, Point
 from tests.daemons import DUE, Fleet, Node, get_plugins

@@ -17,8 +17,8 @@ from cronstable.api import Held, Holder, StateStore
 from cronstable.cli.state import archive
 from cronstable.cli.state import commands as command
 from cronstable.cli.state.copy import find_missing
-from cronstable.state.rules.records import encode
-from cronstable.state.rules.retention import MANIFEST_INTERVAL, Manifest
+from cronstable.engine.state.rules.records import encode
+from cronstable.engine.state.rules.retention import MANIFEST_INTERVAL, Manifest
 
 T = TypeVar("T")
 pytestmark = pytest.mark.integration

@@ -26,9 +26,9 @@ from pathlib import Path
 
 import pytest
 
-from cronstable.claims.rules import records as claim_records
-from cronstable.claims.rules.log import give_back, is_open, may_spawn, step
-from cronstable.claims.rules.types import (
+from cronstable.engine.claims.rules import records as claim_records
+from cronstable.engine.claims.rules.log import give_back, is_open, may_spawn, step
+from cronstable.engine.claims.rules.types import (
     Alarm,
     Append,
     AppendAnswered,

@@ -8,7 +8,7 @@ import pytest
 from msgspec import structs
 
 from cronstable.api import LeaderChanged, Pause, StartRun
-from cronstable.state.rules.counters import decode_counters
+from cronstable.engine.state.rules.counters import decode_counters
 from cronstable.testing.clock import until
 from tests.daemons import DUE, REPORT, Fleet, Node, virtual
 

@@ -20,9 +20,9 @@ from cronstable.cli.remote.start_options import check_params, list_occurrences, 
 from cronstable.cli.remote.time_of_day import get_job_zone, parse_day_or_moment
 from cronstable.cli.schedule_tools import format_rfc3339
 from cronstable.cli.terminal import BAD, DIM, GOOD, is_terminal, sanitize
+from cronstable.engine.retry.rules.policy import read_retry_policy
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.printable import format_count
-from cronstable.retry.rules.policy import read_retry_policy
 from cronstable.system.clock import SystemClock
 
 MAX_OCCURRENCES: Final = 5000

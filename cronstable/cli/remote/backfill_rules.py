@@ -13,10 +13,10 @@ from msgspec.structs import replace
 
 from cronstable.cli.remote.client import to_rows
 from cronstable.cli.remote.start_options import read_time
+from cronstable.engine.retry.rules.policy import RetryPolicy
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.job import Json
 from cronstable.model.runs import Params
-from cronstable.retry.rules.policy import RetryPolicy
 
 Row: TypeAlias = Mapping[str, Json]
 

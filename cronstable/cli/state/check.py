@@ -6,9 +6,9 @@ import json
 from collections.abc import AsyncIterator
 from typing import Final
 
+from cronstable.engine.state.rules.records import SCHEMA_VERSION, decode
 from cronstable.model.lease import Seen, Vacant
 from cronstable.plugin.contract.state_store import Damage, Inspectable, StateStore
-from cronstable.state.rules.records import SCHEMA_VERSION, decode
 
 FENCED_PREFIX: Final = "slots/"
 """The prefix of streams whose records hold fences of the lease with the same name."""

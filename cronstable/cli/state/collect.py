@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 
+from cronstable.engine.state.rules.records import decode
+from cronstable.engine.state.rules.retention import Manifest, Retention, decode_manifest
 from cronstable.model.clock import Seconds
 from cronstable.plugin.contract.state_store import StateStore
-from cronstable.state.rules.records import decode
-from cronstable.state.rules.retention import Manifest, Retention, decode_manifest
 
 
 async def read_retention(store: StateStore, grace: Seconds, now: float) -> Retention:

@@ -23,6 +23,7 @@ from cronstable.cli.state.check import find_damage
 from cronstable.cli.state.collect import collect, read_retention
 from cronstable.config.model import StateConfig
 from cronstable.daemon.host import DaemonHost, Seams
+from cronstable.engine.journal.recent_output import RecentOutput
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import StoreUnavailable
 from cronstable.model.printable import format_count
@@ -31,7 +32,6 @@ from cronstable.plugin.descriptors import StateStoreBackend
 from cronstable.plugin.manager import Provided, load_factory
 from cronstable.process.plugin_processes import HostProcesses
 from cronstable.process.spawn import PosixSpawner
-from cronstable.runs.recent_output import RecentOutput
 from cronstable.system.clock import SystemClock, SystemIds, SystemRng
 from cronstable.system.event_bus import EventBus
 from cronstable.system.files import SystemFiles

@@ -6,10 +6,10 @@ import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Protocol
 
-from cronstable.admission.admissions import Admissions
-from cronstable.admission.lookups import POLL_INTERVAL
-from cronstable.admission.rules.statuses import STATUSES
-from cronstable.claims.local import LocalClaims
+from cronstable.engine.admission.admissions import Admissions
+from cronstable.engine.admission.lookups import POLL_INTERVAL
+from cronstable.engine.admission.rules.statuses import STATUSES
+from cronstable.engine.claims.local import LocalClaims
 from cronstable.model.admission import JobRules, OccurrenceStatus
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Decision, DecisionRing, Verdict

@@ -14,13 +14,15 @@ from unittest.mock import patch
 
 from msgspec import Struct, field, structs
 
-from cronstable.claims.rules import log as claim_log
-from cronstable.claims.rules import open_claims, reading, sweep
-from cronstable.claims.rules import types as claim_types
-from cronstable.claims.rules.pending import PendingClaims
-from cronstable.claims.rules.session import Session
-from cronstable.claims.rules.sweep import CatchUpRules, DueOccurrences, LocalChecks
-from cronstable.claims.rules.types import (
+from cronstable.election.rules import lease, lease_state
+from cronstable.election.rules.lease_state import LeaseState, LeaseTiming
+from cronstable.engine.claims.rules import log as claim_log
+from cronstable.engine.claims.rules import open_claims, reading, sweep
+from cronstable.engine.claims.rules import types as claim_types
+from cronstable.engine.claims.rules.pending import PendingClaims
+from cronstable.engine.claims.rules.session import Session
+from cronstable.engine.claims.rules.sweep import CatchUpRules, DueOccurrences, LocalChecks
+from cronstable.engine.claims.rules.types import (
     AppendAnswered,
     Claim,
     ClaimState,
@@ -34,8 +36,6 @@ from cronstable.claims.rules.types import (
     SweepResult,
     Term,
 )
-from cronstable.election.rules import lease, lease_state
-from cronstable.election.rules.lease_state import LeaseState, LeaseTiming
 from cronstable.model.clock import EpochSeconds, Instant, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.lease import Fenced, LeaseRecord, Span, Unknown, Won

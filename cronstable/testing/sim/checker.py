@@ -12,10 +12,10 @@ from typing import Final
 
 from msgspec import Struct
 
-from cronstable.claims.rules import records as claim_records
-from cronstable.claims.rules.memos import WAIT
-from cronstable.claims.rules.sweep import is_claimable
-from cronstable.claims.rules.types import Head, Record
+from cronstable.engine.claims.rules import records as claim_records
+from cronstable.engine.claims.rules.metadata import WAIT
+from cronstable.engine.claims.rules.sweep import is_claimable
+from cronstable.engine.claims.rules.types import Head, Record
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import ClusterPolicy, Job

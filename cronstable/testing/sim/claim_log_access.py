@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from cronstable.claims.rules.session import Session
-from cronstable.claims.rules.types import Phase
+from cronstable.engine.claims.rules.session import Session
+from cronstable.engine.claims.rules.types import Phase
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import Appended, Fenced, Full, HeldTerm, Span, Taken, Unknown, Won
 from cronstable.testing.sim.engine import Reply, StoreCall, ask, perform

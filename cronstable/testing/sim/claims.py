@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from cronstable.claims.driver import STOP_TIMEOUT
-from cronstable.claims.launch import ClaimLauncher
-from cronstable.claims.local import LocalClaims
-from cronstable.claims.rules.gaps import GapKind
-from cronstable.claims.rules.handover import Handover
-from cronstable.claims.rules.session import SWEEP_INTERVAL, Session
-from cronstable.claims.rules.types import AppendAnswered, Command, Event, Skip, Spawn
-from cronstable.claims.writer import LogWriter
+from cronstable.engine.claims.driver import STOP_TIMEOUT
+from cronstable.engine.claims.launch import ClaimLauncher
+from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.rules.gaps import GapKind
+from cronstable.engine.claims.rules.handover import Handover
+from cronstable.engine.claims.rules.session import SWEEP_INTERVAL, Session
+from cronstable.engine.claims.rules.types import AppendAnswered, Command, Event, Skip, Spawn
+from cronstable.engine.claims.writer import LogWriter
 from cronstable.model.clock import EpochSeconds, Instant, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.open_run import Fate

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from cronstable.claims.local import LocalClaims
+from cronstable.engine.claims.local import LocalClaims
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job
 from cronstable.testing.memory import MemoryLeaseStore

@@ -8,23 +8,23 @@ from functools import partial
 
 from msgspec import Struct, field
 
-from cronstable.admission.admissions import AdmittingLauncher
-from cronstable.claims.local import LocalClaims
 from cronstable.election.rules import gate
-from cronstable.launch.gate import CHECKS, make_final
-from cronstable.launch.launcher import HeldClaim
+from cronstable.engine.admission.admissions import AdmittingLauncher
+from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.gate.gate import CHECKS, make_final
+from cronstable.engine.journal.deferred_ends import DeferredEnds
+from cronstable.engine.occurrences.due import BACKWARD_LIMIT, Due, DueQueue, Missed
+from cronstable.engine.retry.reservations import Reservations
+from cronstable.engine.retry.rules import policy
+from cronstable.engine.retry.rules.policy import Answer, Relaunch, RetryEvent, RetrySequence
+from cronstable.engine.runs.launcher import HeldClaim
+from cronstable.engine.runs.rules.overlap import REPLACE_GRACE, Enqueue, Full, Replace, Skip, decide_overlap
+from cronstable.engine.schedule.scheduler import MAX_SLEEP
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import EpochSeconds, Instant, Seconds
 from cronstable.model.decision import SILENT_SKIPS, Decision, DecisionRecord, DecisionRing, Reason, Verdict
 from cronstable.model.job import Job
 from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger
-from cronstable.retry.reservations import Reservations
-from cronstable.retry.rules import policy
-from cronstable.retry.rules.policy import Answer, Relaunch, RetryEvent, RetrySequence
-from cronstable.runs.deferred_ends import DeferredEnds
-from cronstable.runs.rules.overlap import REPLACE_GRACE, Enqueue, Full, Replace, Skip, decide_overlap
-from cronstable.scheduler.rules.due import BACKWARD_LIMIT, Due, DueQueue, Missed
-from cronstable.scheduler.scheduler import MAX_SLEEP
 from cronstable.testing.sim.admission import SimAdmissions, SimSurroundings
 from cronstable.testing.sim.checker import Checker
 from cronstable.testing.sim.engine import FiberClock, Signal, Sleep, Steps, pause

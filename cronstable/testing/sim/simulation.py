@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
-from cronstable.claims.rules.sweep import is_claimable
+from cronstable.engine.claims.rules.sweep import is_claimable
 from cronstable.model.clock import Seconds
 from cronstable.testing.memory import MemoryLeaseStore
 from cronstable.testing.sim.checker import Checker

@@ -6,7 +6,7 @@ import hashlib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
-from cronstable.claims.rules.sweep import CatchUpMode
+from cronstable.engine.claims.rules.sweep import CatchUpMode
 from cronstable.model.admission import NO_RULES, JobRules
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 
-from cronstable.claims.rules.sweep import compute_auto_window
 from cronstable.election.rules.lease_state import LeaseTiming
+from cronstable.engine.claims.rules.sweep import compute_auto_window
 from cronstable.model.clock import Seconds
 from cronstable.testing.memory import MemoryLease
 from cronstable.testing.sim.engine import Engine

@@ -1,7 +1,7 @@
 """A pool keeps its limit, serves the oldest first, and lets no wait outlast its deadline."""
 
 from cronstable.api import Refused
-from cronstable.claims.rules.handover import NOTE_POLL_INTERVAL
+from cronstable.engine.claims.rules.handover import NOTE_POLL_INTERVAL
 from tests.fates import excuses
 from tests.fates.evidence import AMNESIA, show_time
 from tests.fates.flow.plan import get_pool

@@ -4,11 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from cronstable.admission.lookups import Lookups
-from cronstable.admission.rules import line
-from cronstable.admission.rules.occupancy import Occupancy
 from cronstable.api import Admission, OccurrenceStatus
-from cronstable.claims.rules.waits import Waits
+from cronstable.engine.admission.lookups import Lookups
+from cronstable.engine.admission.rules import queue as line
+from cronstable.engine.admission.rules.occupancy import Occupancy
+from cronstable.engine.claims.rules.waits import Waits
 from tests.fates.flow.plan import draw_plan
 from tests.fates.flow.run import run_plan
 

@@ -13,12 +13,12 @@ import pytest
 import yaml
 
 from cronstable.cron.expression import Schedule
+from cronstable.engine.journal.capture import LineBatch
+from cronstable.engine.journal.request import RunRequest
+from cronstable.engine.runs.command import RunTools
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import RunKey, RunRecord
 from cronstable.process.spawn import PosixSpawner
-from cronstable.runs.capture import LineBatch
-from cronstable.runs.command import RunTools
-from cronstable.runs.request import RunRequest
 from cronstable.system.clock import SystemClock
 from cronstable.system.threads import ThreadLanes
 from tests.commands import run_command

@@ -11,10 +11,10 @@ from typing import Any
 import anyio
 import pytest
 
+from cronstable.engine.journal.request import Cancellation, RunRequest
+from cronstable.engine.runs.command import RunTools
 from cronstable.model.job import Job
 from cronstable.model.runs import EXECUTION_TIMEOUT, Outcome, RunKey, RunRecord
-from cronstable.runs.command import RunTools
-from cronstable.runs.request import Cancellation, RunRequest
 from cronstable.testing.clock import until
 from tests.commands import run_command
 

@@ -11,10 +11,10 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
+from cronstable.engine.journal.request import RunRequest
+from cronstable.engine.runs.command import RunTools
 from cronstable.model.job import FailsWhen, Job
 from cronstable.model.runs import RunKey, RunRecord
-from cronstable.runs.command import RunTools
-from cronstable.runs.request import RunRequest
 from tests.commands import run_command
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]

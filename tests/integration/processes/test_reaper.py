@@ -28,9 +28,9 @@ from pathlib import Path
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import RunKey
 from cronstable.process.reaper import Reaper, must_reap
-from cronstable.runs.command import RunTools
+from cronstable.engine.runs.command import RunTools
 from tests.commands import run_command
-from cronstable.runs.request import RunRequest
+from cronstable.engine.journal.request import RunRequest
 from cronstable.process.spawn import PosixSpawner
 from cronstable.system.clock import SystemClock
 from cronstable.system.threads import ThreadLanes

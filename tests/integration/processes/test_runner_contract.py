@@ -3,7 +3,7 @@
 import pytest
 
 from cronstable.api import RunnerBackend
-from cronstable.runs.command import CommandRunner
+from cronstable.engine.runs.command import CommandRunner
 from cronstable.testing.runner_contract import RunnerContract
 
 pytestmark = pytest.mark.integration

@@ -16,12 +16,12 @@ import anyio
 import pytest
 from msgspec.structs import replace
 
+from cronstable.engine.journal.request import FORCED_KILL_GRACE, Cancellation, RunRequest
+from cronstable.engine.runs.command import RunTools
 from cronstable.model.job import FailsWhen, Job
 from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, RunKey, RunRecord
 from cronstable.process.posix_spawn import keep_descriptors_from_children
 from cronstable.process.spawn import PosixSpawner
-from cronstable.runs.command import RunTools
-from cronstable.runs.request import FORCED_KILL_GRACE, Cancellation, RunRequest
 from cronstable.testing.clock import until
 from tests.commands import run_command
 

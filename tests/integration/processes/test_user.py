@@ -174,7 +174,7 @@ async def test_a_helper_that_hangs_is_given_up(
     hanging.write_text("#!/bin/sh\nexec sleep 600\n")
     hanging.chmod(0o755)
     monkeypatch.setattr(sys, "executable", str(hanging))
-    monkeypatch.setattr("cronstable.runs.command.START_TIMEOUT", 0.2)
+    monkeypatch.setattr("cronstable.engine.runs.command.START_TIMEOUT", 0.2)
     with anyio.fail_after(20):
         record = await run("true", user="nobody")
     assert "did not start within 0.2 s" in (record.fail_reason or "")
@@ -186,9 +186,9 @@ import json, logging, os, sys
 import anyio
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import RunKey
-from cronstable.runs.command import RunTools
+from cronstable.engine.runs.command import RunTools
 from tests.commands import run_command
-from cronstable.runs.request import RunRequest
+from cronstable.engine.journal.request import RunRequest
 from cronstable.process.spawn import PosixSpawner
 from cronstable.system.clock import SystemClock
 from cronstable.system.threads import ThreadLanes

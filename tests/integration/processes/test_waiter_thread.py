@@ -13,12 +13,12 @@ import anyio
 import pytest
 from msgspec.structs import replace
 
+from cronstable.engine.journal.request import RunRequest
+from cronstable.engine.runs.command import RunTools
 from cronstable.model.job import Job
 from cronstable.model.runs import RunKey
 from cronstable.process import spawn
 from cronstable.process.spawn import PosixSpawner, SpawnSpec
-from cronstable.runs.command import RunTools
-from cronstable.runs.request import RunRequest
 from tests.commands import run_command
 
 pytestmark = pytest.mark.anyio

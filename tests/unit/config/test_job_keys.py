@@ -7,11 +7,11 @@ from dataclasses import replace
 import pytest
 
 from cronstable.config import compose_schema
+from cronstable.engine.reporting.rules.alerts import parse_policy
+from cronstable.engine.retry.rules.policy import NO_RETRIES, read_retry_policy
 from cronstable.model.definition import definitions
 from cronstable.model.fingerprint import hash_job
 from cronstable.model.job import JOB_KEYS, RETRY_DEFAULTS, InId, JobOptions, OnLeaseLost, OnMissed
-from cronstable.monitoring.rules.alerts import parse_policy
-from cronstable.retry.rules.policy import NO_RETRIES, read_retry_policy
 
 REPORT = {"report": {"shell": {"command": "true"}}}
 OTHER_VALUES = {

@@ -7,8 +7,8 @@ import logging
 import sys
 
 from cronstable.daemon.json_log import JsonFormatter, format_json_lines
+from cronstable.engine.journal.capture import LineBatch, format_prefix
 from cronstable.model.runs import RunKey
-from cronstable.runs.capture import LineBatch, format_prefix
 
 KEY = RunKey("r1", "a", 60, attempt=2)
 

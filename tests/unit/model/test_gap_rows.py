@@ -7,7 +7,7 @@ import pytest
 
 from cronstable.api import Outcome, RunKey, RunRecord, merge_rows
 from cronstable.builtin.web.documents.as_json import describe_run
-from cronstable.state.rules.records import encode_run
+from cronstable.engine.state.rules.records import encode_run
 from tests.daemons import DUE, Fleet, virtual
 
 

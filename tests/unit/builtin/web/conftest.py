@@ -40,8 +40,8 @@ from cronstable.api import (
 from cronstable.builtin.web.server import streams
 from cronstable.builtin.web.service import make
 from cronstable.builtin.web.settings import parse
+from cronstable.engine.journal.recent_output import RecentOutput
 from cronstable.model.last_run import update_last_run
-from cronstable.runs.recent_output import RecentOutput
 from cronstable.system.event_bus import EventBus
 from cronstable.testing.host import SeededIds
 

@@ -5,10 +5,10 @@ from dataclasses import replace
 
 import pytest
 
-from cronstable.admission.rules.line import Line
-from cronstable.admission.rules.occupancy import Occupancy
 from cronstable.api import OccurrenceStatus
 from cronstable.config import load
+from cronstable.engine.admission.rules.occupancy import Occupancy
+from cronstable.engine.admission.rules.queue import Line
 from cronstable.testing.sim import Kind, Setup, simulate
 from tests.daemons import get_plugins
 

@@ -7,9 +7,9 @@ from collections.abc import Callable
 
 import pytest
 
-from cronstable.claims.rules import log as claim_log
-from cronstable.claims.rules import reading
 from cronstable.election.rules import lease
+from cronstable.engine.claims.rules import log as claim_log
+from cronstable.engine.claims.rules import reading
 from cronstable.testing.sim import Setup, simulate
 from cronstable.testing.sim.bugs import BUGS, Bug
 

@@ -41,7 +41,7 @@ from cronstable.api import (
 from cronstable.builtin.web.documents import metric_families, metric_samples
 from cronstable.builtin.web.server.certificates import Certificates
 from cronstable.builtin.web.settings import Tls
-from cronstable.state.rules.records import WriteKind
+from cronstable.engine.state.rules.records import WriteKind
 
 pytestmark = pytest.mark.anyio
 

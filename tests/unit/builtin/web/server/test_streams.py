@@ -34,8 +34,8 @@ from cronstable.api import (
 )
 from cronstable.builtin.web.endpoints.log_streams import MAX_PENDING_BYTES, LineCache, Position, Tail
 from cronstable.builtin.web.server import connection_limit, event_log, streams
-from cronstable.runs.capture import LineBatch
-from cronstable.runs.recent_output import LINES_PER_RUN
+from cronstable.engine.journal.capture import LineBatch
+from cronstable.engine.journal.recent_output import LINES_PER_RUN
 
 pytestmark = pytest.mark.anyio
 

@@ -1,1 +1,0 @@
-"""Admission rules: attempts that wait for other runs. See docs/design/admission.md."""

@@ -1,1 +1,0 @@
-"""The decision logic of occurrence claims. It uses no I/O, clock or randomness."""

@@ -1,1 +1,0 @@
-"""Pure rules for bulletins and for comparing job sets."""

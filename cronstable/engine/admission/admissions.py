@@ -1,0 +1,331 @@
+"""Passes attempts through the admission rules, and keeps the waiting line in step with runs and the claim log."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from types import MappingProxyType
+from typing import Protocol, TypeAlias
+
+from msgspec.structs import replace
+
+from cronstable.engine.admission.logged import LoggedWaits
+from cronstable.engine.admission.rules.queue import REVIEW_INTERVAL, Line, Waiter
+from cronstable.engine.admission.rules.statuses import Statuses, is_repair, read_result
+from cronstable.engine.admission.surroundings import Surroundings, excuse_pause, get_detail
+from cronstable.engine.claims.local import NOT_NOW, LocalClaims
+from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.runs.launcher import HeldClaim
+from cronstable.model.admission import ActiveAttempt, AdmissionRequest, PoolUse, WaitingAttempt
+from cronstable.model.attempt import Attempt, Cause
+from cronstable.model.clock import EpochSeconds
+from cronstable.model.decision import Decision, Reason, Verdict
+from cronstable.model.job import ClusterPolicy, Job
+from cronstable.model.runs import MAX_LABEL, LiveRun, Outcome, RunKey, RunRecord, Trigger
+from cronstable.system.wakeup import Wakeup
+
+Proceed: TypeAlias = Callable[[Attempt, Decision], Decision]
+"""Takes an attempt on from its admission. It returns the given decision, or a recorded refusal."""
+
+
+class Admissions(RunObserver):
+    """The door to the waiting line. Jobs without a rule pass it at once.
+
+    ``woken`` is set when the line has work, and ``lookup_wakeup`` when a status has to be looked up.
+    """
+
+    def __init__(
+        self, *, daemon: Surroundings, claims: LocalClaims, woken: Wakeup, lookup_wakeup: Wakeup, log: logging.Logger
+    ) -> None:
+        self._daemon = daemon
+        self._claims = claims
+        self._woken = woken
+        self.lookup_wakeup = lookup_wakeup
+        self._log = log
+        self.statuses = Statuses(claims.runs.outcomes)
+        self.line = Line(self.statuses.find, self._report_error)
+        self.logged = LoggedWaits(line=self.line, statuses=self.statuses, claims=claims, daemon=daemon)
+        self._unlogged: dict[Waiter, Attempt] = {}  # the waiting attempts that only this process knows
+        self._shown: tuple[int, Mapping[str, tuple[WaitingAttempt, ...]], Mapping[str, PoolUse]] = (-1, {}, {})
+
+    def load(self) -> None:
+        """Follow the rules of the current configuration."""
+        rules, jobs = self._daemon.rules, self._daemon.jobs
+        claimed = {name for name in rules.parents if name in jobs and not _is_per_node(jobs[name])}
+        self.statuses.results.load(rules.parents, claimed)
+        self._claims.runs.ruled = frozenset(rules.by_job)
+        is_shared = (name for name in rules.by_job if name in jobs and not _is_per_node(jobs[name]))
+        self._claims.runs.announced = frozenset(name for name in is_shared if rules.list_pools(name))
+        self.line.load(rules, jobs, {key.run_id: _describe_run(key) for key in self._daemon.list_runs()})
+        self.logged.load()
+        self._woken.set()
+
+    def covers(self, job: str) -> bool:
+        """Return True if a rule applies to the job."""
+        return job in self.line.rules.by_job
+
+    def has_room(self, job: str, planned: Sequence[str]) -> bool:
+        """Return True if the rerun of an interrupted run fits. Its claim has held no room against local attempts."""
+        return self.line.has_room_here(job, planned)
+
+    def _report_error(self, rule: str, job: Job, error: BaseException) -> None:
+        self._log.error(
+            "job %s: the admission rule %s failed, so the job does not start", job.name, rule, exc_info=error
+        )
+
+    # -- the loop -----------------------------------------------------------------------------------------------------
+
+    def update(self) -> None:
+        """Catch up with the claim log, and decide on the attempts for which something has changed."""
+        wanted = len(self.statuses.wanted)
+        self.logged.follow()
+        self.line.decide(self._claims.wall)
+        if len(self.statuses.wanted) > wanted:
+            self.lookup_wakeup.set()
+
+    async def run(self) -> None:
+        """Decide until cancelled."""
+        while True:
+            try:
+                self.update()
+                delay = self.line.compute_delay(self._claims.wall)
+            except Exception:  # noqa: BLE001 - a bug may delay waiting attempts, but must not stop the daemon
+                self._log.exception("internal error in the waiting line")
+                delay = REVIEW_INTERVAL
+            self._woken.clear()
+            await self._woken.wait(delay)
+
+    def touch(self, job: str, at: EpochSeconds | None) -> None:
+        """Ask the rules again that have read the job's runs or the status of this occurrence."""
+        self.line.touch(job, at)
+        self._woken.set()
+
+    # -- attempts -----------------------------------------------------------------------------------------------------
+
+    def admit(self, attempt: Attempt, decision: Decision, proceed: Proceed) -> Decision:
+        """Call ``proceed`` once the rules admit the attempt. Return ``decision``, or the refusal of a manual start."""
+        if not self.covers(attempt.job.name) or attempt.is_forced:
+            return proceed(attempt, decision)
+        if attempt.cause is Cause.MANUAL:
+            refusal = self.ask(attempt, is_elsewhere=False)
+            return proceed(attempt, decision) if refusal is None else self._refuse(attempt, refusal)
+        key = _identify(attempt)
+        if attempt.cause is Cause.RETRY and self.line.occupancy.is_admitted(key):
+            return proceed(attempt, decision)
+        if attempt.cause is Cause.DUE:
+            self.logged.follow()
+            self.logged.give_up(key)
+        if self.line.has(key):
+            attempt.finish(Decision(Verdict.SKIP, Reason.CLAIM_TAKEN))
+        elif (
+            attempt.cause is Cause.RETRY
+            or (waiter := self._enter(attempt, partial(self._answer, attempt, decision, proceed))) is None
+        ):
+            attempt.finish(NOT_NOW)
+        elif not self.logged.needs_log(attempt):
+            self._unlogged[waiter] = attempt
+        return decision
+
+    def ask(self, attempt: Attempt, *, is_elsewhere: bool) -> Decision | None:
+        """Return the refusal of a manual start on this node or another, or None. Nothing is recorded."""
+        if not self.covers(attempt.job.name):
+            return None
+        self.update()
+        held, request, now = self.logged.held, _describe_request(attempt), self._claims.wall
+        self.hold({run: each for run, each in held.items() if run != attempt.run_id})
+        is_local = self._is_local(attempt) and not is_elsewhere
+        refusal = self.line.ask_now(request, is_local=is_local, is_elsewhere=is_elsewhere, now=now)
+        self.hold(held)
+        return refusal
+
+    def hold(self, runs: Mapping[str, ActiveAttempt]) -> None:
+        """Replace the manual runs for which other nodes hold room, by run id."""
+        if runs != self.logged.held:
+            self.logged.held = runs
+            self.logged.follow()
+            self._woken.set()
+
+    def list_waiting(self, job: str) -> list[Waiter]:
+        """Return the job's attempts in the line. A retry is left out, because it belongs to its sequence."""
+        return [each for each in self.line.waiters if each.key.job == job and each.request.trigger is not Trigger.RETRY]
+
+    def cancel(self, job: str, until: float, by: str) -> int:
+        """Skip the job's waiting attempts up to a scheduled time. Return their number."""
+        self.logged.follow()
+        skip = Decision(Verdict.SKIP, Reason.CANCELLED, MappingProxyType({"detail": f"cancelled by {by[:MAX_LABEL]}"}))
+        dropped = [each for each in self.list_waiting(job) if (each.key.scheduled_at or 0) <= until]
+        for waiter in dropped:
+            self.line.dismiss(waiter, skip)
+        self._woken.set()
+        return len(dropped)
+
+    def has_unlogged_skips(self, job: str) -> bool:
+        """Return True while the claim log lacks the skip of a waiting occurrence of the job."""
+        return (session := self._claims.open_session) is not None and session.waits.has_skips(job)
+
+    def reserve(self, attempt: Attempt, on_answer: Callable[[Decision], None]) -> bool:
+        """Return True if a retry may go to the dispatcher now. Otherwise ``on_answer`` is called once, maybe at once.
+
+        It gets a RUN when the rules have admitted the retry, a SKIP if they never will, or a DEFER to ask again later.
+        The caller frees the room with ``withdraw`` if the retry does not start.
+        """
+        key = _identify(attempt)
+        if not self.covers(key.job) or self.line.occupancy.is_admitted(key):
+            return True
+
+        def answer(_: Waiter, decision: Decision) -> None:
+            if decision.reason is not Reason.WAITING or decision.verdict is Verdict.RUN:
+                on_answer(decision)
+
+        if not self.line.has(key) and self._enter(attempt, answer) is None:
+            on_answer(NOT_NOW)
+        return False
+
+    def withdraw(self, attempt: Attempt) -> None:
+        """Take an attempt out of the line, or free the room that it was given."""
+        if self.line.has(key := _identify(attempt)):
+            self.line.withdraw(key)
+            self._woken.set()
+
+    def _enter(self, attempt: Attempt, on_answer: Callable[[Waiter, Decision], None]) -> Waiter | None:
+        """Put an attempt into the line. Return None if it needs a claim, and this node cannot see the log now."""
+        self.logged.follow()
+        needs_log, key = self.logged.needs_log(attempt), _identify(attempt)
+        if needs_log and not self.logged.is_open:
+            return None
+        waiter = Waiter(
+            key, _describe_request(attempt), on_answer, self._is_local(attempt), self._claims.wall, attempt.deadline
+        )
+        waiter.is_backlog = attempt.cause is Cause.MISSED
+        if key.scheduled_at is not None:
+            self.statuses.reopen(key.job, key.scheduled_at)
+        self.line.enter(waiter)
+        if needs_log:
+            self.logged.bind(waiter)
+        self._woken.set()
+        return waiter
+
+    def _is_local(self, attempt: Attempt) -> bool:
+        is_unclaimed = attempt.job.options.cluster_policy is ClusterPolicy.PREFER_LEADER and self._claims.has_lost_store
+        return is_unclaimed or _is_per_node(attempt.job)
+
+    def _answer(self, attempt: Attempt, decision: Decision, proceed: Proceed, waiter: Waiter, answer: Decision) -> None:
+        attempt = replace(attempt, job=waiter.request.job)
+        if answer.verdict is Verdict.DEFER and answer.reason is Reason.WAITING:
+            self._daemon.record(attempt.job, attempt.scheduled_at, answer, attempt.rerun)
+            return
+        is_logged = self._unlogged.pop(waiter, None) is None
+        if answer.verdict is Verdict.RUN:
+            proceed(replace(attempt, on_over=partial(self._finish, attempt)), decision)
+        elif answer.verdict is Verdict.DEFER:
+            attempt.finish(answer)
+        elif is_logged and attempt.scheduled_at is not None:
+            answer = excuse_pause(self._daemon, attempt.job, answer)
+            self._claims.skip_owed(attempt.job.name, attempt.scheduled_at, answer.reason, get_detail(answer))
+            attempt.finish(answer)
+        else:
+            self._refuse(attempt, excuse_pause(self._daemon, attempt.job, answer))
+
+    def _finish(self, attempt: Attempt, refusal: Decision | None) -> None:
+        self.withdraw(attempt)
+        attempt.finish(refusal)
+
+    def _refuse(self, attempt: Attempt, refusal: Decision) -> Decision:
+        self._daemon.record(attempt.job, attempt.scheduled_at, refusal, attempt.rerun)
+        attempt.finish(refusal)
+        return refusal
+
+    def take_unlogged(self) -> list[tuple[Attempt, str]]:
+        """Remove the attempts that no successor would find. Return each with its deadline, and why it waits."""
+        taken = [
+            (replace(attempt, deadline=waiter.deadline), "" if waiter.wait is None else waiter.wait.reason)
+            for waiter, attempt in self._unlogged.items()
+        ]
+        while self._unlogged:
+            self.line.withdraw(self._unlogged.popitem()[0].key)
+        return taken
+
+    # -- runs ---------------------------------------------------------------------------------------------------------
+
+    def on_admitted(self, job: Job, key: RunKey) -> None:
+        if self.line.occupancy.counts(key.job):
+            self.line.occupancy.add_run(key.run_id, _describe_run(key))
+            if self.line.occupancy.is_admitted(own := ActiveAttempt(key.job, key.scheduled_at, key.attempt)):
+                self.line.withdraw(own)
+            if not self.line.occupancy.counts_admitted:
+                self.logged.recall(self.line.rules.list_pools(key.job))
+            if key.nominal_time is not None:
+                self.statuses.reopen(key.job, key.nominal_time)
+            self.touch(key.job, key.nominal_time)
+
+    def on_adopted(self, job: Job, run: LiveRun) -> None:
+        self.on_admitted(job, run.key)
+
+    def on_ended(self, job: Job, key: RunKey, record: RunRecord | None) -> None:
+        if self.line.occupancy.counts(key.job):
+            self.line.occupancy.remove_run(key.job, key.run_id)
+            self.touch(key.job, key.nominal_time)
+
+    def on_recorded(self, record: RunRecord) -> None:
+        job, at = record.key.job, record.key.nominal_time
+        if record.outcome is Outcome.SKIPPED and self.covers(job):
+            self.logged.send_back(ActiveAttempt(job, at, record.key.attempt))
+        if at is None or job not in self.line.rules.parents:
+            return
+        statuses, result = self.statuses, read_result(record, at)
+        if is_repair(record, at) or (result is not None and statuses.results.add(job, at, result)):
+            statuses.reopen(job, at)
+            if result is not None and record.node is None and self.line.is_read(job, at):
+                statuses.witnessed.add((job, at))
+            statuses.results.prune(job, self.logged.find_horizon(job), self.line.is_read)
+        self.touch(job, at)
+        self.lookup_wakeup.set()
+
+    # -- for people ---------------------------------------------------------------------------------------------------
+
+    def describe(self) -> tuple[Mapping[str, tuple[WaitingAttempt, ...]], Mapping[str, PoolUse]]:
+        """Return the waiting attempts by job, and the use of each pool. Both stay the same objects until a change."""
+        if self._shown[0] != self.line.version:
+            by_job: dict[str, list[WaitingAttempt]] = {}
+            for waiting in self.line.list_waiting():
+                by_job.setdefault(waiting.job, []).append(waiting)
+            shown = MappingProxyType({job: tuple(attempts) for job, attempts in by_job.items()})
+            self._shown = (self.line.version, shown, MappingProxyType(self.line.describe_pools()))
+        return self._shown[1:]
+
+
+class Launches(Protocol):
+    """The part of ``Launcher`` that starts attempts."""
+
+    def launch(self, attempt: Attempt, decision: Decision, claim: HeldClaim | None) -> Decision: ...
+
+
+class AdmittingLauncher:
+    """Launches claims at once, because they were admitted before they were claimed. Other attempts pass the rules."""
+
+    def __init__(self, admissions: Admissions, launcher: Launches) -> None:
+        self._admissions = admissions
+        self._launcher = launcher
+
+    def launch(self, attempt: Attempt, decision: Decision, claim: HeldClaim | None) -> Decision:
+        if claim is not None:
+            return self._launcher.launch(attempt, decision, claim)
+        return self._admissions.admit(attempt, decision, partial(self._launcher.launch, claim=None))
+
+
+def _is_per_node(job: Job) -> bool:
+    return job.options.cluster_policy is ClusterPolicy.EVERY_NODE
+
+
+def _identify(attempt: Attempt) -> ActiveAttempt:
+    return ActiveAttempt(attempt.job.name, attempt.scheduled_at, attempt.number)
+
+
+def _describe_run(key: RunKey) -> ActiveAttempt:
+    return ActiveAttempt(key.job, key.nominal_time, key.attempt)
+
+
+def _describe_request(attempt: Attempt) -> AdmissionRequest:
+    key = attempt.make_key("")
+    return AdmissionRequest(attempt.job, key.nominal_time, key.attempt, key.trigger)

@@ -1,0 +1,227 @@
+"""Looks up the final status of each occurrence that an admission rule asks for."""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Sequence
+from typing import Final, Protocol
+
+import anyio
+
+from cronstable.engine.admission.admissions import Admissions
+from cronstable.engine.admission.rules.queue import Occurrence
+from cronstable.engine.admission.rules.statuses import STATUSES, is_repair, read_result
+from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.rules.results import Result
+from cronstable.engine.claims.rules.types import OccurrenceState
+from cronstable.engine.gate.gate import Gate
+from cronstable.engine.journal.active import ActiveRuns
+from cronstable.engine.journal.journal import Journal
+from cronstable.model.admission import OccurrenceStatus
+from cronstable.model.clock import Clock, EpochSeconds, Seconds
+from cronstable.model.decision import Reason
+from cronstable.model.job import Job
+from cronstable.model.runs import Outcome, RunRecord
+
+POLL_INTERVAL: Final[Seconds] = 0.5
+"""How often this node's memory is checked for an occurrence that may still start or be retried."""
+FIRST_PAUSE: Final[Seconds] = 1.0
+MAX_PAUSE: Final[Seconds] = 15.0
+"""The state store is asked again after a pause that doubles up to this one."""
+READERS: Final = 8
+
+
+class Past(Protocol):
+    """What the scheduler knows of an occurrence."""
+
+    @property
+    def is_store_away(self) -> bool:
+        """True while the state store is disconnected. A read then fails at once, without a request."""
+
+    def may_still_start(self, job: Job, at: EpochSeconds) -> bool:
+        """Return True if the occurrence has no fate yet, or is owed a catch-up."""
+
+    async def read_rows(self, job: Job, at: EpochSeconds, *, is_thorough: bool) -> Sequence[RunRecord] | None:
+        """Return the job's rows back to ``at``, or None if the state store did not answer."""
+
+    async def is_listed(self, job: Job, at: EpochSeconds) -> bool:
+        """Return True if another daemon's run list may have a run of the occurrence that nobody has resolved."""
+
+
+class Repeats(Protocol):
+    """What is known of the retries of an occurrence."""
+
+    def is_planned(self, job: Job, at: EpochSeconds) -> bool:
+        """Return True if this node or the claim log has a retry."""
+
+    async def is_stored(self, job: Job, at: EpochSeconds, failed: int) -> bool:
+        """Return True if the state store may have a retry after the attempt ``failed``."""
+
+
+class Lookups:
+    """Gives each wanted occurrence its final status."""
+
+    def __init__(
+        self,
+        *,
+        admissions: Admissions,
+        claims: LocalClaims,
+        gate: Gate,
+        active: ActiveRuns,
+        journal: Journal,
+        past: Past,
+        repeats: Repeats,
+        clock: Clock,
+        log: logging.Logger,
+    ) -> None:
+        self._admissions = admissions
+        self._line = admissions.line
+        self._statuses = admissions.statuses
+        self._claims = claims
+        self._gate = gate
+        self._active = active
+        self._journal = journal
+        self._past = past
+        self._repeats = repeats
+        self._woken = admissions.lookup_wakeup
+        self._clock = clock
+        self._log = log
+        self._reading: set[Occurrence] = set()
+        self._next_read: dict[Occurrence, tuple[float, Seconds]] = {}  # boot time, and the pause before it
+        self._readers = anyio.CapacityLimiter(READERS)
+
+    async def run(self) -> None:
+        """Look up statuses until cancelled."""
+        async with anyio.create_task_group() as tasks:
+            while True:
+                self._woken.clear()
+                for job, at in self._select():
+                    self._reading.add((job.name, at))
+                    tasks.start_soon(self._look_up, job, at)
+                await self._woken.wait(POLL_INTERVAL if self._statuses.wanted else math.inf)
+
+    def _select(self) -> list[tuple[Job, EpochSeconds]]:
+        """Conclude what this node's memory can tell, and return the occurrences for which a store must be asked."""
+        statuses, boot, selected = self._statuses, self._clock.now().boot, []
+        for name, at in statuses.list_known():
+            if not self._line.is_read(name, at):
+                statuses.forget(name, at)
+        self._next_read = {key: due for key, due in self._next_read.items() if key in statuses.wanted}
+        for key in [key for key in statuses.wanted if key not in self._reading]:
+            name, at = key
+            if (job := self._gate.jobs.get(name)) is not None and self._is_open(job, at):
+                self._next_read.pop(key, None)
+            elif job is None or key in statuses.witnessed:
+                self._conclude(name, at)
+            elif boot >= self._next_read.get(key, (boot, 0.0))[0]:
+                selected.append((job, at))
+        return selected
+
+    def _is_open(self, job: Job, at: EpochSeconds) -> bool:
+        """Return True if this node knows that the occurrence may still start or be retried."""
+        if (
+            self._claims.needs_claim(job)
+            and not self._claims.has_lost_store
+            and not self._claims.is_settled(job.name, at)
+        ):
+            return True
+        if self._line.has_attempt(job.name, at) or self._repeats.is_planned(job, at):
+            return True
+        return self._statuses.results.get(job.name, at) is None and self._past.may_still_start(job, at)
+
+    async def _look_up(self, job: Job, at: EpochSeconds) -> None:
+        key = (job.name, at)
+        try:
+            async with self._readers:
+                await self._read(job, at)
+        except Exception:  # noqa: BLE001 - a bug delays the jobs that wait for this one, but must not stop the daemon
+            self._log.exception("job %s: looking up its result failed", job.name)
+        finally:
+            self._reading.discard(key)
+        backs_off = key in self._next_read and not self._past.is_store_away
+        pause = min(MAX_PAUSE, 2 * self._next_read[key][1]) if backs_off else FIRST_PAUSE
+        self._next_read[key] = (self._clock.now().boot + pause, pause)
+
+    async def _read(self, job: Job, at: EpochSeconds) -> None:
+        results, name = self._statuses.results, job.name
+        # A run leaves its run list only after its row is stored, so the lists are read first.
+        if results.get(name, at) is None and await self._past.is_listed(job, at):
+            return
+        rows = await self._past.read_rows(job, at, is_thorough=results.get(name, at) is None)
+        for found in filter(None, (read_result(row, at) for row in rows or ())):
+            if results.add(name, at, found):
+                self._claims.wake()
+        result = results.get(name, at)
+        if any(is_repair(row, at) for row in rows or ()):
+            self._statuses.conclude(name, at, OccurrenceStatus.SUCCESS)
+            self._admissions.touch(name, at)
+            return
+        if result is None and rows is None:
+            return
+        if (
+            result is not None
+            and result.outcome is Outcome.FAILURE
+            and await self._repeats.is_stored(job, at, result.attempt)
+        ):
+            return
+        if (name, at) in self._statuses.wanted and results.get(name, at) == result and not self._is_open(job, at):
+            self._conclude(name, at)
+
+    def _conclude(self, job: str, at: EpochSeconds) -> None:
+        result = self._statuses.results.get(job, at)
+        self._statuses.conclude(job, at, OccurrenceStatus.UNKNOWN if result is None else STATUSES[result.outcome])
+        self._admissions.touch(job, at)
+
+    # -- for an operator's rerun, of any job --------------------------------------------------------------------------
+
+    def is_in_progress(self, job: Job, at: EpochSeconds) -> bool:
+        """Return True if this node's memory shows an attempt of the occurrence that waits, runs or is planned."""
+        self._active.ends.flush(job.name)
+        if any(run.key.nominal_time == at for run in self._active.list_runs(job.name)):
+            return True
+        if (session := self._claims.open_session) is not None and self._claims.needs_claim(job):
+            claims = (run for run, each in session.state.ledger.open.items() if (each.job, each.at) == (job.name, at))
+            if not all(session.runs.has_ended(run) or run in session.handover.results for run in claims):
+                return True
+        return self._is_open(job, at)
+
+    def find_last_attempt(self, name: str, at: EpochSeconds) -> int:
+        """Return the highest attempt number of an occurrence in this node's memory and the claim log, or 0."""
+        rows = self._journal.recent.get_history().get(name, ())
+        keys = (*(row.key for row in rows if read_result(row, at)), *(run.key for run in self._active.list_runs(name)))
+        numbers = [key.attempt for key in keys if key.scheduled_at == at]
+        if (decision := self._journal.decisions.get(name, at)) is not None:
+            numbers.append(decision.rerun)
+        if (result := self._statuses.results.get(name, at)) is not None:
+            numbers.append(result.attempt)
+        if (session := self._claims.open_session) is not None:
+            numbers += (session.state.ledger.get_last_attempt(name, at), session.waits.get_attempt(name, at))
+        return max([0, *numbers])
+
+    async def read_endings(self, job: Job, times: Sequence[EpochSeconds]) -> list[tuple[OccurrenceStatus, int]] | None:
+        """Return the status and the last attempt of each occurrence, or None if the state store does not answer."""
+        was_open = {at for at in times if self.is_in_progress(job, at) or await self._past.is_listed(job, at)}
+        if (rows := await self._past.read_rows(job, min(times), is_thorough=True)) is None:
+            return None
+        endings = []
+        for at in times:
+            known = self._statuses.results.get(job.name, at), self._find_logged_skip(job.name, at)
+            found = filter(None, (*known, *(read_result(row, at) for row in rows)))
+            result = max(found, key=lambda each: each.rank, default=None)
+            last = max(self.find_last_attempt(job.name, at), 0 if result is None else result.attempt)
+            status = OccurrenceStatus.UNKNOWN if result is None or result.attempt < last else STATUSES[result.outcome]
+            ended_at = max((row.finished_at for row in rows if read_result(row, at)), default=-math.inf)
+            if any(is_repair(row, at) and row.finished_at >= ended_at for row in rows):
+                status = OccurrenceStatus.SUCCESS
+            is_retried = status is OccurrenceStatus.FAILURE and await self._repeats.is_stored(job, at, last)
+            is_pending = is_retried or at in was_open or self.is_in_progress(job, at)
+            endings.append((OccurrenceStatus.PENDING if is_pending else status, last))
+        return endings
+
+    def _find_logged_skip(self, name: str, at: EpochSeconds) -> Result | None:
+        session = self._claims.open_session
+        logged = None if session is None else session.state.ledger.get_decision(name, at)
+        if logged is None or logged.state is not OccurrenceState.SKIPPED:
+            return None
+        return Result(Outcome.FAILURE if logged.reason == Reason.RETRY_SETTLED else Outcome.SKIPPED, logged.attempt)

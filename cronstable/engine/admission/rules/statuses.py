@@ -1,0 +1,73 @@
+"""Tells the rules how an occurrence has ended, and notes the occurrences for which that has to be found out."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from cronstable.engine.admission.rules.queue import Occurrence
+from cronstable.engine.claims.rules.results import Result, Results
+from cronstable.model.admission import OccurrenceStatus
+from cronstable.model.clock import EpochSeconds
+from cronstable.model.runs import Outcome, RunRecord
+
+STATUSES: Final[Mapping[Outcome, OccurrenceStatus]] = {
+    Outcome.SUCCESS: OccurrenceStatus.SUCCESS,
+    Outcome.FAILURE: OccurrenceStatus.FAILURE,
+    Outcome.CANCELLED: OccurrenceStatus.CANCELLED,
+    Outcome.UNKNOWN: OccurrenceStatus.INTERRUPTED,
+    Outcome.SKIPPED: OccurrenceStatus.SKIPPED,
+}
+
+
+class Statuses:
+    """A success counts at once. Any other status counts only after ``conclude``, because a retry may follow."""
+
+    def __init__(self, results: Results) -> None:
+        self.results = results
+        self.wanted: dict[Occurrence, None] = {}
+        """The occurrences that a rule has asked for, and that have no final status yet."""
+        self.witnessed: set[Occurrence] = set()
+        """The occurrences whose last row this node has just written, so that no store knows better."""
+        self._final: dict[Occurrence, OccurrenceStatus] = {}
+
+    def find(self, job: str, at: EpochSeconds) -> OccurrenceStatus:
+        """Return the status of an occurrence that has no waiting or active attempt."""
+        result = self.results.get(job, at)
+        if result is not None and result.outcome is Outcome.SUCCESS:
+            return OccurrenceStatus.SUCCESS
+        if (job, at) not in self._final:
+            self.wanted[job, at] = None
+        return self._final.get((job, at), OccurrenceStatus.PENDING)
+
+    def conclude(self, job: str, at: EpochSeconds, status: OccurrenceStatus) -> None:
+        """Give a wanted occurrence its final status."""
+        self.wanted.pop((job, at), None)
+        self._final[job, at] = status
+
+    def reopen(self, job: str, at: EpochSeconds) -> None:
+        """Forget a final status, because the occurrence has a new attempt or result."""
+        self._final.pop((job, at), None)
+        self.witnessed.discard((job, at))
+
+    def list_known(self) -> list[Occurrence]:
+        """Return the occurrences about which anything but a result is kept."""
+        return [*self.wanted, *self._final, *self.witnessed]
+
+    def forget(self, job: str, at: EpochSeconds) -> None:
+        """Forget all but the result of an occurrence."""
+        self.reopen(job, at)
+        self.wanted.pop((job, at), None)
+
+
+def read_result(row: RunRecord, at: EpochSeconds) -> Result | None:
+    """Return what a row says about the occurrence at ``at``. Manual runs and abandoned retries say nothing."""
+    first = row.key.scheduled_at
+    if first is None or not first <= at <= (row.skipped_until or first):
+        return None
+    return Result(row.outcome, row.key.attempt) if row.key.run_id or row.outcome is Outcome.SKIPPED else None
+
+
+def is_repair(row: RunRecord, at: EpochSeconds) -> bool:
+    """Return True for a successful manual run that was started for the occurrence at ``at``."""
+    return row.outcome is Outcome.SUCCESS and row.key.requested_for == at

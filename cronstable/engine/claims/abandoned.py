@@ -1,0 +1,137 @@
+"""Passes abandoned claims to the resolver of open runs, without delaying new claims."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from typing import Final, Protocol
+
+import anyio
+
+from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.rules import open_claims, records
+from cronstable.engine.claims.rules.run_tracker import describe_claim
+from cronstable.engine.claims.rules.session import Session
+from cronstable.engine.claims.rules.types import Ledger, OpenClaim, Skip
+from cronstable.engine.journal.journal import Journal
+from cronstable.model.clock import Clock, EpochSeconds, Seconds
+from cronstable.model.open_run import Fate, OpenRun
+from cronstable.plugin.contract.lease_store import Claims
+
+STARTUP_TIMEOUT: Final[Seconds] = 5.0
+ERROR_DELAY: Final[Seconds] = 10.0
+REVIEW_DELAY: Final[Seconds] = 2.0
+"""The delay after which a review is repeated, if the state store did not answer."""
+RUNS_REMEMBERED: Final = 10_000
+"""The number of interrupted runs for which a late result is still accepted."""
+
+
+class Resolver(Protocol):
+    """The part of ``Interruptions`` that the claims driver uses."""
+
+    async def resolve_claim(self, run: OpenRun) -> Fate: ...
+    async def prepare_reviews(self) -> None: ...
+    async def review(self, run: OpenRun) -> bool: ...
+    async def find_orphans(self) -> frozenset[str]: ...
+
+
+class AbandonedClaims:
+    """Resolves abandoned claims one at a time. ``check_skips`` receives the ledger at the start of each term."""
+
+    def __init__(
+        self,
+        *,
+        resolver: Resolver,
+        check_skips: Callable[[Ledger], None],
+        claims: LocalClaims,
+        journal: Journal,
+        clock: Clock,
+        log: logging.Logger,
+    ) -> None:
+        self._resolver = resolver
+        self._check_skips = check_skips
+        self._term = ""  # nonce of the term whose skips were checked
+        self._claims = claims
+        self._journal = journal
+        self._clock = clock
+        self._log = log
+        self._found = anyio.Event()
+        self._expects_reviews = False
+        self._presumed: dict[str, OpenRun] = {}
+        self._interrupted: dict[str, OpenRun] = {}
+        self._unstarted: set[tuple[str, EpochSeconds | None]] = set()
+
+    async def adopt_survivors(self, claims: Claims) -> None:
+        """Adopt the processes of this node's last daemon that have an open claim. The log is read only if any exist."""
+        with anyio.move_on_after(STARTUP_TIMEOUT), suppress(records.DamagedRecordError):
+            orphans = await self._resolver.find_orphans()
+            span = await claims.span() if orphans else None
+            found: dict[str, OpenClaim] = {}
+            for number in range(span.first, span.last + 1) if span is not None else ():
+                (data,) = await claims.read(number) or (None,)
+                found = {} if data is None else open_claims.apply_record(found, number, records.decode(data))
+            for run_id in found.keys() & orphans:
+                await self._resolver.resolve_claim(describe_claim(run_id, found[run_id], started=True))
+
+    def check(self, session: Session) -> None:
+        """Look for abandoned claims, and for late results of runs that were recorded as interrupted."""
+        if session.is_open and session.state.ledger.term != self._term:
+            self._term = session.state.ledger.term
+            self._check_skips(session.state.ledger)
+            self._expects_reviews = any(claim.draining for claim in session.state.ledger.open.values())
+        presumed = session.runs.find_presumed(session.state, session.handover) if session.is_open else []
+        self._presumed |= {run.key.run_id: run for run in presumed}
+        if self._expects_reviews or presumed or session.find_abandoned():
+            self._found.set()
+        for run_id in self._interrupted.keys() & session.handover.results.keys():
+            run = self._interrupted.pop(run_id)
+            record = replace(session.handover.results[run_id].make_record(run.key), node=run.node)
+            self._journal.correct_row(record)
+
+    def take_recorded(self, skip: Skip) -> bool:
+        """Return True, once, if a logged skip closes a claim that already has its history row."""
+        is_recorded = (skip.job, skip.at) in self._unstarted
+        self._unstarted.discard((skip.job, skip.at))
+        return is_recorded
+
+    async def run(self) -> None:
+        """Resolve the claims that ``check`` finds, until cancelled."""
+        while True:
+            with anyio.move_on_after(REVIEW_DELAY if self._presumed else None):
+                await self._found.wait()
+            self._found = anyio.Event()
+            try:
+                if (session := self._claims.session) is not None:
+                    await self._resolve_all(session)
+                await self._review_all()
+            except Exception:  # noqa: BLE001 - a bug may delay a report, but must not stop the daemon
+                self._log.exception("cluster: internal error while resolving an abandoned claim")
+                await self._clock.sleep(ERROR_DELAY)
+
+    async def _review_all(self) -> None:
+        if self._expects_reviews:
+            self._expects_reviews = False
+            await self._resolver.prepare_reviews()
+        for run_id in tuple(self._presumed):
+            run = self._presumed.pop(run_id)
+            if not await self._resolver.review(run):
+                # This run is now the last one. The store is asked about the others in later rounds.
+                self._presumed[run_id] = run
+                return
+
+    async def _resolve_all(self, session: Session) -> None:
+        for run in session.find_abandoned():
+            if not self._claims.may_work(session):
+                return
+            fate = await self._resolver.resolve_claim(run)
+            session.runs.record_fate(run.key.run_id, fate)
+            if fate in (Fate.INTERRUPTED, Fate.MAY_HAVE_STARTED):
+                self._interrupted[run.key.run_id] = run
+                if len(self._interrupted) > RUNS_REMEMBERED:
+                    del self._interrupted[next(iter(self._interrupted))]
+            is_skipped = run.key.run_id in session.state.ledger.unstarted and run.key.job not in session.rerun
+            if fate is Fate.MAY_HAVE_STARTED and is_skipped:
+                self._unstarted.add((run.key.job, run.key.scheduled_at))
+            self._claims.wake()

@@ -1,0 +1,283 @@
+"""Runs a ``LogWriter`` on the claim log of the current election, and replaces it when the election restarts."""
+
+from __future__ import annotations
+
+import logging
+from collections import deque
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager
+from typing import Final
+
+import anyio
+
+from cronstable.config.current import Current
+from cronstable.election.manager import ClusterManager
+from cronstable.engine.claims.abandoned import AbandonedClaims
+from cronstable.engine.claims.entry import SharedEntry
+from cronstable.engine.claims.launch import ClaimLauncher
+from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.reports import ClaimReports
+from cronstable.engine.claims.rules import pause_metadata as pause_memos
+from cronstable.engine.claims.rules.handover import Handover
+from cronstable.engine.claims.rules.session import SWEEP_INTERVAL, Session
+from cronstable.engine.claims.rules.sweep import CatchUpMode, compute_auto_window
+from cronstable.engine.claims.rules.types import Phase, Spawned
+from cronstable.engine.claims.writer import Admitter, LogWriter
+from cronstable.engine.gate.gate import Gate
+from cronstable.engine.gate.pauses import Pauses
+from cronstable.engine.journal.active import ActiveRuns
+from cronstable.engine.journal.journal import Journal
+from cronstable.engine.journal.observer import Observers, RunObserver
+from cronstable.engine.runs.runner_factories import RunnerFactories
+from cronstable.model.clock import Clock, Seconds, time_until_next_tick
+from cronstable.model.job import Json
+from cronstable.plugin.contract.lease_store import Claims
+from cronstable.plugin.contract.system import Ids
+
+IDLE_INTERVAL: Final[Seconds] = 30.0
+"""How long the loop sleeps when there is no claim log. A change of leadership wakes it earlier."""
+STOP_TIMEOUT: Final[Seconds] = 3.0
+ROUND_POLL_INTERVAL: Final[Seconds] = 0.02
+
+
+class ClaimsDriver:
+    """The task that writes the claim log. It stays idle on a backend without one.
+
+    ``take_over`` is called before each round. It adopts or leaves durable runs, and returns the jobs that must wait.
+    ``on_append`` receives the duration and result of each append.
+    """
+
+    def __init__(
+        self,
+        *,
+        current: Current,
+        cluster: ClusterManager,
+        claims: LocalClaims,
+        launch: ClaimLauncher,
+        abandoned: AbandonedClaims,
+        admissions: Admitter,
+        take_over: Callable[[Session], frozenset[str]],
+        gate: Gate,
+        pauses: Pauses,
+        runners: RunnerFactories,
+        runs: ActiveRuns,
+        journal: Journal,
+        observers: Observers,
+        on_append: Callable[[Seconds, str], None],
+        clock: Clock,
+        ids: Ids,
+        log: logging.Logger,
+    ) -> None:
+        self._current = current
+        self._cluster = cluster
+        self._claims = claims
+        self._launch = launch
+        self._abandoned = abandoned
+        self._admissions = admissions
+        self._take_over = take_over
+        self._gate = gate
+        self._pauses = pauses
+        self._runners = runners
+        self._runs = runs
+        self._observers = observers
+        self._reports = ClaimReports(
+            gate=gate, journal=journal, abandoned=abandoned, on_append=on_append, clock=clock, log=log
+        )
+        self._clock = clock
+        self._ids = ids
+        self._log = log
+        self._writer: LogWriter | None = None
+        self._started_unlogged: tuple[str, ...] = ()
+        """Runs that an earlier session started but did not log. The next session must not treat them as lost."""
+        self._gaps: tuple[object, object] = ((), {})
+        self._tokens: deque[str] = deque(maxlen=100)
+        self._synced: tuple[object, object] = (None, None)  # the memos and the book when they last agreed
+        self._in_round = False
+
+    def load(self) -> None:
+        """Claim the occurrences of the gate's jobs from now on."""
+        if self._writer is not None:
+            self._load_jobs(self._writer.session)
+        self._claims.wake()
+
+    def _load_jobs(self, session: Session) -> None:
+        jobs = self._gate.jobs.values()
+        session.load(jobs, self._clock.now(), (job.name for job in jobs if self._runners.is_durable(job)))
+
+    # -- the loop -----------------------------------------------------------------------------------------------------
+
+    async def run(self) -> None:
+        """Claim and launch until cancelled."""
+        if (claims := self._cluster.claims) is not None:
+            await self._abandoned.adopt_survivors(claims)
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(self._abandoned.run)
+            await self._claim_forever()
+
+    async def _claim_forever(self) -> None:
+        while True:
+            self._claims.woken.clear()
+            try:
+                writer = self._sync_log()
+                again = writer is not None and await self._run_round(writer)
+                self._announce_gaps()
+            except Exception:  # noqa: BLE001 - a bug may lose claimed runs, but must not stop the daemon
+                self._log.exception("cluster: internal error in the claims driver; the log is read again")
+                self._end_session()
+                self._claims.defer_requested()
+                writer, again = None, False
+                await self._clock.sleep(SWEEP_INTERVAL)
+                self._claims.wake()
+            if not again:
+                await self._claims.woken.wait(self._compute_delay(writer))
+
+    async def _run_round(self, writer: LogWriter) -> bool:
+        self._in_round, again = True, False
+        try:
+            again = await writer.run_round()
+            return again
+        finally:
+            self._in_round = False
+            left = writer.session.left
+            if not (again and (left.starts or left.later)):
+                self._launch.end_burst()
+
+    def _announce_gaps(self) -> None:
+        before, self._gaps = self._gaps, (self._claims.gaps, self._claims.backlog)
+        if self._gaps != before or (self._writer is not None and self._writer.session.withdrawn.leftovers):
+            self._observers.notify(RunObserver.on_gap)
+
+    def _compute_delay(self, writer: LogWriter | None) -> Seconds:
+        if writer is None:
+            return time_until_next_tick(IDLE_INTERVAL, self._clock.now())
+        return writer.session.compute_sleep(self._clock.now(), may_work=self._claims.may_work(writer.session))
+
+    def _sync_log(self) -> LogWriter | None:
+        """Return the writer for the log of the running election. Create it if the election is new."""
+        claims, now = self._cluster.claims, self._clock.now()
+        if claims is None:
+            self._end_session()
+            self._claims.defer_requested()
+            return None
+        writer = self._writer
+        if writer is None or writer.log is not claims:
+            self._end_session()
+            writer = self._writer = self._open_log(claims)
+            for run_id in self._started_unlogged:
+                writer.session.feed(Spawned(run_id), now)
+            self._load_jobs(writer.session)
+        return writer
+
+    def _open_log(self, claims: Claims) -> LogWriter:
+        settings, token = self._cluster.catch_up, self._ids.token(6)
+        window, limit = settings.get("window", "auto"), settings.get("limit", 100)
+        session = Session(
+            self._current.node,
+            token,
+            Handover(token, claims.ttl, self._tokens),
+            window=float(window) if isinstance(window, int | float) else compute_auto_window(claims.worst_handover),
+            mode=CatchUpMode(str(settings.get("mode", "all"))),
+            limit=limit if isinstance(limit, int) else 100,
+            runs=self._claims.runs,
+        )
+        self._tokens.append(token)
+        self._claims.log, self._claims.session = claims, session
+        entry = self._claims.entry = SharedEntry(claims, self._pass_on_bulletins)
+        return LogWriter(
+            log=claims,
+            entries=entry,
+            session=session,
+            claims=self._claims,
+            launch=self._launch,
+            runs=self._runs,
+            admissions=self._admissions,
+            is_paused=self._pauses.covers,
+            sync_pauses=self._sync_pauses,
+            take_over=self._take_over,
+            check_abandoned=self._check_abandoned,
+            reports=self._reports,
+            clock=self._clock,
+            ids=self._ids,
+        )
+
+    def _pass_on_bulletins(self, bulletins: Sequence[Json]) -> None:
+        for read in self._claims.bulletin_readers:
+            read(bulletins)
+
+    def _sync_pauses(self, session: Session) -> Mapping[str, Json]:
+        term, ledger = session.state.term, session.state.ledger
+        if term is None or term.phase not in (Phase.OPENING, Phase.OPEN):
+            return {}
+        if self._synced[0] is ledger.memos and self._synced[1] is self._pauses.book:
+            return {}
+        self._pauses.merge(pause_memos.read_book(ledger))
+        changes = pause_memos.plan_changes(ledger, self._pauses.book)
+        if not changes:
+            self._synced = (ledger.memos, self._pauses.book)
+        # A full log needs small records to make room.
+        return {} if session.state.full else changes
+
+    def _check_abandoned(self, session: Session) -> None:
+        self._abandoned.check(session)
+        for key, duty in session.runs.duties.inherit(session.state.ledger, session.handover).items():
+            if isinstance(duty, dict):
+                self._observers.notify(RunObserver.on_inherited, key, duty)
+
+    def _end_session(self) -> None:
+        if self._writer is not None:
+            state = self._writer.session.state
+            self._started_unlogged, self._writer = (*state.spawned, *state.spawning), None
+            self._claims.log = self._claims.session = self._claims.entry = None
+
+    # -- stopping -----------------------------------------------------------------------------------------------------
+
+    async def stop(self) -> None:
+        """Resolve the pending append, log the started runs, and return unstarted claims to the next leader."""
+        writer, entry = self._writer, self._claims.entry
+        if writer is None or entry is None:
+            return
+        with anyio.move_on_after(STOP_TIMEOUT, shield=True):
+            await writer.close()
+            await entry.close()
+        self._give_back(writer)
+
+    @asynccontextmanager
+    async def hand_over(self) -> AsyncIterator[None]:
+        """Leave the log as ``stop`` does. The caller gives up the term inside the context. Later terms claim again."""
+        writer = self._writer
+        if writer is None:
+            yield
+            return
+        writer.session.closing = True
+        with anyio.move_on_after(STOP_TIMEOUT):
+            while self._in_round:
+                await self._clock.sleep(ROUND_POLL_INTERVAL)
+            await writer.close()
+        self._give_back(writer)
+        try:
+            yield
+        finally:
+            writer.session.follow_term(None, self._clock.now())
+            writer.session.closing = self._current.stopping
+            self._claims.wake()
+
+    def _give_back(self, writer: LogWriter) -> None:
+        if returned := writer.give_back():
+            self._log.info("cluster: %d claimed runs are returned for the next leader", returned)
+
+    async def drain(self) -> None:
+        """Keep the handover note up to date while the last runs and duties finish, until cancelled."""
+        if self._writer is not None and self._writer.session.must_hand_over:
+            await self._writer.notes.drain()
+
+    async def publish(self) -> None:
+        """Write the handover note now, after the last run."""
+        if self._writer is not None and self._writer.session.must_hand_over:
+            with anyio.move_on_after(STOP_TIMEOUT, shield=True):
+                await self._writer.notes.publish()
+
+    async def leave(self) -> None:
+        """Leave the unfinished duties to the next leader, in the final handover note."""
+        self._claims.runs.duties.release_all()
+        if not self._claims.runs.duties.is_idle:
+            await self.publish()

@@ -1,0 +1,91 @@
+"""Exchanges handover notes, which tell the next leader about runs that outlive their node's term.
+
+``claims.rules.handover`` decides what a note contains and which jobs it blocks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Protocol
+
+from cronstable.engine.claims.rules.session import Session
+from cronstable.engine.journal.deferred_ends import DeferredEnds
+from cronstable.model.clock import Clock
+from cronstable.model.job import Job
+from cronstable.plugin.contract.system import Ids
+
+
+class LocalRuns(Protocol):
+    """The part of ``ActiveRuns`` that claims depend on."""
+
+    @property
+    def ends(self) -> DeferredEnds: ...
+    def get_jobs(self) -> Mapping[str, Job]: ...
+    def is_active(self, job: str) -> bool: ...
+    def is_waiting(self, job: str, run_id: str) -> bool: ...
+    def end(self, job: str, run_id: str, reason: str) -> None: ...
+
+
+class Entries(Protocol):
+    """The part of ``Claims`` that holds the handover notes."""
+
+    async def put_entry(self, entry: bytes) -> None: ...
+    async def entries(self) -> Sequence[bytes] | None: ...
+
+
+class HandoverNotes:
+    """Reads other nodes' handover notes and writes this node's own. ``is_unread`` is true while no node leads."""
+
+    def __init__(
+        self,
+        claims: Entries,
+        session: Session,
+        active: LocalRuns,
+        is_unread: Callable[[], bool],
+        clock: Clock,
+        ids: Ids,
+    ) -> None:
+        self._is_unread = is_unread
+        self._claims = claims
+        self._session = session
+        self._handover = session.handover
+        self._active = active
+        self._clock = clock
+        self._ids = ids
+
+    async def read_if_due(self) -> bool:
+        """Read the notes as leader if a read is due. Return False until they have been read in this term."""
+        boot = self._clock.now().boot
+        if not self._handover.is_read_due(boot):
+            return True
+        notes = await self._claims.entries()
+        if notes is not None:
+            to_end = self._handover.record_notes(notes, boot, self._clock.now().boot)
+            if to_end is not None:
+                await self._claims.put_entry(self._handover.encode_note(self._ids.token(8), {}, to_end))
+        return self._handover.has_read_notes
+
+    async def publish(self) -> None:
+        """Write which runs are still active here. Call this before the lease is released, and regularly after."""
+        active, boot = self._active.get_jobs(), self._clock.now().boot
+        await self._claims.put_entry(self._session.encode_note(self._ids.token(8), active, boot))
+
+    async def drain(self) -> None:
+        """Refresh this node's note until cancelled, and end the runs that the new leader wants to replace."""
+        while True:
+            await self._clock.sleep(self._handover.refresh_interval)
+            await self._refresh()
+
+    async def refresh_if_due(self) -> None:
+        """Refresh this node's note once if that is due. The log writer calls this while the node does not lead."""
+        if self._session.begin_refresh_if_due(self._active.get_jobs(), self._clock.now().boot):
+            await self._refresh()
+
+    async def _refresh(self) -> None:
+        notes = await self._claims.entries()
+        if notes is not None:
+            for job, run in self._handover.find_cancelled_runs(notes, self._active.get_jobs(), self._clock.now().boot):
+                self._active.end(job.name, run, "replaced by a run of the current leader")
+            if not self._is_unread():
+                self._session.runs.count_announcement()
+            await self.publish()

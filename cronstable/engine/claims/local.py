@@ -1,0 +1,301 @@
+"""This process's part in the claim log: its session, the attempts that wait for a claim, and its claimed runs."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Final, Protocol
+
+from cronstable.engine.claims.entry import SharedEntry
+from cronstable.engine.claims.rules import clocks
+from cronstable.engine.claims.rules.gaps import Gap, Range, read_backlog
+from cronstable.engine.claims.rules.handover_notes import RunResult
+from cronstable.engine.claims.rules.pending import PendingClaims, should_start_unclaimed
+from cronstable.engine.claims.rules.run_tracker import RunTracker
+from cronstable.engine.claims.rules.session import Session
+from cronstable.engine.claims.rules.sweep import is_claimable
+from cronstable.engine.journal.observer import RunObserver
+from cronstable.model.attempt import Attempt, Cause
+from cronstable.model.clock import Clock, EpochSeconds, Seconds
+from cronstable.model.cluster_view import Blocked, ClusterView
+from cronstable.model.decision import Decision, Reason, Verdict
+from cronstable.model.job import Job, Json
+from cronstable.model.runs import LiveRun, RunKey, RunRecord
+from cronstable.plugin.contract.lease_store import Claims
+from cronstable.system.wakeup import Wakeup
+
+NOT_NOW: Final = Decision(Verdict.DEFER, Reason.FENCED)
+"""The answer to an attempt that this node cannot claim in its current term. The attempt may be made again."""
+
+
+class DaemonState(Protocol):
+    """The part of ``Current`` that claims depend on."""
+
+    @property
+    def jobs(self) -> Mapping[str, Job]: ...
+    @property
+    def stopping(self) -> bool: ...
+
+
+class Cluster(Protocol):
+    """The part of ``ClusterManager`` that claims depend on."""
+
+    @property
+    def claims(self) -> Claims | None: ...
+    def view(self) -> ClusterView | None: ...
+
+
+class LocalClaims(RunObserver):
+    """Collects what has to go into the claim log. ``LogWriter`` writes it, and launches the claims that it wins.
+
+    Without a claim log there is no ``session``, and no attempt needs a claim.
+    """
+
+    def __init__(self, *, current: DaemonState, cluster: Cluster, woken: Wakeup, clock: Clock) -> None:
+        self._current = current
+        self._cluster = cluster
+        self._clock = clock
+        self.pending = PendingClaims()
+        self.runs = RunTracker()
+        self.log: Claims | None = None
+        self.session: Session | None = None
+        """The session on ``log``. The driver replaces both when a reload restarts the election."""
+        self.entry: SharedEntry | None = None
+        """This process's entry beside ``log``."""
+        self.bulletin_readers: list[Callable[[Sequence[Json]], None]] = []
+        """The functions that receive the bulletins after each read of the entries."""
+        self.woken = woken
+        """Set when the driver has work. The driver clears it before each round."""
+
+    def wake(self) -> None:
+        """Have the driver do a round now."""
+        self.woken.set()
+
+    # -- attempts -----------------------------------------------------------------------------------------------------
+
+    def needs_claim(self, job: Job) -> bool:
+        """Return True if occurrences of ``job`` must be claimed before they start."""
+        return self._cluster.claims is not None and is_claimable(job)
+
+    def offer(self, attempt: Attempt) -> bool:
+        """Queue an admitted attempt to be claimed and launched. Return False if it starts without a claim.
+
+        A PreferLeader job starts without a claim while the store is unreachable. So does the rerun of such a run.
+        """
+        job, at, session = attempt.job, attempt.scheduled_at, self.session
+        if at is None or attempt.cause is Cause.RERUN or not self.needs_claim(job):
+            return False
+        view = self._cluster.view()
+        quorate = view is not None and view.quorate
+        if attempt.cause is Cause.DUE:
+            if not self.pending.register_due(job, at, quorate=quorate):
+                return False
+        elif attempt.cause is Cause.RETRY and should_start_unclaimed(job, quorate=quorate):
+            return False
+        elif session is None or session.closing or (attempt.cause is Cause.MISSED and not self.may_work(session)):
+            attempt.finish(NOT_NOW)
+        elif attempt.cause is Cause.MISSED and session.state.ledger.get_decision(job.name, at) is not None:
+            attempt.finish(Decision(Verdict.SKIP, Reason.CLAIM_TAKEN))
+        else:
+            # The attempt waits until a new term has read the log, which may already contain it.
+            self.pending.request(session, attempt, at, self._clock.now())
+        self.wake()
+        return True
+
+    def forget_retries(self, job: str) -> None:
+        """Withdraw the retries of ``job``. Attempts that are already claimed are logged as skipped."""
+        self.pending.forget_retries(self.session, job, self._clock.now())
+
+    def defer_requested(self) -> None:
+        """Give back the requested attempts that are not being launched, so that they pass the gate again."""
+        for attempt in self.pending.withdraw_all(self.session):
+            attempt.finish(NOT_NOW)
+
+    # -- the session --------------------------------------------------------------------------------------------------
+
+    def may_work(self, session: Session) -> bool:
+        """Return True if ``session`` may claim and start runs now."""
+        view = self._cluster.view()
+        leads = view is not None and view.is_leader and (view.deadline is None or self.boot < view.deadline)
+        # A node that was frozen can win the lease again before the driver has seen the old term end.
+        term = None if self.log is None else self.log.term
+        is_current = term is not None and session.term is not None and term.fence == session.term.fence
+        return session is self.session and is_current and session.may_work(leads) and not self._current.stopping
+
+    @property
+    def has_lost_store(self) -> bool:
+        """True if the store has stopped answering, unless the daemon is stopping."""
+        view = self._cluster.view()
+        return view is not None and not view.quorate and not self._current.stopping
+
+    @property
+    def other_leader(self) -> tuple[str, int | None] | None:
+        """The leader's name and fence, if the store answers and names another node."""
+        view = self._cluster.view()
+        if view is None or not view.quorate or view.leader is None or view.is_leader:
+            return None
+        return view.leader, None if view.lease is None else view.lease.fence
+
+    def is_lease_lapsed(self) -> bool:
+        """Return True if the store answers, and shows a lease that is vacant or has expired."""
+        view = self._cluster.view()
+        if view is None or view.lease is None or not view.quorate:
+            return False
+        return view.leader is None or (view.lease.expiry or math.inf) < self._clock.now().wall
+
+    @property
+    def blocked(self) -> Blocked | None:
+        """Why this node cannot start jobs, while it leads or has just given way."""
+        return None if self.session is None else self.session.health.get_problem(self.boot)
+
+    @property
+    def clock_ahead(self) -> Seconds | None:
+        """The seconds by which this leader's clock is ahead of the store's, if jobs therefore follow the store's."""
+        session = self.session
+        return clocks.measure_lead(session.state, self._clock.now()) if session and session.is_open else None
+
+    @property
+    def open_session(self) -> Session | None:
+        """The session, while this node leads and has read the log and the handover notes of its current term."""
+        session = self.session
+        if session is None or not (session.is_open and session.handover.has_read_notes):
+            return None
+        return session if self.may_work(session) else None
+
+    @property
+    def window(self) -> Seconds:
+        """How far back the sweep catches up, or 0 without a claim log."""
+        return self.session.horizon.window if self.session is not None else 0.0
+
+    def get_window(self, name: str) -> Seconds:
+        """Return how long an occurrence of the job can be caught up. There is no limit until the log is open."""
+        job = self._current.jobs.get(name)
+        return (self.window or math.inf) if job is not None and self.needs_claim(job) else 0.0
+
+    def is_settled(self, job: str, at: EpochSeconds) -> bool:
+        """Return True if this node leads, and knows that the first attempt of an occurrence needs no more decision."""
+        return (session := self.open_session) is not None and session.is_settled(job, at)
+
+    # -- gaps ---------------------------------------------------------------------------------------------------------
+
+    @property
+    def wall(self) -> float:
+        """The wall time by which claimed jobs are decided. It differs from this node's if ``clock_ahead`` is set."""
+        now = self._clock.now()
+        return (now if self.session is None else self.session.correct(now)).wall
+
+    @property
+    def gaps(self) -> tuple[Gap, ...]:
+        """The gaps that this leader has to settle now. The log is not trimmed while a gap is open.
+
+        A gap disappears when it is closed or the term ends. A longer or shorter one may also replace it.
+        """
+        session = self.open_session
+        if session is None or not session.gaps.open:
+            return ()
+        growing = session.gaps.growing if session.state.full else None
+        return tuple(gap for gap in session.gaps.open if gap != growing and gap.until + 1 <= self.wall)
+
+    def list_ranges(self, gap: Gap, job: str) -> list[Range]:
+        """Return the parts of an open gap in which ``job`` was in force, and has no decision and no backlog.
+
+        For a new log, the parts also reach back to before the job existed.
+        """
+        session = self.session
+        if session is None or job not in session.jobs or gap not in session.gaps.open:
+            return []
+        waiting = ((at - 1, at) for at in session.waits.list_times(job))
+        return session.gaps.list_ranges(gap, job, session.state, (*self.pending.list_unclaimed(job), *waiting))
+
+    def close_gap(self, gap: Gap) -> None:
+        """Log that each occurrence in ``gap`` has a row or is in the backlog. Call it only if it was open all along."""
+        if self.session is not None:
+            self.session.gaps.close(gap, self.session.state.ledger)
+            self.wake()
+
+    @property
+    def backlog(self) -> Mapping[str, tuple[EpochSeconds, ...]]:
+        """The logged occurrences that this leader has to catch up with ``Cause.MISSED``, by job, oldest first."""
+        if (session := self.open_session) is None:
+            return {}
+        wall = self.wall
+        due = (
+            (job, tuple(at for at in owed if at <= wall)) for job, owed in read_backlog(session.state.ledger).items()
+        )
+        return {job: times for job, times in due if times}
+
+    def owe(self, job: str, times: Iterable[EpochSeconds]) -> bool:
+        """Add occurrences of an open gap to the backlog. Return False if it has no room, or the term has ended.
+
+        The caller vouches that they have never started.
+        """
+        if (session := self.open_session) is None:
+            return False
+        self.wake()
+        return session.gaps.owe(job, times, session.state.ledger)
+
+    def skip_owed(self, job: str, at: EpochSeconds, reason: Reason, detail: str = "") -> None:
+        """Take an occurrence out of the backlog by logging a skip. It stays in ``backlog`` until that is written."""
+        if (session := self.open_session) is not None:
+            session.gaps.skip(job, at, reason, detail)
+            self.wake()
+
+    # -- duties -------------------------------------------------------------------------------------------------------
+
+    def add_duty(self, key: str, value: Mapping[str, Json]) -> None:
+        """Put something that this daemon owes into the log, so that the next leader inherits it if the daemon is lost.
+
+        ``key`` is unique and begins with a word for its kind. The value is small and never changes. A duty that is
+        added before its run's end is logged reaches the log no later than that end. Without a log, nothing happens.
+        """
+        if self._cluster.claims is not None or self.session is not None:
+            self.runs.duties.add(key, dict(value))
+            self.wake()
+
+    def finish_duty(self, key: str) -> None:
+        """End a duty that this daemon has added or inherited. Other keys are ignored."""
+        if self.runs.duties.finish(key):
+            self.wake()
+
+    def release_duty(self, key: str) -> None:
+        """Leave a duty to the next leader at once. A daemon that exits releases all its duties."""
+        self.runs.duties.release(key)
+        self.wake()
+
+    # -- claimed runs -------------------------------------------------------------------------------------------------
+
+    def is_claimed(self, run_id: str) -> bool:
+        """Return True if this active run has a claim in the log."""
+        return run_id in self.runs.running
+
+    def adopt(self, run_id: str) -> None:
+        """Answer for a run that another process claimed, until it has a history row."""
+        self.runs.begin(run_id)
+
+    def confirm(self, run_id: str) -> None:
+        """Log that an engine has confirmed the start of a claimed run."""
+        self.runs.confirmed[run_id] = self.boot
+        if len(self.runs.confirmed) == 1:
+            self.wake()
+
+    def on_started(self, job: Job, run: LiveRun) -> None:
+        if self.session is not None and self.pending.record_spawn(self.session, run.key.run_id, self._clock.now()):
+            self.wake()
+
+    def on_recorded(self, record: RunRecord) -> None:
+        run_id = record.key.run_id
+        if not self.is_claimed(run_id):
+            return
+        if self.session is None:
+            self.runs.end(run_id, RunResult.from_record(record))
+        elif self.pending.record_end(self.session, run_id, RunResult.from_record(record)):
+            self.wake()
+
+    def on_left(self, job: Job, key: RunKey) -> None:
+        self.runs.running.pop(key.run_id, None)
+        self.wake()
+
+    @property
+    def boot(self) -> float:
+        """The time on the boot clock."""
+        return self._clock.now().boot

@@ -1,0 +1,77 @@
+"""Passes what happens in the claim log to the journal, the metrics and the daemon's log."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from types import MappingProxyType
+from typing import Final
+
+from cronstable.engine.claims.abandoned import AbandonedClaims
+from cronstable.engine.claims.rules.types import Skip
+from cronstable.engine.gate.gate import Gate
+from cronstable.engine.journal.journal import Journal
+from cronstable.model.clock import Clock, EpochSeconds, Seconds
+from cronstable.model.decision import Decision, Reason, Verdict
+from cronstable.model.occurrence import format_scheduled_at
+from cronstable.model.runs import Outcome, RunKey, RunRecord
+
+LOG_INTERVAL: Final[Seconds] = 60.0
+"""The shortest time between two warnings of the same kind."""
+
+
+class ClaimReports:
+    """Implements the log writer's ``Reports``."""
+
+    def __init__(
+        self,
+        *,
+        gate: Gate,
+        journal: Journal,
+        abandoned: AbandonedClaims,
+        on_append: Callable[[Seconds, str], None],
+        clock: Clock,
+        log: logging.Logger,
+    ) -> None:
+        self._gate = gate
+        self._journal = journal
+        self._abandoned = abandoned
+        self._on_append = on_append
+        self._clock = clock
+        self._log = log
+        self._warned_at: dict[str, float] = {}
+
+    def record(self, name: str, at: EpochSeconds, decision: Decision) -> None:
+        # A claim is retried while the log is full. Record the deferral only once.
+        before = self._journal.decisions.get(name, at) if decision.verdict is Verdict.DEFER else None
+        if before is None or before.decision.reason is not decision.reason:
+            self._record(name, at, decision, provisional=False)
+
+    def record_skip(self, skip: Skip) -> None:
+        if skip.reason == Reason.CLAIMED_NOT_STARTED:
+            due = format_scheduled_at(skip.at)
+            self._log.warning("job %s: %s was claimed and is not known to have started", skip.job, due)
+        # A provisional decision adds no second history row.
+        has_row = self._abandoned.take_recorded(skip) or skip.reason == Reason.RETRY_SETTLED
+        evidence = MappingProxyType({"detail": skip.detail} if skip.detail else {})
+        decision = Decision(Verdict.SKIP, Reason(skip.reason), evidence)
+        self._record(skip.job, skip.at, decision, provisional=has_row, rerun=skip.attempt)
+        if skip.reason == Reason.DISABLED and skip.job not in self._gate.jobs:
+            # A removed job has no decisions, but its history is kept.
+            key, now = RunKey("", skip.job, skip.at, skip.attempt), self._clock.now().wall
+            self._journal.add_row(RunRecord(key, Outcome.SKIPPED, None, None, now, None, None, Reason.DISABLED.value))
+
+    def record_append(self, seconds: Seconds, result: str) -> None:
+        self._on_append(seconds, result)
+
+    def warn(self, kind: str, text: str) -> None:
+        boot = self._clock.now().boot
+        if boot - self._warned_at.get(kind, -LOG_INTERVAL) >= LOG_INTERVAL:
+            self._warned_at = {each: at for each, at in self._warned_at.items() if boot - at < LOG_INTERVAL}
+            self._warned_at[kind] = boot
+            self._log.warning("cluster: %s", text)
+
+    def _record(self, name: str, at: EpochSeconds, decision: Decision, *, provisional: bool, rerun: int = 0) -> None:
+        job = self._gate.jobs.get(name)
+        if job is not None:
+            self._journal.record(job, at, decision, provisional=provisional, rerun=rerun)

@@ -1,0 +1,152 @@
+"""Keeps a wrong clock from doing lasting harm to the claim log. See the rule ``clocks`` in docs/design/claims.md."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+from msgspec import Struct, to_builtins
+from msgspec.structs import replace
+
+from cronstable.engine.claims.rules.metadata import EARLY, IDLE, UNKNOWN, read_memo, read_unknown
+from cronstable.engine.claims.rules.types import ClaimState, EarlyRange, Ledger
+from cronstable.model.clock import EpochSeconds, Instant, Seconds
+from cronstable.model.job import Json
+
+CLOCK_TOLERANCE: Final = 5
+"""Seconds by which the clocks of two nodes may differ when a new log is created."""
+MAX_BEHIND_FLOOR: Final = 2 * CLOCK_TOLERANCE
+"""Seconds that a leader's clock may trail the floor before it resigns. A new log's floor is ahead of every clock."""
+MAX_CLOCK_LEAD: Final = 60
+"""Seconds by which a leader's clock may be ahead of the store's. Beyond that, the leader uses the store's clock."""
+FAR_AHEAD: Final = MAX_CLOCK_LEAD + MAX_BEHIND_FLOOR
+IDLE_RANGES_KEPT: Final = 4
+JOBS_PER_IDLE_RANGE: Final = 10
+EARLY_RANGES_KEPT: Final = 64
+NEW_LOG_TRUSTED_AFTER: Final[Seconds] = 86_400.0
+"""The age from which a log is never rewound to a time before its creation."""
+
+
+class IdleRange(Struct, frozen=True, array_like=True):
+    """Times in (after, until] for which the log has started nothing, except for ``jobs`` from the given times on."""
+
+    after: EpochSeconds
+    until: EpochSeconds
+    jobs: dict[str, EpochSeconds] = {}
+
+
+class Rewind(Struct, frozen=True):
+    """The content of the record that takes back what a fast clock has done to the log."""
+
+    floor: EpochSeconds
+    through: EpochSeconds
+    memos: dict[str, Json]
+
+
+def estimate_store_time(state: ClaimState, now: Instant) -> float | None:
+    """Return what the store's clock shows now, or None if the store has not told it."""
+    return None if state.store_clock is None else state.store_clock.wall + now.boot - state.store_clock.boot
+
+
+def record_store_time(state: ClaimState, at: float | None, now: Instant) -> ClaimState:
+    """Record a reading of the store's clock. None and 0 come from a store without a clock."""
+    return replace(state, store_clock=Instant(at, now.boot)) if at else state
+
+
+def measure_lead(state: ClaimState, now: Instant) -> Seconds | None:
+    """Return by how much this node's clock is ahead of the store's, or None if that is tolerated."""
+    store = estimate_store_time(state, now)
+    return now.wall - store if store is not None and now.wall > store + MAX_CLOCK_LEAD else None
+
+
+def correct(state: ClaimState, now: Instant) -> Instant:
+    """Return the time by which occurrences are decided: the store's, if this node's clock is far ahead of it."""
+    lead = measure_lead(state, now)
+    return now if lead is None else Instant(now.wall - lead, now.boot)
+
+
+def measure_lag(ledger: Ledger, now: Instant) -> Seconds | None:
+    """Return by how much the clock is behind the log, or None if that is too little to give up the lease."""
+    is_behind = now.wall < ledger.floor - MAX_BEHIND_FLOOR or now.wall < ledger.through - FAR_AHEAD
+    return ledger.decided - now.wall if is_behind else None
+
+
+def is_far_ahead(ledger: Ledger, wall: float) -> bool:
+    """Return True if the log has decided on times that no tolerated clock can have reached."""
+    return ledger.reach > wall + FAR_AHEAD
+
+
+def add_idle_range(before: Iterable[IdleRange], new: IdleRange) -> Json:
+    """Return the memo of the idle ranges, with ``new`` as the last."""
+    if len(new.jobs) > JOBS_PER_IDLE_RANGE:
+        new = IdleRange(new.after, min(new.jobs.values()) - 1)
+    value: Json = to_builtins([*(old for old in before if old.until <= new.after), new][-IDLE_RANGES_KEPT:])
+    return value
+
+
+def read_idle_ranges(ledger: Ledger) -> list[IdleRange]:
+    """Return the idle ranges of the log, oldest first."""
+    return read_memo(ledger, IDLE, list[IdleRange]) or []
+
+
+def plan_rewind(state: ClaimState, now: Instant) -> Rewind | None:
+    """Return how to repair a log that is far ahead of both clocks, or None if that is not needed or not safe.
+
+    The floor may go back only into an idle range. The times that were really decided become early ranges.
+    """
+    ledger, store = state.ledger, estimate_store_time(state, now) or now.wall
+    if not is_far_ahead(ledger, max(now.wall, store)) or store > now.wall + MAX_CLOCK_LEAD:
+        return None
+    idle, floor, through = read_idle_ranges(ledger), ledger.floor, ledger.through
+    early = [each for each in ledger.early if each.until > now.wall]
+    if measure_lag(ledger, now) is not None:
+        ahead = [each for each in idle if each.until > now.wall]
+        if not ahead or ahead[0].after > now.wall:
+            return None
+        if ahead[0].after:
+            floor = through = max(ahead[0].after, int(now.wall - state.window))
+        elif ledger.decided < ahead[0].until + NEW_LOG_TRUSTED_AFTER:
+            floor = through = int(now.wall) + CLOCK_TOLERANCE
+        else:
+            return None
+        early = [each for each in ledger.early if each.until > floor] + _list_decided(ahead, ledger.decided)
+        idle = [*idle[: -len(ahead)], replace(ahead[0], until=floor)]
+    early += _group([at for at in sorted(ledger.decisions) if at > now.wall + MAX_CLOCK_LEAD], state.window)
+    if len(early) > EARLY_RANGES_KEPT:
+        early.sort(key=lambda each: each.after)
+        rest = early[EARLY_RANGES_KEPT - 1 :]
+        early[EARLY_RANGES_KEPT - 1 :] = [EarlyRange(rest[0].after, max(each.until for each in rest))]
+    memos: dict[str, Json] = {EARLY: to_builtins(early) or None, IDLE: to_builtins(idle) or None}
+    if (unknown := read_unknown(ledger)) is not None and unknown[1] > floor:
+        memos[UNKNOWN] = [unknown[0], floor] if unknown[0] < floor else None
+    return Rewind(floor, through, memos)
+
+
+def find_blocking_lag(state: ClaimState, now: Instant) -> Seconds | None:
+    """Return by how much the clock is behind a log that cannot be rewound, or None if this node can lead."""
+    return None if plan_rewind(state, now) else measure_lag(state.ledger, now)
+
+
+def has_jumped(before: Instant, now: Instant) -> bool:
+    """Return True if the wall clock was set between two readings."""
+    return abs((now.wall - before.wall) - (now.boot - before.boot)) > CLOCK_TOLERANCE
+
+
+def _list_decided(idle: list[IdleRange], until: EpochSeconds) -> list[EarlyRange]:
+    """Return what lies between and after the ``idle`` ranges, and the exceptions inside them."""
+    ends = [*(each.after for each in idle[1:]), until]
+    between = [EarlyRange(each.until, end) for each, end in zip(idle, ends, strict=True) if end > each.until]
+    return between + [EarlyRange(at - 1, each.until, job) for each in idle for job, at in each.jobs.items()]
+
+
+def _group(times: list[EpochSeconds], spacing: Seconds) -> list[EarlyRange]:
+    ranges: list[EarlyRange] = []
+    for at in times:
+        after = ranges.pop().after if ranges and at - ranges[-1].until <= spacing else at - 1
+        ranges.append(EarlyRange(after, at))
+    return ranges
+
+
+def drop_passed_ranges(ledger: Ledger) -> Mapping[str, Json]:
+    """Return the change that removes the early ranges, once the floor covers them all."""
+    return {EARLY: None} if ledger.early and all(each.until <= ledger.floor for each in ledger.early) else {}

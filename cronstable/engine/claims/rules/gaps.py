@@ -1,0 +1,242 @@
+"""Finds the times at which nobody decided on occurrences, and keeps the backlog that ``onMissed`` makes of them.
+
+See the rules ``through`` and ``backlog`` in docs/design/claims.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from enum import Enum, auto
+from typing import Final, TypeAlias
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from cronstable.engine.claims.rules import clocks
+from cronstable.engine.claims.rules.metadata import BACKLOG, IDLE, UNKNOWN, list_owed, list_waits, measure, read_unknown
+from cronstable.engine.claims.rules.types import ClaimState, Ledger, Skip
+from cronstable.model.clock import EpochSeconds
+from cronstable.model.job import Json
+
+BACKLOG_BYTES: Final = 24 * 1024
+"""The room for the backlog in the log."""
+MAX_OWED_PER_JOB: Final = 300
+
+Range: TypeAlias = tuple[EpochSeconds, EpochSeconds]
+"""The times after the first, up to and including the second."""
+
+
+class GapKind(Enum):
+    """What the log knows about the occurrences in a gap."""
+
+    MISSED = auto()
+    """They were never claimed, and have left the catch-up window."""
+    UNKNOWN = auto()
+    """The log is new, damaged or rolled back, and cannot tell whether they ran."""
+    UNLISTED = auto()
+    """They were never claimed, but the log does not know whether their job was in force."""
+
+
+class Gap(Struct, frozen=True):
+    """A period whose occurrences the sweep will not decide.
+
+    It excludes ``after`` and includes ``until``. In a new log, ``after`` is 0.
+    """
+
+    kind: GapKind
+    after: EpochSeconds
+    until: EpochSeconds
+
+
+class Gaps:
+    """The open gaps of one term, and the changes to the backlog that are not logged yet."""
+
+    def __init__(self) -> None:
+        self.open: list[Gap] = []
+        self.growing: Gap | None = None
+        """The gap that a full log has opened. It grows for as long as the log stays full."""
+        self.settled_until: EpochSeconds = 0
+        """The end of the last closed gap. The log must soon say that everything up to it is decided."""
+        self.swept: EpochSeconds | None = None  # the last sweep has picked up all occurrences up to this time
+        self._waiting: EpochSeconds | None = None  # the oldest of those that were undecided
+        self._calm_until: EpochSeconds | None = 0  # nothing is due between the last sweep and this time
+        self._found_at: dict[EpochSeconds, int] = {}  # by the beginning of a gap: the last record before it was found
+        self._owed: dict[str, set[EpochSeconds]] = {}
+        self._skips: dict[tuple[str, EpochSeconds], Skip] = {}
+        self._memos: dict[str, Json] = {}
+        self._listed: tuple[Gap, int, dict[str, list[EpochSeconds]]] | None = None
+
+    # -- finding gaps
+
+    def begin_sweep(self, state: ClaimState, wall: float) -> None:
+        """Open a gap for the occurrences that have left the window since the last sweep."""
+        ledger, boundary = state.ledger, int(wall - state.window)
+        if self.swept is None:
+            self._open_inherited(state)
+        elif wall < self.swept - clocks.MAX_CLOCK_LEAD:
+            self._forget_future(boundary)
+        after = max(self.swept or 0, ledger.decided)
+        if after < boundary and self._calm_until is not None and self._calm_until < boundary:
+            if self.growing in self.open:
+                after = self.open.pop(self.open.index(self.growing)).after
+            self.open.append(Gap(GapKind.MISSED, after, boundary))
+            # A gap that keeps records from being trimmed must be settled at once.
+            made = (decision.at for jobs in ledger.decisions.values() for decision in jobs.values())
+            self.growing = self.open[-1] if state.full and max(made, default=0) <= after else None
+            self._found_at.setdefault(after, ledger.last)
+
+    def end_sweep(self, wall: float, waiting: EpochSeconds | None, next_at: EpochSeconds | None) -> None:
+        """Record the oldest occurrence that a sweep has picked up, and the first that was not due yet."""
+        self.swept, self._waiting, self._calm_until = int(wall), waiting, None if next_at is None else next_at - 1
+
+    def expect_any_time(self) -> None:
+        """Stop relying on the next due time, because the jobs have changed."""
+        self._calm_until = 0
+
+    def forget_waiting(self) -> None:
+        """Let the occurrences that the last sweep picked up fall into a gap, if they leave the window."""
+        if self.swept is not None and self._waiting is not None:
+            self.swept, self._waiting, self._calm_until = min(self.swept, self._waiting - 1), None, 0
+
+    def _open_inherited(self, state: ClaimState) -> None:
+        if (unknown := read_unknown(state.ledger)) is not None:
+            self.open.append(Gap(GapKind.UNKNOWN, *unknown))
+        if (known := state.known) is not None and (known.unsure or known.added) and known.latest > state.ledger.decided:
+            self.open.append(Gap(GapKind.UNLISTED, state.ledger.decided, known.latest))
+
+    def _forget_future(self, boundary: EpochSeconds) -> None:
+        """Cut the gaps that a fast clock has opened, after its correction."""
+        cut = (replace(gap, until=min(gap.until, boundary)) for gap in self.open)
+        self.open = [gap for gap in cut if gap.after < gap.until]
+        self.settled_until = min(self.settled_until, boundary)
+        self._calm_until = 0
+
+    def compute_through(self, store_time: float | None) -> EpochSeconds:
+        """Return the time up to which every occurrence has its fate. It is not ahead of the store's clock."""
+        through = self.swept or 0
+        if store_time is not None:
+            through = min(through, max(int(store_time), self.settled_until))
+        # The log keeps an unknown gap as a memo, but must keep listing what is caught up in it.
+        limits = [gap.until if gap.kind is GapKind.UNKNOWN else gap.after for gap in self.open]
+        return min([through, *limits] if self._waiting is None else [through, *limits, self._waiting - 1])
+
+    # -- settling them
+
+    def list_ranges(self, gap: Gap, job: str, state: ClaimState, ran: Iterable[Range]) -> list[Range]:
+        """Return the parts of ``gap`` in which ``job`` was in force and has no decision. ``ran`` is left out too."""
+        known, ledger = state.known, state.ledger
+        if known is None:
+            return []
+        after, until, since = gap.after, gap.until, known.since.get_since(job)
+        if gap.kind is GapKind.UNLISTED:
+            after = after if job in known.unsure else max(after, known.added.get(job, until))
+            until = min(until, since)
+        elif gap.after and not (gap.kind is GapKind.UNKNOWN and job in known.unsure):
+            after = max(after, since)
+        return self.list_undecided(gap, job, (after, until), ledger, ran) if after < until else []
+
+    def list_undecided(self, gap: Gap, job: str, part: Range, ledger: Ledger, ran: Iterable[Range]) -> list[Range]:
+        """Return the times in a ``part`` of ``gap`` at which ``job`` has no decision, no backlog and has not run."""
+        times = (*self._index(gap, ledger).get(job, ()), *list_owed(ledger, job), *self._owed.get(job, ()))
+        times += tuple(wait.at for wait in list_waits(ledger, job))
+        early = ((each.after, each.until) for each in ledger.early if each.job in (None, job))
+        return subtract(part, (*((at - 1, at) for at in times), *early, *ran))
+
+    def _index(self, gap: Gap, ledger: Ledger) -> Mapping[str, list[EpochSeconds]]:
+        """Return the times in ``gap`` that the log lists, by job."""
+        if self._listed is None or self._listed[:2] != (gap, ledger.last):
+            listed: dict[str, list[EpochSeconds]] = {}
+            for at, jobs in ledger.decisions.items():
+                for job in jobs if gap.after < at <= gap.until else ():
+                    listed.setdefault(job, []).append(at)
+            self._listed = (gap, ledger.last, listed)
+        return self._listed[2]
+
+    def close(self, gap: Gap, ledger: Ledger) -> None:
+        """Record that all occurrences in ``gap`` have a row or are in the backlog."""
+        if gap not in self.open:
+            return
+        self.open.remove(gap)
+        if gap.kind is GapKind.UNKNOWN:
+            self._memos[UNKNOWN] = None
+            return
+        self.settled_until = max(self.settled_until, gap.until)
+        found_at = self._found_at.pop(gap.after, ledger.last)
+        if gap.kind is GapKind.MISSED and (idle := self._describe_idle(gap, ledger, found_at)) is not None:
+            self._memos[IDLE] = clocks.add_idle_range(clocks.read_idle_ranges(ledger), idle)
+
+    def _describe_idle(self, gap: Gap, ledger: Ledger, found_at: int) -> clocks.IdleRange | None:
+        """Return the part of a gap that the floor may go back into, or None if the gap is short."""
+        after, first = gap.after, dict[str, EpochSeconds]()
+        backlog = read_backlog(ledger)
+        for job, times in (*self._index(gap, ledger).items(), *backlog.items(), *self._owed.items()):
+            for at in (at for at in times if gap.after < at <= gap.until):
+                decision = ledger.get_decision(job, at)
+                if decision is not None and decision.number <= found_at:
+                    after = max(after, at)
+                else:
+                    first[job] = min(at, first.get(job, at))
+        return clocks.IdleRange(after, gap.until, first) if gap.until - after > clocks.MAX_BEHIND_FLOOR else None
+
+    # -- the backlog
+
+    def owe(self, job: str, times: Iterable[EpochSeconds], ledger: Ledger) -> bool:
+        """Add occurrences to the backlog. Return False, and add nothing, if it has no room for them."""
+        owed = {*self._owed.get(job, ()), *times}
+        used = sum(memo.size for key, memo in ledger.memos.items() if key.startswith(BACKLOG))
+        used += sum(measure(BACKLOG + name, [*each]) for name, each in {**self._owed, job: owed}.items())
+        if used > BACKLOG_BYTES or len(owed.union(list_owed(ledger, job))) > MAX_OWED_PER_JOB:
+            return False
+        self._owed[job] = owed
+        return True
+
+    def skip(self, job: str, at: EpochSeconds, reason: str, detail: str = "") -> None:
+        """Take an occurrence out of the backlog by logging a skip."""
+        self._skips[job, at] = Skip(job, at, reason, detail)
+
+    def covers(self, job: str, at: EpochSeconds, ledger: Ledger) -> bool:
+        """Return True if an occurrence is in the backlog, or has no decision and lies in an open gap."""
+        is_in_gap = any(gap.after < at <= gap.until for gap in self.open) and ledger.get_decision(job, at) is None
+        return is_in_gap or at in self._list_all(job, ledger)
+
+    def plan_changes(self, ledger: Ledger) -> tuple[dict[str, Json], tuple[Skip, ...]]:
+        """Return the memos and the skips that are not logged yet."""
+        memos = self._memos = {
+            key: value
+            for key, value in self._memos.items()
+            if value != (ledger.memos[key].value if key in ledger.memos else None)
+        }
+        if not (self._owed or self._skips):
+            return dict(memos), ()
+        unlogged = (
+            (job, {at for at in times.difference(list_owed(ledger, job)) if ledger.get_decision(job, at) is None})
+            for job, times in self._owed.items()
+        )
+        self._owed = {job: times for job, times in unlogged if times}
+        self._skips = {key: skip for key, skip in self._skips.items() if skip.at in self._list_all(skip.job, ledger)}
+        backlog: dict[str, Json] = {BACKLOG + job: [*sorted(self._list_all(job, ledger))] for job in self._owed}
+        # A gap counts as closed only together with the backlog that it leaves.
+        return backlog | memos, tuple(self._skips.values())
+
+    def _list_all(self, job: str, ledger: Ledger) -> set[EpochSeconds]:
+        return {*list_owed(ledger, job), *self._owed.get(job, ())}
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether there is no open gap and nothing to log."""
+        return not (self.open or self._owed or self._skips or self._memos)
+
+
+def read_backlog(ledger: Ledger) -> dict[str, tuple[EpochSeconds, ...]]:
+    """Return the logged backlog: the occurrences that are still to be caught up, by job, oldest first."""
+    jobs = (key.removeprefix(BACKLOG) for key in ledger.memos if key.startswith(BACKLOG))
+    return {job: list_owed(ledger, job) for job in jobs}
+
+
+def subtract(whole: Range, holes: Iterable[Range]) -> list[Range]:
+    """Return the parts of ``whole`` that are in none of the ``holes``, in order."""
+    (after, until), parts = whole, []
+    for start, end in sorted(holes):
+        parts.append((after, min(start, until)))
+        after = max(after, end)
+    return [part for part in (*parts, (after, until)) if part[0] < part[1]]

@@ -1,0 +1,123 @@
+"""Tracks each claim in the log until its run has ended. See docs/design/interrupted-runs.md."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+from msgspec.structs import replace
+
+from cronstable.engine.claims.rules.metadata import MEMO_BYTES_PER_APPEND, measure, take_fitting
+from cronstable.engine.claims.rules.types import (
+    CLAIMS_PER_APPEND,
+    ClaimSet,
+    Ledger,
+    OpenClaim,
+    Record,
+    RunChanges,
+    RunKind,
+    Start,
+    SweepResult,
+)
+
+MIN_MEMO_ROOM: Final = 2048
+
+
+def pack(claims: Mapping[str, OpenClaim], run_ids: Iterable[str]) -> ClaimSet:
+    """Return the stored form of those ``run_ids`` that are among the open ``claims``."""
+    masks: dict[int, int] = {}
+    for claim in (claims[run] for run in run_ids if run in claims):
+        masks[claim.number] = masks.get(claim.number, 0) | 1 << claim.index
+    return tuple(sorted(masks.items()))
+
+
+def unpack(claims: Mapping[str, OpenClaim], packed: ClaimSet) -> set[str]:
+    """Return the run ids of the open ``claims`` that are in ``packed``."""
+    masks = dict(packed)
+    return {run for run, claim in claims.items() if masks.get(claim.number, 0) >> claim.index & 1} if masks else set()
+
+
+def compute_memo_room(chunk: int) -> int:
+    """Return the bytes of memos in a record that may hold ``chunk`` claims."""
+    return max(MIN_MEMO_ROOM, MEMO_BYTES_PER_APPEND * chunk // CLAIMS_PER_APPEND)
+
+
+def describe_changes(
+    claims: Mapping[str, OpenClaim], wants: SweepResult, starts: Iterable[Start], chunk: int
+) -> RunChanges:
+    """Return the changes for a record that claims ``starts``."""
+    kinds = tuple(_classify(start, wants) for start in starts)
+    draining = (run for run in wants.draining if run in claims and not claims[run].draining)
+    confirmed = (run for run in wants.confirmed if run in claims and not claims[run].confirmed)
+    memos = take_fitting(wants.memos, compute_memo_room(chunk))
+    # Neither a run's end nor the end of a gap may reach the log before the memos that follow from it.
+    is_whole = len(memos) == len(wants.memos)
+    return RunChanges(
+        ended=pack(claims, wants.ended) if is_whole else (),
+        draining=pack(claims, draining),
+        kinds=kinds if any(kinds) else (),
+        confirmed=pack(claims, confirmed),
+        memos=memos,
+        through=(wants.through or 0) if is_whole else 0,
+    )
+
+
+def _classify(start: Start, wants: SweepResult) -> RunKind:
+    if start.job not in wants.durable:
+        return RunKind.LOCAL
+    return RunKind.LATE if start.late else RunKind.ON_TIME
+
+
+def _apply_flags(before: Mapping[str, OpenClaim], changes: RunChanges) -> dict[str, OpenClaim]:
+    claims = dict(before)
+    for run in unpack(before, changes.draining):
+        claims[run] = replace(claims[run], draining=True)
+    for run in unpack(before, changes.confirmed):
+        claims[run] = replace(claims[run], confirmed=True)
+    return claims
+
+
+def apply_record(before: Mapping[str, OpenClaim], number: int, record: Record) -> dict[str, OpenClaim]:
+    """Return the open claims after record ``number``, by run id."""
+    head, changes = record.head, record.changes
+    if changes is None:
+        # The writer is an older version. It logs no ends, so a missing end proves nothing.
+        return {}
+    claims = _apply_flags(before, changes)
+    for index, run in enumerate(sorted(changes.carried), len(record.starts)):
+        claims[run] = replace(changes.carried[run], number=number, index=index)
+    for run in claims.keys() & record.spawned:
+        claim = claims[run]
+        # A successor logs a start long after it happened. The time of the claim is closer then.
+        claims[run] = replace(claim, started=True, since=head.at if head.node == claim.node else claim.since)
+    for run in unpack(before, changes.ended):
+        del claims[run]
+    decided = {(start.job, start.at) for start in record.starts} | {(skip.job, skip.at) for skip in record.skips}
+    claims = {run: claim for run, claim in claims.items() if (claim.job, claim.at) not in decided}
+    kinds = dict(enumerate(changes.kinds))
+    for index, start in enumerate(record.starts):
+        claims[record.derive_run_id(index)] = OpenClaim(
+            start.job, start.at, start.attempt, head.node, head.at, number, index, kind=kinds.get(index, RunKind.LOCAL)
+        )
+    return claims
+
+
+def keep_readable(ledger: Ledger, record: Record, *, is_full: bool, chunk: int = CLAIMS_PER_APPEND) -> Record:
+    """Return ``record`` with copies of the open claims and memos whose own records it allows to be trimmed.
+
+    If the copies do not all fit, trimming waits for later records. A full log is trimmed regardless.
+    """
+    head, changes = record.head, record.changes or RunChanges()
+    ended = unpack(ledger.open, changes.ended)
+    old = sorted((c.number, run) for run, c in ledger.open.items() if c.number < head.low and run not in ended)
+    if len(old) > chunk and not is_full:
+        head = replace(head, low=min(head.low, max(ledger.low, old[chunk][0])))
+    # A reader that starts at this record cannot resolve the old positions, so each copy must be complete.
+    claims = _apply_flags(ledger.open, changes)
+    carried = {run: claims[run] for _, run in old[:chunk]}
+    due = sorted((m.number, key) for key, m in ledger.memos.items() if m.number < head.low and key not in changes.memos)
+    room = compute_memo_room(chunk) - sum(measure(key, value) for key, value in changes.memos.items())
+    copies = take_fitting({key: ledger.memos[key].value for _, key in due}, room)
+    if len(copies) < len(due) and not is_full:
+        head = replace(head, low=min(head.low, max(ledger.low, due[len(copies)][0])))
+    return replace(record, head=head, changes=replace(changes, carried=carried, memos=copies | changes.memos))

@@ -1,0 +1,41 @@
+"""Keeps the cluster's pause book in the claim log, as one memo for each change."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec import to_builtins
+
+from cronstable.engine.claims.rules.metadata import MEMO_BYTES_PER_NOTE, read_memo, take_fitting
+from cronstable.engine.claims.rules.types import ClaimState, Ledger
+from cronstable.engine.gate.rules.pause_set import Book, applies_to
+from cronstable.engine.gate.rules.pauses import Change
+from cronstable.model.job import Json
+
+PAUSE: Final = "pause/"
+"""Begins the key of a memo that holds a pause or a resume."""
+FLOOR: Final = "pause-floor"
+
+
+def read_book(ledger: Ledger) -> Book:
+    """Return the book that the log holds."""
+    changes = (read_memo(ledger, key, Change) for key in ledger.memos if key.startswith(PAUSE))
+    return Book(tuple(change for change in changes if change and change.id), read_memo(ledger, FLOOR, float) or 0.0)
+
+
+def plan_changes(ledger: Ledger, book: Book) -> dict[str, Json]:
+    """Return the next changes to the memos. Removals come last, so that the log never lacks a change in force."""
+    wanted = {PAUSE + change.id: change for change in book.changes}
+    changes: dict[str, Json] = {key: to_builtins(change) for key, change in wanted.items() if key not in ledger.memos}
+    if book.floor > (read_memo(ledger, FLOOR, float) or 0.0):
+        changes[FLOOR] = book.floor
+    changes |= {key: None for key in ledger.memos if key.startswith(PAUSE) and key not in wanted}
+    return take_fitting(changes, MEMO_BYTES_PER_NOTE)
+
+
+def is_confirmed(state: ClaimState, change: Change) -> bool:
+    """Return True if the log holds ``change``, and no run that it forbids is past its last check but not started."""
+    if PAUSE + change.id not in state.ledger.memos:
+        return False
+    starting = (state.ledger.open[run].job for run in state.spawning if run in state.ledger.open)
+    return change.pause is None or not any(applies_to(change, job) for job in starting)

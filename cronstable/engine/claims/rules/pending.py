@@ -1,0 +1,457 @@
+"""Connects the scheduler to the claim log, and the claim log to the launcher.
+
+This module decides whether a claim may be launched and what is logged if it is not. ``ClaimLauncher`` and
+``LogWriter`` do the launching, waiting and writing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
+from types import MappingProxyType
+from typing import Final, TypeAlias
+
+from msgspec import Struct, structs
+
+from cronstable.engine.claims.rules import log as claim_log
+from cronstable.engine.claims.rules import sweep
+from cronstable.engine.claims.rules.gaps import Range
+from cronstable.engine.claims.rules.handover_notes import RunResult
+from cronstable.engine.claims.rules.metadata import read_unknown
+from cronstable.engine.claims.rules.session import Session
+from cronstable.engine.claims.rules.sweep import CatchUpRules, LocalChecks, is_claimable
+from cronstable.engine.claims.rules.types import (
+    CLAIMS_PER_APPEND,
+    IDS_PER_APPEND,
+    Claim,
+    Dropped,
+    KnownSince,
+    Ledger,
+    Phase,
+    Skip,
+    Spawned,
+    Start,
+    SweepResult,
+    WaitingInLauncher,
+)
+from cronstable.model.attempt import Attempt, Cause
+from cronstable.model.clock import EpochSeconds, Instant, Seconds
+from cronstable.model.decision import Decision, Reason, Verdict
+from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, Job
+
+LAUNCH_BATCH_SIZE: Final = 16
+"""Maximum number of claims that are launched at the same time."""
+LAUNCH_TIMEOUT: Final[Seconds] = 1.0
+"""Seconds that a slow launch may delay the next batch of claims."""
+
+UNCLAIMED_RANGES_KEPT: Final = 32
+
+PERMANENT_REFUSALS: Final = frozenset(
+    {Reason.DISABLED, Reason.PAUSED, Reason.LAST_NOT_SUCCEEDED, Reason.STORE_UNAVAILABLE}
+)
+"""Reasons for refusing a spawn that skip the claim. Any other reason only defers it."""
+
+ClaimKey: TypeAlias = tuple[str, EpochSeconds, int]
+"""Job name, scheduled time and attempt number."""
+
+
+class LocalFacts(Struct, frozen=True):
+    """Callbacks through which the sweep reads the state of this daemon."""
+
+    occupied: Callable[[str], bool]  # whether a run of the job is active or queued here
+    paused: Callable[[Job, EpochSeconds], bool]  # whether the scheduled time is in a pause
+    held: Callable[[str], bool]  # whether the job waits for the takeover of its last run
+    has_rules: Callable[[str], bool]  # whether an admission rule applies to the job
+    admit: Callable[[], None]  # lets those rules decide on the session's `waits`
+    has_room: Callable[[str, Sequence[str]], bool]  # whether the job's pools have room here, beside those jobs
+
+
+class PendingClaims:
+    """Tracks the due occurrences, requested attempts and launches of this process, across restarts of the election.
+
+    The sweep finds due occurrences by itself. A retry or a missed occurrence is claimed only on request.
+    """
+
+    def __init__(self) -> None:
+        # Dicts serve as ordered sets, so that results do not depend on string hashing.
+        self._due: dict[tuple[str, EpochSeconds], None] = {}
+        self._unclaimed: dict[str, list[Range]] = {}
+        self._requested: dict[ClaimKey, Attempt] = {}
+        self._called_off: set[ClaimKey] = set()  # retries whose append was unanswered when their sequence ended
+        self._launching: dict[str, None] = {}
+        self._forgotten_until = 0
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether no occurrence, request or launch is outstanding."""
+        return not (self._due or self._requested or self._launching)
+
+    # -- attempts -----------------------------------------------------------------------------------------------------
+
+    def register_due(self, job: Job, at: EpochSeconds, *, quorate: bool) -> bool:
+        """Register an occurrence that the gate allows. Return True if it must be claimed before it starts."""
+        if should_start_unclaimed(job, quorate=quorate):
+            self._remember_unclaimed(job, at)
+            return False
+        self._due[(job.name, at)] = None
+        return True
+
+    def request(self, session: Session, attempt: Attempt, at: EpochSeconds, now: Instant) -> None:
+        """Queue a retry or a missed occurrence for the next append, or for launch if it is already claimed."""
+        key = (attempt.job.name, at, attempt.number)
+        self._requested[key] = attempt
+        self._called_off.discard(key)
+        session.swept_at = float("-inf")
+        for claim in session.state.pending:
+            if make_claim_key(claim.start) == key and claim.run_id not in self._launching:
+                session.feed(WaitingInLauncher(claim.run_id, waits=False), now)
+
+    def forget_retries(self, session: Session | None, job: str, now: Instant) -> None:
+        """Cancel the requested retries of ``job``. Those already claimed are logged as skipped."""
+        for key in self._list_requested(Cause.RETRY):
+            if key[0] == job:
+                del self._requested[key]
+        if session is None:
+            return
+        unanswered = session.state.pending_append
+        sent = set() if unanswered is None else {make_claim_key(start) for start in unanswered.record.starts}
+        self._called_off = {key for key in sent if key[0] == job or key in self._called_off}
+        for claim in session.state.pending:
+            if claim.start.job == job and is_retry(claim.start) and claim.run_id not in self._launching:
+                session.feed(Dropped(claim.run_id, Reason.RETRY_SETTLED), now)
+
+    def withdraw_all(self, session: Session | None) -> list[Attempt]:
+        """Remove and return the requested attempts that are not launching, when a term ends."""
+        return [self._requested.pop(key) for key in tuple(self._requested) if not self._is_launching(session, key)]
+
+    def withdraw(self, start: Start) -> Attempt | None:
+        """Remove and return the attempt that requested ``start``, if there is one."""
+        return self._requested.pop(make_claim_key(start), None)
+
+    def withdraw_missed(self, start: Start) -> Attempt | None:
+        """Like ``withdraw``, but leave a retry in place."""
+        return None if is_retry(start) else self.withdraw(start)
+
+    def is_requested(self, start: Start) -> bool:
+        """Return True if an attempt waits for ``start``."""
+        return make_claim_key(start) in self._requested
+
+    def _list_requested(self, cause: Cause) -> list[ClaimKey]:
+        return [key for key, attempt in self._requested.items() if attempt.cause is cause]
+
+    def _is_launching(self, session: Session | None, key: ClaimKey) -> bool:
+        """Return True if the claim was passed to the launcher and is not spawned yet."""
+        pending = session.state.pending if session is not None else ()
+        return any(make_claim_key(claim.start) == key and claim.run_id in self._launching for claim in pending)
+
+    def record_skips(self, skips: Iterable[Skip]) -> list[Skip]:
+        """Stop tracking occurrences that were logged as skipped. Return the skips to show in the decision history."""
+        reported = []
+        for skip in skips:
+            self._due.pop((skip.job, skip.at), None)
+            if skip.reason != Reason.STARTED_UNCLAIMED:
+                reported.append(skip)
+        return reported
+
+    def forget_old(self, since: float) -> None:
+        """Stop tracking occurrences scheduled at or before ``since``."""
+        if int(since) != self._forgotten_until:
+            self._forgotten_until = int(since)
+            self._due = {due: None for due in self._due if due[1] > since}
+
+    # -- claiming -----------------------------------------------------------------------------------------------------
+
+    def plan_append(self, session: Session, facts: LocalFacts, now: Instant) -> SweepResult:
+        """Return the starts and skips for the next append, sweeping again if the last result is stale or used up."""
+        term, now = session.state.term, session.correct(now)
+        if term is None or term.phase is not Phase.OPEN or session.state.pending_append is not None:
+            return SweepResult()
+        if claim_log.list_unspawned(session.state):
+            return SweepResult()
+        left, next_at = session.left, session.horizon.next_at
+        stale = now.boot >= session.swept_at + session.sweep_interval or (next_at is not None and next_at <= now.wall)
+        if not (left.starts or left.skips):
+            # A sweep reads all due jobs. One for each `limit` would make a long backlog take quadratic time.
+            left = structs.replace(left, starts=left.later[: session.limit], later=left.later[session.limit :])
+        if stale or not (left.starts or left.skips):
+            left = self._sweep(session, facts, now, term.opened_at)
+            session.swept_at = now.boot
+        left = structs.replace(left, spawned=session.handover.started_runs, settled=session.handover.is_settled)
+        rest = session.left = SweepResult(
+            left.starts[CLAIMS_PER_APPEND:], left.skips[IDS_PER_APPEND:], left.waiting, left.rerun, later=left.later
+        )
+        wants = structs.replace(
+            left,
+            starts=left.starts[:CLAIMS_PER_APPEND],
+            skips=left.skips[:IDS_PER_APPEND],
+            waiting=_find_oldest(rest, session.state.ledger),
+            durable=session.durable,
+            expired=session.find_expired(now.wall),
+        )
+
+        def is_busy(name: str) -> bool:
+            if session.jobs[name].options.concurrency_policy is ConcurrencyPolicy.ALLOW:
+                return False
+            is_due = any(start.job == name for start in left.starts)
+            return is_due or facts.occupied(name) or facts.held(name) or session.handover.runs_elsewhere(name, now.boot)
+
+        reruns: list[str] = []
+
+        def take_room(name: str) -> bool:
+            if fits := facts.has_room(name, reruns):
+                reruns.append(name)
+            return fits
+
+        return session.runs.extend_plan(
+            session.add_progress(wants, now), session.state, session.handover, is_busy, take_room, now.boot
+        )
+
+    def _sweep(self, session: Session, facts: LocalFacts, now: Instant, opened_at: float) -> SweepResult:
+        jobs = session.jobs
+
+        def is_blocked(name: str) -> bool:
+            forbids = jobs[name].options.concurrency_policy is ConcurrencyPolicy.FORBID
+            return (forbids and facts.occupied(name)) or session.handover.is_blocked(jobs[name], now.boot)
+
+        local = LocalChecks(
+            paused=lambda name, at: facts.paused(jobs[name], at),
+            blocked=lambda name: not facts.held(name) and is_blocked(name),
+            waits=lambda name: facts.held(name) or session.handover.is_awaiting_cancel(jobs[name], now.boot),
+            started=lambda name, at: self._has_run_unclaimed(name, at),
+            has_rules=facts.has_rules,
+            is_waiting=session.waits.has,
+        )
+        rules = CatchUpRules(session.mode, session.limit, session.rerun)
+        state, horizon = session.state, session.horizon
+        known = KnownSince() if state.known is None else state.known.since
+        session.begin_sweep(now)
+        wants = sweep.sweep(horizon, state.ledger, known, rules, local, now.wall, opened_at)
+        session.gaps.end_sweep(now.wall, horizon.oldest_kept, horizon.next_at)
+        for start in wants.ruled:
+            session.waits.add(start)
+        facts.admit()
+        if admitted := _list_admitted(session, local):
+            wants = structs.replace(wants, starts=(*wants.starts, *admitted))
+        if not self._requested:
+            return wants
+        claimed = {make_claim_key(claim.start) for claim in session.state.pending}
+        # The claim of a retry closes that of the failed attempt, which may be all that still asks for its report.
+        unresolved = session.runs.list_unresolved(state)
+        ready = (key for key in self._list_requested(Cause.RETRY) if key not in claimed and key[:2] not in unresolved)
+        retries = tuple(Start(*key) for key in ready)
+        older = (key for key in self._list_requested(Cause.MISSED) if key not in claimed and key[0] in jobs)
+        overdue = (key for key in older if not (facts.held(key[0]) or is_blocked(key[0])))
+        return structs.replace(wants, starts=(*retries, *wants.starts, *(Start(*key, late=True) for key in overdue)))
+
+    # -- launching ----------------------------------------------------------------------------------------------------
+
+    def split_into_batches(self, claims: tuple[Claim, ...]) -> Iterable[list[Claim]]:
+        """Yield the claims in order and in batches, leaving out those that are already launching."""
+        for first in range(0, len(claims), LAUNCH_BATCH_SIZE):
+            yield [claim for claim in claims[first : first + LAUNCH_BATCH_SIZE] if claim.run_id not in self._launching]
+
+    def prepare_launch(self, session: Session, claim: Claim, job: Job | None, now: Instant) -> Attempt | None:
+        """Return the attempt for a won claim, or drop or postpone the claim and return None.
+
+        ``job`` is None if the job was removed from the configuration.
+        """
+        start, run_id = claim.start, claim.run_id
+        if job is None or not is_claimable(job):
+            session.feed(Dropped(run_id, Reason.DISABLED), now)
+            return None
+        self._due.pop((start.job, start.at), None)
+        if start.attempt == 0 and self._has_run_unclaimed(start.job, start.at):
+            session.feed(Dropped(run_id, Reason.STARTED_UNCLAIMED), now)
+            return None
+        requested = self._requested.get(make_claim_key(start))
+        if requested is None and is_retry(start) and make_claim_key(start) in self._called_off:
+            session.feed(Dropped(run_id, Reason.RETRY_SETTLED), now)
+            return None
+        if requested is None and is_retry(start):
+            # The retry sequence was deferred and will request this attempt again. Other claims need not wait for it.
+            session.feed(WaitingInLauncher(run_id), now)
+            return None
+        self._launching[run_id] = None
+        if requested is not None:
+            return structs.replace(requested, job=job, run_id=run_id, late=start.late)
+        cause = Cause.RERUN if start.attempt else Cause.DUE
+        return Attempt(job, cause, start.at, start.attempt, run_id=run_id, late=start.late)
+
+    def record_launch(
+        self, session: Session, claim: Claim, refusal: Decision | None, waits: bool, now: Instant
+    ) -> None:
+        """Record the launcher's answer. ``waits`` means that it queued the run behind an earlier one."""
+        if refusal is not None:
+            self._launching.pop(claim.run_id, None)
+            # A refused retry keeps its claim, because its retry sequence asks again.
+            waits = self.withdraw(claim.start) is not None and is_retry(claim.start)
+        if waits:
+            session.feed(WaitingInLauncher(claim.run_id), now)
+        elif refusal is not None:
+            session.feed(Dropped(claim.run_id, refusal.reason), now)
+
+    def list_launching(self, session: Session, batch: Iterable[Claim]) -> list[Claim]:
+        """Return the claims of ``batch`` that are still launching and delay the next batch."""
+        queued = {claim.run_id for claim in session.state.pending if claim.queued}
+        return [claim for claim in batch if claim.run_id in self._launching and claim.run_id not in queued]
+
+    def stop_waiting(self, session: Session, batch: Iterable[Claim], now: Instant) -> None:
+        """Let the next batch start after ``LAUNCH_TIMEOUT``. Unfinished launches continue."""
+        for claim in self.list_launching(session, batch):
+            session.feed(WaitingInLauncher(claim.run_id), now)
+
+    def has_unlaunched(self, session: Session) -> bool:
+        """Return True if a won claim still has to be passed to the launcher."""
+        return any(claim.run_id not in self._launching for claim in claim_log.list_unspawned(session.state))
+
+    def permit(self, session: Session, claim: Claim, gate: Decision, may_work: bool, now: Instant) -> Decision:
+        """Make the final check before a spawn. After RUN the claim counts as started, even if the spawn fails.
+
+        ``gate`` is the gate's current decision. ``may_work`` is whether this session may still claim and start runs.
+        """
+        if gate.verdict is Verdict.RUN:
+            if not may_work or not claim_log.may_spawn(session.state, claim):
+                return Decision(Verdict.DEFER, Reason.FENCED)
+            session.feed(Spawned(claim.run_id, created=False), now)
+            session.runs.begin(claim.run_id)
+            self.withdraw(claim.start)
+            self._launching.pop(claim.run_id, None)
+            return gate
+        return replace(gate, verdict=Verdict.SKIP if gate.reason in PERMANENT_REFUSALS else Verdict.DEFER)
+
+    def record_spawn(self, session: Session, run_id: str, now: Instant) -> bool:
+        """Record that a run's process exists. Return True if the driver must plan an append for it."""
+        if run_id not in session.state.spawning:
+            return False
+        session.feed(Spawned(run_id), now)
+        return len(session.state.spawned) == 1
+
+    def record_end(self, session: Session, run_id: str, result: RunResult) -> bool:
+        """Record the end of a run. Return True if the next append is now due earlier."""
+        before = session.runs.compute_flush_time(session.state)
+        session.runs.end(run_id, result)
+        return session.runs.compute_flush_time(session.state) < before
+
+    def finish_launch(self, session: Session, claim: Claim, refusal: Decision | None, now: Instant) -> bool:
+        """Record that the launcher has finished with a claim. Return True if the driver now has work to do.
+
+        A deferred claim stays pending and is launched again.
+        """
+        self._launching.pop(claim.run_id, None)
+        is_deferred = refusal is not None and refusal.verdict is Verdict.DEFER
+        if is_retry(claim.start) or not is_deferred:
+            self.withdraw(claim.start)
+        # A failed spawn counts as a start, so that it is not repeated.
+        must_log = self.record_spawn(session, claim.run_id, now)
+        if all(pending.run_id != claim.run_id for pending in session.state.pending):
+            return must_log
+        if is_deferred:
+            # A deferred retry waits until its retry sequence asks again. Other claims are launched again at once.
+            session.feed(WaitingInLauncher(claim.run_id, waits=is_retry(claim.start)), now)
+        else:
+            reason = Reason.START_FAILED if refusal is None else refusal.reason
+            session.feed(Dropped(claim.run_id, reason), now)
+        return True
+
+    # -- without the store --------------------------------------------------------------------------------------------
+
+    def take_unclaimed(self, session: Session, jobs: Mapping[str, Job], now: Instant) -> list[tuple[Job, EpochSeconds]]:
+        """Take the PreferLeader occurrences to start unclaimed because the store stopped answering, oldest first.
+
+        Occurrences that have left the window are left to ``onMissed``, unless it took that long to notice the outage.
+        """
+        ledger = session.state.ledger
+        since = session.correct(now).wall - max(session.horizon.window, 2 * session.handover.ttl)
+        # An occurrence that is in the log has already been claimed or skipped.
+        due = {key: None for key in self._due if key[1] > since and ledger.get_decision(*key) is None}
+        for claim in session.state.pending:
+            if claim.start.attempt == 0 and claim.start.at > since and claim.run_id not in self._launching:
+                due[(claim.start.job, claim.start.at)] = None
+        occurrences = []
+        for name, at in sorted(due, key=lambda occurrence: occurrence[1]):
+            job = jobs.get(name)
+            if job is not None and job.options.cluster_policy is ClusterPolicy.PREFER_LEADER:
+                self._due.pop((name, at), None)
+                occurrences.append((job, at))
+        return occurrences
+
+    def record_unclaimed_start(self, session: Session, job: Job, at: EpochSeconds, now: Instant) -> None:
+        """Record that an occurrence starts without a claim, and drop any claim already won for it."""
+        for claim in session.state.pending:
+            if (claim.start.job, claim.start.at) == (job.name, at) and claim.run_id not in self._launching:
+                session.feed(Dropped(claim.run_id, Reason.STARTED_UNCLAIMED), now)
+        self._remember_unclaimed(job, at)
+
+    def _remember_unclaimed(self, job: Job, at: EpochSeconds) -> None:
+        ranges = self._unclaimed.setdefault(job.name, [])
+        follows = bool(ranges) and job.schedule.next_after(ranges[-1][1]) == at
+        ranges.append((ranges.pop()[0] if follows else at - 1, at))
+        del ranges[:-UNCLAIMED_RANGES_KEPT]
+
+    def _has_run_unclaimed(self, job: str, at: EpochSeconds) -> bool:
+        return any(after < at <= until for after, until in self._unclaimed.get(job, ()))
+
+    def list_unclaimed(self, job: str) -> Sequence[Range]:
+        """Return the last ranges of times for which this process has started ``job`` without a claim."""
+        return self._unclaimed.get(job, ())
+
+    def take_covered(self, session: Session) -> list[tuple[Job, EpochSeconds]]:
+        """Take the due PreferLeader occurrences that cannot be claimed, because a new log's floor covers them."""
+        ledger = session.state.ledger
+        unknown = read_unknown(ledger) if self._due else None
+        if unknown is None:
+            return []
+        covered = [
+            (job, at)
+            for name, at in self._due
+            if unknown[0] < at <= unknown[1] and ledger.get_decision(name, at) is None
+            if (job := session.jobs.get(name)) and job.options.cluster_policy is ClusterPolicy.PREFER_LEADER
+        ]
+        for job, at in covered:
+            del self._due[job.name, at]
+        return covered
+
+
+def _list_admitted(session: Session, local: LocalChecks) -> list[Start]:
+    """Return the admitted occurrences that can be claimed now, and skip those that would overlap a run."""
+    starts = []
+    for start in [start for start in session.waits.released if start.job in session.jobs]:
+        if local.blocked(start.job):
+            session.waits.skip(Skip(start.job, start.at, Reason.CONCURRENCY_FORBID))
+        elif not local.waits(start.job):
+            starts.append(start)
+    return starts
+
+
+def _find_oldest(rest: SweepResult, ledger: Ledger) -> EpochSeconds | None:
+    """Return the oldest scheduled time that the floor must not pass, among those that wait for a later append."""
+    times = [skip.at for skip in rest.skips]
+    oldest = min(times if rest.waiting is None else [*times, rest.waiting], default=None)
+    for start in rest.starts:
+        if (oldest is None or start.at < oldest) and claim_log.holds_floor(ledger, start):
+            oldest = start.at
+    return oldest
+
+
+def should_start_unclaimed(job: Job, *, quorate: bool) -> bool:
+    """Return True if ``job`` starts without a claim, as a PreferLeader job does while the store is unreachable."""
+    return not quorate and job.options.cluster_policy is ClusterPolicy.PREFER_LEADER
+
+
+def make_claim_key(start: Start) -> ClaimKey:
+    """Return the job name, scheduled time and attempt number of ``start``."""
+    return start.job, start.at, start.attempt
+
+
+def is_retry(start: Start) -> bool:
+    """Return True if ``start`` is a retry requested by this node.
+
+    The rerun of an abandoned claim has ``late`` set instead.
+    """
+    return start.attempt > 0 and not start.late
+
+
+def explain_launch(claim: Claim) -> Decision:
+    """Return the decision that ``cronstable why`` shows for the run of a claim."""
+    evidence = MappingProxyType({"fence": claim.fence, "attempt": claim.start.attempt})
+    return Decision(Verdict.RUN, Reason.CATCH_UP if claim.start.late else Reason.LEADER, evidence)

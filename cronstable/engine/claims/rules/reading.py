@@ -1,0 +1,178 @@
+"""Reads the claim log at the beginning of a term, and works out what a damaged log can no longer tell."""
+
+from __future__ import annotations
+
+import math
+from types import MappingProxyType
+from typing import Final, TypeAlias
+
+from msgspec import to_builtins
+from msgspec.structs import replace
+
+from cronstable.engine.claims.rules import clocks
+from cronstable.engine.claims.rules import metadata as memos
+from cronstable.engine.claims.rules import records as claim_records
+from cronstable.engine.claims.rules.types import (
+    Alarm,
+    ClaimState,
+    Command,
+    EarlyRange,
+    Ledger,
+    Phase,
+    Record,
+    Remembered,
+    RunChanges,
+    Term,
+)
+from cronstable.model.clock import EpochSeconds, Instant
+from cronstable.model.job import Json
+from cronstable.model.lease import Span
+
+MISSING_RECORD_TIMEOUT: Final = 3.0
+"""Seconds to retry reading a record that must exist before the log counts as damaged."""
+MAX_UNREADABLE_RECORDS: Final = 100
+"""Number of consecutive missing or damaged records after which the reader jumps to the last record."""
+
+Result: TypeAlias = tuple[ClaimState, tuple[Command, ...]]
+
+
+def handle_span(state: ClaimState, span: Span, now: Instant) -> ClaimState:
+    """Begin to read the log, now that the store has listed it."""
+    term = state.term
+    if term is None or term.phase is not Phase.READ_SPAN:
+        return state
+    ledger, remembered = state.ledger, state.remembered
+    if (ledger.fence, ledger.last) > (remembered.fence, remembered.last):
+        remembered = Remembered(ledger.fence, ledger.last, ledger.decided, ledger.reach, ledger.memos)
+    state = clocks.record_store_time(state, span.at, now)
+    state = replace(state, ledger=Ledger(), remembered=remembered, fence=max(state.fence, ledger.fence))
+    term = replace(term, hole_until=0, has_jumped=False)
+    last = max(term.last, span.last)
+    if last == 0:
+        # The listing shows no log. Only creating record 1 can prove that.
+        return replace(state, term=replace(term, phase=Phase.OPENING, cursor=1, raise_floor=True))
+    term = replace(term, phase=Phase.READ, first=max(1, span.first), last=last, peek=last, unread=0, raise_floor=False)
+    return replace(state, term=term)
+
+
+def handle_read(state: ClaimState, number: int, data: bytes | None, now: Instant) -> Result:
+    """Apply a record that was read, or its absence, and choose what to read next."""
+    term = state.term
+    if term is None or term.phase is not Phase.READ:
+        return state, ()
+    if data is None and number <= term.last and not _is_surely_missing(term, number, now):
+        # A network file system can hide a new file for a while, so a record that must exist is read again.
+        first_miss = (
+            term.first_miss if term.first_miss is not None and term.first_miss[0] == number else (number, now.boot)
+        )
+        return replace(state, term=replace(term, phase=Phase.READ_SPAN, peek=None, first_miss=first_miss)), ()
+    record, alarms = _parse_record(number, data, expected=number <= term.last)
+    # Only the first gap is waited for. The raised floor covers further gaps, and no job starts during the wait.
+    has_gap = term.has_gap or (data is None and number <= term.last)
+    term = replace(term, has_gap=has_gap, unread=term.unread + 1 if record is None else 0)
+    if term.peek is not None:
+        if number == term.peek:
+            term = _choose_first_record(term, number, record)
+        return replace(state, term=term), alarms
+    if number != term.cursor:
+        return state, ()
+    if data is None and number > term.last:
+        return replace(state, term=replace(term, phase=Phase.OPENING)), ()
+    if record is None:
+        # The record may have closed any of the open claims, and removed any memo.
+        kept = memos.keep_harmless(state.ledger.memos)
+        ledger = replace(state.ledger, last=number, open=MappingProxyType({}), memos=kept)
+    else:
+        if (record.head.fence, number) == (state.remembered.fence, state.remembered.last):
+            # This process knows how far the log had decided, however many records before this one are lost.
+            term = replace(term, has_jumped=False)
+        if term.raise_floor and not term.has_jumped:
+            term = replace(term, hole_until=max(term.hole_until, _bound_hole(state, number, record)))
+        ledger = claim_records.apply(state.ledger, number, record)
+    after = max(number + 1, term.first)
+    if term.unread >= MAX_UNREADABLE_RECORDS:
+        after, term = max(after, term.last), replace(term, has_jumped=True)
+    raise_floor = record is None or term.has_jumped
+    term = replace(term, cursor=after, last=max(term.last, number), raise_floor=raise_floor)
+    return replace(state, term=term, ledger=ledger), alarms
+
+
+def _bound_hole(state: ClaimState, number: int, record: Record) -> EpochSeconds:
+    """Return the latest time that the lost records before ``record`` can have decided on."""
+    head, remembered = record.head, state.remembered
+    if (head.fence, number) <= (remembered.fence, remembered.last):
+        return remembered.reach
+    # They were written earlier, and by the same clock if the term is the same.
+    return head.at + (0 if head.term == state.ledger.term else clocks.CLOCK_TOLERANCE)
+
+
+def _is_surely_missing(term: Term, number: int, now: Instant) -> bool:
+    return term.has_gap or (
+        term.first_miss is not None
+        and term.first_miss[0] == number
+        and now.boot >= term.first_miss[1] + MISSING_RECORD_TIMEOUT
+    )
+
+
+def _parse_record(number: int, data: bytes | None, *, expected: bool) -> tuple[Record | None, tuple[Alarm, ...]]:
+    if data is None:
+        text = f"record {number} of the claim log is missing"
+        return None, (Alarm("claims-damaged", text),) if expected else ()
+    try:
+        return claim_records.decode(data), ()
+    except claim_records.DamagedRecordError as error:
+        return None, (Alarm("claims-damaged", f"record {number} of the claim log: {error}"),)
+
+
+def _choose_first_record(term: Term, number: int, record: Record | None) -> Term:
+    """Choose the first record to read. Any readable record names it, so the search goes backwards from the end."""
+    if record is not None:
+        return replace(term, peek=None, cursor=min(number, max(1, record.head.low)), raise_floor=False)
+    if term.unread >= MAX_UNREADABLE_RECORDS:
+        return replace(term, peek=None, cursor=term.last, raise_floor=True, has_jumped=True)
+    if number <= term.first:
+        return replace(term, peek=None, cursor=number, raise_floor=True)
+    return replace(term, peek=number - 1, raise_floor=True)
+
+
+def has_gone_back(state: ClaimState) -> bool:
+    """Return True if the log that was read for this term is whole, but shorter than this process has seen it."""
+    ledger, remembered, is_whole = state.ledger, state.remembered, state.term is None or not state.term.raise_floor
+    return is_whole and (ledger.fence, ledger.last) < (remembered.fence, remembered.last)
+
+
+def remembers_all(state: ClaimState) -> bool:
+    """Return True if the log that was read for this term has no record that this process has not seen before."""
+    ledger, remembered = state.ledger, state.remembered
+    return has_gone_back(state) or (ledger.fence, ledger.last) == (remembered.fence, remembered.last)
+
+
+def cover_lost_records(
+    state: ClaimState, term: Term, now: Instant
+) -> tuple[EpochSeconds, RunChanges, tuple[Alarm, ...]]:
+    """Return the floor, the changes and the alarms of the record that opens a term.
+
+    The floor covers every time that a lost record may have claimed. A memo keeps those times until they have a row.
+    """
+    ledger, remembered = state.ledger, state.remembered
+    # No claim can be for a time later than every clock.
+    latest = math.floor(max(now.wall, clocks.estimate_store_time(state, now) or 0) + clocks.CLOCK_TOLERANCE)
+    floor = latest if term.raise_floor else min(latest, term.hole_until)
+    decided, alarms = ledger.decided, []
+    if has_gone_back(state):
+        text = (
+            f"the store went back in time: the claim log ends at record {ledger.last}, but this node has seen "
+            f"{remembered.last}; what this node remembers does not start again, but other forgotten occurrences can"
+        )
+        alarms.append(Alarm("rollback", text))
+        floor, decided = max(floor, min(remembered.reach, latest + clocks.MAX_CLOCK_LEAD)), remembered.decided
+    floor, changes = max(floor, ledger.floor), dict[str, Json]()
+    if floor > max(decided, ledger.decided):
+        before = memos.read_unknown(ledger)
+        changes[memos.UNKNOWN] = [max(decided, ledger.decided) if before is None else before[0], floor]
+    if term.raise_floor and floor < remembered.reach <= latest + clocks.MAX_CLOCK_LEAD:
+        # A fast clock has decided these times in the lost records.
+        changes[memos.EARLY] = to_builtins([*ledger.early, EarlyRange(floor, remembered.reach)])
+    if not ledger.last:
+        changes[memos.IDLE] = clocks.add_idle_range((), clocks.IdleRange(0, floor))
+    return floor, RunChanges(memos=changes), tuple(alarms)

@@ -1,0 +1,130 @@
+"""Remembers how the occurrences of parent jobs have ended, and keeps that in the log. See the rule ``results``."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Mapping
+from typing import Final
+
+from msgspec import Struct
+
+from cronstable.engine.claims.rules.handover_notes import RunResult
+from cronstable.engine.claims.rules.metadata import RESULT, measure, read_memo
+from cronstable.engine.claims.rules.types import Ledger, OccurrenceState, OpenClaim
+from cronstable.model.admission import MAX_WAITING_PER_JOB
+from cronstable.model.clock import EpochSeconds
+from cronstable.model.decision import Reason
+from cronstable.model.job import Json
+from cronstable.model.runs import Outcome
+
+RESULT_BYTES: Final = 32 * 1024
+"""The room for results in the log. Further ones are only in memory and in the state store."""
+RECENT_RESULTS: Final = 32
+"""The most results of one job that are kept only because they are recent."""
+
+_NOT_SKIPS: Final = (Reason.STARTED_UNCLAIMED, Reason.CLAIMED_NOT_STARTED)
+"""The reasons of logged skips whose occurrence may have run."""
+_CODES: Final = (Outcome.SKIPPED, Outcome.UNKNOWN, Outcome.CANCELLED, Outcome.FAILURE, Outcome.SUCCESS)
+"""The outcomes by their number in the log. Of two results of one attempt, the later in this list is the true one."""
+
+
+class Result(Struct, frozen=True):
+    """How the last known attempt of an occurrence has ended."""
+
+    outcome: Outcome
+    attempt: int = 0
+
+    @property
+    def rank(self) -> tuple[int, int]:
+        """Orders the results of one occurrence. Only the skip of a rerun has a higher attempt than a run."""
+        return self.attempt, _CODES.index(self.outcome)
+
+
+class Results:
+    """The results of the ``parents``. They merge by rank, in any order. This object outlives an election."""
+
+    def __init__(self) -> None:
+        self._by_job: dict[str, dict[EpochSeconds, Result]] = {}
+        self._parents: Collection[str] = ()
+        self._claimed: Collection[str] = ()  # the parents whose results hold for the cluster
+        self._changed: dict[str, None] = {}  # jobs whose memo may be outdated
+        self._term: str | None = None  # in which the memos were read
+
+    def load(self, parents: Collection[str], claimed: Collection[str]) -> None:
+        """Replace the jobs whose results are kept."""
+        self._parents, self._claimed, self._term = parents, claimed, None
+        self._by_job = {job: results for job, results in self._by_job.items() if job in parents}
+
+    def get(self, job: str, at: EpochSeconds) -> Result | None:
+        """Return the result of an occurrence, if it is known."""
+        return self._by_job.get(job, {}).get(at)
+
+    def has_succeeded(self, claim: OpenClaim) -> bool:
+        """Return True if the run of a claim is known to have succeeded, although its end is not logged."""
+        return self.get(claim.job, claim.at) == Result(Outcome.SUCCESS, claim.attempt)
+
+    def add(self, job: str, at: EpochSeconds, result: Result) -> bool:
+        """Merge a result. Return True if it is news."""
+        if job not in self._parents or ((old := self.get(job, at)) is not None and old.rank >= result.rank):
+            return False
+        self._by_job.setdefault(job, {})[at] = result
+        if job in self._claimed:
+            self._changed[job] = None
+        return True
+
+    def prune(self, job: str, since: EpochSeconds, is_read: Callable[[str, EpochSeconds], bool]) -> None:
+        """Keep the results that a waiting attempt reads, and those that an occurrence after ``since`` may ask for."""
+        results = self._by_job.get(job, {})
+        older, recent = [at for at in results if at <= since], sorted(at for at in results if at > since)
+        kept = {max(older, default=since), *recent[:RECENT_RESULTS], *recent[-1:]}
+        for at in [at for at in results if at not in kept and not is_read(job, at)]:
+            del results[at]
+
+    # -- as leader
+
+    def follow(self, ledger: Ledger, ended: Mapping[str, RunResult]) -> list[tuple[str, EpochSeconds]]:
+        """Merge the memos once per term, and the results of open claims. Return the occurrences that have news."""
+        found: list[tuple[str, EpochSeconds, Result]] = []
+        if self._term != ledger.term:
+            self._term = ledger.term
+            logged = [key.removeprefix(RESULT) for key in ledger.memos if key.startswith(RESULT)]
+            self._changed = dict.fromkeys((*logged, *(job for job in self._by_job if job in self._claimed)))
+            found += [(job, *each) for job in logged if job in self._claimed for each in _decode(ledger, job)]
+            found += [(job, at, Result(Outcome.SKIPPED)) for job, at in _list_skips(ledger) if job in self._claimed]
+        claims = ((ledger.open[run], end) for run, end in ended.items() if run in ledger.open)
+        found += [(claim.job, claim.at, Result(end.outcome, claim.attempt)) for claim, end in claims]
+        return [(job, at) for job, at, result in found if self.add(job, at, result)]
+
+    def plan_changes(self, ledger: Ledger) -> dict[str, Json]:
+        """Return the memos that are not logged yet."""
+        if not self._changed or self._term != ledger.term:
+            return {}
+        room = RESULT_BYTES - sum(memo.size for key, memo in ledger.memos.items() if key.startswith(RESULT))
+        changes: dict[str, Json] = {}
+        for job in self._changed:
+            key, value = RESULT + job, self._encode(job)
+            old = ledger.memos.get(key)
+            room += 0 if old is None else old.size
+            if value is not None and measure(key, value) > room:
+                # An outdated result must not stand in for the last one.
+                value = None
+            room -= 0 if value is None else measure(key, value)
+            if value != (None if old is None else old.value):
+                changes[key] = value
+        self._changed = {key.removeprefix(RESULT): None for key in changes}
+        return changes
+
+    def _encode(self, job: str) -> Json:
+        results = sorted(self._by_job.get(job, {}).items())[-MAX_WAITING_PER_JOB:] if job in self._claimed else ()
+        return [[at, _CODES.index(result.outcome), result.attempt] for at, result in results] or None
+
+
+def _list_skips(ledger: Ledger) -> Iterator[tuple[str, EpochSeconds]]:
+    for at, jobs in ledger.decisions.items():
+        for job, decision in jobs.items():
+            if decision.state is OccurrenceState.SKIPPED and not decision.attempt and decision.reason not in _NOT_SKIPS:
+                yield job, at
+
+
+def _decode(ledger: Ledger, job: str) -> list[tuple[EpochSeconds, Result]]:
+    rows = read_memo(ledger, RESULT + job, tuple[tuple[EpochSeconds, int, int], ...]) or ()
+    return [(at, Result(_CODES[code], attempt)) for at, code, attempt in rows if 0 <= code < len(_CODES)]

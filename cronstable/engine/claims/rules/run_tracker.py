@@ -1,0 +1,248 @@
+"""Decides when the ends of claimed runs are logged, and which open claims have lost their process."""
+
+from __future__ import annotations
+
+import math
+from collections import OrderedDict
+from collections.abc import Callable, Collection
+from typing import Final
+
+from msgspec.structs import replace
+
+from cronstable.engine.claims.rules.handover import Handover
+from cronstable.engine.claims.rules.handover_notes import RunResult
+from cronstable.engine.claims.rules.log import FLUSH_AFTER, collect_own_runs, collect_returned
+from cronstable.engine.claims.rules.metadata import Duties
+from cronstable.engine.claims.rules.results import Results
+from cronstable.engine.claims.rules.types import ClaimState, OpenClaim, RunKind, Start, SweepResult
+from cronstable.model.clock import EpochSeconds
+from cronstable.model.open_run import Fate, OpenRun
+from cronstable.model.runs import RunKey, Trigger
+
+RESULT_ANNOUNCEMENTS: Final = 30
+"""The number of refreshes of a handover note that list a result. A leader reads the notes several times meanwhile."""
+LOGGED_RESULTS_KEPT: Final = 2000
+"""The number of logged ends that a process can log again after a rollback."""
+
+
+class RunTracker:
+    """This process's knowledge of claimed runs that the log does not have yet. It outlives an election."""
+
+    def __init__(self) -> None:
+        self.running: dict[str, None] = {}  # an ordered set of run ids
+        self.results: dict[str, RunResult] = {}  # ends that are not logged
+        self.confirmed: dict[str, float] = {}  # boot times of engines' confirmations that are not logged
+        self.gone: dict[str, bool] = {}  # durable runs that this term cannot follow, and whether to repeat the start
+        self.duties = Duties()
+        self.outcomes = Results()
+        self.ruled: frozenset[str] = frozenset()  # jobs with an admission rule
+        self.announced: frozenset[str] = frozenset()  # jobs whose runs the leader must count in a pool
+        self._held: dict[str, RunResult] = {}  # ends that may not be logged yet; their runs count as running
+        self._logged: OrderedDict[str, RunResult] = OrderedDict()
+        self._is_urgent = False
+        self._announced: dict[str, int] = {}
+        self._fates: dict[str, Fate] = {}
+        self._flushed_at = -math.inf
+
+    # -- this process's runs
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether no run is active and no end or duty is left."""
+        return not (self.running or self.results) and self.duties.is_idle
+
+    def begin(self, run_id: str) -> None:
+        """Record that this process starts or adopts a run."""
+        self.running[run_id] = None
+
+    def end(self, run_id: str, result: RunResult) -> None:
+        """Record the result of a run that was passed to ``begin``. Other runs are ignored."""
+        if run_id in self.running:
+            del self.running[run_id]
+            self._held.pop(run_id, None)
+            self.results[run_id] = result
+
+    def knows(self, run_id: str) -> bool:
+        """Return True if this process answers for a claimed run whose end is not logged."""
+        return run_id in self.running or run_id in self.results
+
+    def has_ended(self, run_id: str) -> bool:
+        """Return True if this process has the result of a claimed run, although its end may not be logged."""
+        return run_id in self.results or run_id in self._held
+
+    def hold(self, run_id: str) -> bool:
+        """Keep an end that was just passed to ``end`` out of the log, until ``release``. Return True if it is held."""
+        if run_id in self.results:
+            self._held[run_id] = self.results.pop(run_id)
+            self.begin(run_id)
+        return run_id in self._held
+
+    @property
+    def holds_all(self) -> bool:
+        """Whether some ends are held, and no other run is active."""
+        return 0 < len(self._held) == len(self.running)
+
+    def release(self, run_id: str, *, is_urgent: bool) -> None:
+        """Let a held end be logged. An urgent one does not wait for others."""
+        if run_id in self._held:
+            self.end(run_id, self._held[run_id])
+            self._is_urgent = self._is_urgent or is_urgent
+
+    def count_announcement(self) -> None:
+        """Count a refresh of the handover note, and forget the results that were listed often enough."""
+        self._announced = {run: self._announced.get(run, 0) + 1 for run in self.results}
+        self.results = {run: end for run, end in self.results.items() if self._announced[run] <= RESULT_ANNOUNCEMENTS}
+        self.duties.count_announcement()
+
+    def compute_flush_time(self, state: ClaimState) -> float:
+        """Return the boot time at which unlogged starts and ends need their own append, or infinity.
+
+        An end is logged at once, unless runs have only just started or other ends were just logged.
+        """
+        if self._is_urgent and self.results:
+            return -math.inf
+        starts_due = math.inf if state.spawned_at is None else state.spawned_at + FLUSH_AFTER
+        if self.holds_all:
+            # These starts are logged with their ends, which follow soon.
+            starts_due = math.inf
+        starts_due = min(starts_due, self._confirmations_due)
+        if not self.results or any(run in self.running for run in state.spawned) or (state.spawning and state.spawned):
+            return starts_due
+        return min(starts_due, self._flushed_at + FLUSH_AFTER) if self.running else -math.inf
+
+    @property
+    def _confirmations_due(self) -> float:
+        return next(iter(self.confirmed.values()), math.inf) + FLUSH_AFTER
+
+    def plan_stop(self) -> SweepResult:
+        """Return what a stopping leader must log about its runs."""
+        return SweepResult(ended=tuple(self.results), draining=tuple(self.running), confirmed=tuple(self.confirmed))
+
+    # -- other processes' runs
+
+    def find_adoptable(self, state: ClaimState, handover: Handover, jobs: Collection[str]) -> dict[str, OpenClaim]:
+        """Return the open claims of durable runs of ``jobs`` that this leader does not follow yet."""
+        others = {
+            run: claim
+            for run, claim in (state.ledger.open.items() if jobs else ())
+            if claim.kind and claim.job in jobs and run not in self.running and run not in self.results
+        }
+        if not others:
+            return {}
+        handled = {*self.gone, *self._fates, *handover.results, *state.dropped, *collect_returned(state)}
+        handled.update(claim.run_id for claim in state.pending)
+        return {run: claim for run, claim in others.items() if run not in handled}
+
+    def find_abandoned(self, state: ClaimState, handover: Handover, durable: Collection[str]) -> list[OpenRun]:
+        """Return the open claims that no live process answers for. Pass the fate of each to ``record_fate``."""
+        handled = self._fates.keys() | self.find_adoptable(state, handover, durable).keys()
+        return [
+            describe_claim(run, claim, started=_has_started(run, claim, handover))
+            for run, claim in self._list_foreign(state).items()
+            if handover.is_abandoned(run)
+            and not (run in handled or self.gone.get(run) or _has_ended(run, claim, handover))
+        ]
+
+    def find_presumed(self, state: ClaimState, handover: Handover) -> list[OpenRun]:
+        """Return the open claims that the next append closes, although no handover note has their result any more."""
+        return [
+            describe_claim(run, claim, started=True)
+            for run, claim in self._list_foreign(state).items()
+            if run not in handover.results and _has_ended(run, claim, handover)
+        ]
+
+    def list_unresolved(self, state: ClaimState) -> set[tuple[str, EpochSeconds]]:
+        """Return the occurrences whose open claim belongs to another process, and has no known fate yet."""
+        return {(claim.job, claim.at) for run, claim in self._list_foreign(state).items() if run not in self._fates}
+
+    def record_fate(self, run_id: str, fate: Fate) -> None:
+        """Record how an abandoned claim was resolved, so that the next append can close it."""
+        self._fates[run_id] = fate
+
+    def _list_foreign(self, state: ClaimState) -> dict[str, OpenClaim]:
+        others = [run for run in state.ledger.open if run not in self.running and run not in self.results]
+        if not others:
+            return {}
+        handled = collect_own_runs(state) | state.dropped.keys() | collect_returned(state)
+        return {run: state.ledger.open[run] for run in others if run not in handled}
+
+    def _keep_unlogged_results(self, open_claims: Collection[str]) -> None:
+        """Set aside the ends that the log has, and take back those that a rollback has removed from it."""
+        self._logged.update((run, result) for run, result in self.results.items() if run not in open_claims)
+        self.results = {run: result for run, result in self.results.items() if run in open_claims}
+        self.results |= {run: self._logged.pop(run) for run in open_claims if run in self._logged}
+        while len(self._logged) > LOGGED_RESULTS_KEPT:
+            self._logged.popitem(last=False)
+
+    def extend_plan(
+        self,
+        wants: SweepResult,
+        state: ClaimState,
+        handover: Handover,
+        is_busy: Callable[[str], bool],
+        take_room: Callable[[str], bool],
+        boot: float,
+    ) -> SweepResult:
+        """Add ends and reruns to the next append. A rerun waits while its job ``is_busy`` or cannot ``take_room``."""
+        ledger = state.ledger
+        self._keep_unlogged_results(ledger.open)
+        self._fates = {run: fate for run, fate in self._fates.items() if run in ledger.open}
+        self.gone = {run: repeats for run, repeats in self.gone.items() if run in ledger.open}
+        self.confirmed = {
+            r: at for r, at in self.confirmed.items() if r in ledger.open and not ledger.open[r].confirmed
+        }
+        handover.forget_closed(ledger.open.keys() | ledger.memos.keys() | handover.duties.keys())
+        spawned = {run for run in ledger.unstarted if run in self.running or run in self.results}
+        unresolved: set[str] = set()
+        ended: list[str] = []
+        reruns: dict[str, Start] = {}
+        repeats: list[Start] = []
+        for run, claim in self._list_foreign(state).items():
+            fate = Fate.FINISHED if _has_ended(run, claim, handover) else self._fates.get(run)
+            if fate is None or fate is Fate.FOLLOWED:
+                unresolved.add(run)
+                if self.gone.get(run):
+                    repeats.append(Start(claim.job, claim.at, claim.attempt, late=True))
+            elif run in ledger.unstarted:
+                # The state machine itself skips or reruns a claim with no known start.
+                if fate is not Fate.MAY_HAVE_STARTED:
+                    spawned.add(run)
+                elif claim.job in wants.rerun and not take_room(claim.job):
+                    unresolved.add(run)
+            elif fate is Fate.FINISHED or claim.job not in wants.rerun or self.outcomes.has_succeeded(claim):
+                ended.append(run)
+            elif claim.job not in reruns and not is_busy(claim.job) and take_room(claim.job):
+                reruns[claim.job] = Start(claim.job, claim.at, claim.attempt + 1, late=True)
+        is_due = bool(self.results) and boot >= self.compute_flush_time(state)
+        if is_due:
+            self._flushed_at, self._is_urgent = boot, False
+        return replace(
+            wants,
+            starts=(*reruns.values(), *wants.starts),
+            spawned=wants.spawned | spawned,
+            unresolved=frozenset(unresolved),
+            ended=(*ended, *self.results),
+            confirmed=tuple(self.confirmed),
+            repeats=tuple(repeats),
+            memos={**wants.memos, **self.duties.plan_changes(ledger, handover)},
+            urgent=is_due or bool(ended or repeats) or boot >= self._confirmations_due,
+        )
+
+
+def _has_started(run_id: str, claim: OpenClaim, handover: Handover) -> bool:
+    return claim.confirmed if claim.kind else claim.started or handover.has_listed(run_id)
+
+
+def _has_ended(run_id: str, claim: OpenClaim, handover: Handover) -> bool:
+    """Return True if a handover note has the run's result, or probably had it before the store expired the note."""
+    was_awaited = claim.draining and claim.kind is RunKind.LOCAL
+    return run_id in handover.results or (was_awaited and handover.is_settled and not handover.has_listed(run_id))
+
+
+def describe_claim(run_id: str, claim: OpenClaim, *, started: bool) -> OpenRun:
+    """Return what an open claim says about its run."""
+    trigger = Trigger.RETRY if claim.attempt else Trigger.SCHEDULE
+    if claim.kind in (RunKind.LATE, RunKind.OVERDUE):
+        trigger = Trigger.CATCHUP
+    key = RunKey(run_id, claim.job, claim.at, 0 if claim.kind is RunKind.OVERDUE else claim.attempt, trigger)
+    return OpenRun(key, claim.node, float(claim.since) if started else None, claimed=True)

@@ -1,0 +1,395 @@
+"""Follows the terms of one election and decides when the claims driver sweeps, retries and trims."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+from msgspec.structs import replace
+
+from cronstable.engine.claims.rules import clocks
+from cronstable.engine.claims.rules import log as claim_log
+from cronstable.engine.claims.rules.gaps import Gaps
+from cronstable.engine.claims.rules.handover import Handover, runs_to_announce
+from cronstable.engine.claims.rules.health import Health
+from cronstable.engine.claims.rules.known_jobs import ROSTER_LIMIT
+from cronstable.engine.claims.rules.reading import remembers_all
+from cronstable.engine.claims.rules.run_tracker import RunTracker
+from cronstable.engine.claims.rules.sweep import (
+    LATE_AFTER,
+    CatchUpMode,
+    DueOccurrences,
+    find_expiry,
+    is_claimable,
+    make_claimable,
+)
+from cronstable.engine.claims.rules.types import (
+    IDS_PER_APPEND,
+    Alarm,
+    Append,
+    AppendAnswered,
+    ClaimState,
+    Command,
+    Event,
+    JobsLoaded,
+    OpenClaim,
+    Phase,
+    RecordReceived,
+    RunKind,
+    Spawned,
+    SweepResult,
+    TermBegan,
+    TermEnded,
+)
+from cronstable.engine.claims.rules.waits import Waits
+from cronstable.engine.claims.rules.withdrawn import Withdrawn
+from cronstable.model.clock import EpochSeconds, Instant, Seconds
+from cronstable.model.fingerprint import identify_schedule
+from cronstable.model.job import Job
+from cronstable.model.lease import Appended, Full, HeldTerm
+from cronstable.model.open_run import OpenRun
+
+SWEEP_INTERVAL: Final[Seconds] = 1.0
+MAX_SWEEP_INTERVAL: Final[Seconds] = 5.0
+STARTS_PER_INTERVAL: Final = 2000
+"""The number of waiting starts that adds one ``SWEEP_INTERVAL``, because a sweep takes time for each of them."""
+STORE_RETRY_DELAY: Final[Seconds] = 0.2
+"""Seconds between tries when the store does not answer or a claim record is missing."""
+SILENT_STORE_INTERVAL: Final[Seconds] = 2.0
+"""Seconds between tries (+/- 20%) when the store stays silent or the log full. It limits load on a shared store."""
+STAND_DOWN_SECONDS: Final[Seconds] = 60.0
+REOPEN_AFTER: Final[Seconds] = 5.0
+TRIM_BATCH_RECORDS: Final = 100
+LARGE_RECORD_BYTES: Final = 10 * 1024
+"""A larger record is trimmed as soon as possible. Two copies of all memos would not fit a Kubernetes Lease."""
+TERMS_WATCHED: Final = 64
+ANNOUNCE_STARTS_FOR: Final[Seconds] = 30.0
+"""Seconds after the end of a term during which its unlogged starts are listed in the handover note."""
+
+
+class Session:
+    """The claim log state and the driver's timers for the lifetime of one election.
+
+    ``token`` is unique to this process and election. ``window``, ``mode`` and ``limit`` come from ``cluster.catchUp``.
+    """
+
+    def __init__(
+        self,
+        node: str,
+        token: str,
+        handover: Handover,
+        *,
+        window: Seconds,
+        mode: CatchUpMode = CatchUpMode.ALL,
+        limit: int = 100,
+        runs: RunTracker | None = None,
+    ) -> None:
+        self.runs = runs or RunTracker()
+        self.handover = handover
+        self.mode = mode
+        self.limit = limit
+        self.horizon = DueOccurrences(window)
+        self.gaps = Gaps()
+        self.waits = Waits()
+        self._large: set[int] = set()  # the numbers of large records that are not trimmed yet
+        self.stopped_with_room = False  # a run of a pool was active when this process began to stop
+        self.withdrawn = Withdrawn()
+        self.health = Health(handover.ttl)
+        self._others: dict[object, tuple[float, float]] = {}  # by leader and fence, as in `Term`
+        self.state = ClaimState(node, token, window)
+        self.term: HeldTerm | None = None
+        self.left = SweepResult()  # the part of the last sweep that is not appended yet
+        self.swept_at = float("-inf")  # boot time
+        self.closing = False
+        self.jobs: dict[str, Job] = {}
+        self.rerun: frozenset[str] = frozenset()
+        self.durable: frozenset[str] = frozenset()
+        self._has_deadlines = False
+        self._trimmed_below = 0
+        self.forced_low = 0  # a full log was trimmed below this number in this term, without a record that allows it
+        self._was_full = False
+        self._failures = 0
+        self._over_since: float | None = None
+        self._ended_at = float("-inf")
+
+    def feed(self, event: Event, now: Instant) -> tuple[Command, ...]:
+        """Apply an event to the state machine and return its commands."""
+        before, was_open, decided = self.state, self.is_open, self.state.ledger.decided
+        self.state, commands = claim_log.step(self.state, event, now)
+        if isinstance(event, Spawned):
+            # The most frequent event changes neither the term nor the log.
+            return commands
+        for record in (event, *commands):
+            if isinstance(record, RecordReceived | Append) and len(record.data or b"") > LARGE_RECORD_BYTES:
+                self._large.add(record.number)
+        if was_open and (not self.is_open or self.state.ledger.decided < decided):
+            # The term has ended, or the log was rewound.
+            self._forget_term()
+            if self.is_open:
+                self.horizon.look_again()
+        elif self.is_open and not was_open and remembers_all(before):
+            self.waits.restore(self.state.ledger, before.remembered.memos)
+        elif isinstance(event, AppendAnswered) and isinstance(event.appended, Full):
+            # The log may stay full for long. The window then applies to what waits, as in any other outage.
+            self._forget_sweep()
+        if any(isinstance(command, Alarm) and command.kind == "rollback" for command in commands):
+            # The store may have brought trimmed records back.
+            self._trimmed_below = 0
+        self._resolve_withdrawn(now)
+        return commands
+
+    def give_back(self) -> tuple[str, ...]:
+        """End the term, and return the run ids of the claims that were not started."""
+        self.state, ids = claim_log.give_back(self.state)
+        self._forget_term()
+        return ids
+
+    def _forget_term(self) -> None:
+        self._forget_sweep()
+        self.gaps, self.waits, self.forced_low = Gaps(), Waits(), 0
+
+    def _resolve_withdrawn(self, now: Instant) -> None:
+        if self.withdrawn.is_waiting and self.is_open and self.state.pending_append is None:
+            self.withdrawn.resolve(self.state.ledger, self.gaps, self.correct(now))
+
+    def record_other_leader(self, leader: object, boot: float, worst_handover: Seconds) -> None:
+        """Record that the lease names another node. It may have died one handover ago."""
+        until = boot - worst_handover
+        self._others[leader] = (self._others.pop(leader, (boot, until))[0], until)
+        if len(self._others) > TERMS_WATCHED:
+            del self._others[next(iter(self._others))]
+        self.withdrawn.forget(until)
+
+    def _forget_sweep(self) -> None:
+        self.left = SweepResult()
+        self.horizon.forget_waiting()
+        self.gaps.forget_waiting()
+
+    def correct(self, now: Instant) -> Instant:
+        """Return the time by which occurrences are decided: the store's, if this node's clock is far ahead of it."""
+        return clocks.correct(self.state, now)
+
+    def add_progress(self, wants: SweepResult, now: Instant) -> SweepResult:
+        """Add to the next append how far everything is decided, and the changes to the backlog, waits and results."""
+        ledger = self.state.ledger
+        memos, skips = self.gaps.plan_changes(ledger)
+        waits, refused = self.waits.plan_changes(ledger)
+        through = self.gaps.compute_through(clocks.estimate_store_time(self.state, now))
+        if not self.state.full:
+            # A full log needs small records to make room.
+            memos |= self.runs.outcomes.plan_changes(ledger) | waits
+        unlogged = self.waits.find_oldest_unlogged(memos)
+        return replace(
+            wants,
+            skips=(*wants.skips, *skips, *refused),
+            memos=memos,
+            through=through if unlogged is None else min(through, unlogged - 1),
+            settled_until=self.gaps.settled_until,
+        )
+
+    def load(self, jobs: Iterable[Job], now: Instant, durable: Iterable[str] = ()) -> None:
+        """Replace the job set and force a new sweep. ``durable`` names the jobs whose runs outlive their daemon."""
+        self.durable = frozenset(durable)
+        old, sets = self.jobs, self.state.sets
+        self.jobs = {job.name: job for job in jobs if is_claimable(job)}
+        self.rerun = frozenset(name for name, job in self.jobs.items() if job.options.rerun_unfinished)
+        self._has_deadlines = any(job.options.starting_deadline is not None for job in self.jobs.values())
+        self.left, self.swept_at = SweepResult(), float("-inf")
+        claimable = (make_claimable(job, order) for order, job in enumerate(self.jobs.values()))
+        if self.horizon.load(claimable, self.correct(now).wall) and self.is_open:
+            # Log that the past is decided, so that the next leader does not catch up what the old dates excluded.
+            wall = min(self.correct(now).wall, clocks.estimate_store_time(self.state, now) or now.wall)
+            self.gaps.settled_until = max(self.gaps.settled_until, int(wall))
+        self.gaps.expect_any_time()
+        soonest = self.horizon.list_soonest(ROSTER_LIMIT) if len(self.jobs) > ROSTER_LIMIT else ()
+        self.feed(JobsLoaded({name: identify_schedule(job) for name, job in self.jobs.items()}, soonest), now)
+        if sets and self.state.sets is not sets:
+            self.withdrawn.add(old, sets[0], self.state.sets[0], self.correct(now))
+            self._resolve_withdrawn(now)
+
+    def follow_term(self, term: HeldTerm | None, now: Instant) -> bool:
+        """Switch to the term that is held now. Return True if there is none or if the previous term has ended."""
+        if term is not None and self.term is not None and term.fence == self.term.fence:
+            return False
+        had_term = self.term is not None
+        if had_term:
+            self.feed(TermEnded(), now)
+            self.health.stop_leading()
+            self._ended_at = now.boot
+        if term is not None:
+            self.handover.begin(now.boot)
+            self.runs.gone.clear()
+            self.runs.duties.begin_term()
+            self.feed(TermBegan(term.returned, term.fence, tuple(self._others.values())), now)
+        self.term = term
+        self.left = SweepResult()
+        return had_term or term is None
+
+    def may_work(self, leads: bool) -> bool:
+        """Return True if runs may be claimed and started now. ``leads`` is whether the lease is still valid."""
+        return leads and self.term is not None and not self.closing
+
+    def list_unlogged_starts(self, boot: float) -> tuple[str, ...]:
+        """Return the started run ids that belong in the handover note because this process can no longer log them."""
+        announces = self.closing or (self.term is None and boot < self._ended_at + ANNOUNCE_STARTS_FOR)
+        return (*self.state.spawned, *self.state.spawning)[:IDS_PER_APPEND] if announces else ()
+
+    def encode_note(self, nonce: str, active: Mapping[str, Job], boot: float) -> bytes:
+        """Return the handover note of a former leader. ``active`` holds the job of each local run, by run id."""
+        blocking, spawned = (
+            runs_to_announce(active, self.unspawned, self.runs.announced),
+            self.list_unlogged_starts(boot),
+        )
+        duties, kept = self.runs.duties.announce(self.state.ledger)
+        return self.handover.encode_note(
+            nonce, blocking, (), spawned, (*self.runs.running, *kept), self.runs.results, duties
+        )
+
+    def begin_refresh_if_due(self, active: Mapping[str, Job], boot: float) -> bool:
+        """Return True if a former leader must write or remove its note now."""
+        unlogged = bool(self.list_unlogged_starts(boot)) or not self.runs.is_idle
+        return self.handover.begin_refresh_if_due(active, unlogged or self.takes_room(active), boot)
+
+    def takes_room(self, active: Mapping[str, Job]) -> bool:
+        """Return True if one of this node's runs counts in a pool of the cluster."""
+        return any(job.name in self.runs.announced for job in active.values())
+
+    @property
+    def must_hand_over(self) -> bool:
+        """Whether a stopping process has to keep a handover note."""
+        return self.term is not None or not self.runs.is_idle or self.stopped_with_room
+
+    def plan_stop(self, now: Instant) -> SweepResult:
+        """Return what a stopping leader must log."""
+        wants = self.runs.plan_stop()
+        if not self.is_open or self.state.pending_append is not None:
+            return wants
+        wants = self.add_progress(wants, now)
+        return replace(wants, memos={**wants.memos, **self.runs.duties.plan_changes(self.state.ledger, self.handover)})
+
+    def find_expired(self, wall: float) -> dict[str, str]:
+        """Return why the returned claims that have waited too long are skipped, by run id."""
+        ledger, expired = self.state.ledger, dict[str, str]()
+        for run_id in ledger.unstarted.keys() & claim_log.collect_returned(self.state):
+            name, at = ledger.unstarted[run_id]
+            job = self.jobs.get(name) if ledger.get_last_attempt(name, at) == 0 else None
+            # An occurrence that has waited for admission is late only from its claim on.
+            waited = ledger.decisions[at][name].at - at if name in self.runs.ruled else 0
+            if job is not None and (reason := find_expiry(job, at, ledger, wall, self.horizon.window + waited)):
+                expired[run_id] = reason
+        return expired
+
+    def find_abandoned(self) -> list[OpenRun]:
+        """Return the open claims whose fate this leader has to find out."""
+        return self.runs.find_abandoned(self.state, self.handover, self.durable) if self.is_open else []
+
+    def find_adoptable(self) -> dict[str, OpenClaim]:
+        """Return the open claims whose runs this leader has to follow in their engine, by run id."""
+        return self.runs.find_adoptable(self.state, self.handover, self.durable)
+
+    def record_gone(self, run_id: str, now: Instant, *, may_repeat: bool) -> None:
+        """Record that an adopted run cannot be followed. Its start is repeated, or else its claim is abandoned."""
+        if (claim := self.state.ledger.open.get(run_id)) is not None:
+            self.runs.gone[run_id] = (
+                may_repeat and run_id not in self.runs.confirmed and self._is_repeatable(claim, now)
+            )
+
+    def _is_repeatable(self, claim: OpenClaim, now: Instant) -> bool:
+        job = self.jobs.get(claim.job)
+        if job is None or claim.confirmed or claim.kind is RunKind.OVERDUE or self.mode is CatchUpMode.NONE:
+            return False
+        deadline, now = job.options.starting_deadline, self.correct(now)
+        # An engine may have executed an older run and forgotten it.
+        return now.wall <= claim.since + self.horizon.window and (deadline is None or now.wall <= claim.at + deadline)
+
+    @property
+    def unspawned(self) -> frozenset[str]:
+        """The run ids of pending and returned claims, which the handover note must not list as running."""
+        return frozenset((*(claim.run_id for claim in self.state.pending), *self.state.returning))
+
+    @property
+    def is_open(self) -> bool:
+        """Whether this term's open record is in the log."""
+        return claim_log.is_open(self.state)
+
+    @property
+    def is_opening(self) -> bool:
+        """Whether this term is reading the log or appending its open record."""
+        return self.state.term is not None and self.state.term.phase not in (Phase.OPEN, Phase.OVER)
+
+    def reopen_if_due(self, now: Instant) -> None:
+        """Reopen the term after a delay if the store refused an append but this node still holds the lease.
+
+        Also reopen it instead of resending claims whose occurrences have left the window.
+        """
+        term, unanswered = self.state.term, self.state.pending_append
+        if unanswered is not None and unanswered.record.starts and self._is_outdated(unanswered.record.head.at, now):
+            self.feed(TermBegan(), now)
+        elif term is None or term.phase is not Phase.OVER:
+            self._over_since = None
+        elif self._over_since is None:
+            self._over_since = now.boot
+        elif now.boot >= self._over_since + REOPEN_AFTER:
+            self._over_since = None
+            self.feed(TermBegan(), now)
+
+    def _is_outdated(self, wall: float, now: Instant) -> bool:
+        return self.correct(now).wall > wall + max(self.horizon.window, LATE_AFTER)
+
+    @property
+    def sweep_interval(self) -> Seconds:
+        """The time for which the rest of a sweep stays valid. Only a sweep checks ``startingDeadlineSeconds``."""
+        waiting = 0 if self._has_deadlines else len(self.left.starts) + len(self.left.later)
+        return min(MAX_SWEEP_INTERVAL, SWEEP_INTERVAL * (1 + waiting // STARTS_PER_INTERVAL))
+
+    def begin_sweep(self, now: Instant) -> None:
+        """Open a gap for what has left the window since the last sweep. After a long break, nothing stays picked up."""
+        if self.gaps.swept is not None and self._is_outdated(self.gaps.swept, now):
+            self._forget_sweep()
+        self.gaps.begin_sweep(self.state, now.wall)
+        self.waits.follow(self.state.ledger)
+
+    def is_settled(self, job: str, at: EpochSeconds) -> bool:
+        """Return True if the first attempt of an occurrence is claimed or skipped, or never will be."""
+        ledger, swept = self.state.ledger, self.gaps.swept
+        is_unswept = swept is None or at > swept or self.horizon.is_kept(job, at)
+        if swept is None or (is_unswept and not ledger.is_claimed(job, at)):
+            return False
+        return not (self.waits.has(job, at) or self.gaps.covers(job, at, ledger))
+
+    def compute_sleep(self, now: Instant, *, may_work: bool, longest: Seconds = SWEEP_INTERVAL) -> Seconds:
+        """Return the seconds that the driver may sleep unless it is woken. ``longest`` applies when nothing is due."""
+        if self.term is None:
+            return longest
+        if not self.is_open or not may_work:
+            return STORE_RETRY_DELAY
+        longest = max(0.001, min(longest, self.runs.compute_flush_time(self.state) - now.boot))
+        next_at = self.horizon.next_at
+        return longest if next_at is None else max(0.001, min(longest, next_at - self.correct(now).wall))
+
+    def compute_retry_delay(self, jitter: float, *, answered: bool) -> Seconds:
+        """Count a failed try and return the seconds until the next. ``jitter`` is a random number from 0 to 1.
+
+        The delay is longer once the store has been silent, or the log full, twice in a row.
+        """
+        self._failures = 0 if answered else self._failures + 1
+        return STORE_RETRY_DELAY if self._failures < 2 else SILENT_STORE_INTERVAL * (0.8 + 0.4 * jitter)
+
+    def reset_retry_delay(self) -> None:
+        """Reset the retry delay after the store has answered."""
+        self._failures = 0
+
+    def plan_trim(self, appended: Appended) -> int | None:
+        """Record the result of an append. Return the record number below which to trim now, or None."""
+        is_full = isinstance(appended, Full)
+        if not is_full:
+            self._failures = 0
+        self._was_full = self._was_full or is_full
+        low = self.state.ledger.low
+        is_urgent = self._was_full or min(self._large, default=low) < low
+        return low if low >= self._trimmed_below + (1 if is_urgent else TRIM_BATCH_RECORDS) else None
+
+    def record_trim(self, low: int) -> None:
+        """Record that a trim below record ``low`` was requested."""
+        self._trimmed_below, self._was_full = low, False
+        self._large = {number for number in self._large if number >= low}

@@ -1,0 +1,280 @@
+"""The sweep: finds the undecided occurrences in the catch-up window and chooses a start or a skip for each.
+
+Every sweep considers all of them, so a badly timed change of leader, late answer or restart cannot lose one.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Callable, Iterable
+from enum import StrEnum
+from typing import Final
+
+from msgspec import Struct
+
+from cronstable.cron.expression import Schedule
+from cronstable.engine.claims.rules.types import KnownSince, Ledger, Skip, Start, SweepResult
+from cronstable.model.clock import EpochSeconds, Seconds
+from cronstable.model.decision import Reason
+from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, Job, OnMissed
+
+SHORTEST_WINDOW: Final = 60.0
+HANDOVERS_PER_WINDOW: Final = 3
+LATE_AFTER: Final = 10.0
+"""Seconds after its scheduled time from which a start counts as a catch-up."""
+CLOCK_STEP_TOLERANCE: Final = 1.0
+"""Seconds that the wall clock must step back before the window is computed again."""
+
+
+class CatchUpMode(StrEnum):
+    """The policy for late occurrences (``cluster.catchUp.mode``)."""
+
+    ALL = "all"
+    LAST = "last"
+    NONE = "none"
+
+
+def compute_auto_window(worst_handover: Seconds) -> Seconds:
+    """Return the length of ``window: auto``, given the longest time that a change of leader can take."""
+    return max(SHORTEST_WINDOW, HANDOVERS_PER_WINDOW * worst_handover)
+
+
+class ClaimableJob(Struct, frozen=True):
+    """The settings of a job that the sweep needs."""
+
+    name: str
+    order: int  # position in the configuration
+    schedule: Schedule
+    coalesce: bool = False  # runs may not overlap, so only the newest due occurrence starts
+    deadline: Seconds | None = None  # `startingDeadlineSeconds`
+
+
+def is_claimable(job: Job) -> bool:
+    """Return True if occurrences of ``job`` go through the claim log."""
+    return job.options.enabled and job.schedule.timed and job.options.cluster_policy is not ClusterPolicy.EVERY_NODE
+
+
+def is_exclusive(job: Job) -> bool:
+    """Return True if runs of ``job`` may not overlap."""
+    return job.options.concurrency_policy in (ConcurrencyPolicy.FORBID, ConcurrencyPolicy.REPLACE)
+
+
+def make_claimable(job: Job, order: int) -> ClaimableJob:
+    """Extract the settings that the sweep needs from ``job``."""
+    return ClaimableJob(job.name, order, job.schedule, is_exclusive(job), job.options.starting_deadline)
+
+
+class DueOccurrences:
+    """The due occurrences of all jobs that are still undecided, as far as this process knows.
+
+    An occurrence expires after ``window`` seconds, unless a sweep has picked it up. Then it stays until it is decided.
+    """
+
+    def __init__(self, window: Seconds) -> None:
+        self.window = window
+        self._jobs: dict[str, ClaimableJob] = {}
+        self._due: dict[str, list[EpochSeconds]] = {}
+        self._heap: list[tuple[EpochSeconds, int, str]] = []
+        self._kept: set[tuple[str, EpochSeconds]] = set()
+        self._excluded: set[tuple[str, EpochSeconds]] = set()  # by the dates that a calendar had at their time
+        self._wall: float | None = None
+
+    @property
+    def next_at(self) -> EpochSeconds | None:
+        """The scheduled time of the next occurrence that was not due at the last sweep."""
+        return self._heap[0][0] if self._heap else None
+
+    @property
+    def oldest_kept(self) -> EpochSeconds | None:
+        """The oldest scheduled time that the last sweep picked up."""
+        return min((at for _, at in self._kept), default=None)
+
+    def list_soonest(self, count: int) -> tuple[str, ...]:
+        """Return the names of the ``count`` jobs that are due next."""
+        return tuple(name for _, _, name in heapq.nsmallest(count, self._heap))
+
+    def load(self, jobs: Iterable[ClaimableJob], wall: float) -> bool:
+        """Replace the job set. Occurrences of removed jobs are forgotten. Return True if a calendar has changed."""
+        old, self._jobs = self._jobs, {job.name: job for job in jobs}
+        since, has_new_dates = int(wall - self.window), False
+        self._excluded = {each for each in self._excluded if each[1] > since}
+        for name, job in self._jobs.items():
+            if name in old and (before := old[name].schedule).calendars not in ((), job.schedule.calendars):
+                times, has_new_dates = job.schedule.fires(since, int(wall), int(wall) - since), True
+                self._excluded.update((name, at) for at in times if before.next_after(at - 1) != at)
+        self._kept = {(job, at) for job, at in self._kept if job in self._jobs}
+        self._seed(wall)
+        return has_new_dates
+
+    def forget_waiting(self) -> None:
+        """Let occurrences picked up by a sweep expire again, because this node cannot claim them."""
+        self._kept.clear()
+
+    def look_again(self) -> None:
+        """Have the next sweep find the occurrences of the window anew, including those that seemed decided."""
+        self._wall = None
+
+    def _seed(self, wall: float) -> None:
+        since, until = int(wall - self.window), int(wall)
+        self._wall = wall
+        self._due = {}
+        self._heap = []
+        for name, at in sorted(self._kept):
+            if at <= since:
+                self._due.setdefault(name, []).append(at)
+        for job in self._jobs.values():
+            self._add(job, since, until)
+
+    def _add(self, job: ClaimableJob, after: EpochSeconds, until: EpochSeconds) -> None:
+        """Add the job's occurrences in (after, until], and schedule its next one."""
+        at = job.schedule.next_after(after)
+        while at is not None and at <= until:
+            if (job.name, at) not in self._excluded:
+                self._due.setdefault(job.name, []).append(at)
+            at = job.schedule.next_after(at)
+        if at is not None:
+            heapq.heappush(self._heap, (at, job.order, job.name))
+
+    def advance(self, wall: float) -> None:
+        """Add the occurrences that are due by ``wall`` and expire those that have left the window."""
+        if self._wall is None or wall < self._wall - CLOCK_STEP_TOLERANCE:
+            self._seed(wall)
+        self._wall = wall
+        since = int(wall - self.window)
+        while self._heap and self._heap[0][0] <= wall:
+            at, _, name = heapq.heappop(self._heap)
+            if at > since:
+                self._due.setdefault(name, []).append(at)
+            self._add(self._jobs[name], max(at, since), int(wall))
+        for name, due in self._due.items():
+            if due and due[0] <= since:
+                self._due[name] = [at for at in due if at > since or (name, at) in self._kept]
+
+    def find_undecided(
+        self, ledger: Ledger, known: KnownSince, wall: float
+    ) -> Iterable[tuple[ClaimableJob, list[EpochSeconds]]]:
+        """Yield each job with its unclaimed due times, leaving out those from before the job was known."""
+        unclaimed = ((name, [at for at in due if not ledger.is_claimed(name, at)]) for name, due in self._due.items())
+        self._due = {name: due for name, due in unclaimed if due}
+        for name, due in self._due.items():
+            since = known.get_since(name)
+            ready = [at for at in due if since < at <= wall]
+            if ready:
+                yield self._jobs[name], ready
+
+    def is_kept(self, job: str, at: EpochSeconds) -> bool:
+        """Return True if the last sweep has picked up the occurrence."""
+        return (job, at) in self._kept
+
+    def keep(self, occurrences: Iterable[tuple[str, EpochSeconds]]) -> None:
+        """Protect exactly these occurrences from expiring while they wait for an append."""
+        self._kept = set(occurrences)
+
+
+class LocalChecks(Struct, frozen=True):
+    """Callbacks that give the sweep this process's knowledge of a job or occurrence."""
+
+    paused: Callable[[str, EpochSeconds], bool] = lambda job, at: False  # the scheduled time is in a pause
+    blocked: Callable[[str], bool] = lambda job: False  # an active run forbids another
+    waits: Callable[[str], bool] = lambda job: False  # another node is ending the run to be replaced
+    started: Callable[[str, EpochSeconds], bool] = lambda job, at: False  # already started here without a claim
+    has_rules: Callable[[str], bool] = lambda job: False  # admission rules decide when its occurrences start
+    is_waiting: Callable[[str, EpochSeconds], bool] = lambda job, at: False  # already left to those rules
+
+
+class CatchUpRules(Struct, frozen=True):
+    """The ``cluster.catchUp`` settings. ``limit`` is the number of late starts at a time, over all jobs."""
+
+    mode: CatchUpMode = CatchUpMode.ALL
+    limit: int = 100
+    rerun: frozenset[str] = frozenset()
+
+
+def sweep(
+    horizon: DueOccurrences,
+    ledger: Ledger,
+    known: KnownSince,
+    rules: CatchUpRules,
+    local: LocalChecks,
+    wall: float,
+    opened_at: float,
+) -> SweepResult:
+    """Return the starts and skips to append. On-time starts come first, then late ones, oldest first.
+
+    ``opened_at`` is the wall time at which this term opened. Occurrences scheduled before it are late.
+    """
+    horizon.advance(wall)
+    starts: list[Start] = []
+    skips: list[Skip] = []
+    ruled: list[Start] = []
+    order: dict[str, int] = {}
+    for job, due in horizon.find_undecided(ledger, known, wall):
+        undecided = [at for at in due if not local.is_waiting(job.name, at)]
+        job_starts, job_skips = _decide_job(job, undecided, rules, local, wall, opened_at)
+        if job_starts and local.has_rules(job.name):
+            ruled += job_starts
+        else:
+            starts += job_starts
+        skips += job_skips
+        order[job.name] = job.order
+    horizon.keep([(start.job, start.at) for start in starts] + [(skip.job, skip.at) for skip in skips])
+    held = {start for start in starts if local.waits(start.job)}
+    starts = [start for start in starts if start not in held]
+    starts.sort(key=lambda start: (start.late, start.at, order[start.job]))
+    count = sum(not start.late for start in starts) + rules.limit
+    rest = [start.at for start in (*starts[count:], *held)]
+    waiting = min([*rest, *(skip.at for skip in skips)], default=None)
+    later = tuple(starts[count:])
+    return SweepResult(tuple(starts[:count]), tuple(skips), waiting, rules.rerun, later=later, ruled=tuple(ruled))
+
+
+def is_late(at: EpochSeconds, wall: float, opened_at: float) -> bool:
+    """Return True if the occurrence was due before this term opened or more than ``LATE_AFTER`` seconds ago."""
+    return at < int(opened_at) or wall - at > LATE_AFTER
+
+
+def find_expiry(job: Job, at: EpochSeconds, ledger: Ledger, wall: float, window: Seconds) -> Reason | None:
+    """Return why an occurrence whose claim was returned is too late to start, or None. The rule is that of a gap."""
+    deadline, on_missed, boundary = job.options.starting_deadline, job.options.on_missed, int(wall - window)
+    if deadline is not None and wall - at > deadline:
+        return Reason.STARTING_DEADLINE
+    if at > boundary or on_missed is OnMissed.RUN_ALL:
+        return None
+    newest = job.schedule.prev_before(boundary + 1) or at
+    is_picked = on_missed is OnMissed.RUN_ONCE and (newest <= at or ledger.is_claimed(job.name, newest))
+    return None if is_picked else Reason.OUTSIDE_WINDOW
+
+
+def _decide_job(
+    job: ClaimableJob, due: list[EpochSeconds], rules: CatchUpRules, local: LocalChecks, wall: float, opened_at: float
+) -> tuple[list[Start], list[Skip]]:
+    skips: list[Skip] = []
+    candidates: list[EpochSeconds] = []
+    for at in due:
+        reason = _find_skip_reason(job, at, rules, local, wall, opened_at)
+        if reason is None:
+            candidates.append(at)
+        else:
+            skips.append(Skip(job.name, at, reason))
+    if job.coalesce or rules.mode is CatchUpMode.LAST:
+        skips += [Skip(job.name, at, Reason.COALESCED) for at in candidates[:-1]]
+        candidates = candidates[-1:]
+    # With admission rules, the overlap is checked when the occurrence is admitted.
+    if candidates and not local.has_rules(job.name) and local.blocked(job.name):
+        skips += [Skip(job.name, at, Reason.CONCURRENCY_FORBID) for at in candidates]
+        candidates = []
+    return [Start(job.name, at, late=is_late(at, wall, opened_at)) for at in candidates], skips
+
+
+def _find_skip_reason(
+    job: ClaimableJob, at: EpochSeconds, rules: CatchUpRules, local: LocalChecks, wall: float, opened_at: float
+) -> Reason | None:
+    if local.started(job.name, at):
+        return Reason.STARTED_UNCLAIMED
+    if local.paused(job.name, at):
+        return Reason.PAUSED
+    if job.deadline is not None and wall - at > job.deadline:
+        return Reason.STARTING_DEADLINE
+    if rules.mode is CatchUpMode.NONE and is_late(at, wall, opened_at):
+        return Reason.CATCH_UP_OFF
+    return None

@@ -1,0 +1,219 @@
+"""Keeps the occurrences that admission rules hold back, so that the next leader finds them. See the rule ``waits``."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable, Mapping, Sequence
+from typing import TypeAlias
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from cronstable.engine.claims.rules.metadata import WAIT, LoggedWait, is_waiting, list_waits, measure
+from cronstable.engine.claims.rules.types import Ledger, Memo, Skip, Start
+from cronstable.model.admission import WAIT_BYTES
+from cronstable.model.clock import EpochSeconds
+from cronstable.model.job import Json
+
+Occurrence: TypeAlias = tuple[str, EpochSeconds]
+
+
+class Wait(Struct, eq=False):
+    """An occurrence that the sweep has left to the admission rules. It is missed at wall time ``deadline``."""
+
+    start: Start
+    deadline: int | None = None
+    is_kept: bool = False  # it belongs in the log
+    is_restored: bool = False
+    ready_at: float = 0.0  # since when only its claim is missing
+
+    @property
+    def is_open(self) -> bool:
+        """Whether it can be claimed before it is logged as waiting. Otherwise its time may count as decided."""
+        return self.start.attempt == 0 and not self.is_restored
+
+    def encode(self) -> Json:
+        start = self.start
+        fields: list[Json] = [start.at, 0 if self.deadline is None else max(1, self.deadline - start.at), start.attempt]
+        return fields if start.attempt else fields[:2] if fields[1] else fields[:1]
+
+
+class Waits:
+    """The waiting occurrences of one term. Each stays here until its claim or its skip is logged."""
+
+    def __init__(self) -> None:
+        self._by_job: dict[str, dict[EpochSeconds, Wait]] = {}
+        self._is_loaded = False
+        self._new: dict[Occurrence, Wait] = {}  # not passed to the admission rules yet
+        self._unlogged: dict[Occurrence, Wait] = {}
+        self._changed: dict[str, None] = {}  # jobs whose memo is outdated
+        self._sizes: dict[str, int] = {}  # of the memos, by job
+        self._bytes = 0
+        self._released: dict[Occurrence, Start] = {}
+        self._skips: dict[Occurrence, Skip] = {}
+        self._done: list[Start] = []
+
+    def follow(self, ledger: Ledger) -> None:
+        """Take on the waits of earlier terms once, and forget those whose claim or skip is logged."""
+        if not self._is_loaded:
+            self._load(ledger)
+        self._unlogged = {key: wait for key, wait in self._unlogged.items() if not is_waiting(ledger, *key)}
+        for job, at in [key for key in (*self._released, *self._skips) if ledger.is_claimed(*key)]:
+            if self.has(job, at) and not is_waiting(ledger, job, at) and self._is_decided(ledger, job, at):
+                self._forget(job, at)
+
+    def restore(self, ledger: Ledger, memos: Mapping[str, Memo]) -> None:
+        """Take on the waits in ``memos`` in place of those in the log, which may have lost records."""
+        self._load(Ledger(memos=memos))
+        self._changed = {key.removeprefix(WAIT): None for key in (*ledger.memos, *memos) if key.startswith(WAIT)}
+        self._unlogged = dict(self._new)
+        for wait in self._new.values():
+            wait.is_restored = True
+
+    def _load(self, ledger: Ledger) -> None:
+        self._is_loaded = True
+        for job in (key.removeprefix(WAIT) for key in ledger.memos if key.startswith(WAIT)):
+            for logged in list_waits(ledger, job):
+                self._insert(_decode(job, logged))
+            self._resize(job)
+
+    def _is_decided(self, ledger: Ledger, job: str, at: EpochSeconds) -> bool:
+        return (job, at) not in self._unlogged or self._by_job[job][at].is_open
+
+    def _insert(self, wait: Wait) -> None:
+        self._by_job.setdefault(wait.start.job, {})[wait.start.at] = self._new[wait.start.job, wait.start.at] = wait
+
+    def _forget(self, job: str, at: EpochSeconds) -> None:
+        wait = self._by_job[job].pop(at)
+        if not self._by_job[job]:
+            del self._by_job[job]
+        for table in (self._new, self._unlogged, self._released, self._skips):
+            table.pop((job, at), None)
+        self._done.append(wait.start)
+        if wait.is_kept:
+            self._resize(job)
+
+    # -- for the sweep
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether nothing waits and nothing is left to tell."""
+        return not (self._by_job or self._done)
+
+    def has(self, job: str, at: EpochSeconds) -> bool:
+        """Return True if the occurrence waits."""
+        return at in self._by_job.get(job, ())
+
+    def list_times(self, job: str) -> Iterable[EpochSeconds]:
+        """Return the job's waiting times."""
+        return self._by_job.get(job, ())
+
+    def add(self, start: Start) -> None:
+        """Leave an occurrence that does not wait yet to the admission rules.
+
+        A further attempt must have ``late`` set. It needs a call of ``keep``, and is offered only once it is logged.
+        """
+        self._insert(wait := Wait(start))
+        self._unlogged[start.job, start.at] = wait
+
+    def add_all(self, starts: Sequence[Start]) -> bool:
+        """Have further attempts logged as waiting, in this order. Return False, and add none, if there is no room."""
+        if self._bytes + sum(measure(WAIT + start.job, [Wait(start).encode()]) for start in starts) > WAIT_BYTES:
+            return False
+        for start in starts:
+            self.add(start)
+            self.keep(start.job, start.at, None)
+        return True
+
+    def get_attempt(self, job: str, at: EpochSeconds) -> int:
+        """Return the number of the occurrence's waiting attempt, or -1."""
+        return self._by_job[job][at].start.attempt if self.has(job, at) else -1
+
+    def is_unlogged(self, job: str, at: EpochSeconds) -> bool:
+        """Return True if the log lacks the occurrence's wait, as of the last ``follow``."""
+        return (job, at) in self._unlogged
+
+    def has_skips(self, job: str) -> bool:
+        """Return True if the log lacks a skip of the job, as of the last ``follow``."""
+        return any(name == job for name, _ in self._skips)
+
+    @property
+    def released(self) -> Iterable[Start]:
+        """The starts that the rules have admitted."""
+        return self._released.values()
+
+    def find_oldest_unlogged(self, memos: Container[str]) -> EpochSeconds | None:
+        """Return the oldest time that the next leader could only find by its own sweep, once ``memos`` are logged."""
+        left = (wait for (job, _), wait in self._unlogged.items() if not (wait.is_kept and WAIT + job in memos))
+        return min((wait.start.at for wait in left if wait.is_open), default=None)
+
+    def plan_changes(self, ledger: Ledger) -> tuple[dict[str, Json], tuple[Skip, ...]]:
+        """Return the memos and the skips that are not logged yet."""
+        self.follow(ledger)
+        wanted = ((WAIT + job, self._encode(job)) for job in self._changed)
+        memos = {
+            key: value for key, value in wanted if value != (ledger.memos[key].value if key in ledger.memos else None)
+        }
+        self._changed = {key.removeprefix(WAIT): None for key in memos}
+        return memos, tuple(self._skips.values())
+
+    def _encode(self, job: str) -> Json:
+        waits = self._by_job.get(job, {})
+        return [waits[at].encode() for at in sorted(waits) if waits[at].is_kept] or None
+
+    def _resize(self, job: str) -> None:
+        self._bytes -= self._sizes.pop(job, 0)
+        if (value := self._encode(job)) is not None:
+            self._sizes[job] = measure(WAIT + job, value)
+            self._bytes += self._sizes[job]
+
+    # -- for the admission rules
+
+    def take_new(self) -> list[Wait]:
+        """Return the waits that were not returned before."""
+        ready = [key for key, wait in self._new.items() if wait.is_open or key not in self._unlogged]
+        return [self._new.pop(key) for key in ready]
+
+    def take_done(self) -> list[Start]:
+        """Return the starts that have stopped waiting since the last call."""
+        done, self._done = self._done, []
+        return done
+
+    def keep(self, job: str, at: EpochSeconds, deadline: int | None) -> bool:
+        """Have a wait logged. Return False if it is not logged yet and the log has no room for it."""
+        wait = self._by_job[job][at]
+        if wait.is_kept and wait.deadline == deadline:
+            return True
+        was_kept, wait.is_kept, wait.deadline = wait.is_kept, True, deadline
+        self._resize(job)
+        if self._bytes > WAIT_BYTES and not was_kept:
+            wait.is_kept = False
+            self._resize(job)
+            return False
+        self._changed[job] = None
+        return True
+
+    def release(self, job: str, at: EpochSeconds, wall: float) -> None:
+        """Have a waiting occurrence claimed."""
+        wait = self._by_job[job][at]
+        self._released[job, at], wait.ready_at = wait.start, wall if wait.is_kept else at
+
+    def recall(self, job: str, at: EpochSeconds) -> None:
+        """Offer an admitted occurrence to the admission rules again."""
+        del self._released[job, at]
+        self._new[job, at] = self._by_job[job][at]
+
+    def list_stuck(self, before: float) -> list[Start]:
+        """Return the first attempts that have lacked only their claim since a wall time."""
+        waits = (self._by_job[job][at] for job, at in self._released)
+        return [wait.start for wait in waits if wait.ready_at < before and not wait.start.attempt]
+
+    def skip(self, skip: Skip) -> None:
+        """Have a waiting occurrence logged as skipped, unless its claim is logged first."""
+        self._new.pop((skip.job, skip.at), None)
+        self._released.pop((skip.job, skip.at), None)
+        self._skips[skip.job, skip.at] = replace(skip, attempt=max(0, self.get_attempt(skip.job, skip.at)))
+
+
+def _decode(job: str, logged: LoggedWait) -> Wait:
+    deadline = logged.at + logged.ends_after if logged.ends_after else None
+    return Wait(Start(job, logged.at, logged.attempt, late=logged.attempt > 0), deadline, is_kept=True)

@@ -1,0 +1,58 @@
+"""Finds the occurrences that a reload left undecided. See the rule ``withdrawn`` in docs/design/claims.md."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from msgspec import Struct
+
+from cronstable.engine.claims.rules.gaps import Gap, GapKind, Gaps, Range
+from cronstable.engine.claims.rules.known_jobs import to_wall
+from cronstable.engine.claims.rules.types import JobSet, Ledger
+from cronstable.model.clock import EpochSeconds, Instant
+from cronstable.model.job import Job
+
+
+class Leftover(Struct, frozen=True):
+    """The ``ranges`` in which the old definition of a job has no decision. It was in force ``until`` that time."""
+
+    job: Job
+    ranges: list[Range]
+    until: EpochSeconds
+
+
+class Withdrawn:
+    """The jobs that reloads have removed, disabled or rescheduled, until a leader has looked at them."""
+
+    def __init__(self) -> None:
+        self._reloads: list[tuple[float, list[tuple[Job, float]]]] = []  # boot times of the reload and of each load
+        self.leftovers: list[Leftover] = []
+        """What this node has to record. The reader empties the list."""
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether ``resolve`` has anything to do."""
+        return bool(self._reloads)
+
+    def add(self, jobs: Mapping[str, Job], before: JobSet, after: JobSet, now: Instant) -> None:
+        """Remember those ``jobs`` of the set ``before`` that have been due, and that ``after`` lacks."""
+        changed = (job for name, job in jobs.items() if after.definitions.get(name) != before.definitions[name])
+        loads = ((job, before.loaded[job.name]) for job in changed)
+        due = [(job, at) for job, at in loads if (job.schedule.prev_before(int(now.wall) + 1) or 0) > to_wall(at, now)]
+        if due:
+            self._reloads.append((now.boot, due))
+
+    def forget(self, led_until: float) -> None:
+        """Forget the reloads before a boot time at which another node has led."""
+        self._reloads = [reload for reload in self._reloads if reload[0] > led_until]
+
+    def resolve(self, ledger: Ledger, gaps: Gaps, now: Instant) -> None:
+        """Find the leftovers. The ledger must be that of an open term without an unanswered append."""
+        while self._reloads:
+            boot, jobs = self._reloads.pop(0)
+            gap = Gap(GapKind.MISSED, ledger.decided, to_wall(boot, now))
+            for job, loaded in jobs:
+                after = max(gap.after, to_wall(loaded, now))
+                if after < (job.schedule.prev_before(gap.until + 1) or 0):
+                    ranges = gaps.list_undecided(gap, job.name, (after, gap.until), ledger, ())
+                    self.leftovers.append(Leftover(job, ranges, gap.until))

@@ -1,0 +1,1 @@
+"""Executes the commands of operators: start, rerun, cancel, pause, resume and drain."""

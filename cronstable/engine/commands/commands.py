@@ -1,0 +1,253 @@
+"""Executes operator commands (start, rerun, cancel, pause, resume, drain, shut down) and logs who gave each one."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+
+import anyio
+
+from cronstable.config.current import Current
+from cronstable.config.validation.params import InvalidParams, accept_values
+from cronstable.engine.commands.draining import Draining
+from cronstable.engine.commands.idempotent_starts import IdempotentStarts
+from cronstable.engine.commands.pausing import Pausing
+from cronstable.engine.commands.pool_permits import Rooms
+from cronstable.engine.commands.rerunning import Rerunning
+from cronstable.engine.dispatcher import Dispatcher
+from cronstable.engine.gate.gate import Gate
+from cronstable.engine.journal.active import ActiveRuns
+from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.peers.cancelling import Cancelling
+from cronstable.model.attempt import Attempt, Cause
+from cronstable.model.clock import Seconds
+from cronstable.model.decision import Decision, DecisionRecord, Reason, Verdict, because
+from cronstable.model.job import Job
+from cronstable.model.occurrence import format_scheduled_at
+from cronstable.model.printable import format_count
+from cronstable.model.runs import MAX_LABEL, Params
+from cronstable.plugin.contract.commands import (
+    Actor,
+    CancelRun,
+    Command,
+    CommandOutcome,
+    Done,
+    Drain,
+    NoSuchJob,
+    Pause,
+    PauseJobs,
+    Refused,
+    RerunOccurrence,
+    Resume,
+    ResumeJobs,
+    StartRun,
+    Undrain,
+)
+from cronstable.plugin.contract.system import Ids
+
+SPAWN_WAIT: Seconds = 5.0
+"""How long an idempotent start waits for a refusal, such as a slot that another node holds."""
+
+
+class Commands(RunObserver):
+    """Executes commands on the running daemon."""
+
+    def __init__(
+        self,
+        *,
+        current: Current,
+        gate: Gate,
+        dispatcher: Dispatcher,
+        rooms: Rooms,
+        rerunning: Rerunning,
+        pausing: Pausing,
+        draining: Draining,
+        cancelling: Cancelling,
+        active: ActiveRuns,
+        idempotent: IdempotentStarts,
+        shutdown: Callable[[], None],
+        ids: Ids,
+        log: logging.Logger,
+    ) -> None:
+        self._current = current
+        self._gate = gate
+        self._dispatcher = dispatcher
+        self._rooms = rooms
+        self._rerunning = rerunning
+        self._pausing = pausing
+        self._draining = draining
+        self._cancelling = cancelling
+        self._active = active
+        self._idempotent = idempotent
+        self._shutdown = shutdown
+        self._ids = ids
+        self._log = log
+        self._awaited: dict[str, Callable[[Decision | None], None]] = {}  # by run id
+
+    async def do(self, command: Command, by: Actor) -> CommandOutcome:
+        """Execute ``command`` on behalf of ``by``."""
+        if isinstance(command, StartRun):
+            outcome = await self._start(command, by)
+        elif isinstance(command, RerunOccurrence):
+            outcome = await self._rerunning.do(command, by.label)
+            if command.dry_run:
+                return outcome
+        elif isinstance(command, CancelRun):
+            outcome = await self._cancelling.cancel(command, by.label)
+        elif isinstance(command, Pause | Resume | PauseJobs | ResumeJobs):
+            outcome = await self._pausing.do(command)
+        elif isinstance(command, Drain | Undrain):
+            outcome = await self._draining.do(command)
+        else:
+            outcome = self._shut_down()
+        asked, answer = _describe_command(command), _describe_outcome(command, outcome)
+        self._log.info("%s", _escape(f"{asked} by {by.label} ({by.channel}): {answer}"))
+        return outcome
+
+    def _shut_down(self) -> CommandOutcome:
+        self._shutdown()
+        return Done()
+
+    async def _start(self, command: StartRun, by: Actor) -> CommandOutcome:
+        job = self._gate.jobs.get(command.job)
+        if job is None or (command.idempotency_key is None and command.scheduled_at is None):
+            return await self._dispatch(command, by, self._ids.token(8), None)
+        if isinstance(params := _accept_params(job, command), Refused):
+            return params
+        command = replace(command, params=params)
+        return await self._idempotent.start(command, partial(self._start_and_wait, command, by))
+
+    async def _start_and_wait(self, command: StartRun, by: Actor, run_id: str) -> CommandOutcome:
+        """Start a run, and wait briefly until it is spawned or refused."""
+        decided, refusals = anyio.Event(), list[Decision | None]()
+
+        def note(refusal: Decision | None) -> None:
+            refusals.append(refusal)
+            decided.set()
+
+        self._awaited[run_id] = note
+        try:
+            outcome = await self._dispatch(command, by, run_id, note)
+            if isinstance(outcome, Done) and not self._active.is_waiting(command.job, run_id):
+                with anyio.move_on_after(SPAWN_WAIT):
+                    await decided.wait()
+        finally:
+            del self._awaited[run_id]
+        return _describe_refusal(refusals[0]) if refusals and refusals[0] is not None else outcome
+
+    def on_decided(self, record: DecisionRecord) -> None:
+        if record.run_id in self._awaited and record.decision.verdict is Verdict.RUN:
+            self._awaited[record.run_id](None)
+
+    async def _dispatch(
+        self, command: StartRun, by: Actor, run_id: str, on_over: Callable[[Decision | None], None] | None
+    ) -> CommandOutcome:
+        job = self._gate.jobs.get(command.job)
+        if job is None:
+            return NoSuchJob(command.job)
+        if isinstance(params := _accept_params(job, command), Refused):
+            return params
+        if not job.options.enabled:
+            return Refused("the job is disabled")
+        if self._current.stopping:
+            return Refused("the daemon is stopping")
+
+        def finish(refusal: Decision | None) -> None:
+            self._rooms.release(run_id)
+            if on_over is not None:
+                on_over(refusal)
+
+        attempt = Attempt(
+            job,
+            Cause.MANUAL,
+            requested_for=command.scheduled_at,
+            run_id=run_id,
+            on_over=finish,
+            params=params,
+            started_by=by.label[:MAX_LABEL],
+            is_forced=command.force,
+        )
+        decision = None
+        try:
+            admitted = await self._rooms.take(attempt, run_id)
+            if isinstance(admitted, Refused):
+                return admitted
+            decision = self._dispatcher.start(admitted)
+        finally:
+            if decision is None:
+                self._rooms.release(run_id)
+        return Done(run_id) if decision.verdict is Verdict.RUN else _describe_refusal(decision)
+
+
+def _describe_command(command: Command) -> str:
+    """Return a command in words. Parameters and idempotency keys are left out, because they may be secret."""
+    match command:
+        case StartRun(job):
+            return f"{'forced ' if command.force else ''}start of job {job}"
+        case RerunOccurrence(job, _, force):
+            return f"{'forced ' if force else ''}rerun of job {job}"
+        case CancelRun(job, all_nodes):
+            return f"cancellation of job {job}{' on all nodes' if all_nodes else ''}"
+        case Pause() | PauseJobs():
+            note = f' with the note "{command.note}"' if command.note else ""
+            return f"pause of {_name_jobs(command)} until {_format_time(command.until)}{note}"
+        case Resume() | ResumeJobs():
+            return f"resumption of {_name_jobs(command)}"
+        case Drain(force):
+            return "forced drain" if force else "drain"
+        case _:
+            return "undrain" if isinstance(command, Undrain) else "shutdown"
+
+
+def _name_jobs(command: Pause | PauseJobs | Resume | ResumeJobs) -> str:
+    if isinstance(command, Pause | Resume):
+        return f"job {command.job}"
+    return f"jobs {', '.join((*command.jobs, *command.patterns))}"
+
+
+def _format_time(at: float) -> str:
+    try:
+        return format_scheduled_at(int(at))
+    except (ValueError, OverflowError, OSError):
+        return str(at)
+
+
+def _describe_outcome(command: Command, outcome: CommandOutcome) -> str:
+    if not isinstance(outcome, Done):
+        return f"refused: {outcome.reason if isinstance(outcome, Refused) else 'there is no such job'}"
+    detail = None
+    if outcome.detail is not None:
+        unit = "run" if isinstance(command, CancelRun) else "job"
+        count = f"{outcome.detail} {unit}{'' if outcome.detail == 1 else 's'}"
+        detail = f"run {outcome.detail}" if isinstance(command, StartRun) else count
+    if outcome.cancelled is not None and (waiting := sum(each.waiting for each in outcome.cancelled.nodes)):
+        detail = f"{detail} and {format_count(waiting, 'waiting attempt')}"
+    if outcome.reruns:
+        count = format_count(len(outcome.reruns), "occurrence")
+        detail = f"{count} from {_format_time(outcome.reruns[0].scheduled_at)}"
+    repeat = "a repeated delivery" if outcome.duplicate else None
+    return ", ".join(filter(None, ("done", detail, repeat, outcome.message)))
+
+
+def _escape(text: str) -> str:
+    """Keep a caller's text on one line of the log."""
+    return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)
+
+
+def _accept_params(job: Job, command: StartRun) -> Params | Refused:
+    try:
+        return accept_values(job.options, dict(command.params))
+    except InvalidParams as error:
+        return Refused(str(error), invalid=True)
+
+
+def _describe_refusal(refusal: Decision) -> Refused:
+    if refusal.reason is Reason.QUEUE_FULL:
+        return Refused("the job is running, and another run is already queued")
+    if refusal.reason is Reason.CONCURRENCY_FORBID:
+        return Refused("the job is already running and its concurrencyPolicy is Forbid")
+    if holder := refusal.evidence.get("holder"):
+        return Refused(f"{holder} runs the job, and its concurrencyScope is cluster")
+    return Refused(f"not started: {because(refusal.reason.value)}")

@@ -1,0 +1,116 @@
+"""Lets any node start a job of a pool by hand. Only the leader knows the pool's use, so the node asks it for room."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec import Struct
+
+from cronstable.config.current import Current
+from cronstable.engine.admission.admissions import Admissions
+from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.peers.leader_calls import LeaderCalls
+from cronstable.engine.peers.status_exchange import Board
+from cronstable.model.admission import ActiveAttempt
+from cronstable.model.attempt import Attempt, Cause
+from cronstable.model.clock import EpochSeconds
+from cronstable.model.job import ClusterPolicy
+from cronstable.plugin.contract.commands import Refused
+
+_FORCE: Final = "force the start to run it anyway"
+
+
+class AskRoom(Struct, frozen=True, tag="room"):
+    """A request for the room of a manual run. It stays in the bulletin until the run ends, and so holds that room."""
+
+    job: str
+    run_id: str
+    requested_for: EpochSeconds | None
+
+
+class Room(Struct, frozen=True, omit_defaults=True):
+    """The answer to ``AskRoom``. ``refusal`` has a rule's words, and ``may_pass`` is set if that rule would wait."""
+
+    refusal: str | None = None
+    may_pass: bool = False
+
+
+class Rooms:
+    """Asks the admission rules about manual starts, here or on the leader. The run stays on the node that was asked."""
+
+    def __init__(
+        self, *, current: Current, claims: LocalClaims, admissions: Admissions, board: Board, calls: LeaderCalls
+    ) -> None:
+        self._current = current
+        self._claims = claims
+        self._admissions = admissions
+        self._calls = calls
+        self._granted: set[str] = set()  # run ids
+        calls.serve(AskRoom, self._answer, acts=False)
+        board.readers.append(self._count)
+
+    # -- on the node that starts the run
+
+    def _needs_leader(self, attempt: Attempt) -> bool:
+        """Return True if the attempt takes room in a pool that another node may count."""
+        job = attempt.job
+        is_alone = job.options.cluster_policy is ClusterPolicy.PREFER_LEADER and self._claims.has_lost_store
+        has_pool = bool(self._current.config.rules.list_pools(job.name))
+        return has_pool and self._calls.is_remote(job.name) and not is_alone
+
+    async def take(self, attempt: Attempt, run_id: str) -> Attempt | Refused:
+        """Return the attempt to dispatch at once, or the rules' refusal. Call ``release`` later in either case.
+
+        A refusal leaves no row, because a caller may repeat its request until the pool has room.
+        """
+        room = None
+        if self._needs_leader(attempt):
+            self._calls.publish(run_id, AskRoom(attempt.job.name, run_id, attempt.requested_for))
+            try:
+                room = None if attempt.is_forced else await self._calls.wait(run_id, Room)
+            except OSError as error:
+                text = f"not started: only the leader knows whether the job's pool has room, and {error}; {_FORCE}"
+                return Refused(text, temporary=True, admission="wait")
+        if attempt.is_forced:
+            return attempt
+        if room is None or room.refusal is None:
+            # The leader does not see this node's runs of EveryNode jobs.
+            room = self._ask(attempt, is_elsewhere=False)
+        if room.refusal is None:
+            return attempt
+        remedy = f"try again later, or {_FORCE}" if room.may_pass else _FORCE
+        return Refused(f"not started: {room.refusal}; {remedy}", admission="wait" if room.may_pass else "skip")
+
+    def release(self, run_id: str) -> None:
+        """Give back the room of a run that has ended or will not start."""
+        self._calls.withdraw(run_id)
+
+    def _ask(self, attempt: Attempt, *, is_elsewhere: bool) -> Room:
+        refusal = self._admissions.ask(attempt, is_elsewhere=is_elsewhere)
+        if refusal is None:
+            return Room()
+        return Room(str(refusal.evidence.get("detail") or refusal.reason.clause), bool(refusal.evidence.get("waits")))
+
+    # -- on the leader
+
+    async def _answer(self, request: AskRoom) -> Room:
+        if (job := self._current.jobs.get(request.job)) is None:
+            return Room("the leader does not know the job")
+        attempt = Attempt(job, Cause.MANUAL, requested_for=request.requested_for, run_id=request.run_id)
+        room = self._ask(attempt, is_elsewhere=True)
+        if room.refusal is None:
+            self._granted.add(request.run_id)
+            self._count()
+        return room
+
+    def _count(self) -> None:
+        """Count each run that may start. An earlier leader may have granted a request that is older than this term."""
+        found = list(self._calls.list_published(AskRoom))
+        self._granted &= {each.run_id for each, _ in found}
+        held = (each for each, is_new in found if not is_new or each.run_id in self._granted)
+        runs, logged = (
+            {each.run_id: ActiveAttempt(each.job, each.requested_for) for each in held},
+            self._admissions.logged,
+        )
+        logged.keep_counting({run: each for run, each in logged.held.items() if run not in runs})
+        self._admissions.hold(runs)

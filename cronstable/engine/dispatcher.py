@@ -1,0 +1,80 @@
+"""The one entrance for every attempt to run a job. docs/design/life-of-a-run.md follows an attempt from here."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Protocol
+
+from cronstable.engine.admission.admissions import Admissions
+from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.gate.gate import Gate, make_final
+from cronstable.engine.journal.active import ActiveRuns
+from cronstable.engine.journal.journal import Journal
+from cronstable.engine.runs.launcher import Launcher
+from cronstable.model.attempt import Attempt, Cause
+from cronstable.model.decision import Decision, Verdict
+
+
+class RemoteOverlap(Protocol):
+    """Applies ``concurrencyPolicy`` to runs that other daemons have started without a claim."""
+
+    def postpone(self, attempt: Attempt, launch: Callable[[], object]) -> bool:
+        """Return True if this object will call ``launch`` or record a skip. Otherwise the caller launches."""
+
+
+class Dispatcher:
+    """Takes the attempts of the scheduler, the retries, the catch-ups and the operators."""
+
+    def __init__(
+        self,
+        *,
+        gate: Gate,
+        admissions: Admissions,
+        claims: LocalClaims,
+        overlap: RemoteOverlap,
+        launcher: Launcher,
+        active: ActiveRuns,
+        journal: Journal,
+    ) -> None:
+        self._gate = gate
+        self._admissions = admissions
+        self._claims = claims
+        self._overlap = overlap
+        self._launcher = launcher
+        self._active = active
+        self._journal = journal
+
+    def start(self, attempt: Attempt, *, is_last_try: bool = False) -> Decision:
+        """Send an attempt on its way. Return RUN if nothing has refused it so far, or else the recorded refusal.
+
+        After a DEFER, the caller may try once more with ``is_last_try``, which turns a second DEFER into a skip.
+        """
+        # Due. Runs that have just ended are recorded first, because the checks depend on them.
+        self._active.ends.flush(attempt.job.name)
+
+        # Admitted: the job is enabled, not paused, and this node's to run.
+        decision = self._gate.admit(attempt)
+        if decision.verdict is not Verdict.RUN:
+            return self._refuse(attempt, make_final(decision) if is_last_try else decision)
+
+        # With a claim log, the sweep passes a due occurrence to the admission rules, and then claims it.
+        if attempt.cause is Cause.DUE and self._claims.offer(attempt):
+            return decision
+        return self._admissions.admit(attempt, decision, self._claim_or_launch)
+
+    def _claim_or_launch(self, attempt: Attempt, decision: Decision) -> Decision:
+        # Claimed: with a claim log, the claims driver calls the launcher once the log has accepted the claim.
+        if attempt.cause is not Cause.DUE and self._claims.offer(attempt):
+            return decision
+
+        # Started and ended in `Launcher._run`. Stored and reported by the observers of `Launcher._finish`.
+        launch = partial(self._launcher.launch, attempt, decision, None)
+        return decision if self._overlap.postpone(attempt, launch) else launch()
+
+    def _refuse(self, attempt: Attempt, refusal: Decision) -> Decision:
+        # With a claim log the refusal is provisional, because a leader may still catch up the occurrence.
+        provisional = attempt.cause is Cause.DUE and self._claims.needs_claim(attempt.job)
+        self._journal.record(attempt.job, attempt.scheduled_at, refusal, provisional=provisional, rerun=attempt.rerun)
+        attempt.finish(refusal)
+        return refusal

@@ -1,0 +1,156 @@
+"""Decides whether an attempt may start on this node. ``CHECKS`` says which checks apply to which cause."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping
+from dataclasses import replace
+from types import MappingProxyType
+from typing import Final
+
+import anyio
+from msgspec import Struct
+
+from cronstable.config.current import Current
+from cronstable.election.manager import ClusterManager
+from cronstable.election.rules.gate import NO_ELECTION, decide, has_job_moved
+from cronstable.engine.gate.pauses import Pauses
+from cronstable.engine.state.history import RunHistory
+from cronstable.model.attempt import Attempt, Cause
+from cronstable.model.clock import Clock, EpochSeconds
+from cronstable.model.decision import Decision, Reason, Verdict
+from cronstable.model.job import Job
+
+
+class Checks(Struct, frozen=True):
+    """The checks for one cause. In addition, nothing starts on a daemon that is stopping.
+
+    ``ownership``: the job is enabled and not paused, and the election lets this node run it.
+    ``conditions``: the job's own conditions hold. See ``Gate.check_conditions``.
+    ``can_defer``: an attempt that is deferred right before its spawn is made again. Otherwise it is skipped.
+    """
+
+    ownership: bool
+    conditions: bool
+    can_defer: bool
+
+
+CHECKS: Final[Mapping[Cause, Checks]] = {
+    Cause.DUE: Checks(ownership=True, conditions=True, can_defer=False),
+    Cause.REBOOT: Checks(ownership=True, conditions=True, can_defer=False),
+    Cause.RETRY: Checks(ownership=True, conditions=False, can_defer=True),
+    Cause.MISSED: Checks(ownership=True, conditions=False, can_defer=True),
+    Cause.RERUN: Checks(ownership=True, conditions=False, can_defer=True),
+    Cause.MANUAL: Checks(ownership=False, conditions=False, can_defer=False),
+}
+
+_STOPPING: Final = Decision(Verdict.SKIP, Reason.STOPPING)
+_MANUAL: Final = Decision(Verdict.RUN, Reason.MANUAL)
+
+
+class Gate:
+    """Holds the jobs that may start, and checks each attempt."""
+
+    def __init__(
+        self,
+        *,
+        current: Current,
+        cluster: ClusterManager,
+        pauses: Pauses,
+        history: RunHistory,
+        clock: Clock,
+        log: logging.Logger,
+    ) -> None:
+        self._current = current
+        self._cluster = cluster
+        self._pauses = pauses
+        self._history = history
+        self._clock = clock
+        self._log = log
+        self._loaded = anyio.Event()
+        self.jobs: Mapping[str, Job] = MappingProxyType({})
+        """The jobs that may start. During a reload they lag behind ``Current.jobs`` until the election has changed."""
+
+    def load(self) -> None:
+        """Let the jobs of the current configuration start. Active runs are not affected."""
+        self.jobs = self._current.jobs
+        loaded, self._loaded = self._loaded, anyio.Event()
+        loaded.set()
+
+    async def wait_for_load(self) -> None:
+        """Wait until another job set is loaded."""
+        await self._loaded.wait()
+
+    # -- attempts -----------------------------------------------------------------------------------------------------
+
+    def admit(self, attempt: Attempt) -> Decision:
+        """Decide whether the attempt belongs on this node. After a DEFER, refresh the election and ask again."""
+        if not CHECKS[attempt.cause].ownership:
+            return _STOPPING if self._current.stopping else _MANUAL
+        at = attempt.scheduled_at
+        decision = self.check_ownership(attempt.job, at if attempt.cause is Cause.DUE else None)
+        if decision.verdict is Verdict.RUN and attempt.cause is Cause.MISSED and at is not None:
+            return Decision(Verdict.RUN, Reason.CATCH_UP, MappingProxyType({"late_by": self._clock.now().wall - at}))
+        if decision.verdict is Verdict.RUN and attempt.cause is Cause.RERUN:
+            return Decision(Verdict.RUN, Reason.CATCH_UP)
+        return decision
+
+    def check_conditions(self, attempt: Attempt) -> Decision | None:
+        """Return a skip decision if a key of the job prevents this attempt, or else None.
+
+        A new job key that can prevent a start gets its check here. Every path to a start calls this method.
+        """
+        if not CHECKS[attempt.cause].conditions:
+            return None
+        return self._history.check_last_succeeded(attempt.job)
+
+    def check_again(self, attempt: Attempt, *, has_replaced: bool) -> Decision:
+        """Repeat the checks right before the spawn, because much may have changed while the attempt waited.
+
+        The conditions are not repeated if the attempt ``has_replaced`` a run. It would be refused for ending that run.
+        """
+        checks = CHECKS[attempt.cause]
+        decision = self.check_ownership(attempt.job) if checks.ownership else self.admit(attempt)
+        if decision.verdict is not Verdict.RUN:
+            return decision if checks.can_defer else make_final(decision)
+        return decision if has_replaced else self.check_conditions(attempt) or decision
+
+    # -- jobs ---------------------------------------------------------------------------------------------------------
+
+    def check_ownership(self, job: Job, due_at: EpochSeconds | None = None) -> Decision:
+        """Decide whether the job is enabled, not paused, and this node's to run now."""
+        loaded = self.jobs.get(job.name)
+        if loaded is None or not loaded.options.enabled:
+            return Decision(Verdict.SKIP, Reason.DISABLED)
+        return self._pauses.check(job) or self.check_leadership(job, due_at)
+
+    def may_start(self, job: Job) -> bool:
+        """Return True if ``check_ownership`` lets the job run."""
+        return self.check_ownership(job).verdict is Verdict.RUN
+
+    def check_leadership(self, job: Job, due_at: EpochSeconds | None = None) -> Decision:
+        """Decide whether the election lets this node start ``job`` now. An error counts as no."""
+        if self._current.stopping:
+            return _STOPPING
+        try:
+            if not self._cluster.elects:
+                return NO_ELECTION
+            view, now = self._cluster.view(), self._clock.now()
+            due = None if due_at is None else now.boot - (now.wall - due_at)
+            policy = job.options.cluster_policy
+            return decide(policy, job.name, election_configured=True, view=view, boot=now.boot, due=due)
+        except Exception as error:  # noqa: BLE001 - a view comes from a plugin; no answer means no
+            self._log.exception("job %s: the leadership check failed, so it does not run", job.name)
+            return Decision(Verdict.SKIP, Reason.GATE_ERROR, MappingProxyType({"error": type(error).__name__}))
+
+    def has_moved(self, job: Job) -> bool:
+        """Return True only if it is certain that another node owns ``job``."""
+        try:
+            return self._cluster.elects and has_job_moved(job.name, self._cluster.view())
+        except Exception:  # noqa: BLE001 - the view comes from a plugin; check_leadership logs its failure
+            return False
+
+
+def make_final(decision: Decision) -> Decision:
+    """Turn a DEFER into a SKIP, for an attempt that will not be made again."""
+    return replace(decision, verdict=Verdict.SKIP) if decision.verdict is Verdict.DEFER else decision

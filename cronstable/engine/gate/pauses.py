@@ -1,0 +1,265 @@
+"""Knows which jobs are paused, from the cluster's pause book and from the state store."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from fnmatch import translate
+from itertools import chain
+from types import MappingProxyType
+from typing import Final
+
+import anyio
+from msgspec import to_builtins
+from msgspec.structs import replace
+
+from cronstable.config.current import Current
+from cronstable.engine.gate.rules import pause_set as pause_book
+from cronstable.engine.gate.rules.pause_set import Book
+from cronstable.engine.gate.rules.pauses import (
+    Change,
+    Interval,
+    add_up,
+    decode_changes,
+    drop_ended,
+    encode_change,
+    find_pause_start,
+    replay,
+    sort_changes,
+)
+from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
+from cronstable.model.clock import Clock, EpochSeconds, Seconds
+from cronstable.model.decision import Decision, Reason, Verdict
+from cronstable.model.decoding import decode_as
+from cronstable.model.job import Job, Json
+from cronstable.plugin.contract.commands import Pause
+
+POLL_INTERVAL: Final[Seconds] = 15.0
+"""How often a shared store is checked for pauses set by other nodes."""
+DEFAULT_RETENTION: Final[Seconds] = 604_800.0
+"""How long an ended pause is kept if ``gcGraceSeconds`` is not set."""
+GROUP_STREAM: Final = "pauses"
+"""The stream of the changes that have a pattern or several names."""
+CHANGES_KEPT: Final = 256
+"""The most changes that are remembered for one job, and in ``GROUP_STREAM``."""
+MAX_JOB_RECORDS: Final = 100
+"""The most jobs for which one change is also written to each job's stream, where older versions look for it."""
+ORDER_STEP: Final = 0.001
+
+
+class Pauses:
+    """Holds the pauses of jobs, and keeps them in step with the state store."""
+
+    def __init__(self, *, current: Current, state: StateClient, clock: Clock) -> None:
+        self._state = state
+        self._current = current
+        self._clock = clock
+        self._intervals: dict[str, tuple[Interval, ...]] = {}
+        self._stored: dict[str, tuple[Change, ...]] = {}  # the changes in each job's stream
+        self._written: dict[str, Mapping[str, Json]] = {}
+        self._groups: dict[str, Change] = {}  # the changes in GROUP_STREAM, by id
+        self._shared: dict[str, Change] = {}  # those and the changes in the book
+        self._matches: dict[str, list[str]] = {}  # the jobs of each pattern
+        self._matched_jobs = current.jobs
+        self._highest = 0.0
+        self._restored = anyio.Event()
+        self.book = Book()
+        """The changes that this node exchanges with the other nodes of its cluster."""
+        self.active: Mapping[str, Pause] = MappingProxyType({})
+        """The latest pause of each job that has not been resumed. It may have expired."""
+
+    def check(self, job: Job) -> Decision | None:
+        """Return a skip decision if the job is paused now, or else None."""
+        pause = self.active.get(job.name)
+        if pause is None or pause.until <= self._clock.now().wall:
+            return None
+        return Decision(Verdict.SKIP, Reason.PAUSED, MappingProxyType({"until": pause.until, "note": pause.note}))
+
+    def covers(self, job: Job, at: EpochSeconds) -> bool:
+        """Return True if a current or past pause covers the time ``at``."""
+        pause = self.active.get(job.name)
+        now = pause is not None and (pause.since is None or pause.since <= at) and at < pause.until
+        return now or self.paused_since(job.name, at) is not None
+
+    # -- changes ------------------------------------------------------------------------------------------------------
+
+    def stamp(self, change: Change, key: str) -> Change:
+        """Return ``change`` with the id ``key``, and an order above that of every change known here."""
+        return replace(change, id=key, order=max(change.at, self._highest + ORDER_STEP))
+
+    def add(self, change: Change, *, share: bool) -> bool:
+        """Apply and store a stamped change. Return True if it is in the book, which needs ``share`` and room."""
+        book = pause_book.merge(self.book, Book((change,)), self._clock.now().wall) if share else self.book
+        is_shared = share and book.has(change) and pause_book.has_room(book, change)
+        jobs = self.select(change)
+        if is_shared:
+            self.book = book
+        if change.patterns or len(change.names) > 1:
+            self._add_groups([change])
+            self._state.write(WriteKind.PAUSE, GROUP_STREAM, to_builtins(change), keep=CHANGES_KEPT)
+        elif not is_shared:
+            change = replace(change, id="")
+        self._highest = max(self._highest, change.order)
+        written = jobs if len(jobs) <= MAX_JOB_RECORDS else [job for job in jobs if job in self._stored]
+        for job in written:
+            self._stored[job] = (*self._stored.get(job, ()), change)[-CHANGES_KEPT:]
+            self._written[job] = record = {**encode_change(change), "job": job}
+            stream = make_stream_name("paused", job)
+            self._state.write(WriteKind.PAUSE, stream, record, keep=RECORDS_KEPT[WriteKind.PAUSE])
+        self._update(written)
+        return is_shared
+
+    def merge(self, book: Book) -> None:
+        """Apply the changes that another node or the claim log knows."""
+        merged = pause_book.merge(self.book, book, self._clock.now().wall)
+        if merged != self.book:
+            self.book = merged
+            self._update(())
+
+    def load(self) -> None:
+        """Apply the patterns to the jobs of the current configuration."""
+        self._update(())
+
+    def select(self, change: Change) -> list[str]:
+        """Return the jobs that ``change`` names, and the loaded jobs that it matches."""
+        return list(dict.fromkeys(chain(change.names, *map(self.match, change.patterns))))
+
+    def match(self, pattern: str) -> list[str]:
+        """Return the loaded jobs whose names match a shell pattern."""
+        if self._matched_jobs is self._current.jobs and pattern in self._matches:
+            return self._matches[pattern]
+        return list(filter(re.compile(translate(pattern)).match, self._current.jobs))
+
+    def _add_groups(self, changes: Iterable[Change]) -> None:
+        known = self._groups | {change.id: change for change in changes}
+        kept = pause_book.drop_old(known.values(), self._clock.now().wall)[-CHANGES_KEPT:]
+        self._groups = {change.id: change for change in kept}
+
+    def _update(self, jobs: Iterable[str]) -> None:
+        """Work out the pauses of ``jobs`` again, and of the jobs whose shared changes are different."""
+        before, self._shared = self._shared, self._groups | {change.id: change for change in self.book.changes}
+        self._highest = max([self._highest, self.book.floor, *(change.order for change in self._shared.values())])
+        changed = [(self._shared.get(key) or before[key]) for key in before.keys() ^ self._shared.keys()]
+        patterns = {pattern for change in changed for pattern in change.patterns}
+        by_name: dict[str, list[Change]] = {}
+        by_pattern: dict[str, list[Change]] = {}
+        for change in self._shared.values():
+            for name in change.names:
+                by_name.setdefault(name, []).append(change)
+            for pattern in change.patterns:
+                by_pattern.setdefault(pattern, []).append(change)
+        if self._matched_jobs is not self._current.jobs:
+            # A pattern that has gone may have matched a job that has come back.
+            patterns.update(by_pattern)
+            jobs = [*jobs, *self._intervals]
+        self._matches = {pattern: self.match(pattern) for pattern in by_pattern}
+        self._matched_jobs = self._current.jobs
+        outdated = {*jobs, *(name for change in changed for name in change.names), *chain(*map(self.match, patterns))}
+        if outdated:
+            self._replay(outdated, by_name, by_pattern)
+
+    def _replay(
+        self, jobs: set[str], by_name: Mapping[str, list[Change]], by_pattern: Mapping[str, list[Change]]
+    ) -> None:
+        patterns: dict[str, tuple[str, ...]] = {}
+        for pattern, matches in self._matches.items():
+            for job in jobs.intersection(matches):
+                patterns[job] = (*patterns.get(job, ()), pattern)
+        # The jobs that only patterns apply to share their result.
+        results: dict[tuple[str | None, tuple[str, ...]], tuple[tuple[Interval, ...], Interval | None]] = {}
+        active = dict(self.active)
+        for job in jobs:
+            key = (job if job in by_name or job in self._stored else None, patterns.get(job, ()))
+            if key not in results:
+                shared = chain(by_name.get(job, ()), *(by_pattern[pattern] for pattern in key[1]))
+                results[key] = self._add_up({change.id: change for change in shared}, self._stored.get(job, ()))
+            intervals, last = results[key]
+            if intervals:
+                self._intervals[job] = intervals
+            else:
+                self._intervals.pop(job, None)
+            if last is None:
+                active.pop(job, None)
+            else:
+                active[job] = Pause(job, last.until, last.note, last.since, last.by, last.channel)
+        self.active = MappingProxyType(active)
+
+    def _add_up(
+        self, shared: Mapping[str, Change], stored: Sequence[Change]
+    ) -> tuple[tuple[Interval, ...], Interval | None]:
+        """Return a job's pauses, and the one in force. That may start in the future if its node's clock is ahead."""
+        now, policy = self._clock.now().wall, self._state.policy
+        retention = DEFAULT_RETENTION if policy is None or policy.gc_grace is None else policy.gc_grace
+        changes = sort_changes([*shared.values(), *(change for change in stored if change.id not in shared)])
+        last = changes[-1].pause if changes and changes[-1].is_in_force(now) else None
+        return drop_ended(add_up(changes, now), now - retention), last
+
+    # -- the past and the state store ---------------------------------------------------------------------------------
+
+    def paused_since(self, job: str, at: EpochSeconds) -> EpochSeconds | None:
+        """Return the start of the pause that covers the time ``at``, or None if no pause does."""
+        return find_pause_start(self._intervals.get(job, ()), at)
+
+    def list_intervals(self, job: str) -> Sequence[Interval]:
+        """Return the job's current and past pauses."""
+        return self._intervals.get(job, ())
+
+    @property
+    def is_restored(self) -> bool:
+        """True if the stored pauses have been read, or there is no state store."""
+        return self._restored.is_set() or not self._state.configured
+
+    async def wait_restored(self) -> None:
+        """Wait until the stored pauses have been read."""
+        if self._state.configured:
+            await self._restored.wait()
+
+    async def run(self) -> None:
+        """Read the stored pauses, and keep polling them if the store is shared."""
+        while True:
+            generation = await self._state.wait_open()
+            unread = await self._load()
+            if unread is not None:
+                self._restored.set()
+            if unread == 0 and not self._state.shared:
+                await self._state.wait_open(generation)
+                continue
+            await self._clock.sleep(POLL_INTERVAL if self._restored.is_set() else 1.0)
+
+    async def _load(self) -> int | None:
+        """Apply the stored pauses. Return the number of unreadable streams, or None if the store did not answer."""
+        known = await self._state.streams("pause")
+        if known is None:
+            return None
+        unread = 0
+        names = {make_stream_name("paused", name): name for name in self._current.jobs}
+        for name in known:
+            if name != GROUP_STREAM and name not in names:
+                continue
+            records = await self._state.read(name)
+            if records is None:
+                if not self._state.is_open:
+                    return None
+                unread += 1
+            elif name == GROUP_STREAM:
+                self._add_groups(change for data in records if (change := decode_as(Change, data)) and change.id)
+                self._update(())
+            else:
+                self._apply_stored(names[name], records)
+        return unread
+
+    def _apply_stored(self, job: str, records: Sequence[Mapping[str, Json]]) -> None:
+        changes = decode_changes(records)
+        if changes != self._stored.get(job, ()) and not self._has_unsaved_change(job, records):
+            self._stored[job] = changes
+            self._highest = max([self._highest, *(change.order for change in changes)])
+            self._update([job])
+
+    def _has_unsaved_change(self, job: str, records: Sequence[Mapping[str, Json]]) -> bool:
+        """Return True if a local change has not reached the store. Once it has, the order of the records decides."""
+        change = self._written.get(job)
+        if change is None or change in records:
+            return False
+        at = change["at"]
+        return isinstance(at, float) and at >= replay(records)[0]

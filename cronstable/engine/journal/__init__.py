@@ -1,0 +1,1 @@
+"""What this node knows of its runs in memory: active runs, decisions, recent rows and output."""

@@ -1,0 +1,95 @@
+"""Records this node's decisions and history rows in memory, and tells the observers of them."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Sequence
+from dataclasses import replace
+from types import MappingProxyType
+from typing import Final
+
+from cronstable.config.current import Current
+from cronstable.engine.journal.observer import Observers, RunObserver
+from cronstable.engine.journal.recent_runs import RecentRuns
+from cronstable.model.clock import Clock, EpochSeconds
+from cronstable.model.decision import RULE_SKIPS, SILENT_SKIPS, Decision, DecisionRecord, DecisionRing, Reason, Verdict
+from cronstable.model.job import Job
+from cronstable.model.runs import Outcome, RunKey, RunRecord
+
+DETAILED_SKIPS: Final = RULE_SKIPS | {Reason.STARTING_DEADLINE, Reason.CANCELLED}
+"""The skips whose row keeps the words of their evidence."""
+
+
+class Journal:
+    """Holds the latest ``decisions``, and the ``recent`` rows of each job. ``RunHistory`` stores the rows."""
+
+    def __init__(self, *, current: Current, observers: Observers, clock: Clock, log: logging.Logger) -> None:
+        self._current = current
+        self._observers = observers
+        self._clock = clock
+        self._log = log
+        self.decisions = DecisionRing()
+        self.recent = RecentRuns(clock, current)
+
+    def record(
+        self,
+        job: Job,
+        scheduled_at: EpochSeconds | None,
+        decision: Decision,
+        *,
+        run_id: str | None = None,
+        provisional: bool = False,
+        rerun: int = 0,
+    ) -> None:
+        """Record a decision. A final skip also gets a log line and a history row.
+
+        A ``provisional`` decision may be replaced by a later one about the same occurrence. So may any decision by
+        one about a ``rerun`` with a higher attempt number.
+        """
+        now = self._clock.now().wall
+        # A follower's "not leader" is provisional, because this node may still take over and catch up.
+        provisional = provisional or decision.verdict is Verdict.DEFER or decision.reason in SILENT_SKIPS
+        if scheduled_at is not None and (before := self.decisions.get(job.name, scheduled_at)) is not None:
+            rerun = max(rerun, before.rerun)
+        record = DecisionRecord(self._current.node, job.name, scheduled_at, now, decision, run_id, provisional, rerun)
+        if not self.decisions.add(record):
+            return
+        self._observers.notify(RunObserver.on_decided, record)
+        if decision.verdict is Verdict.SKIP and not provisional:
+            words = str(decision.evidence.get("detail", "")) if decision.reason in DETAILED_SKIPS else ""
+            detail = words or ", ".join(f"{k}={v}" for k, v in decision.evidence.items() if v != "")
+            self._log.info("job %s: skipped (%s)%s", job.name, decision.reason, f": {detail}" if detail else "")
+            key = RunKey("", job.name, scheduled_at, rerun)
+            row = RunRecord(key, Outcome.SKIPPED, None, None, now, None, skip_reason=decision.reason.value)
+            self.add_row(replace(row, skip_detail=words) if words else row)
+
+    def record_gap(self, job: Job, first: EpochSeconds, last: EpochSeconds, count: int, reason: Reason) -> RunRecord:
+        """Record the skip of ``count`` consecutive occurrences as one decision and one row. Return the row."""
+        now = self._clock.now().wall
+        evidence = MappingProxyType({"first": first, "last": last, "count": count, "late_by": now - last})
+        record = DecisionRecord(self._current.node, job.name, last, now, Decision(Verdict.SKIP, reason, evidence))
+        if self.decisions.add(record):
+            self._observers.notify(RunObserver.on_decided, record)
+        key, why = RunKey("", job.name, first), reason.value
+        row = RunRecord(key, Outcome.SKIPPED, None, None, now, None, None, why, skipped_until=last, skipped_count=count)
+        self.add_row(row)
+        return row
+
+    def add_row(self, record: RunRecord) -> None:
+        """Add a row to the history of its job."""
+        self.recent.add(record)
+        self._observers.notify(RunObserver.on_recorded, record)
+
+    def correct_row(self, record: RunRecord) -> None:
+        """Replace the row of an interrupted or lost run by its real result. The run is not counted again."""
+        if record.key.job in self._current.jobs:
+            self._log.info(
+                "job %s: run %s has a result after all: %s", record.key.job, record.key.run_id, record.outcome
+            )
+            self.recent.merge(record.key.job, [record])
+            self._observers.notify(RunObserver.on_recorded, record)
+
+    def restore(self, job: str, rows: Sequence[RunRecord]) -> None:
+        """Merge stored rows, from an earlier daemon or from other nodes, into the history of ``job``."""
+        self.recent.merge(job, rows)
+        self._observers.notify(RunObserver.on_restored, job, rows)

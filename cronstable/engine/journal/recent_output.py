@@ -1,0 +1,113 @@
+"""Buffers the recent output of runs for the live log."""
+
+from __future__ import annotations
+
+from collections import OrderedDict, deque
+from collections.abc import AsyncIterator, Sequence
+from dataclasses import replace
+from itertools import islice
+
+import anyio
+
+from cronstable.engine.journal.capture import LineBatch
+from cronstable.model.runs import Line
+
+LINES_PER_RUN = 2_000
+CHARACTERS_PER_RUN = 1 << 20
+"""The most characters buffered per run. The last line is always kept."""
+LONGEST_LINE = 1 << 16
+"""The most characters of a line in the live log. A longer line is truncated with a note."""
+FINISHED_RUNS = 256
+BYTES_OF_FINISHED = 16 << 20
+LINE_OVERHEAD = 100
+"""The bytes of memory that a line takes beside its text."""
+READ_AT_ONCE = 128
+"""The most lines that a reader copies at once, so that a slow reader does not keep evicted lines in memory."""
+
+
+class _Buffer:
+    __slots__ = ("done", "lines", "size", "waiting")
+
+    def __init__(self) -> None:
+        self.lines: deque[Line] = deque()
+        self.size = 0
+        self.done = False
+        self.waiting: list[anyio.Event] = []
+
+    def add(self, batch: LineBatch) -> None:
+        for line in batch.lines(LINES_PER_RUN):
+            kept = line if len(line.text) <= LONGEST_LINE else _truncate(line)
+            self.lines.append(kept)
+            self.size += len(kept.text)
+        while len(self.lines) > LINES_PER_RUN or (self.size > CHARACTERS_PER_RUN and len(self.lines) > 1):
+            self.size -= len(self.lines.popleft().text)
+        self.notify()
+
+    def measure_memory(self) -> int:
+        return sum(line.text.__sizeof__() + LINE_OVERHEAD for line in self.lines)
+
+    def notify(self) -> None:
+        waiting, self.waiting = self.waiting, []
+        for event in waiting:
+            event.set()
+
+    def after(self, number: int) -> list[Line]:
+        """Return the next buffered lines after line ``number``."""
+        unseen = 0 if not self.lines else self.lines[-1].number - number
+        tail = islice(self.lines, max(0, len(self.lines) - unseen), None) if unseen > 0 else ()
+        return list(islice((line for line in tail if line.number > number), READ_AT_ONCE))
+
+
+class RecentOutput:
+    """Keeps the last lines of active and recently finished runs."""
+
+    def __init__(self) -> None:
+        self._active: dict[str, _Buffer] = {}
+        self._finished: OrderedDict[str, _Buffer] = OrderedDict()
+        self._finished_size = 0
+
+    def open(self, run_id: str) -> None:
+        """Create the buffer of a new run, or of one that this daemon follows for the second time."""
+        if (earlier := self._finished.pop(run_id, None)) is not None:
+            self._finished_size -= earlier.measure_memory()
+        self._active[run_id] = _Buffer()
+
+    def extend(self, run_id: str, batch: LineBatch) -> None:
+        """Append lines to the buffer of an open run."""
+        self._active[run_id].add(batch)
+
+    def close(self, run_id: str) -> None:
+        """End a run's output, and evict the oldest finished runs."""
+        buffer = self._finished[run_id] = self._active.pop(run_id)
+        buffer.done = True
+        buffer.notify()
+        self._finished_size += buffer.measure_memory()
+        while len(self._finished) > FINISHED_RUNS or (
+            len(self._finished) > 1 and self._finished_size > BYTES_OF_FINISHED
+        ):
+            self._finished_size -= self._finished.popitem(last=False)[1].measure_memory()
+
+    def get_live_lines(self, run_id: str) -> Sequence[Line]:
+        """Return the buffered lines of an active run. The sequence changes as the run continues."""
+        return self._active[run_id].lines if run_id in self._active else ()
+
+    async def read(self, run_id: str, after: int = 0) -> AsyncIterator[Line]:
+        """Yield the lines after line ``after`` until the run ends. An unknown run yields nothing."""
+        buffer = self._active.get(run_id) or self._finished.get(run_id)
+        last = after
+        while buffer is not None:
+            lines = buffer.after(last)
+            for line in lines:
+                last = line.number
+                yield line
+            if lines:
+                continue
+            if buffer.done:
+                return
+            event = anyio.Event()
+            buffer.waiting.append(event)
+            await event.wait()
+
+
+def _truncate(line: Line) -> Line:
+    return replace(line, text=f"{line.text[:LONGEST_LINE]} [.... {len(line.text) - LONGEST_LINE} characters more]")

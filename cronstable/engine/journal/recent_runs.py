@@ -1,0 +1,200 @@
+"""Keeps each job's recent history, last run and daily counts in memory."""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Container, Mapping, Sequence
+from dataclasses import replace
+from types import MappingProxyType
+
+from cronstable.config.current import Current
+from cronstable.engine.journal.rules.row_order import is_fresh, order_stored, set_back
+from cronstable.model.clock import Clock
+from cronstable.model.daily_counts import Day
+from cronstable.model.job import ClusterPolicy
+from cronstable.model.last_run import LastRun, update_last_run
+from cronstable.model.output import discard_output, measure_output
+from cronstable.model.runs import Outcome, RunRecord, identify_row, merge_rows
+
+HISTORY_LENGTH = 20
+"""The number of finished runs and skips that are kept in memory per job."""
+OUTPUT_BYTES_PER_JOB = 8 << 20
+OUTPUT_BYTES_IN_TOTAL = 32 << 20
+
+
+class RecentRuns:
+    """The finished runs in memory. Past an output budget, old runs lose their output but keep their row.
+
+    The query methods return the same object until their content changes, so callers can cache by identity.
+    """
+
+    def __init__(self, clock: Clock, current: Current) -> None:
+        self._clock = clock
+        self._current = current
+        self._history: dict[str, tuple[RunRecord, ...]] = {}
+        self._last: dict[str, LastRun] = {}
+        self._days: dict[str, Day] = {}
+        self._counted_since = clock.now()
+        self._output_bytes: dict[str, int] = {}
+        self._total_output_bytes = 0
+        self._latest_skip: tuple[RunRecord, int] | None = None  # with its number of new occurrences
+        self._history_view: Mapping[str, tuple[RunRecord, ...]] | None = None
+        self._last_view: Mapping[str, LastRun] | None = None
+        self._days_view: Mapping[str, Day] | None = None
+
+    def get_history(self) -> Mapping[str, tuple[RunRecord, ...]]:
+        """Return the finished runs and skips by job, oldest first."""
+        if self._history_view is None:
+            self._history_view = MappingProxyType(self._history.copy())
+        return self._history_view
+
+    def get_last_runs(self) -> Mapping[str, LastRun]:
+        """Return the last run of each job that has run."""
+        if self._last_view is None:
+            self._last_view = MappingProxyType(self._last.copy())
+        return self._last_view
+
+    def get_daily_counts(self) -> Mapping[str, Day]:
+        """Return each job's outcome counts on this node for the last 24 hours."""
+        if self._days_view is None:
+            self._days_view = MappingProxyType(self._days.copy())
+        return self._days_view
+
+    def combine(self, job: str, stored: Sequence[RunRecord], limit: int) -> tuple[RunRecord, ...]:
+        """Return the newest ``limit`` of the job's rows in memory and the ``stored`` ones, oldest first."""
+        return self._combine(job, self._history.get(job, ()), stored, limit)
+
+    def count_new(self, record: RunRecord) -> int:
+        """Return how many of the row's occurrences are news. A gap may be recorded again, and longer.
+
+        The row is either the one that was added last, or not added yet.
+        """
+        job = record.key.job
+        if self._latest_skip is not None and self._latest_skip[0] is record:
+            return self._latest_skip[1]
+        if record.outcome is not Outcome.SKIPPED:
+            return 1
+        own = self._get_own_node(job)
+        key = identify_row(record, own)
+        known = (row.occurrences for row in self._history.get(job, ()) if identify_row(row, own) == key)
+        return max(0, record.occurrences - max(known, default=0))
+
+    def follows_future_row(self, record: RunRecord) -> bool:
+        """Return True if a row has just finished, although an earlier row of its job is dated in the future."""
+        now = self._clock.now().wall
+        return any(row.finished_at > now for row in self._list_rows(record.key.job)) and is_fresh(record, now)
+
+    def add(self, record: RunRecord) -> None:
+        """Add a row to the history of its job."""
+        self._latest_skip = None
+        job, now, count = record.key.job, self._clock.now(), self.count_new(record)
+        if record.outcome is Outcome.SKIPPED:
+            self._latest_skip = (record, count)
+        history = self._history.get(job, ())
+        if count == record.occurrences and (history[-1].order if history else 0.0) <= record.order <= now.wall:
+            self._history[job] = (*history[1 - HISTORY_LENGTH :], record)
+            self._history_view = None
+            self._set_last_run(job, update_last_run(self._last.get(job), [record]))
+        else:
+            self._insert(job, [record])
+        if count and self._is_own(record):
+            counted = record if count == record.occurrences else replace(record, skipped_count=count)
+            self._days[job] = (self._days.get(job) or Day(self._counted_since)).counting(counted, now)
+            self._days_view = None
+        if record.stdout or record.stderr or job in self._output_bytes:
+            self._limit_output(job)
+
+    def merge(self, job: str, rows: Sequence[RunRecord]) -> None:
+        """Merge stored rows, from an earlier daemon or from other nodes, into the history of ``job``."""
+        day = self._days.get(job) or Day(self._counted_since)
+        if day.recalled is None:
+            counted = {identify_row(row) for row in self._history.get(job, ()) if self._is_own(row)}
+            own = merge_rows(len(rows), (row for row in rows if self._is_own(row) and identify_row(row) not in counted))
+            if own:
+                self._days[job] = day.recalling(own, self._clock.now())
+                self._days_view = None
+        self._insert(job, rows)
+        self._limit_output(job)
+
+    def _insert(self, job: str, rows: Sequence[RunRecord]) -> None:
+        known = self._list_rows(job)
+        merged = self._combine(job, known, rows, len(known) + len(rows))
+        self._history[job] = merged[-HISTORY_LENGTH:]
+        self._history_view = None
+        self._set_last_run(job, update_last_run(None, merged))
+
+    def forget(self, keep: Container[str]) -> None:
+        """Drop everything about the jobs that are not in ``keep``."""
+        for name in [n for n in self._history if n not in keep]:
+            self._total_output_bytes -= self._output_bytes.pop(name, 0)
+            del self._history[name]
+            self._last.pop(name, None)
+            if self._days.pop(name, None) is not None:
+                # If the job is added again, its daily counts are complete only from now on.
+                self._counted_since = self._clock.now()
+        self._history_view = self._last_view = self._days_view = None
+
+    def _is_own(self, record: RunRecord) -> bool:
+        return record.node is None or record.node == self._current.node
+
+    def _combine(
+        self, job: str, known: Sequence[RunRecord], rows: Sequence[RunRecord], limit: int
+    ) -> tuple[RunRecord, ...]:
+        now = self._clock.now().wall
+        rows = order_stored(rows, now)
+        moved = set_back(known, rows, now)
+        return merge_rows(limit, (moved.get(id(row), row) for row in known), rows, own_node=self._get_own_node(job))
+
+    def _get_own_node(self, job: str) -> str | None:
+        found = self._current.jobs.get(job)
+        is_per_node = found is not None and found.options.cluster_policy is ClusterPolicy.EVERY_NODE
+        return self._current.node if is_per_node else None
+
+    def _set_last_run(self, job: str, last: LastRun | None) -> None:
+        before = self._last.get(job)
+        if last is not None and (before is None or last.run is not before.run or last.judged is not before.judged):
+            self._last[job] = last
+            self._last_view = None
+
+    def _list_rows(self, job: str) -> Sequence[RunRecord]:
+        """Return the job's rows, oldest first. Its last run may have left the history."""
+        history, last = self._history.get(job, ()), self._last.get(job)
+        if last is None or (history and last.judged is history[-1]):
+            return history
+        rows = {id(row): row for row in history}
+        older = {id(row): row for row in (last.judged, last.run) if row and id(row) not in rows}
+        return [*older.values(), *history]
+
+    def _limit_output(self, job: str) -> None:
+        """Apply both budgets. The jobs with the most output lose some first, so a noisy job spares the quiet ones."""
+        while self._count_output(job) > OUTPUT_BYTES_PER_JOB and len(self._list_rows_with_output(job)) > 1:
+            self._discard_oldest_output(job)
+        if self._total_output_bytes <= OUTPUT_BYTES_IN_TOTAL:
+            return
+        largest = [(-size, name) for name, size in self._output_bytes.items()]
+        heapq.heapify(largest)
+        # Free a little more than needed, so that the jobs are not ranked again after every run.
+        while self._total_output_bytes > OUTPUT_BYTES_IN_TOTAL * 0.99:
+            name = largest[0][1]
+            self._discard_oldest_output(name)
+            heapq.heapreplace(largest, (-self._count_output(name), name))
+
+    def _list_rows_with_output(self, job: str) -> list[RunRecord]:
+        return [row for row in self._list_rows(job) if measure_output(row)]
+
+    def _count_output(self, job: str) -> int:
+        size = sum(map(measure_output, self._list_rows_with_output(job)))
+        self._total_output_bytes += size - self._output_bytes.pop(job, 0)
+        if size:
+            self._output_bytes[job] = size
+        return size
+
+    def _discard_oldest_output(self, job: str) -> None:
+        old = self._list_rows_with_output(job)[0]
+        new = discard_output(old)
+        self._history[job] = tuple(new if row is old else row for row in self._history[job])
+        if last := self._last.get(job):
+            self._last[job] = replace(
+                last, run=new if last.run is old else last.run, judged=new if last.judged is old else last.judged
+            )
+        self._history_view = self._last_view = None

@@ -1,0 +1,266 @@
+"""The checkpoints of jobs with ``onMissed``. They also hold the backlog of the jobs that need no claim."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from typing import Final
+
+from msgspec.structs import replace
+
+from cronstable.config.current import Current
+from cronstable.cron.expression import Schedule
+from cronstable.election.manager import ClusterManager
+from cronstable.engine.gate.gate import Gate
+from cronstable.engine.journal.journal import Journal
+from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.missed.rules.missed import NO_CHECKPOINT, Checkpoint
+from cronstable.engine.occurrences.ranges import Gap, has_occurrence
+from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
+from cronstable.model.clock import Clock, EpochSeconds
+from cronstable.model.decision import Decision, DecisionRecord, Reason, Verdict
+from cronstable.model.fingerprint import identify_schedule
+from cronstable.model.job import ClusterPolicy, Job, OnMissed
+from cronstable.model.runs import Outcome, RunKey, RunRecord
+
+CHECKPOINTS_KEPT: Final = RECORDS_KEPT[WriteKind.CHECKPOINT]
+PREFIX: Final = "catchup/"
+
+
+def is_elected(cluster: ClusterManager, job: Job) -> bool:
+    """Return True if an election decides which node runs ``job``."""
+    return cluster.elects and job.options.cluster_policy is not ClusterPolicy.EVERY_NODE
+
+
+def has_checkpoint(job: Job) -> bool:
+    """Return True if ``onMissed`` may catch up occurrences of ``job``."""
+    return job.options.on_missed is not OnMissed.SKIP and job.schedule.timed
+
+
+class Checkpoints(RunObserver):
+    """Advances each checkpoint to the job's last decided occurrence. Without a state store, they stay in memory.
+
+    A checkpoint is written only after ``adopt``. Until then it is unread, or may belong to another node.
+    """
+
+    def __init__(
+        self,
+        *,
+        current: Current,
+        state: StateClient,
+        cluster: ClusterManager,
+        gate: Gate,
+        journal: Journal,
+        clock: Clock,
+    ) -> None:
+        self._current = current
+        self._state = state
+        self._cluster = cluster
+        self._gate = gate
+        self._journal = journal
+        self._clock = clock
+        self._held: dict[str, tuple[Job, Checkpoint]] = {}
+        self._adopting: str | None = None
+        self.unwritten: dict[str, EpochSeconds] = {}
+        """By job, the last start that was made while its checkpoint was not held."""
+        self.owed: dict[str, tuple[EpochSeconds, ...]] = {}
+        """The occurrences that this node has to catch up, by job, oldest first."""
+
+    def is_held(self, name: str) -> bool:
+        """Return True if this node maintains the job's checkpoint."""
+        return name in self._held
+
+    def is_contested(self, job: Job) -> bool:
+        """Return True if other nodes write the same checkpoint when they own the job."""
+        return self._state.shared and is_elected(self._cluster, job)
+
+    async def read(self, job: Job) -> Checkpoint | None:
+        """Return the job's checkpoint or ``NO_CHECKPOINT``. Return None if the store did not answer."""
+        if (held := self._held.get(job.name)) is not None:
+            return held[1]
+        return await self._read_stored(job) if self._state.configured and has_checkpoint(job) else NO_CHECKPOINT
+
+    async def _read_stored(self, job: Job) -> Checkpoint | None:
+        if (newest := await self._state.newest(self._get_stream(job))) is None:
+            return None
+        return Checkpoint.decode(newest.record or {}) or NO_CHECKPOINT
+
+    @contextmanager
+    def adopt(self, job: Job, found: Checkpoint, through: EpochSeconds) -> Iterator[None]:
+        """Maintain the checkpoint that ``read`` has ``found``, and advance it to ``through``.
+
+        The block, which must not wait, may add to the backlog. All changes are written together at its end.
+        """
+        if not has_checkpoint(job):
+            yield
+            return
+        now = self._clock.now().wall
+        stored = found.get_through(job, now)
+        through = max(through, int(now) if stored is None else stored, min(self.unwritten.pop(job.name, 0), int(now)))
+        self._adopting = job.name
+        self._set(job, replace(found if found.is_for(job) else Checkpoint(identify_schedule(job), 0), through=through))
+        try:
+            yield
+        finally:
+            self._adopting, held = None, self._held[job.name][1]
+            is_ahead = stored is None or has_occurrence(job.schedule, Gap(stored, held.through))
+            if is_ahead or (held.gap, held.owed) != (found.gap, found.owed):
+                self._set(job, held)
+
+    def release(self, name: str) -> None:
+        """Stop maintaining a checkpoint, because another node may own the job."""
+        self._held.pop(name, None)
+        self.owed.pop(name, None)
+
+    def load(self) -> None:
+        """Follow a reload. A job that is removed, disabled or rescheduled loses its backlog."""
+        for name, (old, checkpoint) in list(self._held.items()):
+            job = self._gate.jobs.get(name)
+            is_same = job and job.schedule.is_written_like(old.schedule) and job.options.enabled == old.options.enabled
+            if job is not None and is_same and has_checkpoint(job) and self._get_stream(job) == self._get_stream(old):
+                self._held[name] = (job, checkpoint)
+                if job.schedule.calendars != old.schedule.calendars and self._may_write(job):
+                    self._pass_excluded(job, old.schedule, checkpoint)
+                continue
+            self.release(name)
+            self._write(old, Checkpoint(checkpoint.definition, max(checkpoint.through, int(self._clock.now().wall))))
+            self.record_dropped(old, checkpoint.owed)
+
+    def stop(self) -> None:
+        """Before the handover, store what calendars have excluded. The next daemon may have other dates."""
+        for job, checkpoint in list(self._held.values()):
+            if job.schedule.calendars and not (self.is_contested(job) and self._gate.has_moved(job)):
+                self._pass_excluded(job, job.schedule, checkpoint)
+
+    def _pass_excluded(self, job: Job, schedule: Schedule, checkpoint: Checkpoint) -> None:
+        """Advance the checkpoint over the times that ``schedule`` has excluded, so that they are never caught up."""
+        now = int(self._clock.now().wall)
+        through = min(now, (schedule.next_after(checkpoint.through) or now + 1) - 1)
+        if has_occurrence(schedule.without_calendars, Gap(checkpoint.through, through)):
+            self._set(job, replace(checkpoint, through=through))
+
+    def backdate(self, job: Job, added_at: EpochSeconds) -> None:
+        """Move the checkpoint of a job that a fast clock has added back to the real time of its load."""
+        if (held := self._held.get(job.name)) is not None and not self.is_contested(job):
+            self._set(job, replace(held[1], through=min(held[1].through, added_at)))
+
+    def forget_early_load(self, job: Job, added_at: EpochSeconds) -> None:
+        """Move a checkpoint back to now if it has passed no occurrence since ``added_at``, a time of a fast clock."""
+        held = self._held.get(job.name)
+        if held is not None and not has_occurrence(job.schedule, Gap(added_at, held[1].through)):
+            self.backdate(job, int(self._clock.now().wall))
+
+    async def drop_orphans(self, has_had: Callable[[str, str], bool]) -> bool:
+        """Drop the backlog of jobs that a restart has removed, or left without ``onMissed``. Return False to try again.
+
+        ``has_had`` takes a job's name and schedule. Other daemons may share the store, and their jobs are left alone.
+        """
+        if (streams := await self._state.streams(PREFIX)) is None:
+            return False
+        suffix = f"/{self._current.node}" if self._cluster.elects else ""
+        for stream in (each for each in streams if each.endswith(suffix)):
+            name = stream.removeprefix(PREFIX).removesuffix(suffix)
+            if (job := self._gate.jobs.get(name)) is not None and has_checkpoint(job):
+                continue
+            if (newest := await self._state.newest(stream)) is None:
+                return False
+            found = Checkpoint.decode(newest.record or {})
+            if found and found.owed and has_had(name, found.definition) and self._gate.jobs.get(name) is job:
+                record = replace(found, owed=()).encode(self._clock.now().wall)
+                self._state.write(WriteKind.CHECKPOINT, stream, record, keep=CHECKPOINTS_KEPT)
+                self._record_orphaned(name, found.owed)
+        return True
+
+    def record_dropped(self, job: Job, times: Iterable[EpochSeconds]) -> None:
+        """Give a fate to the backlog of a job that is not in force any more."""
+        for at in times:
+            self._journal.record(job, at, Decision(Verdict.SKIP, Reason.DISABLED))
+
+    def _record_orphaned(self, name: str, times: Iterable[EpochSeconds]) -> None:
+        now, reason = self._clock.now().wall, Reason.DISABLED.value
+        for at in times:
+            row = RunRecord(RunKey("", name, at), Outcome.SKIPPED, None, None, now, None, skip_reason=reason)
+            self._journal.add_row(row)
+
+    def on_decided(self, record: DecisionRecord) -> None:
+        """Advance the job's checkpoint to the decided occurrence."""
+        at, job = record.scheduled_at, self._gate.jobs.get(record.job)
+        if at is None or record.provisional or job is None or not has_checkpoint(job):
+            return
+        has_started = record.decision.verdict is Verdict.RUN
+        if (held := self._held.get(job.name)) is None:
+            if has_started:
+                self.unwritten[job.name] = max(at, self.unwritten.get(job.name, at))
+            return
+        through = held[1].get_through(job, self._clock.now().wall)
+        if (through is None or at > through) and (has_started or self._may_write(job)):
+            self._set(job, replace(held[1], through=at))
+
+    def _may_write(self, job: Job) -> bool:
+        return not self.is_contested(job) or self._gate.check_leadership(job).verdict is Verdict.RUN
+
+    # -- the backlog --------------------------------------------------------------------------------------------------
+
+    def set_backlog(self, job: Job, times: Iterable[EpochSeconds], gap: Gap | None = None) -> None:
+        """Replace what is left to catch up, if the checkpoint is held."""
+        if (held := self._held.get(job.name)) is not None:
+            self._set(job, replace(held[1], gap=gap, owed=tuple(sorted(times))))
+
+    async def take(self, job: Job, at: EpochSeconds) -> bool:
+        """Remove an occurrence from the backlog before it starts. Return False unless that is stored."""
+        if self._state.configured and not self._state.is_open:
+            return False
+        if self.is_contested(job):
+            if (stored := await self._read_stored(job)) is None:
+                return False
+            if stored.through >= at and stored.gap is None and at not in stored.owed:
+                # Another owner has continued the catch-up.
+                self.set_backlog(job, [each for each in self.owed.get(job.name, ()) if each != at])
+        if at not in self.owed.get(job.name, ()):
+            return False
+        checkpoint = self._held[job.name][1]
+        checkpoint = replace(checkpoint, owed=tuple(each for each in checkpoint.owed if each != at))
+        is_taken = False
+        try:
+            is_taken = await self.store(job, checkpoint) and self._gate.may_start(job)
+        finally:
+            if not is_taken:
+                self.put_back(job, at)
+        return is_taken and self.is_held(job.name)
+
+    def put_back(self, job: Job, at: EpochSeconds) -> None:
+        """Return an occurrence that was taken and has not started."""
+        self.set_backlog(job, {at, *self.owed.get(job.name, ())})
+
+    async def store(self, job: Job, checkpoint: Checkpoint) -> bool:
+        """Replace a held checkpoint. Return True once it is durable, or if there is no state store."""
+        self._remember(job, checkpoint)
+        record = checkpoint.encode(self._clock.now().wall)
+        return not self._state.configured or await self._state.append(
+            WriteKind.CHECKPOINT, self._get_stream(job), record, keep=CHECKPOINTS_KEPT
+        )
+
+    # -- writing ------------------------------------------------------------------------------------------------------
+
+    def _set(self, job: Job, checkpoint: Checkpoint) -> None:
+        self._remember(job, checkpoint)
+        if job.name != self._adopting:
+            self._write(job, checkpoint)
+
+    def _remember(self, job: Job, checkpoint: Checkpoint) -> None:
+        self._held[job.name] = (job, checkpoint)
+        if checkpoint.owed:
+            self.owed[job.name] = checkpoint.owed
+        else:
+            self.owed.pop(job.name, None)
+
+    def _write(self, job: Job, checkpoint: Checkpoint) -> None:
+        record = checkpoint.encode(self._clock.now().wall)
+        self._state.write(WriteKind.CHECKPOINT, self._get_stream(job), record, keep=CHECKPOINTS_KEPT)
+
+    def _get_stream(self, job: Job) -> str:
+        """Return the name of the job's checkpoint stream. In a cluster, an EveryNode job has one stream per node."""
+        if self._cluster.elects and not is_elected(self._cluster, job):
+            return make_stream_name("catchup", job.name, self._current.node)
+        return make_stream_name("catchup", job.name)

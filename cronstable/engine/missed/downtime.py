@@ -1,0 +1,316 @@
+"""Finds the gaps of jobs that need no claim: the time before this daemon started, suspensions and clock jumps."""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from msgspec.structs import replace
+
+from cronstable.election.manager import ClusterManager
+from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.gate.gate import Gate
+from cronstable.engine.gate.pauses import Pauses
+from cronstable.engine.missed.catch_up import CatchUp
+from cronstable.engine.missed.checkpoints import Checkpoints, has_checkpoint, is_elected
+from cronstable.engine.missed.history_reader import Evidence, Scene, for_each
+from cronstable.engine.missed.job_snapshots import Presence, Rosters
+from cronstable.engine.missed.missed import MissedRuns
+from cronstable.engine.missed.rules.missed import Checkpoint
+from cronstable.engine.missed.saved_waits import SavedWaits
+from cronstable.engine.occurrences.due import DueQueue, Missed
+from cronstable.engine.occurrences.ranges import Gap, Past, clip, has_occurrence, span, subtract
+from cronstable.engine.state.client import StateClient
+from cronstable.model.clock import Clock, Seconds, time_until_next_tick
+from cronstable.model.decision import SILENT_SKIPS, Reason, Verdict
+from cronstable.model.job import Job
+from cronstable.system.wakeup import Wakeup
+
+POLL_INTERVAL: Final[Seconds] = 1.0
+IDLE_INTERVAL: Final[Seconds] = 15.0
+"""How often a node of an election checks which jobs it owns."""
+ELECTION_PERIOD: Final[Seconds] = 60.0
+"""How long after the start a node checks faster. After that, it leaves the rows of its downtime to a known owner."""
+LATE_GAPS_KEPT: Final = 8
+
+
+class Downtime:
+    """Settles each job's gaps as soon as the state store answers and the job is this node's to run."""
+
+    def __init__(
+        self,
+        *,
+        state: StateClient,
+        cluster: ClusterManager,
+        claims: LocalClaims,
+        gate: Gate,
+        pauses: Pauses,
+        due: DueQueue,
+        rosters: Rosters,
+        waits: SavedWaits,
+        checkpoints: Checkpoints,
+        evidence: Evidence,
+        missed: MissedRuns,
+        catch_up: CatchUp,
+        woken: Wakeup,
+        clock: Clock,
+        log: logging.Logger,
+    ) -> None:
+        self._state = state
+        self._cluster = cluster
+        self._claims = claims
+        self._gate = gate
+        self._pauses = pauses
+        self._due = due
+        self._rosters = rosters
+        self._waits = waits
+        self._checkpoints = checkpoints
+        self._evidence = evidence
+        self._missed = missed
+        self._catch_up = catch_up
+        self._woken = woken
+        self._clock = clock
+        self._log = log
+        self._boot = clock.now().boot
+        self._down: set[str] | None = None  # the jobs whose downtime is not settled
+        self._late: dict[str, list[Gap]] = {}
+        self._waiting: dict[str, None] = {}  # the jobs to visit
+        self._seen: tuple[Mapping[str, Job], object] | None = None
+
+    def add_late(self, missed: Missed) -> None:
+        """Settle occurrences that the scheduler has noticed too late."""
+        job = missed.job
+        earlier = self._late.get(job.name, [])[1 - LATE_GAPS_KEPT :]
+        self._late[job.name] = [*earlier, Gap(missed.first - 1, missed.last)]
+        self._waiting[job.name] = None
+        if self._checkpoints.is_contested(job):
+            self._checkpoints.release(job.name)
+        self.wake()
+
+    def follow_step_back(self, wall: float, step: Seconds) -> None:
+        """Date anew the jobs that a fast clock has added, and settle their times up to the corrected ``wall``."""
+        for job in self._gate.jobs.values():
+            loaded_at = self._due.get_loaded_at(job.name)
+            added_at = math.ceil(loaded_at + step)
+            if job.name in self._due and loaded_at > wall and self._rosters.may_be_added_at(job, added_at):
+                self._due.backdate(job.name, added_at)
+                self._checkpoints.backdate(job, added_at)
+                if not self._claims.needs_claim(job) and has_occurrence(job.schedule, Gap(added_at, int(wall))):
+                    self.add_late(Missed(job, added_at + 1, int(wall)))
+
+    def is_settled(self, name: str) -> bool:
+        """Return True if the job has no gap that is still to be settled."""
+        return self._down is not None and name not in self._down and name not in self._late
+
+    def wake(self) -> None:
+        """Check now which jobs this node has and owns."""
+        self._woken.set()
+
+    async def finish(self) -> None:
+        """At the stop, store up to when all occurrences have their fate."""
+        jobs = self._gate.jobs
+        for job in filter(has_checkpoint, jobs.values()):
+            if (added_at := self._rosters.find_added_ahead(job)) is not None:
+                self._checkpoints.forget_early_load(job, added_at)
+        left = (jobs.get(name) for name in (*(jobs if self._down is None else self._down), *self._late))
+        is_settled = all(job is None or is_elected(self._cluster, job) for job in left)
+        await self._rosters.write(self._due.through if is_settled else None)
+
+    async def resume_waits(self) -> None:
+        """Resume the last daemon's waiting attempts, and then settle the downtime at once."""
+        await self._waits.run()
+        self.wake()
+
+    async def run(self) -> None:
+        """Settle gaps until cancelled."""
+        self._down = set(self._gate.jobs) if self._rosters.is_first_store else set()
+        is_tidy = False
+        while True:
+            self._woken.clear()
+            await self._list_jobs()
+            is_tidy = is_tidy or await self._drop_orphans()
+            if self._waiting:
+                jobs = [job for name in self._waiting if (job := self._gate.jobs.get(name)) is not None]
+                self._waiting = {}
+                jobs.sort(key=lambda job: not has_checkpoint(job))
+                await for_each(jobs, partial(self._visit, await self._evidence.read_scene()))
+                self._missed.summarise()
+                self._catch_up.wake()
+            await self._woken.wait(self._compute_delay() if is_tidy else min(IDLE_INTERVAL, self._compute_delay()))
+
+    async def _drop_orphans(self) -> bool:
+        if not self._rosters.is_first_store:
+            return True
+        return self._rosters.is_read and await self._checkpoints.drop_orphans(self._rosters.has_had)
+
+    def _compute_delay(self) -> Seconds:
+        now, is_voted = self._clock.now(), self._cluster.elects and self._cluster.claims is None
+        if self._waiting or (is_voted and self._down and now.boot < self._boot + ELECTION_PERIOD):
+            return POLL_INTERVAL if self._state.is_open or len(self._waiting) < 1000 else IDLE_INTERVAL
+        return time_until_next_tick(IDLE_INTERVAL, now) if is_voted else math.inf
+
+    async def _list_jobs(self) -> None:
+        """After a reload or a change of the election, find the jobs that need a visit."""
+        jobs, situation = self._gate.jobs, self._describe_election()
+        if self._seen is None or self._seen[0] is not jobs or self._seen[1] != situation:
+            self._seen = (jobs, situation)
+            self._late = {name: gaps for name, gaps in self._late.items() if name in jobs}
+            await for_each(jobs.values(), self._list_job)
+
+    def _describe_election(self) -> object:
+        is_over = self._clock.now().boot >= self._boot + ELECTION_PERIOD
+        if self._cluster.claims is not None or not self._cluster.elects:
+            return self._cluster.elects
+        with suppress(Exception):  # The view comes from a plugin. The gate logs its failure.
+            if (view := self._cluster.view()) is not None:
+                flags = (view.is_leader, view.available, view.quorate, view.settled, view.stale, view.conflict)
+                return is_over, flags, view.owners, view.available_owners
+        return None
+
+    async def _list_job(self, job: Job) -> None:
+        name, down = job.name, self._down or set()
+        if self._claims.needs_claim(job):
+            self._finish_job(name)
+            return
+        if not (name in down or name in self._late or has_checkpoint(job)):
+            return
+        decision = self._gate.check_leadership(job)
+        if decision.verdict is Verdict.RUN:
+            if name in down or name in self._late or not self._checkpoints.is_held(name):
+                self._waiting[name] = None
+            return
+        self._checkpoints.release(name)
+        is_over = self._clock.now().boot >= self._boot + ELECTION_PERIOD
+        if is_over and decision.reason in SILENT_SKIPS and not has_checkpoint(job):
+            self._finish_job(name)
+
+    def _finish_job(self, name: str) -> None:
+        self._late.pop(name, None)
+        if self._down:
+            self._down.discard(name)
+
+    # -- one job ------------------------------------------------------------------------------------------------------
+
+    async def _visit(self, scene: Scene, job: Job) -> None:
+        try:
+            if not await self._settle(job, scene):
+                self._waiting[job.name] = None
+        except Exception:  # noqa: BLE001 - a bug may lose this job's gap, but must not stop the daemon
+            self._log.exception("job %s: settling missed runs failed", job.name)
+            self._finish_job(job.name)
+
+    async def _settle(self, job: Job, scene: Scene) -> bool:
+        """Settle the job's gaps, or leave them to its owner. Return False to be called again soon."""
+        name, is_down = job.name, job.name in (self._down or ()) and self._rosters.is_first_store
+        if self._claims.needs_claim(job):
+            self._finish_job(name)
+            return True
+        is_ready = self._rosters.is_read and self._pauses.is_restored and self._waits.is_restored
+        if is_elected(self._cluster, job) and not self._state.shared:
+            if self._state.configured and self._state.info is None:
+                return False
+            self._settle_blindly(job)
+            return True
+        if not (is_ready or has_checkpoint(job) or is_elected(self._cluster, job)):
+            self._settle_late(job, self._evidence.recall(job, scene), Presence(), None)
+        if not is_ready:
+            return False
+        if self._gate.check_leadership(job).verdict is not Verdict.RUN:
+            return True
+        await self._missed.wait_for_room()
+        if (found := await self._checkpoints.read(job)) is None:
+            return False
+        is_held, is_contested = self._checkpoints.is_held(name), self._checkpoints.is_contested(job)
+        through = None if is_held else found.get_through(job, self._clock.now().wall)
+        presence = self._rosters.find(job, through) if name in self._due else Presence()
+        down = Gap(presence.after, self._due.since) if is_down and presence.after is not None else None
+        down = down if down is not None and has_occurrence(job.schedule, down) else None
+        left = [] if is_held else found.list_unfinished()
+        late, earlier = self._late.get(name, ()), self._find_earlier_life(job, presence)
+        needs_rows = is_contested or has_checkpoint(job) or down or any(gap.after < earlier.until for gap in late)
+        wanted = [*filter(None, [down]), *left, *(late if needs_rows else ())]
+        past: Past | None = self._evidence.recall(job, scene)
+        if wanted:
+            past = await self._evidence.read(job, scene, span(wanted), is_tail_enough=wanted == [down])
+        if past is None or self._gate.jobs.get(name) is not job or self._checkpoints.is_held(name) != is_held:
+            return False
+        if self._gate.check_leadership(job).verdict is Verdict.RUN:
+            found = await self._checkpoints.read(job) or found if is_held else found
+            with self._checkpoints.adopt(job, found, self._due.get_loaded_at(name)):
+                if not is_held:
+                    past = self._continue(job, found, past, presence)
+                if down is not None:
+                    self._settle_downtime(job, down, past, presence, through)
+                self._settle_late(job, past, presence, through)
+            self._finish_job(name)
+            if name in self._checkpoints.owed:
+                self._catch_up.wake_soon()
+        return True
+
+    def _continue(self, job: Job, found: Checkpoint, past: Past, presence: Presence) -> Past:
+        """Take over the catch-up that the checkpoint holds. Return ``past`` with its times added."""
+        left, now = found.list_unfinished(), self._clock.now().wall
+        if not left:
+            return past
+        is_in_force = job.name in self._due and found.is_for(job)
+        owed = [at for at in found.owed if subtract([Gap.of(at)], past.known)]
+        kept = [at for at in owed if is_in_force and presence.absent_until < at]
+        self._checkpoints.set_backlog(job, kept)
+        self._checkpoints.record_dropped(job, (at for at in owed if at not in kept))
+        if found.gap is not None and is_in_force:
+            gaps = clip(past.find_open(found.gap, is_proven=True), presence.absent_until)
+            self._missed.settle(job, gaps, Reason.DOWNTIME, now)
+        return past.including(left)
+
+    def _settle_downtime(self, job: Job, gap: Gap, past: Past, presence: Presence, through: int | None) -> None:
+        if early := self._rosters.list_early(job):
+            past = replace(past, on_time=tuple(subtract(past.on_time, early)))
+            through = through if through is not None and subtract([Gap.of(through)], early) else None
+        holes, tail = past.split(gap, through, is_proven=presence.is_proven)
+        self._missed.settle(job, tail, Reason.DOWNTIME, self._clock.now().wall)
+        # A daemon was running at these times, and the row or the start was lost with it.
+        self._missed.give_up(job, holes, Reason.FATE_UNKNOWN, is_missed=False)
+
+    def _settle_late(self, job: Job, past: Past, presence: Presence, through: int | None) -> None:
+        now, earlier = self._clock.now().wall, self._find_earlier_life(job, presence)
+        late = self._take_late(job, earlier.after)
+        # A gap that reaches back into the life of an earlier daemon comes from a clock that was behind.
+        for gap in subtract(late, clip(late, earlier.until)):
+            self._missed.give_up(job, past.find_open(gap, is_proven=False), Reason.FATE_UNKNOWN, is_missed=False)
+        for gap in clip(late, earlier.until):
+            if is_elected(self._cluster, job):
+                holes, tail = past.split(gap, through, is_proven=through is not None)
+            else:
+                holes, tail = [], past.find_open(gap, is_proven=True)
+            self._missed.settle(job, tail, Reason.LATE_RESYNC, now)
+            self._missed.give_up(job, holes, Reason.FATE_UNKNOWN, is_missed=False)
+
+    def _find_earlier_life(self, job: Job, presence: Presence) -> Gap:
+        """Return the times for which an earlier daemon has had the job, and may have left occurrences without a row."""
+        after, stored = presence.after or 0, self._rosters.get_stored(job)
+        if stored is None or stored.at > self._clock.now().wall:
+            return Gap(after, after)
+        is_exact = stored.through is not None and not is_elected(self._cluster, job)
+        until = max(after, int(min(stored.at, stored.through or 0) if is_exact else stored.at))
+        return Gap(after or until, until)
+
+    def _take_late(self, job: Job, after: int) -> Sequence[Gap]:
+        """Take the job's late gaps, without the times before ``after`` and those that a wrong clock has added."""
+        now = int(self._clock.now().wall)
+        gaps = self._late.pop(job.name, []) if job.name in self._due else []
+        return clip(
+            (Gap(gap.after, min(gap.until, now)) for gap in gaps), max(after, self._due.get_loaded_at(job.name))
+        )
+
+    def _settle_blindly(self, job: Job) -> None:
+        """Settle the job of an election whose nodes cannot know what the others ran."""
+        if job.name in (self._down or ()) and has_checkpoint(job):
+            text = "job %s: onMissed has no effect: the nodes elect, but share neither a claim log nor the state store"
+            self._log.warning(text, job.name)
+        is_owner = self._gate.check_leadership(job).verdict is Verdict.RUN
+        self._missed.give_up(job, self._take_late(job, 0), Reason.LATE_RESYNC, is_missed=is_owner)
+        self._finish_job(job.name)

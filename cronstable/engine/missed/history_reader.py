@@ -1,0 +1,142 @@
+"""Finds out which occurrences of a job have a fate: from its history, the run lists and this daemon's memory."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from typing import Final, TypeVar
+
+import anyio
+import anyio.lowlevel
+from msgspec import Struct
+
+from cronstable.config.current import Current
+from cronstable.election.manager import ClusterManager
+from cronstable.engine.journal.active import ActiveRuns
+from cronstable.engine.journal.journal import Journal
+from cronstable.engine.journal.recent_runs import HISTORY_LENGTH
+from cronstable.engine.missed.checkpoints import is_elected
+from cronstable.engine.occurrences.due import DueQueue
+from cronstable.engine.occurrences.ranges import Gap, Past, read_past
+from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.history import MAX_SEARCHED_ROWS, READERS
+from cronstable.engine.state.rules.records import decode_run, make_stream_name
+from cronstable.engine.state.run_lists import RunLists
+from cronstable.model.clock import Clock
+from cronstable.model.job import Job
+from cronstable.model.open_run import OpenRun
+from cronstable.model.runs import RunRecord
+
+T = TypeVar("T")
+JOBS_PER_STEP: Final = 16
+"""The number of jobs after which each task of ``for_each`` yields to the event loop."""
+
+
+class Scene(Struct, frozen=True):
+    """The runs of other daemons and the rows in memory, by job. One scene serves a pass over many jobs.
+
+    The run lists are read before any history, so a run that ends in between is seen in one of them.
+    """
+
+    listed: Mapping[str, Sequence[OpenRun]]
+    rows: Mapping[str, Sequence[RunRecord]]
+    has_lists: bool
+
+
+async def for_each(items: Iterable[T], visit: Callable[[T], Awaitable[None]]) -> None:
+    """Visit the items in a few concurrent tasks, without stalling the event loop."""
+    waiting = iter(items)
+
+    async def work() -> None:
+        for number, item in enumerate(waiting, start=1):
+            await visit(item)
+            if number % JOBS_PER_STEP == 0:
+                await anyio.lowlevel.checkpoint()
+
+    async with anyio.create_task_group() as tasks:
+        for _ in range(READERS):
+            tasks.start_soon(work)
+
+
+class Evidence:
+    """Reads what is known of a job's past."""
+
+    def __init__(
+        self,
+        *,
+        current: Current,
+        state: StateClient,
+        cluster: ClusterManager,
+        lists: RunLists,
+        active: ActiveRuns,
+        journal: Journal,
+        due: DueQueue,
+        clock: Clock,
+    ) -> None:
+        self._current = current
+        self._state = state
+        self._cluster = cluster
+        self._lists = lists
+        self._active = active
+        self._journal = journal
+        self._due = due
+        self._clock = clock
+
+    async def read_scene(self) -> Scene:
+        """Read the run lists, if the store answers."""
+        lists = await self._lists.read_others() if self._state.configured else []
+        listed: dict[str, list[OpenRun]] = {}
+        for run in (run for stored in lists or () for run in stored.runs):
+            listed.setdefault(run.key.job, []).append(run)
+        return Scene(listed, self._journal.recent.get_history(), has_lists=lists is not None)
+
+    def recall(self, job: Job, scene: Scene) -> Past:
+        """Return what is known without the stored history."""
+        return self._combine(job, scene, (), -math.inf)
+
+    async def read(self, job: Job, scene: Scene, gap: Gap, *, is_tail_enough: bool) -> Past | None:
+        """Return what is known of ``gap``, or None if the store did not answer.
+
+        With ``is_tail_enough``, the search ends at the last start inside the gap.
+        """
+        if not self._state.configured:
+            return self.recall(job, scene)
+        past = None
+        for limit in (HISTORY_LENGTH, MAX_SEARCHED_ROWS):
+            if not scene.has_lists or (rows := await self.read_rows(job, limit)) is None:
+                return None
+            # A slow clock may have dated later rows before the first.
+            first = (row.finished_at for row in rows if row.finished_at <= self._clock.now().wall)
+            oldest = next(first, min((row.finished_at for row in rows), default=-math.inf))
+            past = self._combine(job, scene, rows, oldest if self.may_be_cut(rows, limit) else -math.inf)
+            frontier = past.find_frontier(gap)
+            if rows and rows[0].finished_at > oldest and self.may_be_cut(rows, limit):
+                # Either clock may have been the wrong one, so the rows do not show how far back they reach.
+                continue
+            # Rows from after the gap can push the last ones before a crash out of a short read.
+            has_tail = frontier > gap.after and 2 * sum(row.finished_at < gap.until + 1 for row in rows) > len(rows)
+            if past.complete_after <= gap.after or (is_tail_enough and has_tail):
+                break
+        return past
+
+    async def read_rows(self, job: Job, limit: int) -> list[RunRecord] | None:
+        """Return the job's newest stored rows, or None if the store did not answer."""
+        stored = await self._state.read(make_stream_name("runs", job.name), limit=limit)
+        return None if stored is None else [row for data in stored if (row := decode_run(job.name, data)) is not None]
+
+    def may_be_cut(self, rows: Sequence[RunRecord], limit: int) -> bool:
+        """Return True if older rows than those of a read with ``limit`` exist, or may have been trimmed."""
+        kept = None if self._state.policy is None else self._state.policy.max_runs_per_job
+        return len(rows) >= min(limit, kept or limit)
+
+    def concerns(self, job: Job, node: str | None) -> bool:
+        """Return False for the runs and rows of another node that runs the job on its own."""
+        is_per_node = self._cluster.elects and not is_elected(self._cluster, job)
+        return not is_per_node or not self._state.shared or node in (None, self._current.node)
+
+    def _combine(self, job: Job, scene: Scene, stored: Sequence[RunRecord], complete_after: float) -> Past:
+        name = job.name
+        rows = [row for row in (*scene.rows.get(name, ()), *stored) if self.concerns(job, row.node)]
+        running = [run.key for run in scene.listed.get(name, ()) if self.concerns(job, run.node)]
+        running += [run.key for run in self._active.list_runs(name)]
+        return read_past(rows, running, self._due.list_handled(name), complete_after, self._clock.now().wall)

@@ -1,0 +1,277 @@
+"""Stores which jobs are in force, so that the next daemon knows which of them its downtime concerns."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import islice
+from typing import Final
+
+import anyio
+import anyio.lowlevel
+from msgspec import Struct
+from msgspec.structs import replace
+
+from cronstable.config.current import Current
+from cronstable.election.manager import ClusterManager
+from cronstable.engine.admission.admissions import Admissions
+from cronstable.engine.gate.gate import Gate
+from cronstable.engine.missed.checkpoints import is_elected
+from cronstable.engine.missed.rules.job_snapshot import (
+    MAX_EARLY_JOBS,
+    MAX_EARLY_RANGES,
+    MAX_JOBS,
+    Roster,
+    SavedWait,
+    hash_definition,
+    identify_job,
+)
+from cronstable.engine.occurrences.due import DueQueue
+from cronstable.engine.occurrences.ranges import Gap, clip, subtract
+from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.rules.records import WriteKind, make_stream_name
+from cronstable.engine.state.write_queue import Write
+from cronstable.model.clock import Clock, EpochSeconds, Seconds
+from cronstable.model.job import Job
+
+COMMON_STREAM: Final = "roster/all"
+ROSTERS_KEPT: Final = 2
+JOBS_PER_STEP: Final = 2000
+RETRY_DELAY: Final[Seconds] = 1.0
+
+
+class Presence(Struct, frozen=True):
+    """What the state store knows of a job's past.
+
+    ``after``: the job has been in force since this time, and earlier times need no fate. None if that is unknown.
+    ``absent_until``: the last time at which it is known not to have been in force, or 0.
+    ``is_proven``: no daemon is known to have run since ``after``.
+    """
+
+    after: EpochSeconds | None = None
+    absent_until: EpochSeconds = 0
+    is_proven: bool = False
+
+
+def _find_added_at(loaded_at: EpochSeconds, stored: Roster | None, now: float) -> EpochSeconds:
+    """Return when a new job came into force. The last roster dates that better than a clock that was behind."""
+    return loaded_at if stored is None or stored.at > now else max(loaded_at, int(stored.at))
+
+
+def _find_set_back(stored: Roster | None, started_at: EpochSeconds, now: float) -> Gap | None:
+    """Return ``Roster.set_back`` for a daemon that has found ``stored``. It ends when the clock has passed it."""
+    if stored is None:
+        return None
+    found = stored.set_back or (Gap(started_at, int(stored.at)) if started_at < stored.began else None)
+    return found if found is not None and now < found.until else None
+
+
+class Rosters:
+    """Reads the last roster, and writes one at the start, after a change of the jobs or the clock, and at the stop.
+
+    All nodes write the common stream. In a shared store, each node also has its own, for the jobs that it runs alone.
+    """
+
+    def __init__(
+        self,
+        *,
+        current: Current,
+        state: StateClient,
+        cluster: ClusterManager,
+        gate: Gate,
+        admissions: Admissions,
+        due: DueQueue,
+        clock: Clock,
+    ) -> None:
+        self._current = current
+        self._state = state
+        self._cluster = cluster
+        self._gate = gate
+        self._admissions = admissions
+        self._due = due
+        self._clock = clock
+        self._had_store = current.config.state is not None
+        self._common: Roster | None = None
+        self._own: Roster | None = None
+        self._written: object = None
+        self._read = anyio.Event()
+        self._changed = anyio.Event()
+        self._writes: Sequence[Write | None] = ()  # of the last roster
+        self.waits: list[SavedWait] = []
+        """The waiting attempts that the next roster lists. At first they are those of the last daemon."""
+        self.saved_at = 0.0
+        """The wall time at which that daemon saved them."""
+
+    @property
+    def can_write(self) -> bool:
+        """True if a roster that is written now will probably reach the next daemon."""
+        return self._read.is_set() and self._state.is_open
+
+    async def forget_waits(self) -> bool:
+        """Store a roster without ``waits``. Return False, and keep them, if that is not confirmed."""
+        waits, self.waits, is_stored = self.waits, [], False
+        try:
+            await self.write(None)
+            for write in filter(None, writes := self._writes):
+                await write.over.wait()
+            is_stored = all(write is not None and write.landed for write in writes)
+        finally:
+            if not is_stored:
+                self.waits, self._written = [*waits, *self.waits], None
+        return is_stored
+
+    @property
+    def is_read(self) -> bool:
+        """True if ``find`` knows all that it will know."""
+        return self._read.is_set() or not (self._had_store and self._state.configured)
+
+    async def wait_read(self) -> None:
+        """Wait until the stored rosters have been read."""
+        if not self.is_read:
+            await self._read.wait()
+
+    @property
+    def is_first_store(self) -> bool:
+        """True if the store is the one that the daemon started with. Another says nothing about its downtime."""
+        return self._had_store and self._state.configured and self._state.generation <= 1
+
+    @property
+    def has_early(self) -> bool:
+        """True if a stored roster lists times that were handled early."""
+        return any(stored is not None and stored.early for stored in (self._common, self._own))
+
+    def get_stored(self, job: Job) -> Roster | None:
+        """Return the roster that an earlier daemon left for ``job``."""
+        if is_elected(self._cluster, job):
+            return self._common if self._state.shared else None
+        # A lone daemon may come back under another host name.
+        return self._own or (None if self._state.shared and self._cluster.elects else self._common)
+
+    def find(self, job: Job, checkpoint: EpochSeconds | None) -> Presence:
+        """Return the time after which the job's occurrences can count as missed.
+
+        ``checkpoint`` is the time that the job's checkpoint stores, or None if it has no checkpoint.
+        """
+        loaded_at, stored = self._due.get_loaded_at(job.name), self.get_stored(job)
+        if not self._due.is_original(job.name):
+            return Presence(loaded_at, loaded_at)
+        since = None if stored is None else stored.since.get(identify_job(job))
+        now = self._clock.now().wall
+        if stored is None or since is None:
+            # A later checkpoint comes from a daemon that keeps no roster.
+            if stored is None or len(stored.since) >= MAX_JOBS or (checkpoint or 0) > stored.at:
+                return Presence(checkpoint, 0, checkpoint is not None)
+            added_at = _find_added_at(loaded_at, stored, now)
+            return Presence(added_at, added_at)
+        after = since if since <= now else loaded_at
+        if stored.set_back is not None and now < since <= stored.set_back.until:
+            after = min(stored.set_back.after, loaded_at)
+        absent_until = after if stored.began < since <= now else 0
+        if checkpoint is not None and not absent_until:
+            after = min(after, checkpoint)
+        if stored.through is not None and stored.through <= now and not is_elected(self._cluster, job):
+            return Presence(max(after, stored.through), absent_until, is_proven=True)
+        return Presence(after, absent_until, checkpoint is not None)
+
+    def list_early(self, job: Job) -> Sequence[Gap]:
+        """Return the times that an earlier daemon handled early. They do not show that it still ran at those times."""
+        stored = self.get_stored(job)
+        return stored.early.get(identify_job(job), ()) if stored is not None and stored.early else ()
+
+    def has_had(self, name: str, definition: str) -> bool:
+        """Return True if the last daemon of this node had a job with this schedule, and ran it on its own."""
+        stored = self._own or (None if self._state.shared else self._common)
+        kinds = (True,) if self._cluster.elects else (True, False)
+        return stored is not None and any(hash_definition(name, definition, each) in stored.since for each in kinds)
+
+    def may_be_added_at(self, job: Job, at: EpochSeconds) -> bool:
+        """Return True if this daemon has added the job, and ``at`` is not before all that it or the store has seen."""
+        stored = self.get_stored(job)
+        if not self._due.is_original(job.name):
+            return at >= min(self._due.since, self._due.since if stored is None else stored.began)
+        if stored is None or len(stored.since) >= MAX_JOBS:
+            return False
+        return at >= stored.began and identify_job(job) not in stored.since
+
+    def find_added_ahead(self, job: Job) -> EpochSeconds | None:
+        """Return the time at which the fast clock of an earlier daemon added the job, if that is still to come."""
+        if (stored := self.get_stored(job)) is None:
+            return None
+        since = stored.since.get(identify_job(job), 0)
+        return since if stored.began <= self._clock.now().wall < since else None
+
+    def wake(self) -> None:
+        """Write a roster soon, if anything in it has changed."""
+        self._changed.set()
+
+    async def run(self) -> None:
+        """Read the stored rosters, then keep this daemon's up to date until cancelled."""
+        while not self._read.is_set():
+            await self._state.wait_open()
+            if not self.is_first_store or await self._restore():
+                self._read.set()
+            else:
+                await self._clock.sleep(RETRY_DELAY)
+        while True:
+            await self._changed.wait()
+            await self._state.wait_open()
+            self._changed = anyio.Event()
+            if not self._current.stopping and not await self.write(None):
+                await self._clock.sleep(RETRY_DELAY)
+                self.wake()
+
+    async def _restore(self) -> bool:
+        found = [await self._state.newest(stream) for stream in self._list_streams()]
+        rosters = [Roster.decode(newest.record) for newest in found if newest is not None]
+        if len(rosters) < len(found):
+            return False
+        self._common, self._own = rosters[0], rosters[1] if len(rosters) > 1 else None
+        if (last := self._own or (None if self._state.shared and self._cluster.elects else self._common)) is not None:
+            self.waits, self.saved_at = list(last.waits), last.at
+        return True
+
+    def _list_streams(self) -> list[str]:
+        own = [make_stream_name("roster/node", self._current.node)] if self._state.shared else []
+        return [COMMON_STREAM, *own]
+
+    async def write(self, through: EpochSeconds | None) -> bool:
+        """Queue the roster if it has changed. Return False if the queue is full. See ``Roster`` for ``through``."""
+        if not self._read.is_set() or not self._state.configured:
+            return True
+        roster = await self._build(through)
+        # Another node may have replaced the common roster, so a stopping daemon always writes.
+        content = (self._state.policy, self._current.stopping, replace(roster, at=0.0))
+        if content == self._written:
+            return True
+        record = roster.encode()
+        writes = self._writes = [
+            self._state.write(WriteKind.MANIFEST, each, record, keep=ROSTERS_KEPT) for each in self._list_streams()
+        ]
+        self._written = content if all(writes) else None
+        return all(writes)
+
+    def _list_handled(self, job: Job, after: EpochSeconds) -> Sequence[Gap]:
+        """Return the handled times later than ``after``. A crash loses a waiting attempt, so that does not count."""
+        if not (handled := clip(self._due.list_handled(job.name), after)):
+            return ()
+        waiting = (each.key for each in self._admissions.list_waiting(job.name))
+        return subtract(handled, (Gap.of(key.scheduled_at) for key in waiting if key.scheduled_at and not key.attempt))
+
+    async def _build(self, through: EpochSeconds | None) -> Roster:
+        now, due = self._clock.now().wall, self._due
+        set_back = _find_set_back(self._own or self._common, due.since, now)
+        latest = now if set_back is None else set_back.until + 1  # a stored time after this comes from a fast clock
+        # A stop can outlast the times that were started early.
+        early_after = int(now) + 1 if through is None else min(through, int(now) + 1)
+        since: dict[bytes, EpochSeconds] = {}
+        early: dict[bytes, tuple[Gap, ...]] = {}
+        for number, job in enumerate(islice((job for job in self._gate.jobs.values() if job.name in due), MAX_JOBS), 1):
+            key, stored = identify_job(job), self.get_stored(job) if due.is_original(job.name) else None
+            inherited = None if stored is None else stored.since.get(key)
+            is_new = inherited is None or inherited > latest
+            since[key] = _find_added_at(due.get_loaded_at(job.name), stored, latest) if is_new else inherited or 0
+            if len(early) < MAX_EARLY_JOBS and (ahead := self._list_handled(job, early_after)):
+                early[key] = tuple(ahead[-MAX_EARLY_RANGES:])
+            if number % JOBS_PER_STEP == 0:
+                await anyio.lowlevel.checkpoint()
+        began = min([due.since, *(stored.began for stored in (self._common, self._own) if stored is not None)])
+        return Roster(now, began, due.running_since, since, through, early, set_back, tuple(self.waits))

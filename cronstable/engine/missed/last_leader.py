@@ -1,0 +1,98 @@
+"""A document in a shared state store that says whether the last leader stopped in order.
+
+If it did, all that it started has a row or is in a run list. A cluster that moves to another election store therefore
+knows what did not run, although its claim log is new.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import anyio
+from msgspec import Struct, to_builtins
+from msgspec.structs import replace
+
+from cronstable.engine.state.client import FLUSH_TIMEOUT, Absent, StateClient, Stored
+from cronstable.engine.state.history import RunHistory
+from cronstable.engine.state.rules.records import WriteKind
+from cronstable.engine.state.run_lists import RunLists
+from cronstable.model.clock import Clock, EpochSeconds
+from cronstable.model.decoding import decode_as
+
+DOCUMENT: Final = "roster/leader"
+
+
+class _Mark(Struct, frozen=True, rename="camel"):
+    """``since``: no leader has been lost after this time. ``stopped_at`` is None while ``daemon`` may start runs."""
+
+    daemon: str
+    since: EpochSeconds
+    stopped_at: EpochSeconds | None = None
+
+
+class LastLeader:
+    """Replaces the document at the beginning of each term, and marks it at an orderly stop."""
+
+    def __init__(self, *, state: StateClient, history: RunHistory, lists: RunLists, clock: Clock) -> None:
+        self._state = state
+        self._history = history
+        self._lists = lists
+        self._clock = clock
+        self._before: _Mark | None = None  # as this term found it, unless its daemon was lost
+        self._mine: tuple[_Mark, str] | None = None  # with the version of the document
+        self._is_announced = False
+        self._dropped = 0
+
+    @property
+    def is_read(self) -> bool:
+        """True if ``get_proof`` knows all that it will know in this term."""
+        return self._is_announced or not self._state.configured or (self._state.is_open and not self._state.shared)
+
+    def get_proof(self, last_start: EpochSeconds) -> EpochSeconds | None:
+        """Return the time since which every start is on record, or None if a leader was lost.
+
+        ``last_start`` is the newest time of a job that another daemon started. One after the stop shows a leader that
+        does not keep the document.
+        """
+        before = self._before
+        if before is None or (before.stopped_at is not None and last_start > before.stopped_at):
+            return None
+        return before.since
+
+    def begin_term(self) -> None:
+        """Have ``announce`` replace the document again."""
+        self._is_announced, self._before = False, None
+
+    async def announce(self) -> bool:
+        """Store that this daemon leads. Return False if that has to be tried again."""
+        if self.is_read:
+            return True
+        found = await self._state.get(DOCUMENT)
+        if not isinstance(found, Stored | Absent):
+            return False
+        now, token = int(self._clock.now().wall), self._lists.me.token
+        before = decode_as(_Mark, found.data) if isinstance(found, Stored) else None
+        if before is not None and (before.since > now or (before.stopped_at is None and before.daemon != token)):
+            before = None
+        mark = _Mark(token, now if before is None else before.since)
+        written = await self._state.put(
+            DOCUMENT, to_builtins(mark), found.version if isinstance(found, Stored) else None
+        )
+        if isinstance(written, Stored):
+            self._is_announced, self._before, self._mine = True, before, (mark, written.version)
+            self._dropped = self._count_dropped()
+        return self._is_announced
+
+    async def finish(self) -> None:
+        """Store that this daemon has stopped leading, unless another has led since or a row is lost."""
+        if self._mine is None:
+            return
+        (mark, version), self._mine = self._mine, None
+        with anyio.move_on_after(FLUSH_TIMEOUT):
+            is_stored = self._state.is_open and await self._history.wait_stored(FLUSH_TIMEOUT)
+            if is_stored and self._count_dropped() == self._dropped:
+                stopped = replace(mark, stopped_at=int(self._clock.now().wall))
+                await self._state.put(DOCUMENT, to_builtins(stopped), version)
+
+    def _count_dropped(self) -> int:
+        return self._state.dropped.get(WriteKind.RUN_RECORD.value, 0)

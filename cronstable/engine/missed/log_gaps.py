@@ -1,0 +1,374 @@
+"""Settles the gaps that the claim log reports to its leader. The state store fills in what the log cannot tell."""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Sequence
+from functools import partial
+from typing import Final
+
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.rules import gaps as claim_gaps
+from cronstable.engine.claims.rules.gaps import GapKind
+from cronstable.engine.claims.rules.known_jobs import to_wall
+from cronstable.engine.claims.rules.session import Session
+from cronstable.engine.claims.rules.sweep import CatchUpMode, is_exclusive
+from cronstable.engine.claims.rules.withdrawn import Leftover
+from cronstable.engine.gate.gate import Gate
+from cronstable.engine.gate.pauses import Pauses
+from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.missed.checkpoints import Checkpoints, has_checkpoint
+from cronstable.engine.missed.history_reader import Evidence, Scene, for_each
+from cronstable.engine.missed.job_snapshots import Presence, Rosters
+from cronstable.engine.missed.last_leader import LastLeader
+from cronstable.engine.missed.missed import MissedRuns
+from cronstable.engine.missed.rules.missed import Checkpoint, Window
+from cronstable.engine.occurrences.due import REPLAY_LIMIT, DueQueue
+from cronstable.engine.occurrences.ranges import Gap, Past, clip, has_occurrence, span, subtract
+from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.history import RunHistory
+from cronstable.model.clock import Clock, EpochSeconds, Seconds, time_until_next_tick
+from cronstable.model.decision import Reason
+from cronstable.model.job import Job
+from cronstable.system.wakeup import Wakeup
+
+POLL_INTERVAL: Final[Seconds] = 1.0
+IDLE_INTERVAL: Final[Seconds] = 15.0
+STORE_PATIENCE: Final[Seconds] = 60.0
+"""How long a gap waits for a state store that is away. The log is not trimmed meanwhile."""
+BACKLOG_PATIENCE: Final[Seconds] = 900.0
+"""How long a gap waits for a full backlog that does not shrink. What does not fit is then missed."""
+FIRST_SECONDS: Final[Seconds] = 30.0
+"""Unknown occurrences of a new job count as missed only if they begin this long before the end of the gap."""
+MAX_WINDOW_RUNS: Final = 200
+"""The most occurrences of a job that are caught up because they are in the window of a new log."""
+
+
+class _Work(Struct):
+    """The progress with one open gap. Times are boot times."""
+
+    left: list[str]
+    patient_until: float
+    shrunk_at: float
+    backlog: int = 0
+    is_full: bool = False
+
+
+class _Term(Struct):
+    """What this leader has learnt in its term. ``found`` has the time in each checkpoint when it was first read."""
+
+    gaps: claim_gaps.Gaps
+    jobs: object = None
+    unread: list[str] = field(default_factory=list)
+    found: dict[str, EpochSeconds | None] = field(default_factory=dict)
+    work: dict[claim_gaps.Gap, _Work] = field(default_factory=dict)
+
+
+class LogGaps(RunObserver):
+    """Settles each open gap for all claimed jobs and closes it. It also takes over their checkpoints for the term."""
+
+    def __init__(
+        self,
+        *,
+        state: StateClient,
+        claims: LocalClaims,
+        gate: Gate,
+        pauses: Pauses,
+        history: RunHistory,
+        due: DueQueue,
+        rosters: Rosters,
+        checkpoints: Checkpoints,
+        last_leader: LastLeader,
+        evidence: Evidence,
+        missed: MissedRuns,
+        woken: Wakeup,
+        clock: Clock,
+        log: logging.Logger,
+    ) -> None:
+        self._state = state
+        self._claims = claims
+        self._gate = gate
+        self._pauses = pauses
+        self._history = history
+        self._due = due
+        self._rosters = rosters
+        self._checkpoints = checkpoints
+        self._last_leader = last_leader
+        self._evidence = evidence
+        self._missed = missed
+        self._woken = woken
+        self._clock = clock
+        self._log = log
+        self._term: _Term | None = None
+        self._session: Session | None = None
+
+    def wake(self) -> None:
+        """Look at the term and its gaps now."""
+        self._woken.set()
+
+    def on_gap(self) -> None:
+        self.wake()
+
+    async def run(self) -> None:
+        """Settle gaps until cancelled."""
+        while True:
+            self._woken.clear()
+            try:
+                is_done = await self._step()
+            except Exception:  # noqa: BLE001 - a bug delays the gap, but must not stop the daemon
+                self._log.exception("cluster: settling missed runs failed")
+                await self._clock.sleep(IDLE_INTERVAL)
+                continue
+            self._missed.summarise()
+            idle = math.inf if self._claims.session is None else time_until_next_tick(IDLE_INTERVAL, self._clock.now())
+            await self._woken.wait(idle if is_done else POLL_INTERVAL)
+
+    async def _step(self) -> bool:
+        """Do what can be done. Return False if something is left."""
+        if self._claims.session is not None and (leftovers := self._claims.session.withdrawn.leftovers):
+            self._claims.session.withdrawn.leftovers = []
+            await for_each(leftovers, partial(self._record_leftover, await self._evidence.read_scene()))
+        claims, session = self._claims, self._claims.open_session
+        if self._term is not None and (session is None or session.gaps is not self._term.gaps):
+            for name in self._term.found:
+                self._checkpoints.release(name)
+            self._term = None
+        if self._session is not None and claims.session is not self._session:
+            # A reload has moved this node to another election.
+            self._session = None
+            await self._last_leader.finish()
+        if session is None:
+            if claims.has_lost_store:
+                await for_each(list(self._checkpoints.unwritten), self._save_unclaimed_start)
+            return claims.log is None or claims.log.term is None
+        if self._term is None:
+            self._term, self._session = _Term(session.gaps), session
+            self._last_leader.begin_term()
+        term = self._term
+        is_done = await self._last_leader.announce()
+        is_done &= await self._adopt_checkpoints(term)
+        term.work = {gap: term.work.get(gap) or self._begin(session) for gap in claims.gaps}
+        for gap, work in term.work.items():
+            is_done &= await self._settle_gap(term, gap, work)
+        return is_done
+
+    async def _record_leftover(self, scene: Scene, leftover: Leftover) -> None:
+        """Give a fate to the undecided occurrences of a job that is not in force any more. None of them starts."""
+        job, unclaimed = leftover.job, self._claims.pending.list_unclaimed(leftover.job.name)
+        ranges = subtract((Gap(*each) for each in leftover.ranges), (Gap(*each) for each in unclaimed))
+        if not (ranges := [each for each in ranges if has_occurrence(job.schedule, each)]):
+            return
+        await self._missed.wait_for_room()
+        past = await self._evidence.read(job, scene, span(ranges), is_tail_enough=False)
+        ranges = subtract(ranges, (past or self._evidence.recall(job, scene)).known)
+        recent = clip(ranges, int(leftover.until - self._claims.window))
+        self._missed.give_up(job, subtract(ranges, recent), Reason.OUTSIDE_WINDOW, is_missed=True)
+        self._missed.give_up(job, recent, Reason.DISABLED, is_missed=False)
+
+    # -- checkpoints --------------------------------------------------------------------------------------------------
+
+    async def _save_unclaimed_start(self, name: str) -> None:
+        job = self._gate.jobs.get(name)
+        if job is not None and self._claims.needs_claim(job) and (found := await self._checkpoints.read(job)):
+            with self._checkpoints.adopt(job, found, 0):
+                pass
+            self._checkpoints.release(name)
+
+    async def _adopt_checkpoints(self, term: _Term) -> bool:
+        if term.jobs is not self._gate.jobs:
+            term.jobs = jobs = self._gate.jobs
+            tracked = (name for name, job in jobs.items() if has_checkpoint(job) and self._claims.needs_claim(job))
+            term.unread = [name for name in tracked if name not in term.found or not self._checkpoints.is_held(name)]
+        if term.unread and self._state.is_open and self._rosters.is_read and self._pauses.is_restored:
+            names, term.unread = term.unread, []
+            await for_each(names, partial(self._adopt, term, await self._evidence.read_scene()))
+        return not (term.unread and self._state.configured)
+
+    async def _adopt(self, term: _Term, scene: Scene, name: str) -> None:
+        if (job := self._gate.jobs.get(name)) is None:
+            return
+        await self._missed.wait_for_room()
+        self._checkpoints.release(name)
+        found = await self._checkpoints.read(job)
+        if found is not None and self._gate.jobs.get(name) is job:
+            term.found.setdefault(name, found.get_through(job, self._clock.now().wall))
+            with self._checkpoints.adopt(job, found, 0):
+                pass
+            if not found.list_unfinished() or await self._continue(job, found, scene):
+                return
+        term.unread.append(name)
+
+    async def _continue(self, job: Job, found: Checkpoint, scene: Scene) -> bool:
+        """Move a catch-up from the checkpoint into the log. Return False if that has to wait."""
+        gaps: Sequence[Gap] = ()
+        if self._state.shared and found.is_for(job):
+            left = found.list_unfinished()
+            if (past := await self._evidence.read(job, scene, span(left), is_tail_enough=False)) is None:
+                return False
+            # The sweep decides what is in the window.
+            others = [Gap(int(self._claims.wall - self._claims.window), span(left).until)]
+            others += map(Gap.of, self._claims.backlog.get(job.name, ()))
+            gaps = subtract((part for gap in left for part in past.find_open(gap, is_proven=True)), others)
+            gaps = clip(gaps, self._rosters.find(job, found.through).absent_until)
+        if not self._checkpoints.is_held(job.name) or (held := await self._checkpoints.read(job)) is None:
+            return False
+        # The checkpoint gives the times up first, so that no other leader finds them in both places.
+        is_stored = await self._checkpoints.store(job, replace(held, gap=None, owed=()))
+        if is_stored and self._missed.settle(job, gaps, Reason.OUTSIDE_WINDOW, self._claims.wall):
+            return True
+        self._checkpoints.set_backlog(job, found.owed, found.gap)
+        return False
+
+    # -- gaps ---------------------------------------------------------------------------------------------------------
+
+    def _begin(self, session: Session) -> _Work:
+        boot = self._clock.now().boot
+        return _Work(list(session.jobs), boot + STORE_PATIENCE, boot)
+
+    async def _settle_gap(self, term: _Term, gap: claim_gaps.Gap, work: _Work) -> bool:
+        boot = self._clock.now().boot
+        is_patient = boot < work.patient_until
+        is_ready = (
+            self._rosters.is_read and self._pauses.is_restored and (self._state.is_open or not self._state.configured)
+        )
+        if is_patient and not (is_ready and (gap.kind is not GapKind.UNKNOWN or self._last_leader.is_read)):
+            return False
+        backlog = sum(map(len, self._claims.backlog.values()))
+        if backlog < work.backlog or not work.is_full:
+            work.shrunk_at = boot
+        work.backlog, work.is_full = backlog, False
+        names, work.left = work.left, []
+        try:
+            await for_each(names, partial(self._visit, term, gap, work, await self._evidence.read_scene()))
+        except BaseException:
+            work.left = names
+            raise
+        if work.left:
+            return False
+        await self._history.wait_stored(STORE_PATIENCE if self._state.is_open else 0.0)
+        if self._is_open(term, gap):
+            self._claims.close_gap(gap)
+        return True
+
+    def _is_open(self, term: _Term, gap: claim_gaps.Gap) -> bool:
+        session = self._claims.open_session
+        return session is not None and session.gaps is term.gaps and gap in self._claims.gaps
+
+    async def _visit(self, term: _Term, gap: claim_gaps.Gap, work: _Work, scene: Scene, name: str) -> None:
+        job = self._gate.jobs.get(name)
+        if job is None or not self._claims.needs_claim(job) or not (ranges := self._list_ranges(gap, job)):
+            return
+        boot = self._clock.now().boot
+        is_patient = boot < work.patient_until
+        waits_for_checkpoint = has_checkpoint(job) and self._state.shared and name not in term.found
+        if (work.is_full and has_checkpoint(job)) or (is_patient and waits_for_checkpoint):
+            work.left.append(name)
+            return
+        await self._missed.wait_for_room()
+        past = await self._evidence.read(job, scene, span(ranges), is_tail_enough=gap.kind is GapKind.UNKNOWN)
+        if (past is None and is_patient) or self._gate.jobs.get(name) is not job or not self._is_open(term, gap):
+            work.left.append(name)
+            return
+        through = term.found.get(name) if self._state.shared and past is not None else None
+        presence = self._rosters.find(job, through)
+        ranges = clip(self._list_ranges(gap, job), presence.absent_until)
+        must_give_up = boot >= work.shrunk_at + BACKLOG_PATIENCE
+        if gap.kind is GapKind.UNKNOWN:
+            proof = self._find_proof(job, past, through, gap.until)
+            past = past or self._evidence.recall(job, scene)
+            is_done = self._settle_unknown(job, gap, ranges, past, presence, (through, proof), must_give_up)
+        else:
+            past = past or self._evidence.recall(job, scene)
+            is_done = self._settle_unclaimed(job, gap, ranges, past, presence, must_give_up)
+        if not is_done:
+            work.is_full = True
+            work.left.append(name)
+
+    def _list_ranges(self, gap: claim_gaps.Gap, job: Job) -> list[Gap]:
+        ranges = (Gap(*each) for each in self._claims.list_ranges(gap, job.name))
+        return [each for each in ranges if has_occurrence(job.schedule, each)]
+
+    def _settle(self, job: Job, gaps: Sequence[Gap], window: Window | None, must_give_up: bool) -> bool:
+        if self._missed.settle(job, gaps, Reason.OUTSIDE_WINDOW, self._claims.wall, window):
+            return True
+        if must_give_up:
+            self._missed.give_up(job, gaps, Reason.OUTSIDE_WINDOW, is_missed=True)
+        return must_give_up
+
+    def _settle_unclaimed(
+        self, job: Job, gap: claim_gaps.Gap, ranges: Sequence[Gap], past: Past, presence: Presence, must_give_up: bool
+    ) -> bool:
+        """Settle times that the log shows to be unclaimed."""
+        parts = [part for each in ranges for part in past.find_open(each, is_proven=True)]
+        certain, known = parts, self._claims.session and self._claims.session.state.known
+        if gap.kind is GapKind.UNLISTED:
+            loaded_at = self._due.get_loaded_at(job.name)
+            certain = clip(parts, loaded_at if presence.after is None else min(presence.after, loaded_at))
+            if known and job.name in known.added:
+                # The job is new, unless the state store shows that an earlier daemon had it.
+                if loaded_at < self._find_load(job) - REPLAY_LIMIT:
+                    return True  # A slow clock has dated the load, and so the roster too.
+                return self._settle(job, certain, self._get_window(job), must_give_up)
+        if not self._settle(job, certain, None, must_give_up):
+            return False
+        self._missed.give_up(job, subtract(parts, certain), Reason.JOB_NOT_REMEMBERED, is_missed=True)
+        return True
+
+    def _find_proof(self, job: Job, past: Past | None, through: int | None, until: int) -> EpochSeconds | None:
+        """Return the time after which an occurrence without a row or a listed run is known not to have started."""
+        if past is None or not self._state.shared:
+            return None
+        others = subtract(past.on_time, self._due.list_handled(job.name))
+        last = max((each.until for each in others if each.until <= until), default=0)
+        return min((at for at in (through, self._last_leader.get_proof(last)) if at is not None), default=None)
+
+    def _settle_unknown(
+        self,
+        job: Job,
+        gap: claim_gaps.Gap,
+        ranges: Sequence[Gap],
+        past: Past,
+        presence: Presence,
+        stored: tuple[EpochSeconds | None, EpochSeconds | None],
+        must_give_up: bool,
+    ) -> bool:
+        """Settle times of which the log knows nothing. ``stored`` has the checkpoint's time and the proof."""
+        (through, proof), after = stored, gap.after or presence.after
+        if after is None:
+            after = min([self._due.get_loaded_at(job.name), self._find_load(job), *(each.after for each in past.known)])
+        whole = Gap(after, gap.until)
+        is_proven = proof is not None
+        decided = subtract([whole], ranges)
+        holes, tail = (subtract(parts, decided) for parts in past.split(whole, through, is_proven=is_proven))
+        certain = [] if proof is None else clip(tail, proof)
+        if not self._settle(job, certain, self._get_window(job), must_give_up):
+            return False
+        if not (gap.after or self._state.shared):
+            # Other nodes have the rows of the older times.
+            holes = clip(holes, max(self._find_load(job), int(gap.until - FIRST_SECONDS)))
+        self._missed.give_up(job, holes, Reason.FATE_UNKNOWN, is_missed=False)
+        if unknown := subtract(tail, certain):
+            is_old = has_occurrence(job.schedule, Gap(unknown[0].after, int(gap.until - FIRST_SECONDS)))
+            others = subtract(past.on_time, self._due.list_handled(job.name))
+            has_run = any(each.until <= gap.until for each in others)
+            self._missed.give_up(job, unknown, Reason.FATE_UNKNOWN, is_missed=is_old or has_run or gap.after > 0)
+        return True
+
+    def _find_load(self, job: Job) -> EpochSeconds:
+        """Return when the claim session loaded the job, by the present clock. A wrong one then does not matter."""
+        session = self._claims.session
+        if session is None or job.name not in session.jobs:
+            return self._due.get_loaded_at(job.name)
+        return to_wall(session.state.sets[0].loaded[job.name], session.correct(self._clock.now()))
+
+    def _get_window(self, job: Job) -> Window:
+        """Return what the sweep would start late, if the log knew that it is unclaimed."""
+        mode = CatchUpMode.ALL if self._claims.session is None else self._claims.session.mode
+        limit = (
+            0 if mode is CatchUpMode.NONE else 1 if mode is CatchUpMode.LAST or is_exclusive(job) else MAX_WINDOW_RUNS
+        )
+        return Window(int(self._claims.wall - self._claims.window), limit)

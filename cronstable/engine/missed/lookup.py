@@ -1,0 +1,69 @@
+"""Tells whether an occurrence may still start, and finds its rows."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.journal.journal import Journal
+from cronstable.engine.journal.recent_runs import HISTORY_LENGTH
+from cronstable.engine.missed.catch_up import CatchUp
+from cronstable.engine.missed.downtime import Downtime
+from cronstable.engine.missed.history_reader import Evidence
+from cronstable.engine.occurrences.due import DueQueue
+from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.history import MAX_SEARCHED_ROWS
+from cronstable.model.clock import EpochSeconds
+from cronstable.model.job import Job
+from cronstable.model.runs import RunRecord
+
+
+class OccurrenceLookup:
+    """Implements ``Past`` of ``engine/admission/lookups.py``."""
+
+    def __init__(
+        self,
+        *,
+        state: StateClient,
+        claims: LocalClaims,
+        due: DueQueue,
+        downtime: Downtime,
+        catch_up: CatchUp,
+        evidence: Evidence,
+        journal: Journal,
+    ) -> None:
+        self._state = state
+        self._claims = claims
+        self._due = due
+        self._downtime = downtime
+        self._catch_up = catch_up
+        self._evidence = evidence
+        self._journal = journal
+
+    @property
+    def is_store_away(self) -> bool:
+        return self._state.configured and not self._state.is_open
+
+    def may_still_start(self, job: Job, at: EpochSeconds) -> bool:
+        if job.name not in self._due:
+            return False
+        is_ahead = self._due.through is None or at > self._due.through
+        return is_ahead or not self._downtime.is_settled(job.name) or self._catch_up.may_start(job, at)
+
+    async def read_rows(self, job: Job, at: EpochSeconds, *, is_thorough: bool) -> Sequence[RunRecord] | None:
+        stored: Sequence[RunRecord] | None = ()
+        for limit in (HISTORY_LENGTH, MAX_SEARCHED_ROWS) if self._state.configured else ():
+            stored = await self._evidence.read_rows(job, limit)
+            if stored is None or len(stored) < limit or not is_thorough or stored[0].finished_at < at:
+                break
+        if stored is None:
+            return None
+        rows = (*stored, *self._journal.recent.combine(job.name, (), HISTORY_LENGTH))
+        return [row for row in rows if self._evidence.concerns(job, row.node)]
+
+    async def is_listed(self, job: Job, at: EpochSeconds) -> bool:
+        if self._claims.needs_claim(job) or not self._state.configured:
+            return False
+        scene = await self._evidence.read_scene()
+        runs = (run for run in scene.listed.get(job.name, ()) if self._evidence.concerns(job, run.node))
+        return not scene.has_lists or any(run.key.scheduled_at == at for run in runs)

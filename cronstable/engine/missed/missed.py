@@ -1,0 +1,172 @@
+"""Gives a fate to occurrences that nobody handled in time. One rule applies, whatever caused the gap.
+
+``downtime.py`` and ``log_gaps.py`` find the gaps, and ``catch_up.py`` starts what is picked here.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from cronstable.engine.gate.gate import Gate
+from cronstable.engine.gate.pauses import Pauses
+from cronstable.engine.journal.journal import Journal
+from cronstable.engine.journal.observer import Observers, RunObserver
+from cronstable.engine.missed.catch_up import CatchUp
+from cronstable.engine.missed.rules.missed import (
+    MAX_CATCH_UP_RUNS,
+    GapPlan,
+    MissedPolicy,
+    Window,
+    list_superseded,
+    plan_gap,
+    read_missed_policy,
+)
+from cronstable.engine.occurrences.ranges import Gap
+from cronstable.engine.state.client import StateClient
+from cronstable.model.clock import Clock, EpochSeconds, Seconds
+from cronstable.model.decision import RULE_MISSES, Reason
+from cronstable.model.job import Job, OnMissed
+from cronstable.model.occurrence import format_scheduled_at
+from cronstable.model.printable import format_count
+from cronstable.model.runs import RunRecord
+from cronstable.system.background_tasks import BackgroundTasks
+
+WARNING_PERIOD: Final[Seconds] = 60.0
+WARNINGS_PER_PERIOD: Final = 10
+"""The most jobs that get a warning of their own in one period. The others are summarised."""
+SUMMARY_DELAY: Final[Seconds] = 1.0
+MAX_QUEUED_WRITES: Final = 512
+"""Settling waits while this many writes are queued, which leaves room for the rows of runs."""
+QUEUE_POLL_INTERVAL: Final[Seconds] = 0.05
+MISSED_SKIPS: Final = RULE_MISSES.union(
+    {Reason.STARTING_DEADLINE, Reason.CATCH_UP_OFF, Reason.OUTSIDE_WINDOW, Reason.LATE_RESYNC, Reason.DOWNTIME}
+)
+"""The reasons for which the skip of a single occurrence counts as missed."""
+
+
+class MissedRuns(RunObserver):
+    """Settles the gaps of jobs, and tells of the occurrences that are missed."""
+
+    def __init__(
+        self,
+        *,
+        state: StateClient,
+        gate: Gate,
+        pauses: Pauses,
+        catch_up: CatchUp,
+        journal: Journal,
+        observers: Observers,
+        background: BackgroundTasks,
+        clock: Clock,
+        log: logging.Logger,
+    ) -> None:
+        self._state = state
+        self._gate = gate
+        self._pauses = pauses
+        self._catch_up = catch_up
+        self._journal = journal
+        self._observers = observers
+        self._background = background
+        self._clock = clock
+        self._log = log
+        self._period_began = -math.inf
+        self._warnings = 0
+        self._unnamed: dict[str, int] = {}  # missed occurrences without a warning, by job
+
+    def settle(self, job: Job, gaps: Sequence[Gap], reason: Reason, now: float, window: Window | None = None) -> bool:
+        """Settle occurrences that are known not to have started. Return False if the backlog has no room.
+
+        Paused times get a row. The catch-up ``window`` and then ``onMissed`` pick what runs. The rest is missed.
+        """
+        policy = read_missed_policy(job.options.raw)
+        plan = plan_gap(job.schedule, gaps, self._list_pauses(job), policy, now, window)
+        if plan.run:
+            superseded = list_superseded(self._catch_up.list_owed(job), plan, policy)
+            if not self._catch_up.owe(job, plan.run):
+                return False
+            self._catch_up.drop(job, superseded, reason)
+            self._log.info("job %s: %d missed runs are caught up (%s)", job.name, len(plan.run), policy.mode)
+        if policy.mode is OnMissed.RUN_ALL and plan.missed and len(plan.run) >= MAX_CATCH_UP_RUNS:
+            self._warn("job %s: more than %d runs were missed; the newest are run", job.name, MAX_CATCH_UP_RUNS)
+        self._record(job, plan, reason, self._tell)
+        return True
+
+    def give_up(self, job: Job, gaps: Sequence[Gap], reason: Reason, *, is_missed: bool) -> None:
+        """Settle occurrences that must not start, because they may have run."""
+        if gaps:
+            plan = plan_gap(job.schedule, gaps, self._list_pauses(job), MissedPolicy(), 0.0, None)
+            self._record(job, plan, reason, self._tell if is_missed else self._note)
+
+    def _list_pauses(self, job: Job) -> list[Gap]:
+        return [Gap(math.ceil(p.since) - 1, math.ceil(p.until) - 1) for p in self._pauses.list_intervals(job.name)]
+
+    def _record(self, job: Job, plan: GapPlan, reason: Reason, tell: Callable[[Job, RunRecord], None]) -> None:
+        rows = [*((each, Reason.PAUSED) for each in plan.paused), *((each, reason) for each in plan.missed)]
+        rows += [(each, Reason.COALESCED) for each in plan.coalesced]
+        for stretch, why in sorted(rows, key=lambda row: row[0].first):
+            row = self._journal.record_gap(job, stretch.first, stretch.last, stretch.count, why)
+            (tell if why is reason else self._note)(job, row)
+
+    async def wait_for_room(self) -> None:
+        """Wait until the queue of a working state store has room for more rows."""
+        while self._state.is_open and (status := self._state.status()) and status.pending >= MAX_QUEUED_WRITES:
+            await self._clock.sleep(QUEUE_POLL_INTERVAL)
+
+    # -- telling ------------------------------------------------------------------------------------------------------
+
+    def on_recorded(self, record: RunRecord) -> None:
+        """Tell of a single occurrence that the sweep or a catch-up has found too late."""
+        is_single = record.skip_reason in MISSED_SKIPS and record.skipped_count is None
+        if is_single and (job := self._gate.jobs.get(record.key.job)) is not None:
+            was_empty = not self._unnamed
+            self._tell(job, record)
+            if was_empty and self._unnamed:
+                self._background.start(self._summarise_soon)
+
+    async def _summarise_soon(self) -> None:
+        await self._clock.sleep(SUMMARY_DELAY)
+        self.summarise()
+
+    def _note(self, job: Job, row: RunRecord) -> None:
+        self._log.info("job %s: skipped %s (%s)%s", job.name, _describe(row), row.skip_reason, _explain(row))
+
+    def _tell(self, job: Job, row: RunRecord) -> None:
+        why = f"{row.skip_reason}: {row.skip_detail}" if row.skip_detail else row.skip_reason
+        if not self._warn("job %s: missed %s (%s)", job.name, _describe(row), why):
+            self._unnamed[job.name] = self._unnamed.get(job.name, 0) + row.occurrences
+        self._observers.notify(RunObserver.on_missed, job, row)
+
+    def _warn(self, text: str, *args: object) -> bool:
+        """Log a warning. Return False instead if this period has had enough of them."""
+        if (boot := self._clock.now().boot) >= self._period_began + WARNING_PERIOD:
+            self.summarise()
+            self._period_began, self._warnings = boot, 0
+        self._warnings += 1
+        if self._warnings <= WARNINGS_PER_PERIOD:
+            self._log.warning(text, *args)
+        return self._warnings <= WARNINGS_PER_PERIOD
+
+    def summarise(self) -> None:
+        """Warn of the missed occurrences that have had no warning of their own."""
+        if self._unnamed:
+            jobs, count = format_count(len(self._unnamed), "job"), sum(self._unnamed.values())
+            what = "occurrence of %s was" if count == 1 else "occurrences of %s were"
+            text = f"%d more {what} missed, such as %s; each job's history has a row"
+            self._log.warning(text, count, jobs, next(iter(self._unnamed)))
+            self._unnamed = {}
+
+
+def _explain(row: RunRecord) -> str:
+    is_unknown = row.skip_reason == Reason.FATE_UNKNOWN
+    return f": {Reason.FATE_UNKNOWN.clause}" if is_unknown else ""
+
+
+def _describe(row: RunRecord) -> str:
+    first: EpochSeconds = row.key.scheduled_at or 0
+    if row.occurrences == 1:
+        return f"the occurrence at {format_scheduled_at(first)}"
+    last = format_scheduled_at(row.skipped_until or first)
+    return f"{row.occurrences} occurrences from {format_scheduled_at(first)} to {last}"

@@ -1,0 +1,1 @@
+"""The pure rules of ``missed``. They use no I/O, clock or randomness."""

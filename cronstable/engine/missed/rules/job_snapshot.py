@@ -1,0 +1,105 @@
+"""The roster: a stored record of the jobs that are in force, and since when."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Mapping
+from typing import Final
+
+from msgspec import Struct, to_builtins
+
+from cronstable.engine.occurrences.ranges import Gap
+from cronstable.model.clock import EpochSeconds
+from cronstable.model.decoding import decode_as
+from cronstable.model.fingerprint import identify_schedule
+from cronstable.model.job import ClusterPolicy, Job, Json
+
+ID_BYTES: Final = 5
+MAX_JOBS: Final = 120_000
+"""The most jobs in a roster. With the other limits here, it keeps the record below 1 MiB."""
+MAX_EARLY_JOBS: Final = 500
+MAX_EARLY_RANGES: Final = 4
+WAIT_BYTES: Final = 128 * 1024
+"""The room for waiting attempts in a roster."""
+
+
+def identify_job(job: Job) -> bytes:
+    """Return a short hash of what determines a job's occurrences: its name, its schedule, and who runs it."""
+    return hash_definition(job.name, identify_schedule(job), job.options.cluster_policy is ClusterPolicy.EVERY_NODE)
+
+
+def hash_definition(name: str, schedule: str, is_every_node: bool) -> bytes:
+    """Like ``identify_job``, for a job that is not loaded. ``schedule`` comes from ``identify_schedule``."""
+    text = f"{name}|{schedule}|{is_every_node}"
+    return hashlib.blake2b(text.encode("utf-8", "surrogatepass"), digest_size=ID_BYTES).digest()
+
+
+class SavedWait(Struct, frozen=True, array_like=True):
+    """An attempt that was waiting for an admission rule when its daemon stopped."""
+
+    job: str
+    at: EpochSeconds
+    attempt: int
+    is_late: bool
+    deadline: float | None
+
+    @property
+    def size(self) -> int:
+        """At least its bytes in the record."""
+        return len(json.dumps(self.job)) + 44
+
+
+class _Stored(Struct, rename="camel"):
+    at: float
+    began: int
+    running_since: int
+    jobs: list[tuple[int, bytes]]
+    through: int | None = None
+    early: list[tuple[bytes, tuple[Gap, ...]]] = []
+    set_back: Gap | None = None
+    waits: tuple[SavedWait, ...] = ()
+
+
+class Roster(Struct, frozen=True):
+    """The jobs of the daemon that wrote the record at wall time ``at``.
+
+    ``since``: by job, the time since which it has been in force without a break. Downtime is no break.
+    ``began``: the time of the first roster. The store does not know which jobs were in force before.
+    ``running_since``: the time since which the daemon had been scheduling without a gap.
+    ``through``: set by an orderly stop. All occurrences up to it have a fate, and none after it was started.
+    ``early``: by job, future times that were handled while the clock was ahead.
+    ``set_back``: a daemon has started at ``after``, before the first roster, and found a roster written at ``until``.
+    Its clock was probably wrong, so the times in ``since`` are kept. While they lie ahead, ``after`` is used.
+    ``waits``: the attempts that the next daemon resumes. They are the exception to ``through``.
+    """
+
+    at: float
+    began: EpochSeconds
+    running_since: EpochSeconds
+    since: Mapping[bytes, EpochSeconds]
+    through: EpochSeconds | None
+    early: Mapping[bytes, tuple[Gap, ...]]
+    set_back: Gap | None = None
+    waits: tuple[SavedWait, ...] = ()
+
+    def encode(self) -> Mapping[str, Json]:
+        """Return the record. Jobs with the same ``since`` share one entry."""
+        groups: dict[int, list[bytes]] = {}
+        for job, since in self.since.items():
+            groups.setdefault(since, []).append(job)
+        jobs = [(since, b"".join(ids)) for since, ids in groups.items()]
+        early = list(self.early.items())
+        stored = _Stored(self.at, self.began, self.running_since, jobs, self.through, early, self.set_back, self.waits)
+        record: Mapping[str, Json] = to_builtins(stored)
+        return record
+
+    @classmethod
+    def decode(cls, record: Mapping[str, Json] | None) -> Roster | None:
+        """Parse a stored roster. Return None if it is missing or damaged."""
+        found = decode_as(_Stored, record)
+        if found is None:
+            return None
+        since = {ids[i : i + ID_BYTES]: at for at, ids in found.jobs for i in range(0, len(ids), ID_BYTES)}
+        times = found.at, found.began, found.running_since
+        return cls(*times, since, found.through, dict(found.early), found.set_back, found.waits)

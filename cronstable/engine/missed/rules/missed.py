@@ -1,0 +1,148 @@
+"""The rule for a gap: what was paused, what still runs, and what is missed."""
+
+from __future__ import annotations
+
+import hashlib
+import math
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from msgspec import Struct
+
+from cronstable.cron.expression import Schedule
+from cronstable.engine.occurrences.ranges import Gap, Stretch, clip, list_stretches, subtract
+from cronstable.model.clock import EpochSeconds, Seconds
+from cronstable.model.decoding import decode_as
+from cronstable.model.fingerprint import identify_schedule
+from cronstable.model.job import Job, JobOptions, Json, OnMissed
+
+MAX_CLOCK_SKEW: Final[Seconds] = 60.0
+"""A checkpoint that is further in the future comes from a wrong clock, and is ignored."""
+MAX_CATCH_UP_RUNS: Final = 100
+"""The most runs of a job that ``run-all`` catches up from one gap."""
+
+
+class MissedPolicy(Struct, frozen=True):
+    """A job's settings for missed runs. Occurrences more than ``deadline`` seconds old are not started."""
+
+    mode: OnMissed = OnMissed.SKIP
+    deadline: Seconds | None = None
+    jitter: Seconds = 0.0
+
+    @property
+    def limit(self) -> int:
+        """The most occurrences of one gap that run."""
+        return {OnMissed.SKIP: 0, OnMissed.RUN_ONCE: 1, OnMissed.RUN_ALL: MAX_CATCH_UP_RUNS}[self.mode]
+
+
+def read_missed_policy(raw: Mapping[str, Json]) -> MissedPolicy:
+    """Read the settings for missed runs from ``JobOptions.raw``."""
+    options = JobOptions(raw=raw)
+    return MissedPolicy(options.on_missed, options.starting_deadline, options.catch_up_jitter)
+
+
+def compute_catch_up_delay(job: str, jitter: Seconds) -> Seconds:
+    """Return the delay before ``job`` catches up: a fraction of ``jitter`` derived from the job name."""
+    digest = hashlib.sha256(f"catchup:{job}".encode("utf-8", "surrogatepass")).digest()
+    return jitter * int.from_bytes(digest[:6], "big") / 2**48
+
+
+class Checkpoint(Struct, frozen=True):
+    """A job's progress: all occurrences up to ``through`` are decided, except for an unfinished catch-up.
+
+    ``owed`` lists the times of that catch-up. Version 2.1 writes a ``gap`` instead, from which nothing is picked yet.
+    """
+
+    definition: str
+    through: EpochSeconds
+    gap: Gap | None = None
+    owed: tuple[EpochSeconds, ...] = ()
+
+    def is_for(self, job: Job) -> bool:
+        """Return True if the checkpoint was written for the job's schedule and time zone."""
+        return self.definition == identify_schedule(job)
+
+    def get_through(self, job: Job, now: float) -> EpochSeconds | None:
+        """Return ``through``, or None if it is about another schedule or lies in the future."""
+        return self.through if self.is_for(job) and self.through <= now + MAX_CLOCK_SKEW else None
+
+    def list_unfinished(self) -> list[Gap]:
+        """Return the times of the unfinished catch-up."""
+        return [*([] if self.gap is None else [self.gap]), *map(Gap.of, self.owed)]
+
+    def encode(self, at: float) -> dict[str, Json]:
+        """Return the record for the stream ``catchup/<job>``. Garbage collection uses the wall time ``at``."""
+        kind = "close" if self.gap is None else "open"
+        found: dict[str, Json] = {"kind": kind, "at": at, "definition": self.definition, "through": self.through}
+        if self.gap is not None:
+            found |= {"after": self.gap.after, "until": self.gap.until}
+        if self.owed:
+            found["owed"] = [*self.owed]
+        return found
+
+    @classmethod
+    def decode(cls, record: Mapping[str, Json]) -> Checkpoint | None:
+        """Parse a stored checkpoint. Return None if it is damaged."""
+        return decode_as(cls, {**record, "gap": decode_as(Gap, record)})
+
+
+NO_CHECKPOINT: Final = Checkpoint("", 0)
+
+
+class Window(Struct, frozen=True):
+    """The catch-up window of a cluster. The newest ``limit`` occurrences later than ``after`` run.
+
+    With a limit of 1, the others are coalesced, as in the sweep.
+    """
+
+    after: EpochSeconds
+    limit: int
+
+
+class GapPlan(Struct, frozen=True):
+    """The fates of the occurrences in a gap, oldest first. ``onMissed`` has ``picked`` this many of those that run."""
+
+    run: tuple[EpochSeconds, ...]
+    picked: int
+    paused: Sequence[Stretch]
+    missed: Sequence[Stretch]
+    coalesced: Sequence[Stretch] = ()
+
+
+def plan_gap(
+    schedule: Schedule,
+    gaps: Sequence[Gap],
+    pauses: Sequence[Gap],
+    policy: MissedPolicy,
+    now: float,
+    window: Window | None,
+) -> GapPlan:
+    """Give each occurrence in ``gaps`` a fate. The time needed does not depend on their number."""
+    unpaused = subtract(gaps, pauses)
+    in_time = unpaused if policy.deadline is None else clip(unpaused, math.ceil(now - policy.deadline) - 1)
+    recent = [] if window is None else clip(in_time, window.after)
+    picked = _list_newest(schedule, subtract(in_time, recent), policy.limit)
+    run = (*picked, *_list_newest(schedule, recent, 0 if window is None else window.limit))
+    paused = list_stretches(schedule, subtract(gaps, unpaused)) if pauses else []
+    rest = subtract(unpaused, map(Gap.of, run))
+    if window is None or window.limit != 1:
+        return GapPlan(run, len(picked), paused, list_stretches(schedule, rest))
+    missed = subtract(rest, recent)
+    return GapPlan(
+        run, len(picked), paused, list_stretches(schedule, missed), list_stretches(schedule, subtract(rest, missed))
+    )
+
+
+def _list_newest(schedule: Schedule, gaps: Sequence[Gap], limit: int) -> list[EpochSeconds]:
+    found: list[EpochSeconds] = []
+    for gap in reversed(gaps):
+        at: EpochSeconds | None = gap.until + 1
+        while len(found) < limit and (at := schedule.prev_before(at or 0)) is not None and at > gap.after:
+            found.append(at)
+    return found[::-1]
+
+
+def list_superseded(owed: Sequence[EpochSeconds], plan: GapPlan, policy: MissedPolicy) -> Sequence[EpochSeconds]:
+    """Return the times of an earlier backlog that exceed the policy's limit together with the newly picked ones."""
+    older = [at for at in owed if at < plan.run[0]] if plan.picked else []
+    return older[: max(0, len(older) + plan.picked - policy.limit)]

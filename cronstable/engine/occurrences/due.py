@@ -1,0 +1,238 @@
+"""A priority queue of each job's next occurrence. See docs/design/schedules.md."""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import zip_longest
+from operator import attrgetter
+from types import MappingProxyType
+
+from msgspec import Struct
+
+from cronstable.engine.occurrences.ranges import Gap, subtract
+from cronstable.model.clock import EpochSeconds, Seconds
+from cronstable.model.job import ClusterPolicy, Job
+
+REPLAY_LIMIT: Seconds = 10.0
+"""Seconds by which an occurrence may be late and still run."""
+BACKWARD_LIMIT: Seconds = 10.0
+"""If the wall clock jumps back by more seconds than this, scheduling restarts from the new time."""
+HANDLED_RANGES_KEPT = 32
+
+
+class Due(Struct, frozen=True):
+    """A due occurrence. ``order`` is the job's position in the configuration."""
+
+    scheduled_at: EpochSeconds
+    order: int
+    job: Job
+
+
+class Missed(Struct, frozen=True):
+    """The occurrences of a job from ``first`` to ``last``, which are too late to run."""
+
+    job: Job
+    first: EpochSeconds
+    last: EpochSeconds
+
+
+class Batch(Struct, frozen=True):
+    """The result of one poll of the queue. Rounds are launched in order, and the runs of a round together."""
+
+    rounds: tuple[tuple[Due, ...], ...] = ()
+    missed: tuple[Missed, ...] = ()
+
+
+class _Entry(Struct):
+    job: Job
+    order: int
+    next_at: EpochSeconds | None
+    loaded_at: EpochSeconds
+    is_original: bool  # in force since the first load
+    handled: tuple[Gap, ...] = ()  # in order
+    set_back_to: EpochSeconds | None = None  # stands in for `loaded_at` while the clock is before it
+
+    def find_next(self, after: EpochSeconds) -> EpochSeconds | None:
+        """Return the first occurrence after ``after`` that is not handled."""
+        at = self.job.schedule.next_after(after)
+        if self.handled and at is not None and at <= self.handled[-1].until:
+            for each in self.handled:
+                if at is not None and each.after < at <= each.until:
+                    at = self.job.schedule.next_after(each.until)
+        return at
+
+    def mark(self, new: Gap) -> None:
+        """Add a handled range. Ranges that no occurrence separates are joined."""
+        is_last = not self.handled or self.handled[-1].until <= new.after
+        joined, rest = (list(self.handled), [new]) if is_last else ([], sorted([*self.handled, new]))
+        for each in rest:
+            if joined and (self.job.schedule.next_after(joined[-1].until) or 0) > each.after:
+                joined[-1] = Gap(joined[-1].after, max(joined[-1].until, each.until))
+            else:
+                joined.append(each)
+        self.handled = tuple(joined[-HANDLED_RANGES_KEPT:])
+
+
+class DueQueue:
+    """Tracks the next occurrence of each job, and the occurrences that have been handled.
+
+    A new job starts with its first future occurrence. A handled occurrence is never returned, whatever the clock does.
+    A reload keeps the next occurrence of a job whose schedule is unchanged.
+    """
+
+    def __init__(self) -> None:
+        self._entries: dict[str, _Entry] = {}
+        self._heap: list[tuple[EpochSeconds, int, str]] = []  # may hold times that `mark` has outdated
+        self._view: Mapping[str, EpochSeconds | None] | None = None
+        self._is_loaded = False
+        self.since: EpochSeconds = 0
+        """When the first job set was loaded. Occurrences up to this time belong to the downtime."""
+        self.running_since: EpochSeconds = 0
+        """The time of the first load or of the last clock jump."""
+        self.through: EpochSeconds | None = None
+        """The time up to which the scheduler has passed on all occurrences."""
+
+    def load(self, jobs: Iterable[Job], wall: float) -> None:
+        """Replace the job set at wall time ``wall``."""
+        old, self._entries, now = self._entries, {}, int(wall)
+        is_first, self._is_loaded = not self._is_loaded, True
+        if is_first:
+            self.since = self.running_since = now
+        for order, job in enumerate(jobs):
+            if not job.schedule.timed or not job.options.enabled:
+                continue
+            before = old.get(job.name)
+            entry = self._entries[job.name] = _Entry(job, order, None, now, is_first, before.handled if before else ())
+            if before is None or not before.job.schedule.is_written_like(job.schedule):
+                entry.next_at = entry.find_next(now)
+                continue
+            entry.next_at = before.next_at
+            if before.job.schedule.calendars != job.schedule.calendars:
+                # New dates apply from now on, and to an occurrence that is due and not yet taken.
+                entry.next_at = entry.find_next(now if before.next_at is None else min(now, before.next_at - 1))
+            if _is_every_node(job) == _is_every_node(before.job):
+                entry.loaded_at, entry.is_original = before.loaded_at, before.is_original
+                entry.set_back_to = before.set_back_to
+        self._rebuild()
+
+    def reseed(self, wall: float) -> None:
+        """Recompute every next occurrence from ``wall``, after the clock was set back."""
+        self.since, self.through = min(self.since, int(wall)), int(wall)
+        for entry in self._entries.values():
+            if entry.loaded_at > wall:
+                entry.set_back_to = min(int(wall), entry.set_back_to or int(wall))
+            entry.next_at = entry.find_next(int(wall))
+        self._rebuild()
+
+    def backdate(self, name: str, loaded_at: EpochSeconds) -> None:
+        """Let a job count from an earlier time, until the clock jumps past that of its load."""
+        self._entries[name].set_back_to = loaded_at
+
+    def follow_step_forward(self, wall: float) -> None:
+        """Trust the times of the loads again, if the clock has jumped past them."""
+        for entry in self._entries.values():
+            if entry.loaded_at <= wall:
+                entry.set_back_to = None
+
+    def _rebuild(self) -> None:
+        self._heap = [(e.next_at, e.order, name) for name, e in self._entries.items() if e.next_at is not None]
+        heapq.heapify(self._heap)
+        self._view = None
+
+    def __contains__(self, name: str) -> bool:
+        return name in self._entries
+
+    def get_loaded_at(self, name: str) -> EpochSeconds:
+        """Return since when this process has had the job with its present schedule."""
+        return (entry.set_back_to or entry.loaded_at) if (entry := self._entries.get(name)) else self.since
+
+    def is_original(self, name: str) -> bool:
+        """Return True if the job has had its present schedule since the first load."""
+        return name in self._entries and self._entries[name].is_original
+
+    def list_handled(self, name: str) -> Sequence[Gap]:
+        """Return the last ranges of times whose occurrences have been handled, in order."""
+        return entry.handled if (entry := self._entries.get(name)) else ()
+
+    def mark(self, name: str, times: Gap) -> bool:
+        """Count ``times`` as handled. Return False if they already were, or the job is not scheduled."""
+        entry = self._entries.get(name)
+        if entry is None or times.until <= times.after:
+            return False
+        if any(each.after <= times.after and times.until <= each.until for each in reversed(entry.handled)):
+            return False
+        entry.mark(times)
+        if entry.next_at is not None and times.after < entry.next_at <= times.until:
+            entry.next_at, self._view = entry.find_next(times.until), None
+            if entry.next_at is not None:
+                heapq.heappush(self._heap, (entry.next_at, entry.order, name))
+        return True
+
+    def unmark(self, name: str, at: EpochSeconds) -> None:
+        """Take back that ``take`` counted an occurrence as handled, because its fate is decided elsewhere."""
+        if (entry := self._entries.get(name)) is not None:
+            parts = subtract(entry.handled, [Gap.of(at)])
+            cut = (each for each in parts if each.until != at - 1 or entry.job.schedule.next_after(each.after) != at)
+            entry.handled = tuple(cut)
+
+    @property
+    def next_at(self) -> EpochSeconds | None:
+        """The earliest time at which an occurrence may be due, or None."""
+        return self._heap[0][0] if self._heap else None
+
+    def get_next_occurrences(self) -> Mapping[str, EpochSeconds | None]:
+        """Return each scheduled job's next occurrence. The same object is returned until a time changes."""
+        if self._view is None:
+            self._view = MappingProxyType({name: e.next_at for name, e in self._entries.items()})
+        return self._view
+
+    def take(self, wall: float) -> Batch:
+        """Remove and return the occurrences that are due at ``wall``, and count them as handled.
+
+        A job that is at most ``REPLAY_LIMIT`` behind gets all its occurrences. A job that is further behind gets only
+        the newest, if that is within the limit. The others are reported as missed.
+        """
+        queues: list[list[Due]] = []
+        missed: list[Missed] = []
+        while self._heap and self._heap[0][0] <= wall:
+            first, order, name = heapq.heappop(self._heap)
+            entry, self._view = self._entries[name], None
+            if first != entry.next_at:
+                continue
+            times, lost = self._advance(entry, first, wall)
+            if lost is not None:
+                missed.append(lost)
+            if times:
+                queues.append([Due(t, order, entry.job) for t in times])
+                entry.mark(Gap(times[0] - 1, times[-1]))
+            if entry.next_at is not None:
+                heapq.heappush(self._heap, (entry.next_at, order, name))
+        return Batch(_split_into_rounds(queues), tuple(missed))
+
+    @staticmethod
+    def _advance(entry: _Entry, first: EpochSeconds, wall: float) -> tuple[list[EpochSeconds], Missed | None]:
+        schedule = entry.job.schedule
+        if wall - first <= REPLAY_LIMIT:
+            times: list[EpochSeconds] = []
+            at: EpochSeconds | None = first
+            while at is not None and at <= wall:
+                times.append(at)
+                at = entry.find_next(at)
+            entry.next_at = at
+            return times, None
+        last = schedule.prev_before(int(wall) + 1) or first
+        entry.next_at = entry.find_next(int(wall))
+        if wall - last <= REPLAY_LIMIT and last > first and entry.find_next(last - 1) == last:
+            return [last], Missed(entry.job, first, schedule.prev_before(last) or first)
+        return [], Missed(entry.job, first, last)
+
+
+def _is_every_node(job: Job) -> bool:
+    return job.options.cluster_policy is ClusterPolicy.EVERY_NODE
+
+
+def _split_into_rounds(queues: list[list[Due]]) -> tuple[tuple[Due, ...], ...]:
+    """Put the k-th occurrence of each job into round k, so that a job's occurrences are launched in order."""
+    by_time = attrgetter("scheduled_at", "order")
+    return tuple(tuple(sorted(filter(None, due), key=by_time)) for due in zip_longest(*queues))

@@ -1,0 +1,172 @@
+"""Cancels a job's runs on whichever nodes have them.
+
+A busy node is first asked to name the job's runs, and then to cancel those. A request that arrives late therefore
+cannot reach a later run, whatever the clocks say. The leader of a job with admission rules is asked the same
+through the bulletins, because attempts may wait there while it is idle.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable
+from typing import Final, Protocol, TypeVar
+
+import anyio
+from msgspec import Struct
+
+from cronstable.engine.peers.messenger import Messenger, describe_error
+from cronstable.engine.peers.own_work import OwnWork
+from cronstable.engine.peers.replica import Replica
+from cronstable.engine.peers.rules.cancelling import Doubt, Findings
+from cronstable.engine.peers.rules.messages import AskCancel, AskWork, Work
+from cronstable.model.clock import Clock, Seconds
+from cronstable.model.cluster_runs import Cancelled
+from cronstable.plugin.contract.cluster_runs import ClusterRuns
+from cronstable.plugin.contract.commands import CancelRun, CommandOutcome, Done, NoSuchJob, Refused
+from cronstable.system.shared_call import MIN_INTERVAL
+
+ANSWER_TIMEOUT: Final[Seconds] = 4.0
+LOG_TIMEOUT: Final[Seconds] = 2.0
+LOG_INTERVAL: Final[Seconds] = 0.02
+UPDATE_DELAY: Final[Seconds] = 1.5 * MIN_INTERVAL
+"""How long the update of a node takes that has just started a run."""
+NOT_CONNECTED: Final = (
+    "this holds for this node only, because nothing connects the nodes; a shared `state` store is needed"
+)
+
+ONLY_LEADER: Final = "only this node and the leader were asked, because nothing else connects the nodes"
+
+T = TypeVar("T")
+R = TypeVar("R", bound=Struct)
+
+
+class Leader(Protocol):
+    """The part of ``LeaderCalls`` that a cancellation needs."""
+
+    def is_remote(self, job: str) -> bool: ...
+
+    def find_name(self) -> str | None: ...
+
+    async def ask(self, request: Struct, kind: type[T]) -> T: ...
+
+    def serve(self, kind: type[R], answer: Callable[[R], Awaitable[object]], *, acts: bool) -> None: ...
+
+
+class Cancelling:
+    """Executes ``CancelRun``. Its outcome names only what a node has confirmed."""
+
+    def __init__(
+        self,
+        *,
+        own: OwnWork,
+        runs: ClusterRuns,
+        replica: Replica,
+        messenger: Messenger,
+        leader: Leader,
+        clock: Clock,
+        log: logging.Logger,
+    ) -> None:
+        self._own = own
+        self._runs = runs
+        self._replica = replica
+        self._messenger = messenger
+        self._leader = leader
+        self._clock = clock
+        self._log = log
+        leader.serve(AskWork, self.answer, acts=False)
+        leader.serve(AskCancel, self.answer, acts=True)
+
+    async def answer(self, request: AskWork | AskCancel) -> Work | Cancelled:
+        """Answer another node."""
+        if isinstance(request, AskWork):
+            return self._own.describe(request.job)
+        cancelled = await self._cancel_here(request.job, frozenset(request.ids), request.by)
+        self._log.info("job %s: %s cancels it through another node: %s", request.job, request.by, cancelled)
+        return cancelled
+
+    async def _cancel_here(self, job: str, ids: frozenset[str] | None, by: str) -> Cancelled:
+        """Wait a moment until the log has the skips of the dropped attempts, or the next leader would start them."""
+        cancelled, deadline = self._own.cancel(job, ids, by), self._clock.now().boot + LOG_TIMEOUT
+        while cancelled.waiting and self._own.has_unlogged_skips(job) and self._clock.now().boot < deadline:
+            await self._clock.sleep(LOG_INTERVAL)
+        return cancelled
+
+    async def cancel(self, command: CancelRun, by: str) -> CommandOutcome:
+        """Cancel here at once, and then on the other nodes. ``by`` is the caller's label."""
+        job, found = command.job, Findings()
+        is_per_node = self._own.is_per_node(job)
+        found.add(await self._cancel_here(job, None, by))
+        is_known = self._own.find_job(job) is not None
+        if is_per_node and not command.all_nodes:
+            if not found.confirmed:
+                await self._runs.refresh()
+                found.spared += self._replica.table.list_running_nodes(job) - {self._replica.node}
+        elif self._runs.get_coverage().source != "local":
+            await self._cancel_elsewhere(command, by, found, may_spare=is_per_node is None and not command.all_nodes)
+            if self._leader.is_remote(job):
+                await self._cancel_on_leader(job, by, found)
+        if found.confirmed:
+            return Done(sum(each.runs for each in found.confirmed), cancelled=found.to_report())
+        if not (is_known or found.spared or any(doubt.has_run for doubt in found.doubts)):
+            return NoSuchJob(job)
+        is_unsure = bool(found.doubts) or found.gap not in (None, NOT_CONNECTED, ONLY_LEADER)
+        return Refused(found.explain_refusal(self._replica.node), temporary=is_unsure)
+
+    async def _cancel_elsewhere(self, command: CancelRun, by: str, found: Findings, *, may_spare: bool) -> None:
+        job, members, asked = command.job, self._replica.members, set[str]()
+        async with anyio.create_task_group() as tasks:
+            for delay in (0.0, UPDATE_DELAY):
+                if delay:
+                    if found.confirmed or all(name in asked or each.status != "up" for name, each in members.items()):
+                        break
+                    await self._clock.sleep(delay)
+                await self._runs.refresh()
+                for node in sorted(members.keys() - asked):
+                    if (update := self._replica.get_update(node)) is not None and update.busy:
+                        asked.add(node)
+                        tasks.start_soon(self._cancel_on, node, job, by, found, may_spare)
+        found.doubts += (self._doubt_unasked(node) for node in self._replica.list_last_running(job) - asked)
+        coverage = self._runs.get_coverage()
+        found.gap = NOT_CONNECTED if coverage.source == "none" else coverage.note
+
+    async def _cancel_on(self, node: str, job: str, by: str, found: Findings, may_spare: bool) -> None:
+        """Ask one node. With ``may_spare``, this node does not know the job, so that node's policy decides."""
+        try:
+            work = await self._messenger.ask(node, AskWork(job), Work, ANSWER_TIMEOUT)
+        except OSError as error:
+            has_run = node in self._replica.list_last_running(job)
+            known = "was last seen running the job" if has_run else "may have a run or a retry of the job"
+            found.doubts.append(Doubt(node, f"{node} {known}, and was not reached ({describe_error(error)})", has_run))
+            return
+        if work.ids and work.is_per_node and may_spare:
+            found.spared.append(node)
+        elif work.ids:
+            try:
+                found.add(await self._messenger.ask(node, AskCancel(job, work.ids, by), Cancelled, ANSWER_TIMEOUT))
+            except OSError as error:
+                text = f"{node} has not confirmed the request ({describe_error(error)}), which may still take effect"
+                found.doubts.append(Doubt(node, text, has_run=True))
+                return
+        found.answered.append(node)
+
+    async def _cancel_on_leader(self, job: str, by: str, found: Findings) -> None:
+        if (leader := self._leader.find_name()) in found.answered:
+            return
+        try:
+            if ids := (await self._leader.ask(AskWork(job), Work)).ids:
+                found.add(await self._leader.ask(AskCancel(job, ids, by), Cancelled))
+        except OSError as error:
+            text = f"attempts of the job may still wait, because {describe_error(error)}"
+            found.doubts.append(Doubt(leader or "the leader", text, has_run=True))
+            return
+        found.doubts = [doubt for doubt in found.doubts if doubt.node != leader]
+        found.gap = ONLY_LEADER if found.gap == NOT_CONNECTED else found.gap
+
+    def _doubt_unasked(self, node: str) -> Doubt:
+        member = self._replica.members[node]
+        where = f"; cancel it at {member.address}" if member.address else ""
+        if (update := self._replica.get_update(node)) is not None and update.busy:
+            return Doubt(node, f"{node} has just started a run, which the request did not cover", True)
+        if update is not None:
+            return Doubt(node, f"{node} runs the job, and its version takes no requests from nodes{where}", True)
+        return Doubt(node, f"{node} was last seen running the job, and is out of contact{where}", True)

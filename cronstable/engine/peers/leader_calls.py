@@ -1,0 +1,168 @@
+"""Carries requests to the leader, and its answers back, in the bulletins beside the claim log."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable, Iterator
+from typing import Any, Final, TypeVar, cast
+
+import anyio
+from anyio.abc import TaskGroup
+from msgspec import Struct, to_builtins
+
+from cronstable.config.current import Current
+from cronstable.election.manager import ClusterManager
+from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.peers.status_exchange import Board
+from cronstable.model.clock import Clock, Seconds
+from cronstable.model.decoding import decode_as
+from cronstable.model.job import ClusterPolicy
+from cronstable.plugin.contract.system import Ids
+
+T = TypeVar("T")
+R = TypeVar("R", bound=Struct)
+
+ANSWER_TIMEOUT: Final[Seconds] = 9.0
+"""How long a call waits for the leader, which reads the bulletins every 5 seconds."""
+CHECK_INTERVAL: Final[Seconds] = 0.02
+
+
+class _Handler(Struct, frozen=True):
+    answer: Callable[[Any], Awaitable[object]]
+    acts: bool
+
+
+class _Taken(Struct):
+    """A call that this node has read. ``fence`` is that of its open term at the time, if it had one."""
+
+    fence: int | None
+    is_begun: bool = False
+
+
+class LeaderCalls:
+    """Asks the leader, and answers as the leader. A request is a tagged ``Struct``.
+
+    After a failover the next leader may get the same request, so a second execution must change nothing.
+    """
+
+    def __init__(
+        self,
+        *,
+        tasks: TaskGroup,
+        current: Current,
+        cluster: ClusterManager,
+        claims: LocalClaims,
+        board: Board,
+        clock: Clock,
+        ids: Ids,
+        log: logging.Logger,
+    ) -> None:
+        self._tasks = tasks
+        self._current = current
+        self._cluster = cluster
+        self._claims = claims
+        self._board = board
+        self._clock = clock
+        self._ids = ids
+        self._log = log
+        self._handlers: dict[type[Struct], _Handler] = {}
+        self._taken: dict[str, _Taken] = {}
+        board.readers.append(self._take_calls)
+
+    # -- asking -------------------------------------------------------------------------------------------------------
+
+    def is_remote(self, name: str) -> bool:
+        """Return True if a leader applies admission rules to the job, and this node does not lead."""
+        job, cluster = self._current.jobs.get(name), self._cluster
+        if job is None or name not in self._current.config.rules.by_job:
+            return False
+        # An election that has not started yet may turn out to have a claim log.
+        has_log = cluster.claims is not None or (cluster.elects and not cluster.is_running)
+        is_elected = job.options.cluster_policy is not ClusterPolicy.EVERY_NODE
+        return has_log and is_elected and self._claims.open_session is None
+
+    def find_name(self) -> str | None:
+        """Return the name of the leader, if that is another node."""
+        return None if (leader := self._claims.other_leader) is None else leader[0]
+
+    async def ask(self, request: Struct, kind: type[T]) -> T:
+        """Return the leader's answer. Raise ``OSError`` without one. The request may take effect even then."""
+        key, answer = self._ids.token(6), None
+        if self._claims.open_session is None:
+            self.publish(key, request)
+            try:
+                answer = await self.wait(key, kind)
+            finally:
+                self.withdraw(key)
+        return cast(T, await self._handlers[type(request)].answer(request)) if answer is None else answer
+
+    def publish(self, key: str, request: Struct) -> None:
+        """Put a request into this node's bulletin until ``withdraw``. The leader answers it only during ``wait``."""
+        self._board.calls[key] = to_builtins(request)
+        self._board.wake()
+
+    def withdraw(self, key: str) -> None:
+        """Take a request out of the bulletin."""
+        if self._board.calls.pop(key, None) is not None:
+            self._board.wake()
+
+    async def wait(self, key: str, kind: type[T]) -> T | None:
+        """Return the answer to a published request, or None if this node leads. Raise ``OSError`` after a timeout."""
+        # The boot clock goes on while the machine is suspended, so an old answer is not used.
+        deadline = self._clock.now().boot + ANSWER_TIMEOUT
+        with self._board.ask(key):
+            while self._clock.now().boot < deadline:
+                if self._current.stopping:
+                    raise OSError("the daemon is stopping")
+                if self._claims.open_session is not None:
+                    return None
+                answers = (each.answers[key] for each in self._board.list_heard() if key in each.answers)
+                if (answer := decode_as(kind, next(answers, None))) is not None:
+                    return answer
+                await self._clock.sleep(CHECK_INTERVAL)
+        raise OSError(f"no leader has answered within {ANSWER_TIMEOUT:g} s")
+
+    # -- answering ----------------------------------------------------------------------------------------------------
+
+    def serve(self, kind: type[R], answer: Callable[[R], Awaitable[object]], *, acts: bool) -> None:
+        """Answer the requests of one type. One that ``acts`` is executed only once its sender is seen to be alive."""
+        self._handlers[kind] = _Handler(answer, acts)
+
+    def list_published(self, kind: type[R]) -> Iterator[tuple[R, bool]]:
+        """Yield the other nodes' requests of one type. Each comes with whether it waits and is newer than the term."""
+        fence = self._get_fence()
+        for bulletin in self._board.list_heard():
+            for key, data in bulletin.calls.items():
+                if (request := decode_as(kind, data)) is not None:
+                    is_new = fence is not None and key in self._taken and self._taken[key].fence == fence
+                    yield request, is_new and key in bulletin.asks
+
+    def _get_fence(self) -> int | None:
+        session = self._claims.open_session
+        return None if session is None or session.term is None else session.term.fence
+
+    def _take_calls(self) -> None:
+        heard, fence = self._board.list_valid(), self._get_fence()
+        calls = {key: each for each in heard for key in each.bulletin.asks if key in each.bulletin.calls}
+        self._taken = {key: self._taken.get(key) or _Taken(fence) for key in calls}
+        self._board.answers = {key: answer for key, answer in self._board.answers.items() if key in calls}
+        for key, sender in calls.items() if fence is not None else ():
+            for kind, handler in self._handlers.items():
+                request = None if self._taken[key].is_begun else decode_as(kind, sender.bulletin.calls[key])
+                if request is not None and (sender.is_alive or not handler.acts):
+                    self._taken[key].is_begun = True
+                    self._tasks.start_soon(self._answer, key, handler, request)
+
+    async def _answer(self, key: str, handler: _Handler, request: Struct) -> None:
+        if self._get_fence() is None:
+            self._taken.pop(key, None)
+            return
+        try:
+            with anyio.move_on_after(ANSWER_TIMEOUT):
+                answer = await handler.answer(request)
+                self._board.answers[key] = to_builtins(answer)
+                self._board.wake()
+        except OSError:
+            self._taken.pop(key, None)  # The term has ended. Whoever leads next answers.
+        except Exception:  # noqa: BLE001 - an escaping error would stop the daemon
+            self._log.exception("cluster: answering a request of another node failed")

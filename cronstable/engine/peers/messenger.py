@@ -1,0 +1,53 @@
+"""Sends a request to another node, over the peer exchange or through the store."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TypeVar
+
+from cronstable.engine.peers.rules.messages import Request, decode, encode
+from cronstable.engine.peers.store_requests import StoreRequests
+from cronstable.model.clock import Seconds
+from cronstable.plugin.contract.cluster_runs import PeerExchange
+
+T = TypeVar("T")
+
+
+class Messenger:
+    """Prefers the peer exchange, which is faster. The store also reaches a node that has left the exchange."""
+
+    def __init__(self, exchange: Callable[[], PeerExchange | None], store: StoreRequests) -> None:
+        self._exchange = exchange
+        self.store = store
+
+    def _find_exchange(self, node: str) -> PeerExchange | None:
+        exchange = self._exchange()
+        return exchange if exchange is not None and node in exchange.list_peers() else None
+
+    def is_near(self, node: str) -> bool:
+        """Return True if ``node`` should answer within a second or two."""
+        return self._find_exchange(node) is not None or self.store.is_listening(node)
+
+    async def ask(self, node: str, request: Request, kind: type[T], within: Seconds) -> T:
+        """Return the answer of ``node``. Raise ``OSError`` with the reason if there is none."""
+        try:
+            answer: T = decode(await self._send(node, request, within), kind)
+        except ValueError as error:
+            raise OSError(str(error)) from error
+        return answer
+
+    async def _send(self, node: str, request: Request, within: Seconds) -> bytes:
+        if (exchange := self._find_exchange(node)) is not None:
+            try:
+                return await exchange.ask(node, encode(request))
+            except OSError:
+                if not self.store.is_listening(node):
+                    raise
+        if not self.store.can_ask(node):
+            raise OSError("it is not in contact")
+        return await self.store.ask(node, request, within)
+
+
+def describe_error(error: Exception) -> str:
+    """Return the text of an error, or its type if it has none."""
+    return str(error) or type(error).__name__

@@ -1,0 +1,93 @@
+"""This node's active runs, waiting retries and waiting attempts, as a cancellation sees them."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Mapping
+from typing import Final, Protocol
+
+from cronstable.config.current import Current
+from cronstable.engine.admission.admissions import Admissions
+from cronstable.engine.journal.active import ActiveRuns
+from cronstable.engine.peers.rules.messages import Work
+from cronstable.model.cluster_runs import Cancelled
+from cronstable.model.job import ClusterPolicy, Job
+from cronstable.model.runs import PendingRetry, RunKey
+
+WAITING_UNTIL: Final = "waiting:"
+"""Begins the id that stands for a job's waiting attempts up to a scheduled time."""
+
+
+class WaitingRetries(Protocol):
+    """The part of ``Retries`` that a cancellation needs."""
+
+    @property
+    def pending(self) -> Mapping[str, PendingRetry]: ...
+
+    def get_first_run(self, name: str) -> RunKey | None: ...
+
+    def cancel(self, name: str) -> bool: ...
+
+
+class OwnWork:
+    """Lists and cancels what a job has on this node. The job need not be in the configuration."""
+
+    def __init__(
+        self, *, current: Current, active: ActiveRuns, retries: WaitingRetries, admissions: Admissions
+    ) -> None:
+        self._admissions = admissions
+        self._current = current
+        self._active = active
+        self._retries = retries
+
+    def is_busy(self) -> bool:
+        """Return True if this node has an active run or a waiting retry."""
+        return not self._active.is_idle or bool(self._retries.pending)
+
+    def find_job(self, name: str) -> Job | None:
+        """Return a job's configured definition, or else that of its active run."""
+        return self._current.jobs.get(name) or next((run.job for run in self._active.list_runs(name)), None)
+
+    def find_job_of(self, name: str, run_id: str) -> Job | None:
+        """Return the definition with which an active run has started."""
+        return None if (run := self._active.find(name, run_id)) is None else run.job
+
+    def is_per_node(self, name: str) -> bool | None:
+        """Return True if each node runs the job for itself, or None if this node does not know the job."""
+        job, cluster = self.find_job(name), self._current.config.cluster
+        if cluster is None or not cluster.elect_leader:
+            return True
+        return None if job is None else job.options.cluster_policy is ClusterPolicy.EVERY_NODE
+
+    def describe(self, name: str) -> Work:
+        """Name the job's active runs, waiting retry and waiting attempts. A retry has the id of its first attempt."""
+        self._active.ends.flush(name)
+        ids = {run.first_run_id or run.key.run_id for run in self._active.list_runs(name)}
+        if (first := self._retries.get_first_run(name)) is not None and (ids or name in self._retries.pending):
+            ids.add(first.run_id)
+        if times := [each.key.scheduled_at or 0 for each in self._admissions.list_waiting(name)]:
+            ids.add(f"{WAITING_UNTIL}{max(times)}")
+        return Work(tuple(sorted(ids)), bool(self.is_per_node(name)))
+
+    def has_unlogged_skips(self, name: str) -> bool:
+        """Return True while the claim log lacks the skip of a waiting attempt of the job."""
+        return self._admissions.has_unlogged_skips(name)
+
+    def cancel(self, name: str, ids: Collection[str] | None, by: str) -> Cancelled:
+        """Cancel the runs that ``describe`` has named and their retries. None stands for all runs of the job."""
+        # Record deferred run ends first, so that those runs count as finished.
+        self._active.ends.flush(name)
+        until = math.inf if ids is None else _find_waiting_until(ids)
+        waiting = self._admissions.cancel(name, until, by)
+        if ids is not None:
+            # A waiting attempt may have started since it was named.
+            keys = (run.key for run in self._active.list_runs(name))
+            ids = {*ids, *(key.run_id for key in keys if key.scheduled_at is not None and key.scheduled_at <= until)}
+        first = self._retries.get_first_run(name)
+        had_retry = first is not None and (ids is None or first.run_id in ids) and self._retries.cancel(name)
+        return Cancelled(self._current.node, self._active.cancel(name, by, ids), had_retry, waiting)
+
+
+def _find_waiting_until(ids: Collection[str]) -> float:
+    times = (each.removeprefix(WAITING_UNTIL) for each in ids if each.startswith(WAITING_UNTIL))
+    return max((float(text) for text in times if text.isdecimal()), default=-math.inf)

@@ -1,0 +1,122 @@
+"""Shares runs over the peer exchange. A node announces that it has news, and its peers fetch them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+import anyio
+from msgspec import Struct, structs
+
+from cronstable.engine.peers.replica import Replica
+from cronstable.engine.peers.rules.messages import AskRuns, Changed, Cursor, Update, decode, encode
+from cronstable.model.clock import Clock, Seconds
+from cronstable.plugin.contract.cluster_runs import PeerExchange
+from cronstable.system.shared_call import SharedCall, Work
+
+POLL_INTERVAL: Final[Seconds] = 300.0
+"""How often a peer is asked although it announced nothing."""
+NOTICES_PER_SECOND: Final = 5
+"""The limit on announcements to all peers together. It bounds the traffic of a large, busy cluster."""
+
+
+class _Peer(Struct):
+    reader: SharedCall
+    announcer: SharedCall
+    cursor: Cursor = Cursor()
+    problem: str | None = None
+
+
+class PeerFeed:
+    """Fetches each peer's updates in its own task, so that a silent peer does not delay the others."""
+
+    def __init__(
+        self,
+        *,
+        exchange: Callable[[], PeerExchange | None],
+        replica: Replica,
+        clock: Clock,
+        share_call: Callable[[Work], SharedCall],
+    ) -> None:
+        self.exchange = exchange
+        self._replica = replica
+        self._clock = clock
+        self._share_call = share_call
+        self._peers: dict[str, _Peer] = {}
+
+    def list_problems(self) -> Sequence[str]:
+        """Describe each peer that is in contact but did not send its runs."""
+        return [f"the runs of {name} may be missing: {p.problem}" for name, p in self._peers.items() if p.problem]
+
+    def _update_peers(self) -> dict[str, _Peer]:
+        exchange = self.exchange()
+        names = set(() if exchange is None else exchange.list_peers())
+        for name in self._peers.keys() - names:
+            del self._peers[name]
+            self._replica.set_silent(name)
+        for name in sorted(names - self._peers.keys()):
+            self._peers[name] = _Peer(
+                self._share_call(partial(self._read, name)), self._share_call(partial(self._announce, name))
+            )
+        return self._peers
+
+    def tick(self) -> None:
+        """Fetch from new peers, and from those that have not been asked for a long time."""
+        for peer in self._update_peers().values():
+            if peer.reader.age > POLL_INTERVAL:
+                peer.reader.request()
+
+    async def refresh(self) -> None:
+        """Fetch from all peers, and wait briefly for those that answered last time."""
+        async with anyio.create_task_group() as tasks:
+            for peer in self._update_peers().values():
+                if peer.problem is None:
+                    tasks.start_soon(peer.reader.refresh)
+                else:
+                    peer.reader.request()
+
+    def announce(self) -> None:
+        """Tell the peers that this node has news."""
+        for peer in self._update_peers().values():
+            peer.announcer.request()
+
+    def answer(self, request: AskRuns | Changed) -> Update | None:
+        """Return the update that a peer asks for, or fetch the one that it announces."""
+        if isinstance(request, AskRuns):
+            without = frozenset(request.without)
+            update = self._replica.build_update(request.cursor, 2 * POLL_INTERVAL, lambda _, node: node not in without)
+            if request.waits is None:
+                return update
+            since = request.waits if request.cursor.instance == update.sender.instance else 0
+            return structs.replace(update, waits=self._replica.own_waits.build(since))
+        if (peer := self._update_peers().get(request.node)) is not None:
+            peer.reader.request()
+        return None
+
+    async def _announce(self, name: str) -> None:
+        if (exchange := self.exchange()) is not None:
+            with suppress(OSError):  # The peer also asks on demand.
+                await exchange.ask(name, encode(Changed(self._replica.node)))
+            await self._clock.sleep(len(self._peers) / NOTICES_PER_SECOND)
+
+    async def _read(self, name: str) -> None:
+        while (exchange := self.exchange()) is not None and (peer := self._peers.get(name)) is not None:
+            without = [other for other in self._peers if other != name]
+            if peer.cursor.complete:
+                without.append(self._replica.node)  # A node needs its own runs only after a restart.
+            request = AskRuns(peer.cursor, tuple(without), self._replica.get_waits_version(name))
+            try:
+                update: Update = decode(await exchange.ask(name, encode(request)), Update)
+                if update.sender.name != name:
+                    raise ValueError("another node answered")
+            except (OSError, ValueError) as error:
+                peer.problem = str(error) or type(error).__name__
+                self._replica.set_silent(name)
+                return
+            self._replica.apply(update, 0.0, share=True)
+            before, peer.cursor, peer.problem = peer.cursor, peer.cursor.advance(update), None
+            has_more_waits = update.waits is not None and update.waits.more and update.waits.upto != request.waits
+            if (not update.more or peer.cursor == before) and not has_more_waits:
+                return

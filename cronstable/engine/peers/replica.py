@@ -1,0 +1,219 @@
+"""This node's copy of the cluster's runs and members. It builds and applies updates."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from dataclasses import replace
+from typing import Final
+
+from msgspec import structs
+
+from cronstable.config.current import Current
+from cronstable.engine.journal.rules.row_order import order_stored
+from cronstable.engine.peers.rules.messages import Cursor, Sender, Update, take_page
+from cronstable.engine.peers.rules.table import RETIRED_AFTER, RunTable, decode_change
+from cronstable.engine.peers.rules.waits import WaitCopy, WaitLog
+from cronstable.model.clock import Clock, EpochSeconds, Seconds
+from cronstable.model.cluster_runs import Member
+from cronstable.model.daily_counts import Day, sum_days
+from cronstable.model.job import ClusterPolicy
+from cronstable.model.runs import LiveRun, RunRecord, identify_row
+
+KEPT_FROM_FUTURE: Final = 32
+"""More rows than the table keeps of one job on one node."""
+
+
+class Replica:
+    """Holds the run ``table``, the other ``members`` by name, and the log of this node's ``own_waits``."""
+
+    def __init__(
+        self,
+        *,
+        clock: Clock,
+        current: Current,
+        sender: Callable[[], Sender],
+        live: Callable[[], Mapping[str, Sequence[LiveRun]]],
+        is_busy: Callable[[], bool],
+        own_waits: WaitLog,
+    ) -> None:
+        self.own_waits = own_waits
+        self.table = RunTable()
+        self.members: dict[str, Member] = {}
+        self._current = current
+        self.sender = sender
+        self.live = live
+        self._is_busy = is_busy
+        self._clock = clock
+        self._updates: dict[str, Update] = {}  # each member's latest update, without its changes
+        self._waits: dict[str, WaitCopy] = {}
+        self._deadlines: dict[str, float] = {}  # the boot time at which a member becomes silent
+        self._own_name = ""
+        self._started_at = clock.now()
+        self._days: dict[str, dict[str, Day]] = {}  # the other nodes' outcome counts by job, then node
+        self._future_rows: dict[str, list[RunRecord]] = {}  # by job: the latest rows, if they were dated in the future
+
+    @property
+    def node(self) -> str:
+        """This node's name."""
+        return self._current.node
+
+    def add_rows(self, job: str, rows: Sequence[RunRecord], *, share: bool) -> None:
+        """Add history rows without their output. A row that names no node is this node's."""
+        by_node: dict[str, list[RunRecord]] = {}
+        for row in rows:
+            node = row.node or self.node
+            is_bare = row.node is not None and row.stdout is None and row.stderr is None
+            by_node.setdefault(node, []).append(row if is_bare else replace(row, node=node, stdout=None, stderr=None))
+        for node, found in by_node.items():
+            self._add(job, node, found, share=share)
+
+    def _add(
+        self, job: str, node: str, rows: Sequence[RunRecord], *, share: bool, failures: Sequence[float] = ()
+    ) -> None:
+        """Add rows to the table, and count the new ones of another node."""
+        now, found = self._clock.now(), self._current.jobs.get(job)
+        is_per_node = found is not None and found.options.cluster_policy is ClusterPolicy.EVERY_NODE
+        if node == self.node:
+            self.table.add(job, node, rows, now.wall, share=share, failures=failures)
+            return
+        # Two leaders may record the same gap.
+        before = self.table.get_rows(job, node) if is_per_node else self.table.list_rows(job)
+        self.table.add(job, node, rows, now.wall, share=share, failures=failures)
+        old = set(map(id, before))
+        days = self._days.setdefault(job, {})
+        for row in (row for row in self.table.get_rows(job, node) if id(row) not in old):
+            if (count := _count_new(row, before)) > 0:
+                counted = row if count == row.occurrences else replace(row, skipped_count=count)
+                days[node] = (days.get(node) or Day(self._started_at)).counting(counted, now)
+
+    def get_day(self, job: str, own: Day | None, node: str | None) -> Day | None:
+        """Return a job's outcome counts on all nodes, or on ``node``. ``own`` holds those of this node."""
+        own = own if node in (None, self.node) else None
+        others = [day for name, day in self._days.get(job, {}).items() if node in (None, name)]
+        if not others:
+            return own
+        oldest = next((row.finished_at for row in self.table.get(job).history), None)
+        return sum_days(filter(None, (own, *others)), self._started_at, oldest)
+
+    def prune(self, jobs: Container[str]) -> None:
+        """Forget removed jobs, old runs of former members, and counts that are more than a day old."""
+        now = self._clock.now().wall
+        self.table.prune(jobs, {self.node, *self.members}, now)
+        self._future_rows = {job: rows for job, rows in self._future_rows.items() if job in jobs}
+        self._days = {
+            job: {node: day for node, day in days.items() if any(day.quarters(now))}
+            for job, days in self._days.items()
+            if job in jobs
+        }
+
+    def copy_own_running(self) -> None:
+        """Copy this node's active runs into the table."""
+        if self._own_name != self.node:
+            self.table.set_running(self._own_name, {})
+            self._own_name = self.node
+        self.table.set_running(self._own_name, self.live())
+
+    def build_update(self, cursor: Cursor, valid_for: Seconds, is_wanted: Callable[[str, str], bool]) -> Update:
+        """Return the next update for the reader at ``cursor``, with the runs of each (job, node) that it wants."""
+        sender = self.sender()
+        start = cursor if cursor.instance == sender.instance else Cursor()
+        changes, more = take_page(self.table.iter_changes(start, is_wanted))
+        running, _ = take_page(run for runs in self.live().values() for run in runs)
+        upto = changes[-1].version if more else self.table.version
+        return Update(sender, self._clock.now().wall, valid_for, upto, running, changes, more, busy=self._is_busy())
+
+    def apply(self, update: Update, age: Seconds, *, share: bool) -> None:
+        """Merge an update that was written ``age`` seconds ago. With ``share``, its rows are passed on."""
+        now, sender = self._clock.now(), update.sender
+        for change in update.changes:
+            rows = decode_change(change)
+            if not share:
+                self._place_future_rows(change.job, rows, now.wall)
+            self._add(change.job, change.node, rows, share=share, failures=change.failures)
+        if sender.name == self.node:
+            return
+        self.members[sender.name] = Member(
+            sender.name, "stopped" if update.stopped else "up", sender.address, sender.version, now.wall - age
+        )
+        self._updates[sender.name] = structs.replace(update, changes=(), waits=None)
+        self._deadlines[sender.name] = now.boot - age + update.valid_for
+        running: dict[str, list[LiveRun]] = {}
+        for run in () if update.stopped else update.running:
+            running.setdefault(run.key.job, []).append(run)
+        self.table.set_running(sender.name, running)
+        self._apply_waits(update)
+
+    def _apply_waits(self, update: Update) -> None:
+        node, instance = update.sender.name, update.sender.instance
+        if node not in self._waits or self._waits[node].instance != instance:
+            self._waits[node] = WaitCopy(instance)
+        if update.waits is not None:
+            for job in self._waits[node].apply(update.waits):
+                self.table.mark_changed(job, node)
+
+    def add_waits(self, member: Member) -> Member:
+        """Return ``member`` with its waiting attempts and pools, if it is up."""
+        copy = self._waits.get(member.name)
+        if copy is None or not copy.version or member.status != "up":
+            return member
+        waiting, pools = copy.get_view()
+        return replace(member, waiting=waiting, pools=pools)
+
+    def get_waits_version(self, node: str) -> int:
+        """Return the version up to which this node has the waiting attempts of ``node``."""
+        return self._waits[node].version if node in self._waits else 0
+
+    def find_lacking(self) -> dict[str, str]:
+        """Return the instance of each member that is up and whose waiting attempts this node lacks, by name."""
+        return {node: copy.instance for node, copy in self._waits.items() if copy.has_gap and self.get_update(node)}
+
+    def is_waiting(self, job: str, scheduled_at: EpochSeconds) -> bool:
+        """Return True if another node has said that this occurrence or a later one waits."""
+        found = (each for copy in self._waits.values() for each in copy.get_view()[0].get(job, ()))
+        return any((each.scheduled_at or 0) >= scheduled_at for each in found)
+
+    def get_update(self, node: str) -> Update | None:
+        """Return the latest update of another node, or None unless that node is in contact."""
+        return self._updates[node] if node in self.members and self.members[node].status == "up" else None
+
+    def list_last_running(self, job: str) -> set[str]:
+        """Return the other nodes whose latest update has a run of ``job`` that has neither ended nor moved."""
+        ended = {row.key.run_id for row in self.table.list_rows(job)}
+        places = {run.key.run_id: node for node, run in self.table.get(job).running}
+        return {
+            node
+            for node, update in self._updates.items()
+            for run in (() if update.stopped else update.running)
+            if run.key.job == job and run.key.run_id not in ended and places.get(run.key.run_id, node) == node
+        }
+
+    def _place_future_rows(self, job: str, new: Sequence[RunRecord], now: float) -> None:
+        """Sort rows from the future before the job's next rows. The store delivers updates in the order of writing."""
+        future = self._future_rows.pop(job, [])
+        if any(row.order > now for row in new):
+            self._future_rows[job] = [row for row in (*future, *new) if row.order > now][-KEPT_FROM_FUTURE:]
+        elif future:
+            self.add_rows(job, order_stored([*future, *new], now)[: len(future)], share=False)
+
+    def set_silent(self, node: str) -> None:
+        """Record that ``node`` is out of contact. Its runs no longer count as active."""
+        member = self.members.get(node)
+        if member is not None and member.status == "up":
+            self.members[node] = replace(member, status="silent")
+            self.table.set_running(node, {})
+
+    def expire_members(self) -> None:
+        """Show the members whose update is overdue as silent, and forget those that left long ago."""
+        now = self._clock.now().boot
+        for node, deadline in tuple(self._deadlines.items()):
+            if now > deadline:
+                self.set_silent(node)
+            if now > deadline + RETIRED_AFTER:
+                del self.members[node], self._deadlines[node], self._updates[node], self._waits[node]
+
+
+def _count_new(row: RunRecord, known: Iterable[RunRecord]) -> int:
+    """Return how many of the row's occurrences the ``known`` rows lack."""
+    key, run_id = identify_row(row), row.key.run_id
+    same = [old.occurrences for old in known if old.key.run_id == run_id and identify_row(old) == key]
+    return row.occurrences - max(same, default=0)

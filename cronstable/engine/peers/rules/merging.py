@@ -1,0 +1,147 @@
+"""Merges the runs of several nodes. The result does not depend on the order of arrival or on duplicates."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import replace
+from typing import Final
+
+from msgspec import Struct
+
+from cronstable.engine.journal.rules.row_order import order_stored
+from cronstable.model.cluster_runs import JobRuns
+from cronstable.model.last_run import update_last_run
+from cronstable.model.runs import LiveRun, Outcome, RunRecord, merge_rows
+
+ROWS_KEPT: Final = 20
+MIN_SUCCESSES: Final = 3
+"""The number of successful runs from which a job has a usual duration."""
+MAX_STREAK: Final = 1000
+
+
+class NodeRuns(Struct, frozen=True):
+    """The runs of one job on one node, oldest first.
+
+    ``versions``: the table version at which each row arrived. ``failures``: the end times of the failures since this
+    node's last success. Unlike a count, times can be merged twice and cut off by another node's success.
+    """
+
+    rows: tuple[RunRecord, ...] = ()
+    versions: tuple[int, ...] = ()
+    failures: tuple[float, ...] = ()
+
+
+def add_rows(
+    before: NodeRuns, rows: Sequence[RunRecord], failures: Sequence[float], version: int, now: float
+) -> NodeRuns:
+    """Return ``before`` with ``rows`` and earlier ``failures`` added.
+
+    The latest row of each outcome is always kept. So are enough successes for the usual duration, because the skips
+    during a slow run would push them out.
+    """
+    if len(rows) == 1 and not failures and _is_next_success(before, rows[0], now):
+        return NodeRuns((*before.rows, *rows)[-ROWS_KEPT:], (*before.versions, version)[-ROWS_KEPT:])
+    merged = merge_rows(len(before.rows) + len(rows), before.rows, order_stored(rows, now))
+    latest = {row.outcome: row for row in merged}
+    successes = [row for row in merged if row.outcome is Outcome.SUCCESS][-MIN_SUCCESSES:]
+    pinned = {*map(id, latest.values()), *map(id, successes)}
+    kept = (*(row for row in merged[:-ROWS_KEPT] if id(row) in pinned), *merged[-ROWS_KEPT:])
+    times = {*before.failures, *failures, *(row.finished_at for row in rows if row.outcome is Outcome.FAILURE)}
+    arrived = dict(zip(map(_name_content, before.rows), before.versions, strict=True))
+    return NodeRuns(
+        kept,
+        tuple(arrived.get(_name_content(row), version) for row in kept),
+        tuple(_select_streak(times, merged, latest.get(Outcome.SUCCESS), now)),
+    )
+
+
+def _is_next_success(before: NodeRuns, row: RunRecord, now: float) -> bool:
+    """Return True for the usual case, which needs no merge: a new success follows nothing but successes."""
+    latest = before.rows[-1].order if before.rows else -math.inf
+    if before.failures or row.outcome is not Outcome.SUCCESS or not latest < row.order <= now or not row.key.run_id:
+        return False
+    run_id = row.key.run_id
+    return all(old.outcome is Outcome.SUCCESS and old.key.run_id != run_id for old in before.rows)
+
+
+def _name_content(row: RunRecord) -> object:
+    """Return a key that differs for two rows unless one is a copy of the other, perhaps with another ``order``."""
+    return (
+        row.key.run_id,
+        row.key.scheduled_at,
+        row.finished_at,
+        row.outcome,
+        row.fail_reason,
+        row.skip_reason,
+        row.skipped_count,
+    )
+
+
+def _select_streak(
+    failures: Iterable[float], rows: Iterable[RunRecord], success: RunRecord | None, now: float = math.inf
+) -> list[float]:
+    """Return the end times of the failures after ``success``, oldest first. A time in the future needs its row."""
+    orders = {row.finished_at: row.order for row in rows if row.outcome is Outcome.FAILURE}
+    since = -math.inf if success is None else success.order
+    dated = sorted((orders.get(at, at), at) for at in failures if at in orders or at <= now)
+    return [at for order, at in dated if order > since][-MAX_STREAK:]
+
+
+def combine(
+    parts: Mapping[str, NodeRuns], running: Mapping[str, Sequence[LiveRun]], *, per_node: bool = False
+) -> JobRuns:
+    """Return the runs of the given nodes as one history. With ``per_node``, each node's skips are its own."""
+    found = [row for node in sorted(parts) for row in parts[node].rows]
+    rows = merge_rows(len(found), found, own_node="" if per_node else None)
+    success = next((row for row in reversed(rows) if row.outcome is Outcome.SUCCESS), None)
+    failures = _select_streak((at for part in parts.values() for at in part.failures), rows, success)
+    ended = {row.key.run_id for row in rows}
+    # After a takeover, the lost node's last update still lists the run. ``running`` has the latest update last.
+    by_id = {run.key.run_id: (node, run) for node, runs in running.items() for run in runs}
+    active = [pair for run_id, pair in by_id.items() if run_id not in ended]
+    return JobRuns(
+        history=(rows if per_node else _drop_covered_skips(rows))[-ROWS_KEPT:],
+        last=update_last_run(None, rows),
+        running=tuple(sorted(active, key=lambda pair: pair[1].started_at)),
+        streak=len(failures),
+        failing_since=failures[0] if failures else None,
+        last_success=None if success is None else success.finished_at,
+        usual_duration=_compute_usual_duration(rows),
+    )
+
+
+def _compute_usual_duration(rows: Sequence[RunRecord]) -> float | None:
+    """Return the median duration of the latest successes. Importing ``statistics`` would enlarge every daemon."""
+    found = [row.duration for row in rows if row.outcome is Outcome.SUCCESS and row.duration is not None]
+    durations = sorted(found[-ROWS_KEPT:])
+    count = len(durations)
+    return (durations[(count - 1) // 2] + durations[count // 2]) / 2 if count >= MIN_SUCCESSES else None
+
+
+def select_node(parts: Mapping[str, NodeRuns], running: Mapping[str, Sequence[LiveRun]], node: str) -> JobRuns:
+    """Return the runs of one node."""
+    return combine({node: parts.get(node, NodeRuns())}, {node: running.get(node, ())})
+
+
+def combine_per_node(
+    parts: Mapping[str, NodeRuns], running: Mapping[str, Sequence[LiveRun]], nodes: Collection[str]
+) -> JobRuns:
+    """Return the runs of a job that each of ``nodes`` runs. The node that has failed longest sets the job's state."""
+    whole = combine(parts, running, per_node=True)
+    by_node = {node: select_node(parts, running, node) for node in sorted(nodes)}
+    failing = [runs for runs in by_node.values() if runs.last is not None and runs.last.failing]
+    worst = min(failing, key=lambda runs: runs.failing_since or math.inf, default=whole)
+    return replace(
+        worst, history=whole.history, running=whole.running, nodes=by_node, usual_duration=whole.usual_duration
+    )
+
+
+def _drop_covered_skips(rows: Sequence[RunRecord]) -> tuple[RunRecord, ...]:
+    """Remove the skips of occurrences that another node ran. A gap row covers other occurrences too."""
+    ran = {row.key.scheduled_at: row.node for row in rows if row.key.run_id and row.key.scheduled_at is not None}
+    return tuple(
+        row
+        for row in rows
+        if row.key.run_id or row.occurrences > 1 or ran.get(row.key.scheduled_at or 0, row.node) == row.node
+    )

@@ -1,0 +1,358 @@
+"""Implements ``ClusterRuns``: chooses between the store and the peer exchange, and answers queries."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Sequence
+from dataclasses import replace
+from functools import cache, partial
+from typing import Final
+from urllib.parse import urlsplit
+
+import anyio
+from anyio.abc import TaskGroup
+
+from cronstable import __version__
+from cronstable.config.current import Current
+from cronstable.engine.admission.admissions import Admissions
+from cronstable.engine.journal.active import ActiveRuns
+from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.peers.cancelling import Cancelling, Leader
+from cronstable.engine.peers.listening import AFTER_RUN, Listening
+from cronstable.engine.peers.messenger import Messenger
+from cronstable.engine.peers.output import RunOutput
+from cronstable.engine.peers.own_work import OwnWork, WaitingRetries
+from cronstable.engine.peers.peer_feed import PeerFeed
+from cronstable.engine.peers.replica import Replica
+from cronstable.engine.peers.rules.merging import ROWS_KEPT
+from cronstable.engine.peers.rules.messages import AskCancel, AskOutput, AskWork, Request, Sender, decode, encode
+from cronstable.engine.peers.rules.waits import View, WaitLog
+from cronstable.engine.peers.store_feed import BUSY_INTERVAL, StoreFeed
+from cronstable.engine.peers.store_requests import StoreRequests
+from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.output_archive import Archive
+from cronstable.model.clock import Seconds
+from cronstable.model.cluster_runs import Coverage, JobRuns, Member
+from cronstable.model.daily_counts import Day
+from cronstable.model.decision import SILENT_SKIPS, DecisionRecord
+from cronstable.model.events import LeaderChanged
+from cronstable.model.job import ClusterPolicy, Job, Json
+from cronstable.model.runs import LiveRun, RunKey, RunRecord
+from cronstable.plugin.contract.cluster_runs import OutputPage, PeerExchange
+from cronstable.plugin.contract.host import Host
+from cronstable.plugin.contract.state_store import Topology
+from cronstable.system.shared_call import MAX_WAIT, SharedCall
+
+PRUNE_INTERVAL: Final[Seconds] = 3600.0
+NOT_CONNECTED: Final = (
+    "only this node's runs are shown, because nothing connects the nodes; "
+    "add a shared `state` store or `cluster.observability`"
+)
+
+
+class RunSharing(RunObserver):
+    """Implements ``cronstable.api.ClusterRuns``, which documents the queries."""
+
+    def __init__(
+        self,
+        *,
+        tasks: TaskGroup,
+        current: Current,
+        host: Host,
+        state: StateClient,
+        active: ActiveRuns,
+        retries: WaitingRetries,
+        admissions: Admissions,
+        leader: Leader,
+        archive: Archive,
+        exchange: Callable[[], PeerExchange | None],
+        answer_bulletin: Callable[[bytes], bytes | None],
+    ) -> None:
+        instance = cache(lambda: host.ids.token(6))
+
+        def describe_self() -> Sender:
+            address = find_web_address(current.config.sections.get("web", {}).get("listen"), current.hostname)
+            return Sender(current.node, instance(), __version__, address, self._term)
+
+        self._term: int | None = None
+        self._host = host
+        self._answer_bulletin = answer_bulletin
+        self._state = state
+        self._current = current
+        clock, share_call = host.clock, partial(SharedCall, tasks=tasks, clock=host.clock, log=host.log)
+        own = self._own = OwnWork(current=current, active=active, retries=retries, admissions=admissions)
+        listening = self._listening = Listening(clock, own.is_busy)
+        replica = Replica(
+            clock=clock,
+            current=current,
+            sender=describe_self,
+            live=active.get_live_runs,
+            is_busy=own.is_busy,
+            own_waits=WaitLog(self._read_waits),
+        )
+        self._replica = replica
+        self._store = StoreFeed(
+            state=state,
+            replica=replica,
+            clock=clock,
+            current=current,
+            listening=listening,
+            ends=active.ends,
+            share_call=share_call,
+        )
+        self._waits_checker = share_call(self._check_waits)
+        self._peers = PeerFeed(exchange=exchange, replica=replica, clock=clock, share_call=share_call)
+        self._requests = StoreRequests(
+            tasks=tasks,
+            host=host,
+            state=state,
+            replica=replica,
+            feed=self._store,
+            listening=listening,
+            is_used=self._takes_requests,
+        )
+        messenger = Messenger(exchange, self._requests)
+        self._output = RunOutput(host=host, state=state, replica=replica, messenger=messenger, archive=archive, own=own)
+        self.cancelling = Cancelling(
+            own=own, runs=self, replica=replica, messenger=messenger, leader=leader, clock=clock, log=host.log
+        )
+
+    @property
+    def _uses_peers(self) -> bool:
+        return not (self._state.shared and self._state.is_open) and self._peers.exchange() is not None
+
+    @property
+    def _uses_store(self) -> bool:
+        """True for a shared store. A cluster without peers also tries a local one, as its nodes may share a machine."""
+        is_local = self._state.info is not None and self._state.info.topology is Topology.SINGLE_NODE
+        return self._state.shared or (is_local and self._current.config.cluster is not None and not self._uses_peers)
+
+    def _takes_requests(self) -> bool:
+        """Return True if another node could send a request through the store."""
+        return self._uses_store and (self._current.config.cluster is not None or bool(self._replica.members))
+
+    # -- this node's runs ---------------------------------------------------------------------------------------------
+
+    def on_admitted(self, job: Job, key: RunKey) -> None:
+        self._listening.wake()
+
+    def on_retry_resumed(self, job: Job) -> None:
+        self._listening.wake()
+        if self._uses_store:
+            self._store.announce_busy()
+
+    def on_ended(self, job: Job, key: RunKey, record: RunRecord | None) -> None:
+        self._listening.extend(AFTER_RUN)
+        self._output.remember(job, key.run_id)
+
+    def on_started(self, job: Job, run: LiveRun) -> None:
+        self._announce(job.name)
+
+    def on_confirmed(self, job: Job, run: LiveRun) -> None:
+        self._announce(job.name)
+
+    def on_adopted(self, job: Job, run: LiveRun) -> None:
+        self._listening.wake()
+        self._announce(job.name)
+
+    def on_left(self, job: Job, key: RunKey) -> None:
+        self._announce(job.name)
+
+    def on_recorded(self, record: RunRecord) -> None:
+        self._replica.add_rows(record.key.job, [record], share=True)
+        self._announce(record.key.job)
+
+    def on_finished(self, job: Job, record: RunRecord) -> None:
+        """Read the history of an ``EveryNode`` job that also runs on a node too old to send updates."""
+        if self._state.shared and job.options.cluster_policy is ClusterPolicy.EVERY_NODE:
+            recent = self._replica.table.list_recent_nodes(job.name, record.finished_at)
+            if recent - {self._replica.node, *self._replica.members}:
+                self._store.load_soon(job.name)
+
+    def on_decided(self, record: DecisionRecord) -> None:
+        if self._state.shared and record.decision.reason in SILENT_SKIPS and record.scheduled_at is not None:
+            self._store.expect(record.job, record.scheduled_at)
+        elif record.job in self._current.config.rules.by_job:
+            self._waits_checker.request()
+
+    def _read_waits(self) -> View:
+        """Return this node's waiting attempts and pools."""
+        if not self._current.config.rules.by_job:
+            return {}, {}
+        snapshot = self._host.snapshot()
+        return snapshot.waiting, snapshot.pools
+
+    async def _check_waits(self) -> None:
+        """Tell the other nodes if the waiting attempts or the pools have changed since the last update."""
+        if self._uses_store and self._replica.own_waits.refresh():
+            self._store.announce_waits()
+        elif self._uses_peers and self._replica.own_waits.refresh():
+            self._peers.announce()
+
+    def on_restored(self, job: str, rows: Sequence[RunRecord]) -> None:
+        """Add rows that were read from the store."""
+        self._replica.add_rows(job, rows, share=not self._state.shared)
+        if len(rows) >= ROWS_KEPT:
+            self._store.search_streak(job)
+
+    def _announce(self, job: str) -> None:
+        if self._uses_store or (self._state.configured and self._state.info is None):
+            self._store.announce(job)
+        if self._uses_peers:
+            self._peers.announce()
+
+    async def follow_term(self) -> None:
+        """Tell the other nodes whenever this one gains or loses the lease, until cancelled."""
+        self._share_term()
+        async for _ in self._host.events(LeaderChanged):
+            self._share_term()
+
+    def _share_term(self) -> None:
+        view = self._host.snapshot().cluster
+        term = view.lease.fence if view is not None and view.is_leader and view.lease is not None else None
+        if term != self._term:
+            self._term = term
+            if self._uses_store:
+                self._store.announce_term()
+            if self._uses_peers:
+                self._peers.announce()
+
+    async def run(self) -> None:
+        """Keep in touch with the other nodes until cancelled."""
+        clock = self._host.clock
+        await self._state.wait_first_open(BUSY_INTERVAL)
+        pruned_at, jobs = clock.now().boot, self._current.jobs
+        while True:
+            if self._uses_store:
+                self._store.tick()
+                self._listening.wake()  # The store may have opened, or a member joined, during a run.
+            if self._uses_peers:
+                self._peers.tick()
+            await self._check_waits()  # Not every change comes with a decision.
+            if not (self._uses_store and self._store.readable):
+                self._replica.expire_members()
+            now = clock.now()
+            if jobs is not self._current.jobs or now.boot > pruned_at + PRUNE_INTERVAL:
+                pruned_at, jobs = now.boot, self._current.jobs
+                self._replica.prune(jobs)
+            # Align with the daemon's other timers, so that an idle daemon wakes up less often.
+            await clock.sleep(max(0.001, BUSY_INTERVAL - now.boot % BUSY_INTERVAL))
+
+    async def serve(self) -> None:
+        """Answer the requests that arrive through the store, until cancelled."""
+        await self._requests.run(partial(self._answer, is_patient=True))
+
+    async def finish(self) -> None:
+        """Complete the last answers, and tell the other nodes that this one has stopped."""
+        await self._requests.finish()
+        if self._uses_store and self._state.is_open:
+            self._store.write_last()
+
+    # -- queries ------------------------------------------------------------------------------------------------------
+
+    @property
+    def version(self) -> int:
+        self._replica.copy_own_running()
+        return self._replica.table.version
+
+    async def refresh(self, job: str | None = None) -> None:
+        if self._uses_peers:
+            await self._peers.refresh()
+        elif self._uses_store:
+            await self._store.reader.refresh()
+            if job is not None and self._list_unheard():
+                with anyio.move_on_after(MAX_WAIT):
+                    await self._store.load(job)
+
+    def get_job(self, job: Job, node: str | None = None) -> JobRuns:
+        self._replica.copy_own_running()
+        table, cluster = self._replica.table, self._current.config.cluster
+        if node is not None:
+            return table.get_on_node(job.name, node)
+        if cluster is not None and cluster.elect_leader and job.options.cluster_policy is not ClusterPolicy.EVERY_NODE:
+            return table.get(job.name)
+        others = {name for name, member in self._replica.members.items() if member.status == "up"}
+        if cluster is None and not others:
+            return table.get(job.name)
+        recent = table.list_recent_nodes(job.name, self._host.clock.now().wall)
+        return table.get(job.name, {self._replica.node, *others, *recent})
+
+    def get_day(self, job: str, own: Day | None, node: str | None = None) -> Day | None:
+        return self._replica.get_day(job, own, node)
+
+    def get_coverage(self) -> Coverage:
+        if self._uses_peers:
+            missing = [f"{name} has not shared its runs" for name in self._list_unheard()]
+            return Coverage("peers", "; ".join(self._peers.list_problems() or missing) or None)
+        if self._current.config.cluster is None and not self._state.shared:
+            return Coverage("local")
+        if self._state.configured and not (self._state.is_open and self._store.readable):
+            return Coverage("store", "the state store does not answer, so the runs of other nodes may be missing")
+        if not (self._state.shared or (self._uses_store and self._replica.members)):
+            return Coverage("none", NOT_CONNECTED)
+        if unheard := ", ".join(self._list_unheard()):
+            return Coverage("store", f"{unheard} sent no update, so runs may appear late")
+        lacking = ", ".join(sorted(self._replica.find_lacking()))
+        return Coverage("store", f"the waiting attempts of {lacking} have not arrived yet" if lacking else None)
+
+    def _list_unheard(self) -> list[str]:
+        """Return the leader and peers that have sent no update, such as nodes of an older version."""
+        snapshot = self._host.snapshot()
+        names = [] if snapshot.fleet is None else [node.get("node_name") for node in snapshot.fleet.nodes]
+        names.append(None if snapshot.cluster is None else snapshot.cluster.leader)
+        return sorted({name for name in names if isinstance(name, str)} - {snapshot.node_name, *self._replica.members})
+
+    def _list_deposed(self) -> list[str]:
+        """Return the nodes whose last update is from a term that has ended. A node that is alive would have said so."""
+        view = self._host.snapshot().cluster
+        if view is None or view.lease is None or view.lease.fence is None or not view.quorate:
+            return []
+        updates = filter(None, map(self._replica.get_update, self._replica.members))
+        senders = (update.sender for update in updates if update.sender.name != view.leader)
+        return [sender.name for sender in senders if sender.term is not None and sender.term < view.lease.fence]
+
+    def list_members(self) -> Sequence[Member]:
+        me = self._replica.sender()
+        members = {name: Member(name, "unknown") for name in self._list_unheard()} | self._replica.members
+        members |= {name: replace(members[name], status="silent") for name in self._list_deposed()}
+        members[me.name] = Member(me.name, "up", me.address, me.version, self._host.clock.now().wall)
+        return [self._replica.add_waits(members[name]) for name in sorted(members)]
+
+    def list_removed(self) -> Sequence[str]:
+        self._replica.copy_own_running()
+        table, jobs = self._replica.table, self._current.jobs
+        return sorted(job for job in table.list_running_jobs() if job not in jobs and table.list_running_nodes(job))
+
+    def list_changed(self, version: int) -> Sequence[tuple[str, str]]:
+        return self._replica.table.list_changed(version)
+
+    def read_output(self, job: str, run_id: str, node: str, after: int, *, saved: bool) -> AsyncIterator[OutputPage]:
+        return self._output.read(node, AskOutput(job, run_id, after, saved))
+
+    async def read_own_output(self, job: str, run_id: str, after: int, *, saved: bool) -> OutputPage:
+        return await self._output.read_own(AskOutput(job, run_id, after, saved))
+
+    async def answer(self, request: bytes) -> bytes:
+        if (bulletin := self._answer_bulletin(request)) is not None:
+            return bulletin
+        return await self._answer(decode(request, Request), is_patient=False)
+
+    async def _answer(self, request: Request, *, is_patient: bool) -> bytes:
+        """Answer another node. A patient one prefers waiting for output to an empty page."""
+        match request:
+            case AskOutput():
+                return encode(await (self._output.wait_own if is_patient else self._output.read_own)(request))
+            case AskWork() | AskCancel():
+                return encode(await self.cancelling.answer(request))
+        return encode(self._peers.answer(request))
+
+
+def find_web_address(listen: Json, hostname: str) -> str | None:
+    """Return the URL in ``web.listen`` that other machines most likely reach. A wildcard becomes ``hostname``."""
+    urls = [urlsplit(text) for text in (listen if isinstance(listen, list) else [listen]) if isinstance(text, str)]
+    usable = [url for url in urls if url.scheme in ("http", "https") and url.port != 0]
+    url = min(usable, key=lambda url: url.hostname in ("localhost", "127.0.0.1", "::1"), default=None)
+    if url is None:
+        return None
+    if url.hostname in (None, "*", "0.0.0.0", "::"):
+        return f"{url.scheme}://{hostname}{f':{url.port}' if url.port else ''}"
+    return f"{url.scheme}://{url.netloc}"

@@ -1,0 +1,255 @@
+"""Reads the other nodes' bulletins, and publishes this node's while it has something to say."""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from functools import cached_property
+
+from msgspec import to_builtins
+from msgspec.structs import replace
+
+from cronstable.config.current import Current
+from cronstable.election.manager import ClusterManager
+from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.rules.pause_metadata import is_confirmed
+from cronstable.engine.gate.pauses import Pauses
+from cronstable.engine.gate.rules.pause_set import Book
+from cronstable.engine.peers.differences import Differences
+from cronstable.engine.peers.rules import node_status as bulletins
+from cronstable.engine.peers.rules.node_status import (
+    ANNOUNCE_FOR,
+    MAX_LISTED,
+    POLL_INTERVAL,
+    QUICK_FOR,
+    QUICK_INTERVAL,
+    Bulletin,
+    Heard,
+)
+from cronstable.engine.peers.transports import (
+    PEER_PREFIX,
+    Carrier,
+    EntryCarrier,
+    PeerCarrier,
+    StoreCarrier,
+    encode_for_peer,
+)
+from cronstable.engine.state.client import StateClient
+from cronstable.model.clock import Clock, Seconds, time_until_next_tick
+from cronstable.model.decoding import decode_as
+from cronstable.model.job import Json
+from cronstable.plugin.contract.cluster_runs import PeerExchange
+from cronstable.plugin.contract.system import Ids
+from cronstable.system.wakeup import EventWakeup
+
+
+class Board:
+    """The exchange of bulletins. Nodes that agree write nothing."""
+
+    def __init__(
+        self,
+        *,
+        current: Current,
+        cluster: ClusterManager,
+        claims: LocalClaims,
+        state: StateClient,
+        exchange: Callable[[], PeerExchange | None],
+        pauses: Pauses,
+        differences: Differences,
+        clock: Clock,
+        ids: Ids,
+        log: logging.Logger,
+    ) -> None:
+        self._current = current
+        self._cluster = cluster
+        self._claims = claims
+        self._state = state
+        self._pauses = pauses
+        self._differences = differences
+        self._clock = clock
+        self._ids = ids
+        self._log = log
+        self.peers = PeerCarrier(exchange, self._receive, clock)
+        self._store = StoreCarrier(state, self._receive, clock)
+        self._woken = EventWakeup()
+        self._heard: dict[str, Heard] = {}
+        self._asks: dict[str, None] = {}
+        self._known_peers: frozenset[str] = frozenset()
+        self._book, self._digest, self._job_set = Book(), "", ""
+        self._said: Bulletin | None = None
+        self._count = 0
+        self._read_at = self._said_at = self._news_until = self._book_until = self._quick_until = -math.inf
+        self.calls: dict[str, Json] = {}
+        self.answers: dict[str, Json] = {}
+        """``LeaderCalls`` fills these two fields of the bulletin."""
+        self.readers: list[Callable[[], None]] = []
+        """The functions to call after each read."""
+        claims.bulletin_readers.append(self._receive)
+
+    @cached_property
+    def _token(self) -> str:
+        return self._ids.token(6)
+
+    def find_carrier(self) -> Carrier | None:
+        """Return what connects this node to the others of its cluster, if anything does."""
+        if not self._cluster.configured:
+            return None
+        if self._claims.entry is not None:
+            return EntryCarrier(self._claims.entry)
+        if self._cluster.claims is not None:
+            return None  # The claims driver is about to open the log.
+        if self.peers.find() is not None:
+            return self.peers
+        return self._store if self._state.shared else None
+
+    def list_heard(self) -> list[Bulletin]:
+        """Return the recent bulletins of the other processes."""
+        return [each.bulletin for each in self.list_valid()]
+
+    def list_valid(self) -> list[Heard]:
+        """Return the same bulletins, with what this node has observed about them."""
+        return bulletins.list_valid(self._heard, self._boot())
+
+    @contextmanager
+    def ask(self, key: str) -> Iterator[None]:
+        """Ask the other nodes to answer ``key`` in their bulletins."""
+        self._asks[key] = None
+        self.wake()
+        try:
+            yield
+        finally:
+            del self._asks[key]
+            self.wake()
+
+    def wake(self) -> None:
+        """Check now whether there is something to say."""
+        self._woken.set()
+
+    def answer(self, message: bytes) -> bytes | None:
+        """Answer a peer's bulletin with this node's. Return None for any other message."""
+        if not message.startswith(PEER_PREFIX):
+            return None
+        self.peers.receive(message)
+        return encode_for_peer(self._encode(self._compose()))
+
+    # -- the loop -----------------------------------------------------------------------------------------------------
+
+    async def run(self) -> None:
+        """Read and write bulletins until cancelled."""
+        while True:
+            self._woken.clear()
+            carrier = self.find_carrier()
+            try:
+                await self._take_turn(carrier)
+            except Exception:  # noqa: BLE001 - a plugin's view or exchange must not stop the daemon
+                self._log.exception("cluster: internal error in the exchange of bulletins")
+                await self._clock.sleep(POLL_INTERVAL)
+            await self._woken.wait(self._compute_delay(carrier))
+
+    async def _take_turn(self, carrier: Carrier | None) -> None:
+        if isinstance(carrier, EntryCarrier) and not self._cluster.is_quorate:
+            carrier = None  # Spare a store that does not even answer the election.
+        if carrier is not None and self._is_read_due():
+            await carrier.read()
+        await self._differences.update(self.list_valid())
+        if carrier is None:
+            return
+        bulletin = self._compose()
+        wanted = bulletin if self._has_something_to_say(bulletin) else None
+        is_due = wanted is not None and self._boot() >= self._said_at + carrier.refresh_interval - QUICK_INTERVAL
+        if wanted != self._said or is_due:
+            self._said, self._said_at = wanted, self._boot()
+            await carrier.write(None if wanted is None else self._encode(wanted))
+
+    def _is_read_due(self) -> bool:
+        boot, session = self._boot(), self._claims.session
+        if self._is_quick:
+            return boot >= self._read_at + QUICK_INTERVAL / 2
+        # A leader's claims driver reads the entries, which makes a second read unnecessary.
+        return (session is None or session.term is None) and boot >= self._read_at + POLL_INTERVAL / 2
+
+    @property
+    def _is_quick(self) -> bool:
+        return bool(self._asks) or self._boot() < self._quick_until
+
+    def _compute_delay(self, carrier: Carrier | None) -> Seconds:
+        if not self._cluster.configured:
+            return math.inf
+        if self._is_quick:
+            return QUICK_INTERVAL
+        delay = time_until_next_tick(POLL_INTERVAL, self._clock.now())
+        if carrier is None or self._said is None:
+            return delay
+        return min(delay, max(QUICK_INTERVAL, self._said_at + carrier.refresh_interval - self._boot()))
+
+    # -- hearing and speaking -----------------------------------------------------------------------------------------
+
+    def _receive(self, found: Sequence[Json]) -> None:
+        boot, before = self._boot(), self._heard
+        if boot > self._read_at + ANNOUNCE_FOR:
+            # This node may have missed news. The nodes that disagree with it will answer.
+            self._news_until = boot + ANNOUNCE_FOR
+            self.wake()
+        self._read_at = boot
+        parsed = (decode_as(Bulletin, each, lenient=("book", "sketch", "missing")) for each in found)
+        self._heard = bulletins.record(before, (each for each in parsed if each and each.token != self._token), boot)
+        for token, heard in self._heard.items():
+            old, bulletin = before.get(token), heard.bulletin
+            if heard is old:
+                continue
+            if bulletin.book is not None and bulletin.book != self._pauses.book:
+                self._pauses.merge(bulletin.book)
+                self._claims.wake()
+            is_asked = not set(bulletin.asks).issubset(() if old is None else old.bulletin.asks)
+            if is_asked and self._claims.open_session is not None:
+                self._quick_until = boot + QUICK_FOR
+            self.wake()
+        for read in self.readers:
+            read()
+
+    def _compose(self) -> Bulletin:
+        boot, others, book = self._boot(), self.list_heard(), self._pauses.book
+        if book is not self._book:
+            self._book, self._digest = book, book.compute_digest()
+            self._book_until = boot + ANNOUNCE_FOR
+        peers, job_set = frozenset(self.peers.list_peers()), self._current.config.job_set_id
+        if job_set != self._job_set or not peers <= self._known_peers:
+            self._news_until = boot + ANNOUNCE_FOR
+        self._job_set, self._known_peers = job_set, peers
+        asked = dict.fromkeys(key for other in others for key in other.asks)
+        session, confirmed = self._claims.open_session, list[str]()
+        if session is not None and asked:
+            confirmed = [each.id for each in book.changes if each.id in asked and is_confirmed(session.state, each)]
+        # Followers that have only learnt of a change leave its announcement to the leader.
+        announces = boot < self._book_until and (session is not None or self._claims.entry is None)
+        sketch, missing = self._differences.get_details()
+        return Bulletin(
+            self._current.node,
+            self._token,
+            job_set,
+            self._digest,
+            is_candidate=self._cluster.is_candidate,
+            asks=tuple(self._asks),
+            heard=tuple(asked)[:MAX_LISTED],
+            confirmed=tuple(confirmed),
+            book=book if announces or self._asks or any(other.pauses != self._digest for other in others) else None,
+            sketch=sketch,
+            missing=missing,
+            calls=dict(self.calls),
+            answers=dict(self.answers),
+        )
+
+    def _has_something_to_say(self, bulletin: Bulletin) -> bool:
+        has_details = bulletin.book is not None or bulletin.sketch is not None or bool(bulletin.calls)
+        return has_details or bool(bulletin.heard) or self._boot() < max(self._news_until, self._book_until)
+
+    def _encode(self, bulletin: Bulletin) -> Json:
+        self._count += 1
+        age = round(self._boot() - self._differences.loaded_at, 1)
+        encoded: Json = to_builtins(replace(bulletin, count=self._count, age=age))
+        return encoded
+
+    def _boot(self) -> float:
+        return self._clock.now().boot

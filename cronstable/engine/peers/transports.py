@@ -1,0 +1,145 @@
+"""The three ways in which bulletins travel: beside the claim log, over the peer exchange, or in the state store."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Final, Protocol, TypeAlias
+
+import anyio
+
+from cronstable.engine.claims.entry import SharedEntry
+from cronstable.engine.peers.rules.node_status import POLL_INTERVAL, VALID_FOR
+from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.rules.records import WriteKind
+from cronstable.model.clock import Clock, Seconds
+from cronstable.model.job import Json
+from cronstable.plugin.contract.cluster_runs import PeerExchange
+
+STREAM: Final = "fleet/bulletins"
+KEPT: Final = 64
+PEER_PREFIX: Final = b'{"type":"bulletin",'
+PEER_TIMEOUT: Final[Seconds] = 2.0
+
+OnRead: TypeAlias = Callable[[Sequence[Json]], None]
+
+
+class Carrier(Protocol):
+    """Carries bulletins. It passes those of all nodes to its ``OnRead`` whenever it has them."""
+
+    @property
+    def refresh_interval(self) -> Seconds:
+        """How often an unchanged bulletin must be written again."""
+
+    async def read(self) -> None:
+        """Fetch the other nodes' bulletins."""
+
+    async def write(self, bulletin: Json) -> None:
+        """Publish this node's bulletin, or withdraw it if it is None. Failures are ignored."""
+
+
+class EntryCarrier:
+    """Uses the entries that hold the handover notes."""
+
+    def __init__(self, entry: SharedEntry) -> None:
+        self.entry = entry
+        # A store may remove an entry that is unchanged for one ttl.
+        self.refresh_interval = min(POLL_INTERVAL, entry.ttl / 2)
+
+    async def read(self) -> None:
+        await self.entry.entries()
+
+    async def write(self, bulletin: Json) -> None:
+        await self.entry.put_bulletin(bulletin)
+
+
+class _Latest:
+    """The latest bulletin of each node, until it is too old to count."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._found: dict[str, tuple[float, Json]] = {}
+
+    def add(self, bulletin: object) -> str | None:
+        """Keep a bulletin and return its node, or None if it names none."""
+        if not isinstance(bulletin, dict) or not isinstance(node := bulletin.get("node"), str):
+            return None
+        self._found[node] = (self._clock.now().boot + VALID_FOR, bulletin)
+        return node
+
+    def list_all(self) -> list[Json]:
+        boot = self._clock.now().boot
+        self._found = {node: found for node, found in self._found.items() if boot < found[0]}
+        return [bulletin for _, bulletin in self._found.values()]
+
+
+class PeerCarrier:
+    """Sends the bulletin to each peer, which answers with its own. Quiet nodes exchange nothing."""
+
+    refresh_interval = POLL_INTERVAL
+
+    def __init__(self, find: Callable[[], PeerExchange | None], on_read: OnRead, clock: Clock) -> None:
+        self.find = find
+        self._on_read = on_read
+        self._latest = _Latest(clock)
+
+    def list_peers(self) -> Sequence[str]:
+        """Return the nodes that are in contact."""
+        exchange = self.find()
+        return () if exchange is None else exchange.list_peers()
+
+    async def read(self) -> None:
+        self._on_read(self._latest.list_all())
+
+    async def write(self, bulletin: Json) -> None:
+        if bulletin is not None and (exchange := self.find()) is not None:
+            with anyio.move_on_after(PEER_TIMEOUT):
+                async with anyio.create_task_group() as tasks:
+                    for name in exchange.list_peers():
+                        tasks.start_soon(self._send, exchange, name, encode_for_peer(bulletin))
+
+    async def _send(self, exchange: PeerExchange, name: str, message: bytes) -> None:
+        with suppress(OSError, ValueError):  # The peer is gone, or too old to know bulletins.
+            self.receive(await exchange.ask(name, message))
+
+    def receive(self, message: bytes) -> None:
+        """Take in a peer's bulletin. Raise ``ValueError`` if the message is malformed."""
+        try:
+            document = json.loads(message, parse_constant=int)  # int() rejects NaN and Infinity.
+        except RecursionError:
+            document = None
+        if not isinstance(document, dict) or self._latest.add(document.get("bulletin")) is None:
+            raise ValueError("the message is malformed")
+        self._on_read(self._latest.list_all())
+
+
+def encode_for_peer(bulletin: Json) -> bytes:
+    """Return a message that begins with ``PEER_PREFIX``."""
+    return json.dumps({"type": "bulletin", "bulletin": bulletin}, separators=(",", ":")).encode()
+
+
+class StoreCarrier:
+    """Uses one stream of a shared state store."""
+
+    refresh_interval = POLL_INTERVAL
+
+    def __init__(self, state: StateClient, on_read: OnRead, clock: Clock) -> None:
+        self._state = state
+        self._on_read = on_read
+        self._latest = _Latest(clock)
+        self._after, self._generation = "", 0
+
+    async def read(self) -> None:
+        if self._generation != self._state.generation:
+            self._after, self._generation = "", self._state.generation
+        found = await self._state.read_after(STREAM, self._after, KEPT)
+        if found is not None:
+            for name, bulletin in found:
+                self._after = name
+                self._latest.add(bulletin)
+            self._on_read(self._latest.list_all())
+
+    async def write(self, bulletin: Json) -> None:
+        if isinstance(bulletin, dict) and self._state.is_open:
+            await self._state.append(WriteKind.FLEET, STREAM, bulletin, keep=KEPT)

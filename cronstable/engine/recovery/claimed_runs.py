@@ -1,0 +1,138 @@
+"""Keeps each claimed durable run with the current leader."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cronstable.config.current import Current
+from cronstable.election.manager import ClusterManager
+from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.rules.pending import should_start_unclaimed
+from cronstable.engine.claims.rules.run_tracker import describe_claim
+from cronstable.engine.claims.rules.session import Session
+from cronstable.engine.claims.rules.types import Term
+from cronstable.engine.gate.gate import Gate
+from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.recovery.durable_runs import DurableRun, DurableRuns
+from cronstable.engine.runs.launcher import Launcher
+from cronstable.engine.runs.runner_factories import RunnerFactories
+from cronstable.model.clock import Clock, Seconds
+from cronstable.model.job import ConcurrencyPolicy, Job
+from cronstable.model.open_run import OpenRun
+from cronstable.model.runs import LiveRun
+from cronstable.system.shared_read import SharedRead
+
+HOLD_SECONDS: Final[Seconds] = 5.0
+"""How long a job's occurrences wait after an adoption. The engine can say meanwhile that the run has already ended."""
+
+
+def _depends_on_last_run(job: Job) -> bool:
+    options = job.options
+    return options.concurrency_policy is not ConcurrencyPolicy.ALLOW or options.only_if_last_succeeded
+
+
+class ClaimedRuns(RunObserver):
+    """The claim log as a ``Registry``, which documents the methods."""
+
+    def __init__(
+        self,
+        *,
+        current: Current,
+        runs: DurableRuns,
+        launcher: Launcher,
+        claims: LocalClaims,
+        cluster: ClusterManager,
+        gate: Gate,
+        runners: RunnerFactories,
+        clock: Clock,
+    ) -> None:
+        self._runs = runs
+        self._claims = claims
+        self._cluster = cluster
+        self._current = current
+        self._launcher = launcher
+        self._gate = gate
+        self._runners = runners
+        self._clock = clock
+        self._term = ""  # nonce of the term whose log was compared with the local runs
+        self._unlogged: set[str] = set()  # run ids that a deleted or damaged log has lost
+        self._adopted_at: dict[str, float] = {}
+        self._probe = SharedRead(self._reach_store)
+
+    def on_started(self, job: Job, run: LiveRun) -> None:
+        if self._runners.is_durable(job) and self._claims.is_claimed(run.key.run_id):
+            self._runs.register(run.key.run_id, self)
+
+    def sync(self, session: Session) -> frozenset[str]:
+        """Adopt or leave runs to match the leadership. Return the jobs whose occurrences have to wait."""
+        if session.term is None:
+            for run in self._list_own():
+                if self._gate.has_moved(run.request.job):
+                    self._runs.leave(run)
+        term = session.state.term
+        if term is None or self._claims.open_session is not session:
+            return frozenset()
+        if term.nonce != self._term:
+            self._begin_term(session, term)
+        return self._adopt_all(session)
+
+    def _list_own(self) -> list[DurableRun]:
+        return [run for run in self._runs.active.values() if run.registry is self]
+
+    def _begin_term(self, session: Session, term: Term) -> None:
+        """Leave the runs that another leader has closed since this node's last term."""
+        self._term = term.nonce
+        self._unlogged &= self._runs.active.keys()
+        for run in self._list_own():
+            if run.id in session.state.ledger.open:
+                continue
+            if term.raise_floor:
+                self._unlogged.add(run.id)
+            else:
+                self._runs.leave(run)
+
+    def _adopt_all(self, session: Session) -> frozenset[str]:
+        boot, jobs, active = self._clock.now().boot, self._current.jobs, self._runs.active
+        held = []
+        for run_id, claim in session.find_adoptable().items():
+            if (job := jobs.get(claim.job)) is None:
+                continue
+            if session.handover.is_kept(run_id):
+                held.append(job)
+            else:
+                session.runs.begin(run_id)
+                self._adopted_at[run_id] = boot
+                found = describe_claim(run_id, claim, started=True)
+                self._launcher.adopt(self._runs.prepare_adoption(job, found, self))
+        recent = self._adopted_at.items()
+        self._adopted_at = {run_id: at for run_id, at in recent if run_id in active and boot < at + HOLD_SECONDS}
+        held += [active[run_id].request.job for run_id in self._adopted_at]
+        return frozenset(job.name for job in held if _depends_on_last_run(job))
+
+    def is_findable(self, run: DurableRun) -> bool:
+        is_restarting = self._cluster.elects and self._cluster.view() is None
+        return run.id not in self._unlogged and (self._cluster.claims is not None or is_restarting)
+
+    async def may_record(self, run: DurableRun) -> bool:
+        view = self._cluster.view()
+        if not self.is_findable(run) or should_start_unclaimed(run.request.job, quorate=bool(view and view.quorate)):
+            return True
+        # A leader that is cut off keeps its lease for a while, but cannot log the end.
+        return self._leads() and await self._probe.get() and self._leads()
+
+    def _leads(self) -> bool:
+        session = self._claims.open_session
+        return session is not None and session.state.term is not None and session.state.term.nonce == self._term
+
+    async def _reach_store(self) -> bool:
+        log = self._cluster.claims
+        return log is not None and await log.entries() is not None
+
+    def confirm(self, run_id: str) -> None:
+        self._claims.confirm(run_id)
+
+    def give_up(self, job: Job, run: OpenRun, *, has_row: bool) -> None:
+        if (session := self._claims.open_session) is not None:
+            session.record_gone(
+                run.key.run_id, self._clock.now(), may_repeat=self._runners.is_idempotent(job) and not has_row
+            )

@@ -1,0 +1,216 @@
+"""Tracks the durable runs of this daemon: adopts them, holds back their ends, and leaves them to other daemons."""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Awaitable, Callable
+from functools import partial
+from types import MappingProxyType
+from typing import Final, Protocol
+
+import anyio
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from cronstable.config.current import Current
+from cronstable.engine.journal.journal import Journal
+from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.journal.request import RunRequest, build_variables
+from cronstable.engine.runs.launcher import Adoption, RunLeft
+from cronstable.engine.runs.lease_guard import LeaseGuard
+from cronstable.engine.runs.remote_run import RemoteRuns
+from cronstable.engine.state.history import RunHistory
+from cronstable.engine.state.run_lists import RunLists
+from cronstable.model.clock import Clock, Seconds, time_until_next_tick
+from cronstable.model.decision import Decision, DecisionRecord, Reason, Verdict
+from cronstable.model.job import Job
+from cronstable.model.open_run import OpenRun
+from cronstable.model.runs import LiveRun, Outcome, RunRecord
+from cronstable.plugin.errors import PluginError
+
+RECHECK_INTERVAL: Final[Seconds] = 1.0
+READERS: Final = 8
+FIRST_ANSWER: Final[Seconds] = 0.5
+"""How long a new run is followed at least. A run that succeeds with its hand-over may leave no trace to find."""
+
+
+class Registry(Protocol):
+    """The place where other daemons find a run: the claim log or the run lists."""
+
+    def is_findable(self, run: DurableRun) -> bool:
+        """Return True if another daemon would find the run after this one has left it."""
+
+    async def may_record(self, run: DurableRun) -> bool:
+        """Return True if this daemon may record the run's end now. Otherwise the call is repeated."""
+
+    def confirm(self, run_id: str) -> None:
+        """Handle the engine's confirmation that it has the run."""
+
+    def give_up(self, job: Job, run: OpenRun, *, has_row: bool) -> None:
+        """Handle an adopted run that already has a history row, or else that its engine does not know."""
+
+
+class DurableRun(Struct, eq=False):
+    """A durable run that this daemon follows."""
+
+    request: RunRequest
+    registry: Registry
+    origin: str | None = None  # the node from which it was taken over
+    is_starting: bool = False  # its start is on the way to the engine
+    stays_until: float = -math.inf  # on the event loop's clock
+    is_instant: bool = False  # it succeeded within FIRST_ANSWER
+    must_leave: bool = False
+    waits_since: float | None = None  # boot time from which the wait to record its end counts
+    scope: anyio.CancelScope = field(default_factory=anyio.CancelScope)
+
+    @property
+    def id(self) -> str:
+        """The run id."""
+        return self.request.key.run_id
+
+
+class DurableRuns(RunObserver):
+    """The durable runs of this daemon."""
+
+    def __init__(
+        self,
+        *,
+        current: Current,
+        remote: RemoteRuns,
+        lists: RunLists,
+        history: RunHistory,
+        guard: LeaseGuard,
+        journal: Journal,
+        clock: Clock,
+        log: logging.Logger,
+    ) -> None:
+        self._current = current
+        self._remote = remote
+        self._lists = lists
+        self._history = history
+        self._guard = guard
+        self._journal = journal
+        self._clock = clock
+        self._log = log
+        self._readers = anyio.Semaphore(READERS)
+        self._registries: dict[str, Registry] = {}  # by run id, until the run is tracked
+        self.active: dict[str, DurableRun] = {}
+
+    def register(self, run_id: str, registry: Registry) -> None:
+        """Name the place where other daemons find a new run. Each registry calls this when one of its runs starts."""
+        self._registries[run_id] = registry
+
+    async def track(self, request: RunRequest, start: Callable[[], Awaitable[RunRecord]]) -> RunRecord:
+        """Execute a new run through ``start``. Return its record, or raise ``RunLeft``."""
+        run = DurableRun(request, self._registries.pop(request.key.run_id), is_starting=True)
+        if (listed := self._lists.get_own(run.id)) is not None:
+            self._lists.add(replace(listed, first_run_id=request.first_run_id))
+        self.active[run.id] = run
+        return await self._supervise(run, start)
+
+    def prepare_adoption(self, job: Job, found: OpenRun, registry: Registry) -> Adoption:
+        """Return another daemon's run for the launcher to adopt. The store and the engine are asked about it later."""
+        self._log.info("job %s: following run %s, which %s started", job.name, found.key.run_id, found.node)
+        variables = build_variables(job, found.key, self._current.node, found.first_run_id, None)
+        request = RunRequest(found.key, job, variables=variables, first_run_id=found.first_run_id)
+        run = DurableRun(request, registry, found.node)
+        run.must_leave = self._current.stopping
+        self.active[run.id] = run
+        live = LiveRun(found.key, 0, found.started_at or self._clock.now().wall)
+        follow = partial(self._follow, run, found, live.started_at)
+        return Adoption(request, live, partial(self._supervise, run, follow), has_result=True)
+
+    async def _follow(self, run: DurableRun, found: OpenRun, started_at: float) -> RunRecord:
+        job, record = run.request.job, None
+        async with self._readers:
+            has_row = self._history.find_row(found, await self._history.read_since(found)) is not None
+            listed = self._lists.get_own(run.id) or await self._lists.find(run.id) or found
+        if not has_row:
+            self._lists.add(replace(listed, node=self._current.node, left=False))
+            handle = listed.handle[1] if listed.handle and listed.handle[0] == job.runner else None
+            record = await self._resume(run.request, handle, listed.started_at or started_at)
+        if record is None:
+            self._lists.remove(run.id)
+            run.registry.give_up(job, found, has_row=has_row)
+            raise RunLeft
+        return record
+
+    async def _resume(self, request: RunRequest, handle: str | None, started_at: float) -> RunRecord | None:
+        try:
+            remote = await self._remote.prepare(request)
+        except PluginError as error:
+            self._log.error("job %s: run %s cannot be followed: %s", request.job.name, request.key.run_id, error)
+            return None
+        return await remote.resume(handle, started_at)
+
+    async def _supervise(self, run: DurableRun, work: Callable[[], Awaitable[RunRecord]]) -> RunRecord:
+        try:
+            with run.scope:
+                record = await work()
+                run.is_instant = record.outcome is Outcome.SUCCESS and anyio.current_time() < run.stays_until
+                run.stays_until, run.scope.deadline = -math.inf, math.inf
+                # Only this daemon knows why the run was cancelled. Another would take its end for a failure.
+                if record.outcome is not Outcome.CANCELLED:
+                    await self._wait_until_recordable(run)
+                if not run.scope.cancel_called:
+                    return record
+        finally:
+            del self.active[run.id]
+        self._log.info("job %s: run %s is left to the next daemon", run.request.job.name, run.id)
+        if self._current.stopping and (listed := self._lists.get_own(run.id)) is not None:
+            self._lists.add(replace(listed, left=True))
+        else:
+            self._lists.remove(run.id)
+        raise RunLeft
+
+    async def _wait_until_recordable(self, run: DurableRun) -> None:
+        run.waits_since = self._clock.now().boot
+        while self._is_movable(run):
+            self._leave_if_due(run)
+            if await run.registry.may_record(run):
+                return
+            await self._clock.sleep(time_until_next_tick(RECHECK_INTERVAL, self._clock.now()))
+
+    def on_confirmed(self, job: Job, run: LiveRun) -> None:
+        """Record that the engine has a run. Runs that are not durable are ignored."""
+        if (durable := self.active.get(run.key.run_id)) is not None:
+            if durable.is_starting:
+                durable.is_starting, durable.stays_until = False, anyio.current_time() + FIRST_ANSWER
+            else:
+                self._explain(durable)
+            durable.registry.confirm(durable.id)
+            self._leave_if_due(durable)
+
+    def _explain(self, run: DurableRun) -> None:
+        """Show a takeover in ``cronstable why``. It is no start, so events and metrics leave it out."""
+        key, now = run.request.key, self._clock.now().wall
+        decision = Decision(Verdict.RUN, Reason.TAKEN_OVER, MappingProxyType({"from": run.origin}))
+        self._journal.decisions.add(
+            DecisionRecord(self._current.node, key.job, key.scheduled_at, now, decision, run.id)
+        )
+
+    def leave(self, run: DurableRun) -> None:
+        """Stop following a run as soon as another daemon could take it over. The run goes on in its engine."""
+        run.must_leave = True
+        self._leave_if_due(run)
+
+    def leave_all(self) -> None:
+        """Leave all runs, because the daemon is stopping."""
+        for run in self.active.values():
+            self.leave(run)
+
+    def _leave_if_due(self, run: DurableRun) -> None:
+        if run.must_leave and self._is_movable(run) and run.registry.is_findable(run):
+            is_busy = (
+                run.is_starting or run.request.cancellation.requested or self._guard.must_end_before_release(run.id)
+            )
+            if run.waits_since is not None or not is_busy:
+                run.scope.deadline = run.stays_until
+
+    def _is_movable(self, run: DurableRun) -> bool:
+        """Return False if only this daemon can record the run, as after a reload that removes its job or runner."""
+        if run.is_instant and self._current.stopping:
+            return False
+        job = self._current.jobs.get(run.request.job.name)
+        return job is not None and job.runner == run.request.job.runner

@@ -1,0 +1,222 @@
+"""Resolves the open runs of daemons that are gone. See docs/design/interrupted-runs.md."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Collection
+
+import anyio
+from msgspec.structs import replace
+
+from cronstable.config.current import Current
+from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.rules.metadata import DUTY
+from cronstable.engine.journal.journal import Journal
+from cronstable.engine.journal.observer import Observers, RunObserver
+from cronstable.engine.recovery.once import OncePerCluster, mark_told
+from cronstable.engine.recovery.survivors import Survivors
+from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.history import RunHistory
+from cronstable.engine.state.rules.duties import list_row_keys
+from cronstable.engine.state.rules.records import WriteKind, make_stream_name
+from cronstable.engine.state.run_lists import RunLists, StoredList
+from cronstable.model.clock import Clock
+from cronstable.model.hooks import is_ended_by_stop
+from cronstable.model.job import Job, Json
+from cronstable.model.open_run import Fate, OpenRun
+from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
+
+
+def needs_rerun(job: Job, run: OpenRun) -> bool:
+    """Return True if another attempt follows when ``run`` is interrupted."""
+    is_scheduled = run.key.scheduled_at is not None and run.key.trigger is not Trigger.MANUAL
+    return is_scheduled and job.options.enabled and job.options.rerun_unfinished
+
+
+class Interruptions:
+    """Decides the fate of an open run, and records and reports it once if it was interrupted."""
+
+    def __init__(
+        self,
+        *,
+        current: Current,
+        state: StateClient,
+        lists: RunLists,
+        history: RunHistory,
+        survivors: Survivors,
+        once: OncePerCluster,
+        claims: LocalClaims,
+        journal: Journal,
+        observers: Observers,
+        clock: Clock,
+        log: logging.Logger,
+    ) -> None:
+        self._current = current
+        self._state = state
+        self._lists = lists
+        self._history = history
+        self._survivors = survivors
+        self._once = once
+        self._claims = claims
+        self._journal = journal
+        self._observers = observers
+        self._clock = clock
+        self._log = log
+        self._resolving = anyio.Lock()
+        self._inherited: set[str] = set()  # names of run lists
+        self._presumed: set[str] = set()  # the runs whose interrupted row is only in memory
+        self._told: Collection[str] = ()
+
+    async def find_orphans(self) -> frozenset[str]:
+        """Return the ids of runs on this machine that have lost their daemon and that no state store lists."""
+        return frozenset(() if self._state.configured else await self._survivors.search())
+
+    async def adopt_unlisted(self) -> bool:
+        """Adopt this node's surviving processes that are in no run list. Return False if the store did not answer.
+
+        Another node cannot see them. If this one stays away, it records them as interrupted and deletes their list.
+        """
+        orphans = await self._survivors.search() if self._state.shared else {}
+        for run_id, orphan in orphans.items():
+            if self._lists.get_own(run_id) is None:
+                unknown = OpenRun(RunKey(run_id, orphan.job, None), self._current.node, None)
+                if (stored := await self._history.read_since(unknown)) is None:
+                    return False
+                if (row := self._history.find_row(unknown, stored)) is not None and row.interrupted:
+                    await self.resolve(OpenRun(row.key, unknown.node, row.started_at))
+        return True
+
+    async def resolve_claim(self, run: OpenRun) -> Fate:
+        """Resolve a run that the leader found in the claim log. This does not wait for a failed state store."""
+        fate = await self.resolve(run, from_claim_log=True)
+        assert fate is not None
+        return fate
+
+    async def resolve(self, run: OpenRun, *, from_claim_log: bool = False) -> Fate | None:
+        """Resolve a run whose daemon is gone. Return None if the store did not answer. Calls may be repeated."""
+        async with self._resolving:
+            if (listed := await self._lists.find(run.key.run_id)) is not None:
+                # The list may belong to a daemon that has adopted the run, and not to the one that is gone.
+                run = replace(listed, daemon=run.daemon or listed.daemon)
+            name, run_id = run.key.job, run.key.run_id
+            job = self._current.jobs.get(name)
+            # The log is asked first. A row that it stops owing during the read has been stored.
+            is_owed, is_in_log = self._is_row_owed(run_id), not from_claim_log and self._is_left_to_log(job, run)
+            stored = await self._history.read_since(run)
+            row = self._history.find_row(run, stored)
+            if row is not None and not row.interrupted:
+                self._presumed.discard(run_id)
+                if job is not None and await self._may_be_untold(run, row, from_claim_log=from_claim_log):
+                    self._observers.notify(RunObserver.on_untold, job, row)
+                return Fate.FINISHED
+            if job is not None and self._follow(job, run):
+                return Fate.FOLLOWED
+            record = row or run.make_interrupted_record(self._clock.now().wall)
+            if run_id in self._presumed and all(each.key.run_id != run_id for each in stored or ()):
+                row = None
+            if is_owed and from_claim_log:
+                return Fate.FINISHED
+            if is_owed or is_in_log:
+                if job is not None and job.options.only_if_last_succeeded:
+                    # The job must not start because of an earlier success. A real result replaces this row.
+                    self._journal.recent.merge(name, [record])
+                    if row is None:
+                        self._presumed.add(run_id)
+                return None
+            # Without a shared store, only the claim log can ensure that a claimed run is reported once.
+            log_decides = run.claimed and not self._state.shared
+            is_first: bool | None = row is None
+            if is_first and not log_decides:
+                is_first = None if stored is None else await self._once.win(run_id)
+            if is_first is None and not from_claim_log:
+                return None
+            # An open claim shows that whoever came first has not finished its work.
+            tells = (is_first is not False or not await self._is_told(run_id)) if from_claim_log else is_first
+            if row is None and (is_first is not False or from_claim_log):
+                self._record(record)
+            if job is not None and tells and (from_claim_log or not log_decides):
+                self._observers.notify(RunObserver.on_interrupted, job, record, needs_rerun(job, run))
+            return Fate.MAY_HAVE_STARTED if record.started_at is None else Fate.INTERRUPTED
+
+    async def prepare_reviews(self) -> None:
+        """Read which reports were delivered, because the store may be away when ``review`` needs to know."""
+        await self._read_told()
+
+    async def review(self, run: OpenRun) -> bool:
+        """Report the failure of a run whose daemon stopped in order, unless that daemon has noted its report.
+
+        Return False if the result is not known because the store did not answer. Calls may be repeated.
+        """
+        job = self._current.jobs.get(run.key.job)
+        if job is None or not self._state.configured:
+            return True
+        if not self._state.shared:
+            return self._state.info is not None
+        stored = await self._history.read_since(run)
+        if (row := self._history.find_row(run, stored)) is None:
+            return stored is not None
+        if not is_ended_by_stop(job, row, stopping=True) and await self._may_be_untold(run, row, from_claim_log=True):
+            self._observers.notify(RunObserver.on_untold, job, row)
+        return True
+
+    def inherit(self, stored: StoredList) -> None:
+        """Take on the duties in the run list of a dead daemon. Calls may be repeated."""
+        if stored.duties and stored.name not in self._inherited:
+            self._inherited.add(stored.name)
+            for key, duty in stored.duties.items():
+                self._observers.notify(RunObserver.on_inherited, key, duty)
+
+    def _is_row_owed(self, run_id: str) -> bool:
+        """Return True if the claim log or a handover note has the run's result, which is on its way to the history."""
+        if (session := self._claims.open_session) is None:
+            return False
+        memos, offered, keys = session.state.ledger.memos, session.handover.duties, list_row_keys(run_id)
+        return any(offered.get(DUTY + key) or (DUTY + key in memos and memos[DUTY + key].value) for key in keys)
+
+    def _is_left_to_log(self, job: Job | None, run: OpenRun) -> bool:
+        """Return True if the leader resolves a listed run through its claim. Only the log shows if it has ended."""
+        if not (run.claimed and self._state.shared and job is not None and self._claims.needs_claim(job)):
+            return False
+        session = self._claims.open_session
+        return session is None or run.key.run_id in session.state.ledger.open
+
+    async def _may_be_untold(self, run: OpenRun, row: RunRecord, *, from_claim_log: bool) -> bool:
+        """Return True if the run failed, and its daemon was lost before it had reported that or passed it on."""
+        if row.outcome is not Outcome.FAILURE:
+            return False
+        if from_claim_log:
+            return not await self._is_told(run.key.run_id)
+        is_own_command = run.daemon is not None and run.process is not None and row.node == run.node
+        return is_own_command and not run.claimed and bool(await self._once.win(mark_told(run.key.run_id)))
+
+    async def _is_told(self, run_id: str) -> bool:
+        return mark_told(run_id) in await self._read_told()
+
+    async def _read_told(self) -> Collection[str]:
+        """Return the keys that the daemons have noted. While the store is away, its last answer counts."""
+        if self._state.shared and (keys := await self._once.read_keys()) is not None:
+            self._told = keys
+        return self._told
+
+    def _follow(self, job: Job, run: OpenRun) -> bool:
+        if self._lists.get_own(run.key.run_id) is None:
+            adopted = self._survivors.adopt(job, run)
+            if adopted is None:
+                return False
+            self._lists.add(adopted)
+        if run.claimed:
+            self._claims.adopt(run.key.run_id)
+        return True
+
+    def _record(self, record: RunRecord) -> None:
+        key, policy = record.key, self._state.policy
+        self._log.warning("job %s: run %s on %s: %s", key.job, key.run_id, record.node, record.fail_reason)
+        if key.run_id in self._presumed:
+            self._presumed.remove(key.run_id)
+            self._observers.notify(RunObserver.on_recorded, record)
+        else:
+            self._journal.add_row(record)
+        output = {name: text for name, text in (("stdout", record.stdout), ("stderr", record.stderr)) if text}
+        if output and policy is not None:
+            data: dict[str, Json] = {"runId": key.run_id, "finishedAt": record.finished_at, **output}
+            self._state.write(WriteKind.LOG, make_stream_name("logs", key.job), data, keep=policy.max_runs_per_job)

@@ -1,0 +1,161 @@
+"""Takes over the durable runs that have no claim, from the run lists in the state store."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from cronstable.election.manager import ClusterManager
+from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.gate.gate import Gate
+from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.recovery.durable_runs import DurableRun, DurableRuns
+from cronstable.engine.recovery.once import OncePerCluster
+from cronstable.engine.runs.launcher import Launcher
+from cronstable.engine.runs.runner_factories import RunnerFactories
+from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.run_lists import RunLists
+from cronstable.model.clock import Clock, Seconds
+from cronstable.model.decision import Reason, Verdict
+from cronstable.model.job import Job
+from cronstable.model.open_run import OpenRun
+from cronstable.model.runs import LiveRun
+from cronstable.system.shared_read import SharedRead
+
+OUTAGE_WAIT: Final[Seconds] = 30.0
+"""How long the job's owner holds back an end while the store is down. A node that is cut off loses the job sooner."""
+
+
+def _make_key(run: OpenRun) -> str:
+    """Return the key whose winner takes the run from the daemon that lists it."""
+    return f"{run.key.run_id}/{run.takeovers}"
+
+
+class ListedRuns(RunObserver):
+    """The run lists as a ``Registry``, which documents the methods."""
+
+    def __init__(
+        self,
+        *,
+        runs: DurableRuns,
+        launcher: Launcher,
+        state: StateClient,
+        lists: RunLists,
+        once: OncePerCluster,
+        claims: LocalClaims,
+        cluster: ClusterManager,
+        gate: Gate,
+        runners: RunnerFactories,
+        clock: Clock,
+    ) -> None:
+        self._runs = runs
+        self._launcher = launcher
+        self._state = state
+        self._lists = lists
+        self._once = once
+        self._claims = claims
+        self._cluster = cluster
+        self._gate = gate
+        self._runners = runners
+        self._clock = clock
+        self._won_keys = SharedRead(once.read_keys)
+        self._wanted: dict[str, tuple[Job, OpenRun]] = {}  # by key; listed here, but its winner is not known
+        self._decided: set[str] = set()  # keys
+        self.gone: dict[str, OpenRun] = {}
+        """The adopted runs that cannot be followed, by run id. ``RunListWatch`` resolves and removes them."""
+
+    def on_started(self, job: Job, run: LiveRun) -> None:
+        if self._runners.is_durable(job) and not self._claims.is_claimed(run.key.run_id):
+            self._runs.register(run.key.run_id, self)
+
+    def has_moved(self, run: OpenRun) -> bool:
+        """Return True if this run of another daemon's list is known to have been taken over."""
+        own = self._lists.get_own(run.key.run_id) if run.key.run_id in self._runs.active else None
+        return _make_key(run) in self._decided or (own is not None and own.takeovers >= run.takeovers)
+
+    async def take_over(self, orphans: Sequence[OpenRun], followed: Sequence[OpenRun]) -> Mapping[str, bool]:
+        """Adopt the durable ``orphans`` that belong here. ``followed`` are the runs of live daemons.
+
+        Return for each durable orphan, by run id, whether its entry is no longer needed.
+        """
+        self._decided &= set(map(_make_key, orphans))
+        # Of the entries of one run, the last has the most takeovers. A live daemon wins a tie.
+        newest = {run.key.run_id: run for run in sorted((*orphans, *followed), key=lambda run: run.takeovers)}
+        for run_id in newest.keys() & self._runs.active.keys():
+            if (own := self._runs.active.get(run_id)) is not None and not self.has_moved(newest[run_id]):
+                await self._check_still_own(own)
+        done: dict[str, bool] = {}
+        for run in orphans:
+            job, run_id = self._gate.jobs.get(run.key.job), run.key.run_id
+            if job is None or run.process is not None or not self._runners.is_durable(job):
+                continue
+            if run is newest[run_id]:
+                done[run_id] = self._consider(job, run)
+            else:
+                done.setdefault(run_id, True)
+        return done | await self._adopt_wanted()
+
+    def _consider(self, job: Job, run: OpenRun) -> bool:
+        """Add the run to the wanted ones if it belongs here. Return True if its entry is no longer needed."""
+        run_id, is_shared = run.key.run_id, self._state.shared
+        if self.has_moved(run):
+            return True
+        if run.claimed and self._cluster.elects:
+            # The leader finds the run in the claim log, and reads only its handle here.
+            session = self._claims.open_session
+            return not is_shared if session is None else run_id not in session.state.ledger.open
+        is_mine = not is_shared or (run.key.scheduled_at is None and self._lists.is_inherited(run))
+        if (is_mine or self._is_owner(job)) and self._lists.get_own(run_id) is None:
+            self._wanted[_make_key(run)] = (job, run)
+            self._lists.add(replace(run, claimed=False, left=False, takeovers=run.takeovers + 1))
+        return False
+
+    def _is_owner(self, job: Job) -> bool:
+        return self._gate.check_leadership(job).verdict is Verdict.RUN
+
+    async def _adopt_wanted(self) -> dict[str, bool]:
+        # The runs are listed before they are won, so that they are found again if this daemon dies in between.
+        wanted = self._wanted
+        won = await self._once.win_all(wanted) if wanted and await self._lists.write() else None
+        if won is not None:
+            self._wanted = {}
+            self._decided.update(wanted)
+            for key, (job, run) in wanted.items():
+                if key in won:
+                    self._launcher.adopt(self._runs.prepare_adoption(job, run, self))
+                else:
+                    self._lists.remove(run.key.run_id)
+        return {run.key.run_id: won is not None for _, run in wanted.values()}
+
+    async def _check_still_own(self, run: DurableRun) -> bool | None:
+        """Leave the run and return False if another daemon has taken it. Return None if the store did not answer."""
+        keys, own = await self._won_keys.get(), self._lists.get_own(run.id)
+        if keys is None:
+            return None
+        # A daemon that dies between listing and winning makes its successor skip one number.
+        if own is None or all(_make_key(replace(own, takeovers=own.takeovers + n)) not in keys for n in (0, 1)):
+            return True
+        self._runs.leave(run)
+        return False
+
+    def is_findable(self, run: DurableRun) -> bool:
+        return self._lists.is_durable(run.id) and (self._state.shared or not self._cluster.elects)
+
+    async def may_record(self, run: DurableRun) -> bool:
+        if not self._state.shared:
+            return True
+        if (is_own := await self._check_still_own(run)) is not None:
+            return is_own
+        decision, boot = self._gate.check_leadership(run.request.job), self._clock.now().boot
+        if run.waits_since is None or decision.verdict is not Verdict.RUN:
+            # A node that returns from a partition can win the job back before it has reopened the store.
+            run.waits_since = boot
+        return decision.reason is Reason.STOPPING or boot >= run.waits_since + OUTAGE_WAIT
+
+    def confirm(self, run_id: str) -> None:
+        """Do nothing, because the list already has the handle."""
+
+    def give_up(self, job: Job, run: OpenRun, *, has_row: bool) -> None:
+        self.gone[run.key.run_id] = run

@@ -1,0 +1,114 @@
+"""Applies ``concurrencyPolicy`` to a durable run that a job's former owner still lists, where there is no claim log."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from types import MappingProxyType
+from typing import Final
+
+from anyio.abc import TaskGroup
+
+from cronstable.config.current import Current
+from cronstable.election.manager import ClusterManager
+from cronstable.engine.journal.journal import Journal
+from cronstable.engine.recovery.listed_runs import ListedRuns
+from cronstable.engine.runs.runner_factories import RunnerFactories
+from cronstable.engine.state import slots
+from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.run_lists import DEAD_AFTER, REFRESH_INTERVAL, RunLists
+from cronstable.model.attempt import Attempt, Cause
+from cronstable.model.clock import Clock, EpochSeconds, Seconds, time_until_next_tick
+from cronstable.model.decision import Decision, Reason, Verdict
+from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, Job
+from cronstable.model.open_run import OpenRun
+from cronstable.system.shared_read import SharedRead
+
+REPLACE_WAIT: Final[Seconds] = 3 * DEAD_AFTER
+"""How long a ``Replace`` job waits for the takeover. After that, the run's daemon is evidently alive."""
+
+
+class ListedOverlap:
+    """Implements the dispatcher's ``RemoteOverlap``: reads the run lists before a scheduled start."""
+
+    def __init__(
+        self,
+        *,
+        tasks: TaskGroup,
+        current: Current,
+        state: StateClient,
+        cluster: ClusterManager,
+        lists: RunLists,
+        listed: ListedRuns,
+        runners: RunnerFactories,
+        journal: Journal,
+        clock: Clock,
+    ) -> None:
+        self._tasks = tasks
+        self._current = current
+        self._state = state
+        self._cluster = cluster
+        self._lists = lists
+        self._listed = listed
+        self._runners = runners
+        self._journal = journal
+        self._clock = clock
+        self._elsewhere = SharedRead(self._read_scheduled_runs)
+        self._waiting: set[str] = set()  # job names
+
+    def postpone(self, attempt: Attempt, launch: Callable[[], object]) -> bool:
+        job, at = attempt.job, attempt.scheduled_at
+        if at is None or attempt.cause is not Cause.DUE or not self._may_run_elsewhere(job):
+            return False
+        self._tasks.start_soon(self._start_or_skip, job, at, launch)
+        return True
+
+    def _may_run_elsewhere(self, job: Job) -> bool:
+        """Return True if another node may list a run of the job that this one must not overlap."""
+        return (
+            self._runners.is_durable(job)
+            and job.options.concurrency_policy is not ConcurrencyPolicy.ALLOW
+            and job.options.cluster_policy is not ClusterPolicy.EVERY_NODE
+            and self._state.shared
+            and self._cluster.elects
+        )
+
+    async def _read_scheduled_runs(self) -> dict[str, OpenRun] | None:
+        if (lists := await self._lists.read_others()) is None:
+            return None
+        runs = (run for stored in lists for run in stored.runs)
+        scheduled = (run for run in runs if run.key.scheduled_at is not None and not run.claimed)
+        return {run.key.job: run for run in scheduled if not self._listed.has_moved(run)}
+
+    async def _start_or_skip(self, job: Job, at: EpochSeconds, start: Callable[[], object]) -> None:
+        if job.name in self._waiting:
+            is_queue = job.options.concurrency_policy is ConcurrencyPolicy.QUEUE
+            self._journal.record(job, at, Decision(Verdict.SKIP, Reason.QUEUE_FULL if is_queue else Reason.COALESCED))
+            return
+        self._waiting.add(job.name)
+        refusal = await self._wait(job, at)
+        self._waiting.remove(job.name)
+        if refusal is None and self._current.stopping:
+            refusal = Decision(Verdict.SKIP, Reason.STOPPING)
+        if refusal is None:
+            start()
+        else:
+            self._journal.record(job, at, refusal)
+
+    async def _wait(self, job: Job, at: EpochSeconds) -> Decision | None:
+        """Wait until no other daemon lists a run of the job. Return the decision to skip the occurrence instead."""
+        policy, end = job.options.concurrency_policy, self._clock.now().boot + REPLACE_WAIT
+        while (runs := await self._elsewhere.get()) and (run := runs.get(job.name)) is not None:
+            self._lists.scan_wanted = True
+            is_overdue = policy is ConcurrencyPolicy.REPLACE and self._clock.now().boot >= end
+            if is_overdue and slots.is_shared(job):
+                return None  # The slot asks the other daemon to end its run.
+            if is_overdue or policy is ConcurrencyPolicy.FORBID:
+                detail = f"run {run.key.run_id} of {run.node} is not known to have ended"
+                return Decision(Verdict.SKIP, Reason.CONCURRENCY_FORBID, MappingProxyType({"detail": detail}))
+            queued = Decision(Verdict.DEFER, Reason.QUEUED, MappingProxyType({"behind": run.key.run_id}))
+            if self._journal.decisions.get(job.name, at) is None:
+                self._journal.record(job, at, queued)
+            await self._clock.sleep(time_until_next_tick(REFRESH_INTERVAL, self._clock.now()))
+        if runs is None and self._state.fail_closed:
+            return Decision(Verdict.SKIP, Reason.STORE_UNAVAILABLE, MappingProxyType({"key": "concurrencyPolicy"}))
+        return None

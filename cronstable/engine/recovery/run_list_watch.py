@@ -1,0 +1,207 @@
+"""Finds the run lists of dead daemons, has their runs resolved, and starts the reruns that no claim log covers."""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+import anyio
+from anyio.abc import TaskGroup
+
+from cronstable.config.current import Current
+from cronstable.election.manager import ClusterManager
+from cronstable.engine.dispatcher import Dispatcher
+from cronstable.engine.gate.gate import Gate
+from cronstable.engine.journal.active import ActiveRuns
+from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.recovery.interruptions import Interruptions, needs_rerun
+from cronstable.engine.recovery.listed_runs import ListedRuns
+from cronstable.engine.recovery.once import OncePerCluster
+from cronstable.engine.state.client import MAX_RETRY_DELAY, StateClient
+from cronstable.engine.state.run_lists import DEAD_AFTER, REFRESH_INTERVAL, RunLists, StoredList
+from cronstable.model.attempt import Attempt, Cause
+from cronstable.model.clock import Clock, Seconds, time_until_next_tick
+from cronstable.model.cluster_view import SPREAD
+from cronstable.model.decision import SILENT_SKIPS, Reason, Verdict
+from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, Job
+from cronstable.model.open_run import Fate, OpenRun
+from cronstable.model.runs import LiveRun, RunKey
+
+VIEW_INTERVAL: Final[Seconds] = 5.0
+"""How often the cluster view, which is in memory, is checked for changes."""
+RESCAN_AFTER: Final[Seconds] = 30.0
+"""The shortest time between two scans that are caused by this node's own runs."""
+
+
+class RunListWatch(RunObserver):
+    """Reads the run lists at startup, when the cluster changes and when this node starts runs.
+
+    The leader then polls until the runs that it found have ended. ``ListedRuns`` handles the durable runs.
+    """
+
+    def __init__(
+        self,
+        *,
+        tasks: TaskGroup,
+        current: Current,
+        state: StateClient,
+        cluster: ClusterManager,
+        lists: RunLists,
+        listed: ListedRuns,
+        interruptions: Interruptions,
+        once: OncePerCluster,
+        gate: Gate,
+        dispatcher: Dispatcher,
+        active: ActiveRuns,
+        clock: Clock,
+        log: logging.Logger,
+    ) -> None:
+        self._tasks = tasks
+        self._current = current
+        self._state = state
+        self._cluster = cluster
+        self._lists = lists
+        self._listed = listed
+        self._interruptions = interruptions
+        self._once = once
+        self._gate = gate
+        self._dispatcher = dispatcher
+        self._active = active
+        self._clock = clock
+        self._log = log
+        self._wake = anyio.Event()
+        self._situation: object = None
+        self._has_searched = False  # for surviving processes that are in no list
+        self._scanned_at = -math.inf
+        self._failed_at = -math.inf
+        self._watched: set[str] = set()  # run ids, and keys of duties
+        self._seen_at: dict[tuple[str, str], float] = {}  # by name and version of a list
+
+    def wake(self) -> None:
+        """Check the cluster view now."""
+        self._wake.set()
+
+    def on_left(self, job: Job, key: RunKey) -> None:
+        if key.run_id in self._listed.gone:
+            self.wake()
+
+    def on_slot_taken(self, job: Job, holder: str) -> None:
+        """Resolve the job's runs on the node ``holder`` at once. An expired slot shows that its daemon is gone."""
+        self._tasks.start_soon(self._resolve_runs_of, job, holder)
+
+    async def _resolve_runs_of(self, job: Job, holder: str) -> None:
+        for stored in await self._lists.read_others() or ():
+            for run in stored.runs:
+                if run.key.job == job.name and self._lists.was_left_by(run, holder):
+                    await self._interruptions.resolve(run)
+
+    def on_started(self, job: Job, run: LiveRun) -> None:
+        # A lease does not show the death of a follower, which may have been running the same job.
+        if self._state.shared and self._clock.now().boot >= self._scanned_at + RESCAN_AFTER:
+            self._lists.scan_wanted = True
+
+    async def restore(self) -> None:
+        """Resolve the runs of this node's earlier daemons, so that survivors are known before the first start."""
+        lists = await self._lists.read_others() or []
+        inherited = [stored for stored in lists if stored.is_inherited]
+        durable = await self._offer_orphans(lists, inherited)
+        for stored in inherited:
+            for run in filter(self._lists.is_inherited, stored.runs):
+                if run.key.run_id not in durable:
+                    await self._interruptions.resolve(run)
+        self._has_searched = self._state.is_open and await self._interruptions.adopt_unlisted()
+
+    async def _offer_orphans(self, lists: Sequence[StoredList], dead: Sequence[StoredList]) -> Mapping[str, bool]:
+        orphans, followed, names = list[OpenRun](), list[OpenRun](), {stored.name for stored in dead}
+        for stored in lists:
+            for run in stored.runs:
+                (orphans if run.left or stored.name in names else followed).append(run)
+        return await self._listed.take_over(orphans, followed)
+
+    async def run(self) -> None:
+        """Watch until cancelled."""
+        while True:
+            generation = await self._state.wait_open()
+            self._wake = anyio.Event()
+            try:
+                await self._step(generation)
+            except Exception:  # noqa: BLE001 - the view comes from a plugin
+                self._log.exception("state: the check for interrupted runs failed")
+                await self._clock.sleep(RESCAN_AFTER)
+            idle = time_until_next_tick(VIEW_INTERVAL, self._clock.now())
+            with anyio.move_on_after(REFRESH_INTERVAL if self._watched else idle):
+                await self._wake.wait()
+
+    async def _step(self, generation: int) -> None:
+        view = self._cluster.view()
+        leads = view is None or not view.elect_leader or view.is_leader or view.distribution == SPREAD
+        leads = leads or not self._state.shared
+        members = (view.owners, [peer.status for peer in view.peers]) if view is not None and leads else None
+        situation = (generation, view is not None and view.is_leader, members)
+        is_new = situation != self._situation or (leads and self._lists.scan_wanted)
+        if self._has_searched and not (is_new or self._watched or self._listed.gone):
+            return
+        asked_at = self._clock.now().boot
+        lists = await self._lists.read_others()
+        now = self._clock.now().boot
+        if lists is None or (self._watched and now > self._scanned_at + DEAD_AFTER):
+            self._failed_at = now
+        if lists is None:
+            return
+        self._situation, self._lists.scan_wanted = situation, False
+        self._seen_at = {(s.name, s.version): self._seen_at.get((s.name, s.version), now) for s in lists}
+        dead = [stored for stored in lists if self._is_dead(stored, asked_at)]
+        alive = {run.key.run_id for stored in lists if stored not in dead for run in stored.runs}
+        owed = {key for stored in lists if stored not in dead for key in stored.duties}
+        self._watched = set() if not leads else (alive if is_new else self._watched & alive) | owed
+        durable = await self._offer_orphans(lists, dead)
+        self._watched.update(run_id for run_id, is_done in durable.items() if not is_done)
+        for run_id, run in tuple(self._listed.gone.items()):
+            if await self._settle(run) or run_id not in self._watched:
+                del self._listed.gone[run_id]
+        for stored in dead:
+            self._interruptions.inherit(stored)
+            # A run that is also in a live list has been adopted.
+            runs = {run.key.run_id: run for run in stored.runs}
+            done = [durable[i] if i in durable else i in alive or await self._settle(run) for i, run in runs.items()]
+            if all(done) and await self._lists.write():
+                await self._state.flush()
+                await self._state.delete(stored.name, stored.version)
+        self._has_searched = self._has_searched or await self._interruptions.adopt_unlisted()
+        self._scanned_at = self._clock.now().boot
+
+    def _is_dead(self, stored: StoredList, now: float) -> bool:
+        if stored.is_inherited:
+            return True
+        # After an outage, the other daemon needs time to reopen the store.
+        return now >= max(self._seen_at[stored.name, stored.version], self._failed_at + MAX_RETRY_DELAY) + DEAD_AFTER
+
+    async def _settle(self, run: OpenRun) -> bool:
+        """Resolve a run and start its rerun. Return False if something is left for later or for another node."""
+        fate = await self._interruptions.resolve(run)
+        job = self._current.jobs.get(run.key.job)
+        if fate is not None:
+            if fate is not Fate.INTERRUPTED or job is None or run.claimed or not needs_rerun(job, run):
+                return True
+            is_foreign = job.options.cluster_policy is ClusterPolicy.EVERY_NODE and run.node != self._current.node
+            decision = self._gate.check_ownership(job)
+            if (is_foreign and self._state.shared) or decision.reason in SILENT_SKIPS:
+                return False
+            if decision.reason is Reason.PAUSED or (decision.verdict is Verdict.RUN and await self._rerun(job, run)):
+                return True
+        self._watched.add(run.key.run_id)
+        return False
+
+    async def _rerun(self, job: Job, run: OpenRun) -> bool:
+        """Start the next attempt unless another node has. Return False if that has to wait."""
+        if job.options.concurrency_policy is not ConcurrencyPolicy.ALLOW and self._active.is_active(job.name):
+            return False
+        is_first = await self._once.win(f"{run.key.run_id}/rerun")
+        if is_first:
+            key = run.key
+            self._dispatcher.start(
+                Attempt(job, Cause.RERUN, key.scheduled_at, key.attempt + 1, requested_for=key.requested_for)
+            )
+        return is_first is not None

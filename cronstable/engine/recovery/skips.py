@@ -1,0 +1,96 @@
+"""Stores the rows of skips that an earlier leader put into the claim log, and not into the history."""
+
+from __future__ import annotations
+
+import logging
+from collections import defaultdict
+from typing import Final
+
+from anyio.abc import TaskGroup
+
+from cronstable.config.current import Current
+from cronstable.engine.claims.rules.types import Ledger, LoggedDecision, OccurrenceState
+from cronstable.engine.journal.journal import Journal
+from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.history import RunHistory
+from cronstable.model.clock import Clock, EpochSeconds, Seconds
+from cronstable.model.decision import SILENT_SKIPS, Reason
+from cronstable.model.open_run import OpenRun
+from cronstable.model.runs import Outcome, RunKey, RunRecord
+
+CHECKED_SECONDS: Final = 30
+"""How far back from the log's last decision skips are checked. An older row is stored, or a duty stands for it."""
+DELAY: Final[Seconds] = 3.0
+"""How long a former leader that is alive has to store its rows, and the pause after the store has not answered."""
+_WITHOUT_ROW: Final = frozenset({Reason.STARTED_UNCLAIMED, *SILENT_SKIPS})
+
+
+class LoggedSkips:
+    """Compares the last skips of the log with the shared history at the start of each term."""
+
+    def __init__(
+        self,
+        *,
+        tasks: TaskGroup,
+        current: Current,
+        state: StateClient,
+        history: RunHistory,
+        journal: Journal,
+        clock: Clock,
+        log: logging.Logger,
+    ) -> None:
+        self._tasks = tasks
+        self._current = current
+        self._state = state
+        self._history = history
+        self._journal = journal
+        self._clock = clock
+        self._log = log
+        self._unchecked: dict[str, dict[EpochSeconds, LoggedDecision]] = defaultdict(dict)
+
+    def check(self, ledger: Ledger) -> None:
+        """Check the skips in a ledger to which this term has added no decision yet."""
+        if not self._state.configured:
+            return
+        was_idle = not self._unchecked
+        last = max(
+            (each for jobs in ledger.decisions.values() for each in jobs.values()), key=_get_number, default=None
+        )
+        for at, jobs in ledger.decisions.items():
+            for job, decision in jobs.items():
+                is_recent = last is not None and abs(last.at - decision.at) <= CHECKED_SECONDS
+                if is_recent and decision.state is OccurrenceState.SKIPPED and decision.reason not in _WITHOUT_ROW:
+                    self._unchecked[job][at] = decision
+        if was_idle and self._unchecked:
+            self._tasks.start_soon(self._check_all)
+
+    async def _check_all(self) -> None:
+        while self._unchecked:
+            await self._clock.sleep(DELAY)
+            await self._state.wait_open()
+            for job in tuple(self._unchecked):
+                if not self._state.shared or job not in self._current.jobs or await self._check_job(job):
+                    del self._unchecked[job]
+
+    async def _check_job(self, job: str) -> bool:
+        skips = self._unchecked[job]
+        stored = await self._history.read_since(OpenRun(RunKey("", job, min(skips)), None, None))
+        if stored is None:
+            return False
+        rows = (*stored, *self._journal.recent.get_history().get(job, ()))
+        spans = {(row.key.scheduled_at, row.skipped_until) for row in rows}
+        gaps = [(first, last) for first, last in spans if first is not None and last is not None]
+        # A full stream may have been trimmed.
+        is_full = self._state.policy is not None and len(stored) >= (self._state.policy.max_runs_per_job or 1 << 30)
+        kept_since = min(row.finished_at for row in stored) if is_full else 0.0
+        for at, decision in sorted(skips.items()):
+            if decision.at < kept_since or (at, None) in spans or any(first <= at <= last for first, last in gaps):
+                continue
+            self._log.info("job %s: skipped (%s) by an earlier leader, which left no row", job, decision.reason)
+            key, decided_at = RunKey("", job, at), float(decision.at)
+            self._journal.add_row(RunRecord(key, Outcome.SKIPPED, None, None, decided_at, None, None, decision.reason))
+        return True
+
+
+def _get_number(decision: LoggedDecision) -> int:
+    return decision.number

@@ -1,0 +1,151 @@
+"""Adopts the local processes that have outlived an earlier daemon of this node."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+import anyio
+from msgspec.structs import replace
+
+from cronstable.config.current import Current
+from cronstable.engine.journal.capture import LineSink
+from cronstable.engine.journal.request import RunRequest
+from cronstable.engine.runs.launcher import Adoption, Launcher, RunLeft
+from cronstable.engine.runs.lease_guard import LeaseGuard
+from cronstable.engine.runs.process_group import GroupRunner
+from cronstable.engine.runs.supervisor import RunSupervisor
+from cronstable.engine.state.run_lists import RunLists
+from cronstable.model.clock import Clock, Seconds
+from cronstable.model.job import Job
+from cronstable.model.open_run import OpenRun
+from cronstable.model.runs import LiveRun, Outcome, RunRecord
+from cronstable.plugin.contract.runner import RunEnd, StartRefused, StartRequest, WriteOutput
+from cronstable.plugin.contract.system import Threads
+from cronstable.process.process_table import Orphan, ProcessTable, is_alive
+
+POLL_INTERVAL: Final[Seconds] = 1.0
+"""How often an adopted process, which is not our child, is polled."""
+KILL_POLL_INTERVAL: Final[Seconds] = 0.1
+SEARCH_TIMEOUT: Final[Seconds] = 2.0
+LOST = "the daemon that started it died before it ended; how it ended is not known"
+
+
+class _PolledGroup:
+    """A process group that is known only through the process table. ``process`` is the pid and start token."""
+
+    def __init__(self, table: ProcessTable, process: tuple[int, str], clock: Clock) -> None:
+        self.pid = process[0]
+        self._table = table
+        self._process = process
+        self._clock = clock
+        self._is_ending = False
+        self.was_signalled = False
+
+    async def wait(self) -> int | None:
+        while is_alive(self._table, self._process):
+            await self._clock.sleep(KILL_POLL_INTERVAL if self._is_ending else POLL_INTERVAL)
+        return None
+
+    def signal_group(self, signum: int) -> None:
+        if self.is_group_alive():
+            self._is_ending = self.was_signalled = True
+            self._table.signal_group(self.pid, signum)
+
+    def is_group_alive(self) -> bool:
+        # Without its leader, the group is ours only if it was polled often and never seen empty. Its id may be reused.
+        self._is_ending = self._is_ending and self._table.is_group_alive(self.pid)
+        return self._is_ending or is_alive(self._table, self._process)
+
+
+class _SurvivorRunner(GroupRunner):
+    """A ``Runner`` for a process that has already started. Cancelling ``follow`` leaves the process running."""
+
+    def __init__(self, job: Job, group: _PolledGroup, clock: Clock, log: logging.Logger) -> None:
+        super().__init__(job, clock, log)
+        self._group = group
+
+    async def start(self, request: StartRequest) -> str:
+        raise StartRefused("an earlier daemon has started this run")
+
+    async def follow(self, handle: str, write: WriteOutput) -> RunEnd:
+        await self._wait(self._group)
+        return RunEnd(1, LOST)
+
+
+class Survivors:
+    """Finds and adopts surviving processes. Only a parent learns an exit code, so their runs have no result."""
+
+    def __init__(
+        self,
+        *,
+        current: Current,
+        launcher: Launcher,
+        guard: LeaseGuard,
+        lists: RunLists,
+        table: ProcessTable,
+        sink: LineSink,
+        threads: Threads,
+        clock: Clock,
+        log: logging.Logger,
+    ) -> None:
+        self._current = current
+        self._launcher = launcher
+        self._guard = guard
+        self._lists = lists
+        self._table = table
+        self._sink = sink
+        self._threads = threads
+        self._clock = clock
+        self._log = log
+        self._orphans: Mapping[str, Orphan] = {}
+        self._following: dict[str, anyio.CancelScope] = {}
+
+    async def search(self) -> Mapping[str, Orphan]:
+        """Search the process table for this node's runs that have lost their daemon, and return them by run id."""
+        with suppress(TimeoutError):
+            search = partial(self._table.find_orphans, self._current.node)
+            self._orphans = await self._threads.run(search, timeout=SEARCH_TIMEOUT, lane="spawn")
+        return self._orphans
+
+    def adopt(self, job: Job, run: OpenRun) -> OpenRun | None:
+        """Adopt a run of an earlier daemon of this node and return it, or return None if its process is gone."""
+        run_id, orphan = run.key.run_id, self._orphans.get(run.key.run_id)
+        found = None if orphan is None else orphan.process
+        process = run.process if self._lists.is_inherited(run) else found
+        if process is None or not is_alive(self._table, process):
+            return None
+        live = LiveRun(run.key, process[0], self._clock.now().wall if run.started_at is None else run.started_at)
+        if not self._current.stopping:
+            self._log.warning(
+                "job %s: run %s outlived its daemon and is still running (pid %d)", job.name, run_id, live.pid
+            )
+            self._following[run_id] = anyio.CancelScope()
+            request = RunRequest(run.key, job)
+            follow = partial(self._follow, request, process, live.started_at, run.node)
+            self._launcher.adopt(Adoption(request, live, follow, has_result=False))
+        return replace(run, process=process, started_at=live.started_at)
+
+    def leave_all(self) -> None:
+        """Leave the runs to the next daemon, except those that ``onLeaseLost`` ends when this one stops."""
+        for run_id, scope in self._following.items():
+            if not self._guard.must_end_before_release(run_id):
+                scope.cancel()
+
+    async def _follow(
+        self, request: RunRequest, process: tuple[int, str], started_at: float, node: str | None
+    ) -> RunRecord:
+        clock, run_id, limit = self._clock, request.key.run_id, request.job.options.execution_timeout
+        group = _PolledGroup(self._table, process, clock)
+        runner = _SurvivorRunner(request.job, group, clock, self._log)
+        supervisor = RunSupervisor(runner, request, clock=clock, sink=self._sink, log=self._log)
+        with self._following[run_id] as scope:
+            await supervisor.follow("", None if limit is None else started_at + limit - clock.now().wall)
+        del self._following[run_id]
+        if scope.cancelled_caught:
+            raise RunLeft
+        outcome = Outcome.CANCELLED if group.was_signalled else Outcome.UNKNOWN
+        return RunRecord(request.key, outcome, None, started_at, clock.now().wall, None, LOST, node=node)

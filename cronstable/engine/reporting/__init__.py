@@ -1,0 +1,1 @@
+"""Reports, alerts, metrics and SLA checks. See docs/design/results.md."""

@@ -1,0 +1,222 @@
+"""Implements ``alert``: one message when a job starts failing, reminders, and one message when it recovers.
+
+A node stores a message before it sends it, so that no other node sends it too. It then stores each delivery, so that a
+message which was lost with its node or refused by its receiver is sent again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from itertools import count
+from typing import Final
+
+import anyio
+from anyio.abc import TaskGroup
+
+from cronstable.config.current import Current
+from cronstable.engine.gate.gate import Gate
+from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.journal.recent_runs import RecentRuns
+from cronstable.engine.reporting.incidents import PREFIX, Change, Incidents
+from cronstable.engine.reporting.reports import Reports
+from cronstable.engine.reporting.rules.alerts import (
+    AlertPolicy,
+    Incident,
+    add_failure,
+    add_missed,
+    add_success,
+    confirm,
+    parse_policy,
+    send_if_due,
+)
+from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.rules.records import decode_run, encode_run, make_stream_name
+from cronstable.model.clock import Seconds, time_until_next_tick
+from cronstable.model.hooks import Alert
+from cronstable.model.job import ClusterPolicy, Job
+from cronstable.model.output import shorten_output
+from cronstable.model.runs import Outcome, RunRecord
+from cronstable.plugin.contract.host import Host
+from cronstable.plugin.contract.notifier import Report
+from cronstable.system.delivery_queue import DeliveryQueue
+
+CHECK_INTERVAL: Final[Seconds] = 60.0
+"""How often a node looks for due reminders and for the incidents of other nodes."""
+CHECKS_PER_READ: Final = 5
+"""Every so many checks, a node reads all incidents again, because other nodes change them too."""
+UPDATE_TIMEOUT: Final[Seconds] = 120.0
+QUEUE_LIMIT: Final = 50_000
+"""The most updates that wait for the store. One outage can fail every job, with a few updates each."""
+SEARCHED_ROWS: Final = (20, 1000)
+"""How many history rows are searched for the last success, first and at most."""
+
+
+class Alerts(RunObserver):
+    """Turns the results of runs into alerts. The updates of one job are applied in order, in the background."""
+
+    def __init__(
+        self,
+        *,
+        tasks: TaskGroup,
+        current: Current,
+        recent: RecentRuns,
+        host: Host,
+        state: StateClient,
+        gate: Gate,
+        reports: Reports,
+    ) -> None:
+        self._queue = DeliveryQueue("alert", tasks=tasks, log=host.log, deadline=UPDATE_TIMEOUT, limit=QUEUE_LIMIT)
+        self._incidents = Incidents(state=state, clock=host.clock)
+        self._host = host
+        self._state = state
+        self._gate = gate
+        self._reports = reports
+        self._current = current
+        self._recent = recent
+
+    async def finish(self) -> None:
+        """Wait briefly for queued updates at shutdown."""
+        await self._queue.finish()
+
+    async def is_kept(self, job: Job) -> bool:
+        """Wait for the job's queued updates. Return True if its alert would now survive the loss of this daemon."""
+        name, done = self._name_incident(job), anyio.Event()
+        if name in self._incidents.unsaved and self._state.is_open:
+            self._submit(name, _if_present(lambda incident: incident))
+
+        async def mark() -> None:
+            done.set()
+
+        self._queue.submit(name, mark)
+        with anyio.move_on_after(UPDATE_TIMEOUT):
+            await done.wait()
+        if not done.is_set() or (self._state.configured and name in self._incidents.unsaved):
+            return False
+        return self._state.shared or name not in self._incidents.known or not self._incidents.known[name].undelivered
+
+    def on_report(self, report: Report) -> None:
+        """Count the success or failure that a report is about."""
+        job, event = self._gate.jobs.get(report.job.name, report.job), report.event
+        policy = _find_policy(job)
+        if policy is None or event == "onLate":
+            return
+        last = None if _is_per_node(job) else self._recent.get_last_runs().get(job.name)
+        good = last.run.finished_at if last is not None and last.run.outcome is Outcome.SUCCESS else 0.0
+        if event == "onPermanentFailure" and report.record.finished_at < good <= self._now():
+            # The end of an old retry sequence can become known after a later run has succeeded.
+            return
+        record = shorten_output(report.record)
+        row = encode_run(record, self._current.node)
+
+        async def change(incident: Incident | None) -> Incident | None:
+            if event == "onSuccess":
+                return incident and add_success(incident, row, policy, self._now())
+            incident = await self._open(job, incident, record.finished_at)
+            return add_failure(incident, row, policy, self._now(), final=event == "onPermanentFailure")
+
+        self._submit(self._name_incident(job), change, record, job)
+
+    def on_missed(self, job: Job, record: RunRecord) -> None:
+        """Count missed runs as failures, if the job has ``alert.onMissed``."""
+        policy = _find_policy(job)
+        if policy is None or not policy.on_missed or not (new := self._recent.count_new(record)):
+            return
+        row = encode_run(record, self._current.node)
+
+        async def change(incident: Incident | None) -> Incident | None:
+            incident = await self._open(job, incident, record.key.scheduled_at or record.finished_at)
+            return add_missed(incident, record, row, new, policy, self._now())
+
+        self._submit(self._name_incident(job), change, record, job)
+
+    async def _open(self, job: Job, incident: Incident | None, since: float) -> Incident:
+        """Return the job's open incident, or a new one."""
+        if incident is not None and incident.kind != "recovered":
+            return incident
+        return Incident(job.name, {}, since, self._now(), await self._find_last_success(job, since))
+
+    async def run(self) -> None:
+        """Send reminders and resend undelivered messages, until cancelled."""
+        jobs: Mapping[str, Job] = {}
+        wanted = False
+        for check in count():
+            await self._host.clock.sleep(time_until_next_tick(CHECK_INTERVAL, self._host.clock.now()))
+            if jobs is not self._gate.jobs:
+                jobs = self._gate.jobs
+                wanted = any(job.options.has_alert for job in jobs.values())
+            if wanted or self._incidents.known:
+                names = await self._incidents.list_outdated()
+                for name, known in self._incidents.known.items():
+                    if check % CHECKS_PER_READ == 0 or self._review(name, known) != known:
+                        names.add(name)
+                for name in sorted(names):
+                    self._submit(name, _if_present(partial(self._review, name)))
+                await self._queue.finish(UPDATE_TIMEOUT)
+
+    def _review(self, name: str, incident: Incident) -> Incident | None:
+        """Apply the passage of time. Return None for an incident that no node has touched within the grace period."""
+        job = self._gate.jobs.get(incident.job)
+        policy = _find_policy(job)
+        if job is None or policy is None:
+            grace = self._state.policy.gc_grace if self._state.policy is not None else 0.0
+            return None if grace is not None and abs(self._now() - incident.changed_at) > grace else incident
+        runs_here = name == self._name_incident(job) and self._gate.may_start(job)
+        return send_if_due(incident, policy, self._now()) if runs_here else incident
+
+    def _submit(self, name: str, change: Change, record: RunRecord | None = None, job: Job | None = None) -> None:
+        async def update() -> None:
+            before, after = await self._incidents.update(name, change)
+            if after is not None and after.messages and (before is None or before.transmission != after.transmission):
+                # A reload may have removed the job while it ran.
+                self._send(name, after, record or decode_run(after.job, after.run), self._gate.jobs.get(after.job, job))
+
+        self._queue.submit(name, update)
+
+    def _send(self, name: str, incident: Incident, record: RunRecord | None, job: Job | None) -> None:
+        policy = _find_policy(job)
+        if job is None or policy is None or record is None or incident.kind is None:
+            return
+        self._host.log.info("job %s: alert: %s (failures in a row: %d)", job.name, incident.kind, incident.streak)
+        alert = Alert(incident.kind, incident.streak, incident.since, incident.last_success_at)
+        self._reports.send_alert(
+            Report("onSuccess" if alert.kind == "recovered" else "onFailure", job, record, alert=alert),
+            {reporter: policy.reporters.get(reporter) for reporter in incident.undelivered},
+            lambda reporter: self._submit(name, _if_present(lambda latest: confirm(latest, incident, reporter))),
+        )
+
+    async def _find_last_success(self, job: Job, before: float) -> float | None:
+        for limit in SEARCHED_ROWS:
+            rows = await self._host.runs(job.name, limit)
+            for row in rows:
+                counts = not _is_per_node(job) or row.node in (None, self._current.node)
+                if counts and row.outcome is Outcome.SUCCESS and row.finished_at <= before:
+                    return row.finished_at
+            if len(rows) < limit:
+                break
+        return None
+
+    def _name_incident(self, job: Job) -> str:
+        if _is_per_node(job):
+            return make_stream_name(f"{PREFIX}/node", self._current.node, job.name)
+        return make_stream_name(f"{PREFIX}/job", job.name)
+
+    def _now(self) -> float:
+        return self._host.clock.now().wall
+
+
+def _find_policy(job: Job | None) -> AlertPolicy | None:
+    return parse_policy(job.options.raw) if job is not None and job.options.has_alert else None
+
+
+def _is_per_node(job: Job) -> bool:
+    return job.options.cluster_policy is ClusterPolicy.EVERY_NODE
+
+
+def _if_present(rule: Callable[[Incident], Incident | None]) -> Change:
+    """Return a change that applies ``rule`` if the incident exists."""
+
+    async def change(incident: Incident | None) -> Incident | None:
+        return incident and rule(incident)
+
+    return change

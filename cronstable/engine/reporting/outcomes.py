@@ -1,0 +1,329 @@
+"""Turns the outcomes of runs into the events of their jobs, and sees that each failure is told.
+
+See docs/design/results.md.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import deque
+from collections.abc import Collection, Mapping, Sequence
+from typing import Final
+
+import anyio
+from anyio.abc import TaskGroup
+
+from cronstable.config.current import Current
+from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.rules.metadata import DUTY
+from cronstable.engine.journal.observer import Observers, RunObserver
+from cronstable.engine.recovery.once import OncePerCluster, mark_told
+from cronstable.engine.reporting.alerts import Alerts
+from cronstable.engine.reporting.debts import Debts
+from cronstable.engine.reporting.reports import Reports
+from cronstable.engine.retry.retries import Retries
+from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.history import RunHistory
+from cronstable.engine.state.rules import duties
+from cronstable.engine.state.rules.duties import ALERT, REPORT, Recipient
+from cronstable.model.clock import Clock, Seconds
+from cronstable.model.hooks import FAILURE_EVENTS, JobEvent, is_ended_by_stop, select_hooks
+from cronstable.model.job import Job, Json
+from cronstable.model.runs import Outcome, RunRecord
+from cronstable.plugin.contract.notifier import Report
+from cronstable.system.shared_read import SharedRead
+
+MAX_DOUBT: Final[Seconds] = 25.0
+"""How long a node that may be cut off waits to learn whether its run was reported as interrupted."""
+READ_TIMEOUT: Final[Seconds] = 2.0
+"""How long an inherited report, or any report of a stopping daemon, waits for the state store."""
+FIRST_POLL: Final[Seconds] = 0.005
+MAX_POLL: Final[Seconds] = 0.25
+MAX_ALERT_POLL: Final[Seconds] = 2.0
+LOG_TIMEOUT: Final[Seconds] = 1.0
+"""How long the claim log has to record a delivery. After that, the state store records it."""
+ALERTS_OWED: Final = 20
+"""The most failures per job that are owed to its ``alert``. Older ones would only lengthen the streak."""
+NAMES_KEPT: Final = 10_000
+GIVEN_UP: Final = "given-up/"
+"""Precedes the id of another daemon's run whose retry ended here, while its open claim still asked for a report."""
+
+
+class Outcomes(RunObserver):
+    """Passes each event to ``on_report`` of the observers. It must hear of a run after ``Retries`` has."""
+
+    def __init__(
+        self,
+        *,
+        tasks: TaskGroup,
+        current: Current,
+        retries: Retries,
+        claims: LocalClaims,
+        state: StateClient,
+        history: RunHistory,
+        once: OncePerCluster,
+        debts: Debts,
+        reports: Reports,
+        alerts: Alerts,
+        observers: Observers,
+        clock: Clock,
+        log: logging.Logger,
+    ) -> None:
+        self._tasks = tasks
+        self._current = current
+        self._retries = retries
+        self._claims = claims
+        self._state = state
+        self._history = history
+        self._once = once
+        self._once_keys = SharedRead(once.read_keys)
+        self._debts = debts
+        self._reports = reports
+        self._alerts = alerts
+        self._observers = observers
+        self._clock = clock
+        self._log = log
+        self._turns: dict[str, anyio.Event] = {}  # by job: set when its latest delayed events are published
+        self._uncounted: dict[str, deque[RunRecord]] = {}  # by job: failures that its alert may not have kept
+        self._taken: dict[str, None] = {}  # ids of other daemons' runs that are reported here
+        self._told: set[tuple[str, str]] = set()  # run id and row name of deliveries that the log may not have
+        self._is_marking = False
+
+    # -- events -------------------------------------------------------------------------------------------------------
+
+    def on_finished(self, job: Job, record: RunRecord) -> None:
+        is_stopped = is_ended_by_stop(job, record, stopping=self._current.stopping)
+        events = select_hooks(record.outcome, will_retry=self._will_retry(job, record), stopping=is_stopped)
+        self._publish(job, record, events, has_just_ended=True)
+
+    def on_interrupted(self, job: Job, record: RunRecord, will_rerun: bool) -> None:
+        if self._take(record.key.run_id):
+            self._publish(job, record, select_hooks(record.outcome, will_retry=will_rerun))
+
+    def on_untold(self, job: Job, record: RunRecord) -> None:
+        if self._take(record.key.run_id):
+            self._log.info(
+                "job %s: run %s failed on %s, which may not have said so", job.name, record.key.run_id, record.node
+            )
+            is_final = not (self._will_retry(job, record) or GIVEN_UP + record.key.run_id in self._taken)
+            self._publish(job, record, select_hooks(record.outcome, will_retry=not is_final))
+
+    def on_given_up(self, job: Job, record: RunRecord) -> None:
+        if not self._claims.runs.knows(record.key.run_id) and self._get_fence(record) is not None:
+            self._take(GIVEN_UP + record.key.run_id)
+        self._publish(job, record, ("onPermanentFailure",))
+
+    def _will_retry(self, job: Job, record: RunRecord) -> bool:
+        return self._retries.will_retry(job, record)
+
+    def _take(self, name: str) -> bool:
+        """Return True if this daemon has not taken on ``name`` before."""
+        is_new, self._taken[name] = name not in self._taken, None
+        if len(self._taken) > NAMES_KEPT:
+            del self._taken[next(iter(self._taken))]
+        return is_new
+
+    def _publish(
+        self, job: Job, record: RunRecord, events: Sequence[JobEvent], *, has_just_ended: bool = False
+    ) -> None:
+        reports = [Report(event, job, record, self._current.hostname) for event in events]
+        owed = {(report.event, name) for report in reports for name in self._list_recipients(report)}
+        is_in_doubt = False
+        if owed:
+            self._debts.add_reports(record, owed, has_just_ended=has_just_ended)
+            is_in_doubt = has_just_ended and self._claims.runs.knows(record.key.run_id) and self._may_be_shared
+        if is_in_doubt or (reports and job.name in self._turns):
+            turn, before = anyio.Event(), self._turns.get(job.name)
+            self._turns[job.name] = turn
+            doubt = (self._get_fence(record), self._clock.now().boot) if is_in_doubt else None
+            self._tasks.start_soon(self._publish_later, reports, owed, doubt, before, turn)
+        else:
+            self._notify(reports, owed)
+
+    def _list_recipients(self, report: Report) -> list[str]:
+        if report.event not in FAILURE_EVENTS:
+            return []
+        return [*self._reports.list_reporters(report), *([ALERT] if report.job.options.has_alert else ())]
+
+    def _notify(self, reports: Sequence[Report], owed: Collection[Recipient]) -> None:
+        for report in reports:
+            self._observers.notify(RunObserver.on_report, report)
+        if any(name == ALERT for _, name in owed):
+            self._follow_alert(reports[0].job, reports[0].record)
+
+    # -- a node that may be cut off -----------------------------------------------------------------------------------
+
+    @property
+    def _may_be_shared(self) -> bool:
+        return self._state.configured and (self._state.shared or self._state.info is None)
+
+    def _get_fence(self, record: RunRecord | None = None) -> int | None:
+        """Return the fence of the term that this node leads, if that term has the run's claim open."""
+        session = self._claims.open_session
+        if session is None or session.term is None:
+            return None
+        return session.term.fence if record is None or record.key.run_id in session.state.ledger.open else None
+
+    async def _publish_later(
+        self,
+        reports: Sequence[Report],
+        owed: set[Recipient],
+        doubt: tuple[int | None, float] | None,
+        before: anyio.Event | None,
+        turn: anyio.Event,
+    ) -> None:
+        job, record = reports[0].job, reports[0].record
+        is_told = doubt is not None and await self._is_told_as_interrupted(record, *doubt)
+        if before is not None:
+            await before.wait()
+        if is_told:
+            self._log.info("job %s: run %s was already reported as interrupted", job.name, record.key.run_id)
+            self._debts.pay(record, owed)
+        else:
+            self._notify(reports, owed)
+        turn.set()
+        if self._turns[job.name] is turn:
+            del self._turns[job.name]
+
+    async def _is_told_as_interrupted(self, record: RunRecord, fence: int | None, since: float) -> bool:
+        """Wait until no leader can take the run for interrupted any more. Return True if one has already."""
+        pause, deadline = FIRST_POLL, since + MAX_DOUBT
+        while (now := self._clock.now().boot) < deadline:
+            if self._current.stopping:
+                deadline = min(deadline, now + READ_TIMEOUT)
+            is_stored = self._debts.is_stored(record)
+            if fence is not None and fence == self._get_fence():
+                if is_stored or self._debts.is_handed_on(record):
+                    return False
+            elif is_stored and (keys := await self._read_once_keys()) is not None:
+                return record.key.run_id in keys
+            await self._clock.sleep(pause)
+            pause = min(2 * pause, MAX_POLL)
+        return False
+
+    async def _read_once_keys(self) -> Collection[str] | None:
+        with anyio.move_on_after(READ_TIMEOUT):
+            return await self._once_keys.get()
+        return None
+
+    # -- deliveries ---------------------------------------------------------------------------------------------------
+
+    def on_told(self, report: Report, reporter: str) -> None:
+        self._pay(report.record, [(report.event, reporter)])
+
+    def _pay(self, record: RunRecord, recipients: Collection[Recipient]) -> None:
+        if self._debts.pay(record, recipients) and self._claims.session is not None and self._state.shared:
+            self._told.add((record.key.run_id, duties.identify(record)))
+            if not self._is_marking:
+                self._is_marking = True
+                self._tasks.start_soon(self._mark_later)
+
+    async def _mark_later(self) -> None:
+        while told := set(self._told):
+            await self._clock.sleep(LOG_TIMEOUT)
+            await self._mark_unlogged(told & self._told)
+        self._is_marking = False
+
+    async def _mark_unlogged(self, told: set[tuple[str, str]]) -> None:
+        """Note in the state store the deliveries that the claim log has not taken, so that no leader repeats them."""
+        if (session := self._claims.session) is not None:
+            ledger, prefixes = session.state.ledger, tuple(f"{DUTY}{REPORT}{name}/" for _, name in told)
+            whole = (run for run, _ in told if run in self._taken or GIVEN_UP + run not in self._taken)
+            keys = [mark_told(run_id) for run_id in whole if run_id in ledger.open]
+            # Another daemon may still owe other reports of the same row.
+            logged = (key.removeprefix(DUTY) for key in ledger.memos if key.startswith(prefixes))
+            keys += filter(self._claims.runs.duties.has_finished, logged)
+            if keys:
+                await self._once.win_all(keys)
+        self._told -= told
+
+    def _follow_alert(self, job: Job, record: RunRecord) -> None:
+        """Owe a failure to the job's ``alert`` until the loss of this daemon would not lose the alert."""
+        if job.name not in self._uncounted:
+            self._tasks.start_soon(self._poll_alert, job)
+        waiting = self._uncounted.setdefault(job.name, deque())
+        waiting.append(record)
+        if len(waiting) > ALERTS_OWED:
+            self._pay_alert(waiting.popleft())
+
+    async def _poll_alert(self, job: Job) -> None:
+        pause = FIRST_POLL
+        while self._uncounted[job.name]:
+            if not await self._check_alert(job):
+                await self._clock.sleep(pause)
+                pause = min(2 * pause, MAX_ALERT_POLL)
+        del self._uncounted[job.name]
+
+    async def _check_alert(self, job: Job) -> bool:
+        waiting = self._uncounted.get(job.name, deque())
+        asked = [id(record) for record in waiting]
+        is_kept = await self._alerts.is_kept(job)
+        while is_kept and waiting and id(waiting[0]) in asked:
+            self._pay_alert(waiting.popleft())
+        return is_kept
+
+    def _pay_alert(self, record: RunRecord) -> None:
+        self._pay(record, [(event, ALERT) for event in FAILURE_EVENTS])
+
+    # -- reports of other daemons -------------------------------------------------------------------------------------
+
+    def on_inherited(self, key: str, duty: Mapping[str, Json]) -> None:
+        if key.startswith(REPORT) and (found := self._debts.inherit_reports(key, duty)) is not None:
+            record, recipients = found
+            self._take(record.key.run_id)
+            turn, before = anyio.Event(), self._turns.get(record.key.job)
+            self._turns[record.key.job] = turn
+            self._tasks.start_soon(self._send_inherited, key, record, recipients, before, turn)
+
+    async def _send_inherited(
+        self, key: str, record: RunRecord, recipients: set[Recipient], before: anyio.Event | None, turn: anyio.Event
+    ) -> None:
+        name, rows = record.key.job, None
+        keys = (await self._read_once_keys() if self._state.shared else None) or ()
+        is_told = key in keys or (record.key.run_id in keys and not record.interrupted)
+        if any(reporter == ALERT for _, reporter in recipients):
+            with anyio.move_on_after(READ_TIMEOUT):
+                rows = await self._history.read_latest(name)
+        if before is not None:
+            await before.wait()
+        job = self._current.jobs.get(name)
+        if job is None and not is_told:
+            self._log.warning("job %s: the failure of run %s is not reported: no such job", name, record.key.run_id)
+        sent = set() if job is None or is_told else self._resend(job, record, recipients, rows or ())
+        self._debts.pay(record, recipients - sent)
+        turn.set()
+        if self._turns[name] is turn:
+            del self._turns[name]
+
+    def _resend(
+        self, job: Job, record: RunRecord, recipients: set[Recipient], rows: Sequence[RunRecord]
+    ) -> set[Recipient]:
+        """Queue inherited reports for the ``recipients`` that the job still has, and return those."""
+        self._log.info("job %s: reporting the failure of run %s for %s", job.name, record.key.run_id, record.node)
+        sent: set[Recipient] = set()
+        for event in FAILURE_EVENTS:
+            report = Report(event, job, record, self._current.hostname)
+            names = [name for name in self._list_recipients(report) if (event, name) in recipients]
+            sent.update((event, name) for name in names)
+            self._reports.send_to(report, [name for name in names if name != ALERT])
+            if ALERT in names:
+                self._alerts.on_report(report)
+        if any(name == ALERT for _, name in sent):
+            last = next((row for row in reversed(rows) if row.outcome is not Outcome.SKIPPED), record)
+            if last.outcome is Outcome.SUCCESS and last.finished_at > record.finished_at:
+                # The job has recovered meanwhile, and its next run may be far away.
+                self._alerts.on_report(Report("onSuccess", job, last, self._current.hostname))
+            self._follow_alert(job, record)
+        return sent
+
+    # -- stopping -----------------------------------------------------------------------------------------------------
+
+    async def finish(self) -> None:
+        """Wait briefly for delayed events, stop owing what the alerts have kept, and note the deliveries."""
+        with anyio.move_on_after(2 * READ_TIMEOUT):
+            for turn in tuple(self._turns.values()):
+                await turn.wait()
+            for name in tuple(self._uncounted):
+                if (job := self._current.jobs.get(name)) is not None:
+                    await self._check_alert(job)
+            await self._mark_unlogged(set(self._told))

@@ -1,0 +1,484 @@
+"""Delivers reports about runs and leadership to notifiers, without delaying the scheduler.
+
+Each distinct reporter section is a *target* with its own bounded queue and task, so a hung endpoint delays no other.
+Messages from one job to one kind of notifier are delivered in order, even across targets. A failure report that
+the receiver did not take moves to the target's backlog, where it delays no other message.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import deque
+from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+
+import anyio
+from anyio.abc import TaskGroup
+from msgspec import Struct, field
+
+from cronstable.config.current import Current
+from cronstable.config.report_sections import ADDRESS_KEYS, parse_notifier_settings
+from cronstable.engine.journal.observer import Observers, RunObserver
+from cronstable.engine.reporting.rules.resending import KEEP_TRYING, LIMIT, Backlog
+from cronstable.engine.reporting.rules.undelivered import Route, Undelivered
+from cronstable.model.clock import Seconds
+from cronstable.model.events import LeaderChanged, QuorumChanged, UndeliveredReport
+from cronstable.model.hooks import FAILURE_EVENTS
+from cronstable.model.job import Job, Json
+from cronstable.model.output import fit_into_queue, shorten_output
+from cronstable.plugin.connection import redact_urls
+from cronstable.plugin.contract.host import Host
+from cronstable.plugin.contract.notifier import HasSendTimeout, LeaderChange, Message, Notifier, QuorumLoss, Report
+from cronstable.plugin.descriptors import NotifierBackend
+from cronstable.plugin.errors import InvalidSettings, NotDelivered
+from cronstable.plugin.manager import Provided
+from cronstable.plugin.secret import SecretSource
+from cronstable.system.event_bus import EventBus
+
+QUEUE_LIMIT: int = 1000
+"""The most messages that wait per target before the oldest is dropped. One outage can fail hundreds of jobs."""
+SEND_TIMEOUT: Seconds = 60.0
+"""The timeout of one send, for a notifier that declares no timeout of its own."""
+TIMEOUT_MARGIN: Seconds = 5.0
+"""The margin that is added to a notifier's own timeout."""
+CREATE_TIMEOUT: Seconds = 30.0
+ATTEMPTS: int = 3
+RETRY_DELAY: Seconds = 1.0
+"""The delay before the second try. The delay before the third is four times as long."""
+MAX_RETRY_DELAY: Seconds = 30.0
+"""The longest delay between tries, even if the receiver asks for more."""
+SHUTDOWN_GRACE: Seconds = 5.0
+"""How long a stopping daemon keeps delivering queued messages."""
+MAX_SHOWN_ERROR: int = 300
+"""The characters of a reporter's error that the API shows. The log has all of it."""
+
+MakeNotifier = Callable[[Provided[NotifierBackend], object, Host], Notifier]
+Chain = tuple[str, str]
+
+
+class Counts(Struct):
+    """One notifier's delivery counts since the daemon started. A ``dropped`` message was never tried."""
+
+    sent: int = 0
+    failed: int = 0
+    dropped: int = 0
+
+
+class _QueuedMessage(Struct, eq=False):
+    """A queued message. Messages with the same ``chain`` are delivered in order."""
+
+    message: Message
+    chain: Chain
+    on_delivered: Callable[[], None]
+    queued_at: float
+    is_delivered: bool = False  # to some recipients at least
+    may_overtake: bool = False  # the job's oldest report in the backlog was tried first, in vain
+
+
+class _Target(Struct, eq=False):
+    """One reporter section and its queue. ``settings`` is the error if the section cannot be parsed."""
+
+    key: tuple[str, str]
+    provided: Provided[NotifierBackend]
+    settings: object
+    address: SecretSource | None
+    queue: deque[_QueuedMessage] = field(default_factory=deque)
+    backlog: Backlog[_QueuedMessage] = field(default_factory=Backlog)
+    wake: anyio.Event = field(default_factory=anyio.Event)
+    notifier: Notifier | None = None
+
+    @property
+    def name(self) -> str:
+        return self.key[0]
+
+
+class Reports(RunObserver):
+    """Queues and delivers reports. Submitting a report neither blocks nor raises."""
+
+    def __init__(
+        self,
+        *,
+        tasks: TaskGroup,
+        current: Current,
+        notifiers: Mapping[str, Provided[NotifierBackend]],
+        make: MakeNotifier,
+        host: Host,
+        bus: EventBus,
+        observers: Observers,
+    ) -> None:
+        self._observers = observers
+        self._notifiers = notifiers
+        self._make = make
+        self._host = host
+        self._bus = bus
+        self._clock = host.clock
+        self._rng = host.rng
+        self._log = host.log
+        self._hostname = current.hostname
+        self._current = current
+        self._tasks = tasks
+        self._targets: dict[tuple[str, str], _Target] = {}
+        self._chains: dict[Chain, deque[_QueuedMessage]] = {}
+        self._settings: dict[tuple[str, str], object] = {}
+        self._idle = anyio.Event()
+        self._is_finishing = False
+        self._undelivered = Undelivered()
+        self.counts: dict[str, Counts] = {name: Counts() for name in notifiers}
+
+    def load(self) -> None:
+        """Forget the parsed reporter sections, after a reload."""
+        self._settings.clear()
+
+    @property
+    def waiting(self) -> int:
+        """The number of messages that are queued or being sent."""
+        return sum(len(chain) for chain in self._chains.values())
+
+    @property
+    def undelivered(self) -> tuple[UndeliveredReport, ...]:
+        """The messages that have failed lately or are still being tried, latest first."""
+        return self._undelivered.list_current(self._clock.now().boot)
+
+    # -- submitting ---------------------------------------------------------------------------------------------------
+
+    def on_report(self, report: Report) -> None:
+        """Queue a report for the reporters that the job configures for its event."""
+        self._submit(report, _get_sections(report.job, report.event), report.job.name)
+
+    def list_reporters(self, report: Report) -> list[str]:
+        """Return the names of the reporters that a report goes to."""
+        return [name for name, section in self._select(_get_sections(report.job, report.event))]
+
+    def send_to(self, report: Report, reporters: Collection[str]) -> None:
+        """Queue a report for some of its reporters."""
+        sections = _get_sections(report.job, report.event)
+        self._submit(report, {name: sections.get(name) for name in reporters}, report.job.name)
+
+    def send_alert(self, report: Report, sections: Json, on_delivered: Callable[[str], None]) -> None:
+        """Queue an alert. ``on_delivered`` receives the name of each reporter that has delivered it or is off."""
+        self._submit(replace(report, host=self._hostname), sections, report.job.name, on_delivered)
+
+    def announce(self, message: LeaderChange | QuorumLoss) -> None:
+        """Queue a cluster event for the reporters in the ``notify`` section, if it selects the event."""
+        event = "leader_change" if isinstance(message, LeaderChange) else "quorum_loss"
+        notify = self._current.config.sections.get("notify", {})
+        events = notify.get("events")
+        if not isinstance(events, list) or event in events:
+            self._submit(message, notify.get("report"), "")
+
+    async def run(self) -> None:
+        """Announce each change of leadership and each loss of quorum, until cancelled."""
+        async for event in self._bus.subscribe(LeaderChanged, QuorumChanged):
+            if isinstance(event, LeaderChanged):
+                self.announce(
+                    LeaderChange(event.node, event.is_leader, event.leader, event.at, event.reason, self._hostname)
+                )
+            elif isinstance(event, QuorumChanged) and not event.quorate and not self._current.stopping:
+                # Leaving the cluster at shutdown is not reported as a loss of quorum.
+                self.announce(QuorumLoss(event.node, event.at, event.reason, self._hostname))
+
+    async def finish(self, grace: Seconds = SHUTDOWN_GRACE) -> None:
+        """Deliver queued messages for at most ``grace`` seconds at shutdown, then drop the rest."""
+        # Let the bus subscriber queue the last events first.
+        await anyio.lowlevel.checkpoint()
+        self._is_finishing = True
+        for target in self._targets.values():
+            target.backlog.hurry(self._clock.now().boot)
+            target.wake.set()
+        with anyio.move_on_after(grace):
+            while self._targets:
+                self._idle = anyio.Event()
+                await self._idle.wait()
+        for target in tuple(self._targets.values()):
+            for entry in tuple(target.queue):
+                self._drop(target, entry, "the daemon is stopping")
+        for (_, name), chain in self._chains.items():
+            for entry in chain:
+                self._get_counts(name).failed += 1
+                self._log.warning(
+                    "%s: %s may not have been notified: the daemon is stopping", _describe_message(entry.message), name
+                )
+
+    # -- queues -------------------------------------------------------------------------------------------------------
+
+    def _submit(
+        self,
+        message: Message,
+        sections: Json | Mapping[str, Json],
+        subject: str,
+        on_delivered: Callable[[str], None] = lambda name: None,
+    ) -> None:
+        if not isinstance(sections, Mapping):
+            return
+        selected = dict(self._select(sections))
+        for name, section in sections.items():
+            if name in selected:
+                entry = _QueuedMessage(message, (subject, name), partial(on_delivered, name), self._clock.now().boot)
+                self._enqueue(self._open_target(name, selected[name]), entry)
+            elif isinstance(section, Mapping) and name in self._notifiers:
+                on_delivered(name)
+
+    def _select(self, sections: Mapping[str, Json]) -> list[tuple[str, Mapping[str, Json]]]:
+        """Return the names and sections of the reporters that are on."""
+        return [
+            (name, section)
+            for name, section in sections.items()
+            if isinstance(section, Mapping) and name in self._notifiers and self._parse(name, section) is not None
+        ]
+
+    def _parse(self, name: str, section: Mapping[str, Json]) -> object:
+        key = _identify_section(name, section)
+        if key not in self._settings:
+            try:
+                self._settings[key] = parse_notifier_settings(self._notifiers[name].descriptor, section)
+            except Exception as error:  # noqa: BLE001 - the parse function comes from a plugin
+                # The error is logged at delivery, unless the address turns out to be empty.
+                self._settings[key] = error
+        return self._settings[key]
+
+    def _open_target(self, name: str, section: Mapping[str, Json]) -> _Target:
+        """Return the target of a section, and start it if needed."""
+        key = _identify_section(name, section)
+        if key not in self._targets:
+            secrets = (section[word] for word in ADDRESS_KEYS if isinstance(section.get(word), Mapping))
+            address = next((SecretSource.of(secret) for secret in secrets), None)
+            self._targets[key] = _Target(key, self._notifiers[name], self._parse(name, section), address)
+            self._tasks.start_soon(self._work, self._targets[key])
+        return self._targets[key]
+
+    def _enqueue(self, target: _Target, entry: _QueuedMessage) -> None:
+        if len(target.queue) >= QUEUE_LIMIT:
+            self._end(target.queue[0])
+            self._drop(target, target.queue[0], f"{QUEUE_LIMIT} others are queued")
+        if isinstance(report := entry.message, Report):
+            waiting = (other.message.record for other in target.queue if isinstance(other.message, Report))
+            entry.message = replace(report, record=fit_into_queue(report.record, waiting))
+        target.queue.append(entry)
+        self._chains.setdefault(entry.chain, deque()).append(entry)
+        target.wake.set()
+
+    def _drop(self, target: _Target, entry: _QueuedMessage, why: str) -> None:
+        target.queue.remove(entry)
+        self._mark_done(entry)
+        counts = self._get_counts(target.name)
+        counts.dropped += 1
+        self._show_failure(target, entry, f"it was dropped, because {why}", is_retrying=False)
+        self._log.warning(
+            "%s: %s was not notified, %s (%d dropped)",
+            _describe_message(entry.message),
+            target.name,
+            why,
+            counts.dropped,
+        )
+
+    def _mark_done(self, entry: _QueuedMessage) -> None:
+        chain = self._chains[entry.chain]
+        chain.remove(entry)
+        if not chain:
+            del self._chains[entry.chain]
+        for target in self._targets.values():
+            target.wake.set()
+
+    def _get_counts(self, name: str) -> Counts:
+        return self.counts.setdefault(name, Counts())
+
+    # -- deliveries ---------------------------------------------------------------------------------------------------
+
+    async def _work(self, target: _Target) -> None:
+        """Deliver a target's queue, then discard the target. A reload therefore has no notifier to replace."""
+        try:
+            while True:
+                entry = next((queued for queued in target.queue if self._chains[queued.chain][0] is queued), None)
+                if entry is not None:
+                    await self._send_next(target, entry)
+                    continue
+                (due, late), now = target.backlog.find_next(), self._clock.now().boot
+                if late is not None and due <= now:
+                    await self._send_again(target, late)
+                elif target.queue or (late is not None and not self._is_finishing):
+                    with anyio.move_on_after(due - now):
+                        await target.wake.wait()
+                    target.wake = anyio.Event()
+                else:
+                    return
+        finally:
+            del self._targets[target.key]
+            self._idle.set()
+
+    async def _send_next(self, target: _Target, entry: _QueuedMessage) -> None:
+        """Deliver a queued message. The job's backlog is tried first, which keeps the order if the receiver is back."""
+        if not entry.may_overtake and (older := target.backlog.get_oldest(entry.chain[0])) is not None:
+            entry.may_overtake = not await self._send_again(target, older)
+            return
+        target.queue.remove(entry)
+        try:
+            reason, is_temporary = await self._deliver(target, entry, ATTEMPTS)
+        finally:
+            self._mark_done(entry)
+        if reason is not None:
+            self._record_failure(target, entry.message, reason)
+            is_retrying = is_temporary and _as_failure_report(entry.message) is not None
+            self._show_failure(target, entry, reason, is_retrying=is_retrying)
+        if is_temporary and (report := _as_failure_report(entry.message)) is not None:
+            self._log.info("%s: %s is tried for %g h", _describe_message(report), target.name, KEEP_TRYING / 3600)
+            entry.message = replace(report, record=shorten_output(report.record))
+            if (evicted := target.backlog.add(report.job.name, entry, self._clock.now().boot)) is not None:
+                self._give_up(target, evicted, f"{LIMIT} others wait for the receiver")
+        else:
+            self._end(entry)
+
+    async def _send_again(self, target: _Target, entry: _QueuedMessage) -> bool:
+        """Try a report from the backlog once. Return True if it has left the backlog."""
+        job = entry.chain[0]
+        if self._reroute(target, entry):
+            target.backlog.remove_oldest(job, self._clock.now().boot)
+            return True
+        reason, is_temporary = await self._deliver(target, entry, 1)
+        now = self._clock.now().boot
+        if is_temporary and now < entry.queued_at + KEEP_TRYING:
+            target.backlog.postpone(job, now)
+            self._show_failure(target, entry, str(reason), is_retrying=True)
+            return False
+        target.backlog.remove_oldest(job, now)
+        if reason is None:
+            self._log.info("%s: %s was told after all", _describe_message(entry.message), target.name)
+            self._end(entry)
+        else:
+            self._give_up(target, entry, reason)
+        return True
+
+    def _reroute(self, target: _Target, entry: _QueuedMessage) -> bool:
+        """Queue a report for the job's new reporter section, if a reload has changed it. Return True if so."""
+        report = _as_failure_report(entry.message)
+        if report is None or (job := self._current.jobs.get(report.job.name)) is None:
+            return False
+        section = dict(self._select(_get_sections(job, report.event))).get(target.name)
+        if section is None or _identify_section(target.name, section) == target.key:
+            return False
+        self._enqueue(self._open_target(target.name, section), entry)
+        return True
+
+    def _give_up(self, target: _Target, entry: _QueuedMessage, why: str) -> None:
+        self._log.error("%s: %s is not tried again: %s", _describe_message(entry.message), target.name, why)
+        self._show_failure(target, entry, why, is_retrying=False)
+        self._end(entry)
+
+    def _show_failure(self, target: _Target, entry: _QueuedMessage, why: str, *, is_retrying: bool) -> None:
+        # The error of a shell reporter quotes its output, and more people can read the API than the log.
+        error, now = redact_urls(why, paths=True)[:MAX_SHOWN_ERROR], self._clock.now().boot
+        self._undelivered.add(_find_route(entry), target.key, error, now, is_retrying=is_retrying)
+
+    def _end(self, entry: _QueuedMessage) -> None:
+        if (report := _as_failure_report(entry.message)) is not None:
+            self._observers.notify(RunObserver.on_told, report, entry.chain[1])
+
+    async def _is_off(self, target: _Target) -> bool:
+        """Return True if the target's address is empty. The notifier reports an address that cannot be read."""
+        with suppress(InvalidSettings):
+            return target.address is not None and await target.address.reveal_optional(self._host) is None
+        return False
+
+    async def _deliver(self, target: _Target, entry: _QueuedMessage, attempts: int) -> tuple[str | None, bool]:
+        """Send a message. Return the error (None on success), and whether a later try may succeed."""
+        if await self._is_off(target):
+            entry.on_delivered()
+            self._undelivered.clear(_find_route(entry), target.key)
+            return None, False
+        if isinstance(target.settings, Exception):
+            return _describe_error(target.settings), False
+        try:
+            # A notifier is created in a thread, because its imports could block the event loop.
+            if target.notifier is None:
+                make = partial(self._make, target.provided, target.settings, self._host)
+                target.notifier = await self._host.threads.run(make, timeout=CREATE_TIMEOUT, lane="notify")
+            notifier = target.notifier
+            deadline = notifier.longest_send + TIMEOUT_MARGIN if isinstance(notifier, HasSendTimeout) else SEND_TIMEOUT
+        except Exception as error:  # noqa: BLE001 - the factory and its notifier come from a plugin
+            return _describe_error(error), False
+        attempt = 1
+        while True:
+            reason, pause = await self._send_once(notifier, entry, deadline, attempt)
+            if reason is None:
+                self._get_counts(target.name).sent += 1
+                self._undelivered.clear(_find_route(entry), target.key)
+            if pause is None or attempt == attempts:
+                return reason, pause is not None and not entry.is_delivered
+            subject = _describe_message(entry.message)
+            self._log.info("%s: %s: %s; retrying in %.1f s", subject, target.name, reason, pause)
+            self._show_failure(target, entry, str(reason), is_retrying=True)
+            await self._clock.sleep(pause)
+            attempt += 1
+
+    async def _send_once(
+        self, notifier: Notifier, entry: _QueuedMessage, deadline: Seconds, attempt: int
+    ) -> tuple[str | None, Seconds | None]:
+        """Send once. Return the error (None on success) and the delay before a retry (None for no retry)."""
+        backoff = RETRY_DELAY * 4 ** (attempt - 1) * (0.75 + self._rng.random() / 2)
+        with anyio.move_on_after(deadline) as limit:
+            try:
+                await notifier.send(entry.message)
+                entry.on_delivered()
+                return None, None
+            except NotDelivered as error:
+                if error.partial:
+                    entry.is_delivered = True
+                    entry.on_delivered()
+                delay = backoff if error.after is None else min(max(error.after, backoff), MAX_RETRY_DELAY)
+                return _describe_error(error), delay if error.retry else None
+            except OSError as error:
+                return _describe_error(error), backoff
+            except Exception as error:  # noqa: BLE001 - a notifier comes from a plugin
+                return _describe_error(error), None
+        assert limit.cancelled_caught
+        return f"timed out after {deadline:g} s", None
+
+    def _record_failure(self, target: _Target, message: Message, reason: str) -> None:
+        counts = self._get_counts(target.name)
+        counts.failed += 1
+        self._log.error("%s: %s could not be told: %s", _describe_message(message), target.name, reason)
+
+
+def _get_sections(job: Job, event: str) -> Mapping[str, Json]:
+    hook = job.options.raw.get(event)
+    sections = hook.get("report") if isinstance(hook, Mapping) else None
+    return sections if isinstance(sections, Mapping) else {}
+
+
+def _identify_section(name: str, section: Mapping[str, Json]) -> tuple[str, str]:
+    return name, json.dumps(section, sort_keys=True, default=str)
+
+
+def _as_failure_report(message: Message) -> Report | None:
+    """Return the message if it is for a failure hook. An alert has its own way of being sent again."""
+    if isinstance(message, Report) and message.alert is None and message.event in FAILURE_EVENTS:
+        return message
+    return None
+
+
+def _find_route(entry: _QueuedMessage) -> Route:
+    message = entry.message
+    return Route(message.job.name if isinstance(message, Report) else None, _name_event(message), entry.chain[1])
+
+
+def _name_event(message: Message) -> str:
+    match message:
+        case Report():
+            return "alert" if message.alert else message.event
+        case LeaderChange():
+            return "leader_change"
+        case QuorumLoss():
+            return "quorum_loss"
+
+
+def _describe_message(message: Message) -> str:
+    """Return the subject of a message for a log line."""
+    return f"{f'job {message.job.name}' if isinstance(message, Report) else 'notify'}: {_name_event(message)}"
+
+
+def _describe_error(error: Exception) -> str:
+    """Describe an error for the log. The text of an unexpected error is omitted, because it may contain a secret."""
+    if isinstance(error, NotDelivered | InvalidSettings | OSError):
+        return str(error) or type(error).__name__
+    return f"{type(error).__name__} in the notifier"

@@ -1,0 +1,1 @@
+"""Retries failed runs, also across restarts and nodes. Start at ``retries.py``."""

@@ -1,0 +1,71 @@
+"""Tells of retry sequences that end before their last attempt."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping
+from types import MappingProxyType
+from typing import Final
+
+from cronstable.engine.journal.journal import Journal
+from cronstable.engine.journal.observer import Observers, RunObserver
+from cronstable.engine.retry.rules.records import SettleReason
+from cronstable.model.clock import Clock, EpochSeconds
+from cronstable.model.job import Job
+from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
+
+RUNS_KEPT: Final = 10_000
+STOPPING: Final = "the daemon is stopping"
+NOT_STARTED: Final = "its daemon was lost just before the start"
+MAY_HAVE_STARTED: Final = "no store can rule out an earlier start"
+END_MESSAGES: Final[Mapping[SettleReason, str]] = MappingProxyType(
+    {
+        SettleReason.LAUNCHED: "it has already started",
+        SettleReason.SUCCEEDED: "a run has succeeded",
+        SettleReason.SUPERSEDED: "a newer run has started",
+        SettleReason.CANCELLED: "cancelled",
+        SettleReason.EXHAUSTED: "no retries are left",
+        SettleReason.OWNER_MOVED: "another node owns the job now",
+        SettleReason.SUPERSEDED_BY_RUN: "a newer run has started",
+        SettleReason.JOB_REMOVED: "the job was removed",
+        SettleReason.CONFIG_CHANGED: "the job was changed",
+        SettleReason.DISABLED: "the job was disabled",
+        SettleReason.STARTING_DEADLINE: "it is later than startingDeadlineSeconds allows",
+        SettleReason.REBOOTED: "the machine was rebooted",
+    }
+)
+
+
+class RetryEnds:
+    """Logs, records and reports that a retry will not run."""
+
+    def __init__(self, *, journal: Journal, observers: Observers, clock: Clock, log: logging.Logger) -> None:
+        self._journal = journal
+        self._observers = observers
+        self._clock = clock
+        self._log = log
+        self._told: dict[str, None] = {}
+
+    def announce(self, name: str, attempt: int, why: str) -> None:
+        """Log that an attempt will not be made."""
+        self._log.info("job %s: retry %d will not be made (%s)", name, attempt, why)
+
+    def abandon(self, name: str, scheduled_at: EpochSeconds | None, attempt: int, why: str) -> None:
+        """Log a warning, and add a ``cancelled`` row for an attempt."""
+        self._log.warning("job %s: retry %d is abandoned, %s", name, attempt, why)
+        key, now = RunKey("", name, scheduled_at, attempt, Trigger.RETRY), self._clock.now().wall
+        self._journal.add_row(
+            RunRecord(key, Outcome.CANCELLED, None, None, now, None, f"the retry was abandoned: {why}")
+        )
+
+    def give_up(self, job: Job, failed: RunRecord) -> None:
+        """Report a failure as permanent, unless this process has already done so."""
+        if self.mark_told(failed.key.run_id):
+            self._observers.notify(RunObserver.on_given_up, job, failed)
+
+    def mark_told(self, run_id: str) -> bool:
+        """Note that a run's failure is reported as permanent. Return False if it was before."""
+        is_new, self._told[run_id] = run_id not in self._told, None
+        if len(self._told) > RUNS_KEPT:
+            del self._told[next(iter(self._told))]
+        return is_new

@@ -1,0 +1,35 @@
+"""Tells whether a failed occurrence will be retried, on this node or on another."""
+
+from __future__ import annotations
+
+from cronstable.engine.retry.duties import RetryDuties
+from cronstable.engine.retry.record_log import RetryLog
+from cronstable.engine.retry.retries import Retries
+from cronstable.engine.retry.rules.policy import read_retry_policy
+from cronstable.engine.retry.rules.records import get_writer, list_open
+from cronstable.model.clock import EpochSeconds
+from cronstable.model.job import Job
+
+
+class RetryLookup:
+    """Implements ``Repeats`` of ``engine/admission/lookups.py``."""
+
+    def __init__(self, *, retries: Retries, duties: RetryDuties, retry_log: RetryLog) -> None:
+        self._retries = retries
+        self._duties = duties
+        self._retry_log = retry_log
+
+    def is_planned(self, job: Job, at: EpochSeconds) -> bool:
+        first = self._retries.get_first_run(job.name)
+        if first is not None and first.nominal_time == at:
+            return True
+        return read_retry_policy(job.options.raw).allows(1) and self._duties.is_offered(job.name, at)
+
+    async def is_stored(self, job: Job, at: EpochSeconds, failed: int) -> bool:
+        retry_log = self._retry_log
+        if not retry_log.state.configured or not read_retry_policy(job.options.raw).allows(failed + 1):
+            return False
+        if (tail := await retry_log.read_tail(job.name)) is None:
+            return True
+        records = [each for each in tail.records if retry_log.is_movable(job) or get_writer(each) == retry_log.node]
+        return any(each.place.scheduled_at == at and each.place.attempt > failed for each in list_open(records))

@@ -1,0 +1,445 @@
+"""Keeps this node's waiting attempts in the state store and the claim log, so that they outlive the daemon.
+
+``retry.rules.records`` defines the records. ``retry.rules.ownership`` gives each attempt one owner.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final, TypeAlias
+
+import anyio
+from msgspec import Struct
+from msgspec.structs import replace
+
+from cronstable.engine.retry.duties import RetryDuties, make_duty_key
+from cronstable.engine.retry.earlier_starts import EarlierStarts, Trace
+from cronstable.engine.retry.record_log import RetryLog, list_revoked_tokens
+from cronstable.engine.retry.rules.ownership import (
+    LaunchVerdict,
+    Result,
+    WriteResult,
+    close,
+    hand_over,
+    take,
+    take_without_lock,
+)
+from cronstable.engine.retry.rules.policy import RetrySequence
+from cronstable.engine.retry.rules.records import (
+    FailedRun,
+    Handoff,
+    Pending,
+    PlannedAttempt,
+    Settled,
+    SettleReason,
+    round_to_microseconds,
+)
+from cronstable.model.clock import Clock, Seconds
+from cronstable.model.fingerprint import hash_job
+from cronstable.model.job import Job
+from cronstable.model.runs import RunRecord
+from cronstable.system.background_tasks import BackgroundTasks
+
+STORE_RETRY_DELAY: Final[Seconds] = 5.0
+LOCK_RETRY_DELAY: Final[Seconds] = 1.0
+LOCK_TRIES: Final = 35
+"""How often an operation is tried while another node holds its lock. The tries outlast the lock."""
+LOG_CHECKS: Final[Sequence[Seconds]] = (0.1, 0.2, 0.4, 0.8, 1.6, 3.2)
+"""The pauses between the checks of whether the claim log has a new duty."""
+ENDS_KEPT: Final = 10_000
+_VERDICTS: Final = {
+    Trace.STARTED: LaunchVerdict.GONE,
+    Trace.UNREADABLE: LaunchVerdict.LATER,
+    Trace.LOST: LaunchVerdict.UNKNOWN,
+}
+
+Report: TypeAlias = Callable[[], None]
+"""Reports the failure that an attempt follows as permanent."""
+
+
+class _SavedRetry(Struct, eq=False):
+    """A saved retry of this process. ``tries`` holds the "launched" records that were sent for it.
+
+    ``sent``: the store may have ``pending``. ``landed``: it has confirmed that. ``over``: it is not written again.
+    ``doubtful``: another node may have taken the attempt over or ended it. ``adopted``: another process saved it.
+    """
+
+    job: Job
+    pending: Pending
+    sent: bool = False
+    landed: bool = False
+    over: bool = False
+    doubtful: bool = False
+    adopted: bool = False
+    tries: tuple[Settled, ...] = ()
+    taking: bool = False
+    taken: bool = False
+
+
+class SavedRetries:
+    """Mirrors waiting attempts in the state store, and in duties while another leader could not find them there.
+
+    Without a store it allows every attempt. Only ``settle`` and ``finish`` block.
+    """
+
+    def __init__(
+        self,
+        *,
+        retry_log: RetryLog,
+        duties: RetryDuties,
+        earlier: EarlierStarts,
+        background: BackgroundTasks,
+        clock: Clock,
+    ) -> None:
+        self._retry_log = retry_log
+        self._state = retry_log.state
+        self._duties = duties
+        self._earlier = earlier
+        self._background = background
+        self._clock = clock
+        self._entries: dict[str, _SavedRetry] = {}
+        self._ends: dict[tuple[str, int], Settled] = {}
+        self._unsaved: dict[_SavedRetry, Report] = {}
+        self._closing = 0
+        self.boot_id: str | None = None
+
+    @property
+    def enabled(self) -> bool:
+        """True if a state store is configured."""
+        return self._state.configured
+
+    def can_move(self, job: Job) -> bool:
+        """Return True if another node can continue the retries of ``job``."""
+        return self._retry_log.is_movable(job)
+
+    def has_duties(self, job: Job) -> bool:
+        """Return True if the next leader hears of the job's waiting attempts through the claim log."""
+        return self._duties.covers(job)
+
+    # -- a waiting attempt --------------------------------------------------------------------------------------------
+
+    def save(self, job: Job, sequence: RetrySequence, failed: RunRecord, *, is_owner: bool) -> None:
+        """Save the attempt that the sequence waits for, unless it is already saved."""
+        wait, first, retry_log = sequence.waiting, sequence.first, self._retry_log
+        if wait is None:
+            return
+        before = self._entries.get(job.name)
+        is_same = before is not None and before.pending.place.identity == (first.run_id, wait.attempt)
+        previous = before if is_same else None
+        if previous is not None and not previous.taken:
+            return
+        now = self._clock.now()
+        place = PlannedAttempt(
+            wait.attempt,
+            first.run_id,
+            first.scheduled_at,
+            hash_job(job),
+            round_to_microseconds(now.wall + max(0.0, wait.due - now.boot)),
+            round_to_microseconds(now.wall) if previous is None else previous.pending.place.armed_at,
+            first.requested_for,
+            FailedRun.from_record(failed, retry_log.node),
+            first.params,
+            first.started_by,
+        )
+        voids = () if previous is None else list_revoked_tokens(previous.pending, previous.tries)
+        pending = Pending(
+            place, retry_log.node, retry_log.make_token(), retry_log.read_time(), boot_id=self.boot_id, voids=voids
+        )
+        self._hold(_SavedRetry(job, pending, doubtful=not is_owner))
+
+    def adopt(self, job: Job, record: Pending, *, landed: bool, doubtful: bool) -> None:
+        """Take ownership of an attempt that another process has saved."""
+        self._hold(_SavedRetry(job, record, sent=landed, landed=landed, doubtful=doubtful, adopted=True))
+
+    def _hold(self, entry: _SavedRetry) -> None:
+        job, pending = entry.job, entry.pending
+        before, self._entries[job.name] = self._entries.get(job.name), entry
+        self._ends.pop(pending.place.identity, None)
+        if before is not None:
+            before.over = True
+            if make_duty_key(before.pending) != make_duty_key(pending):
+                self._finish_duty(before)
+        if self._duties.covers(job) and not (entry.landed and self.can_move(job)):
+            self._duties.add(job.name, pending)
+        if self.enabled:
+            self._background.start(partial(self._write_pending, entry))
+
+    def doubt(self) -> None:
+        """Note that the leadership has changed, so that other nodes may have dealt with the waiting attempts."""
+        for entry in self._entries.values():
+            entry.doubtful = True
+
+    def holds(self, name: str, place: PlannedAttempt) -> bool:
+        """Return True if this process waits for the attempt or is starting it."""
+        entry = self._entries.get(name)
+        return entry is not None and entry.pending.place.identity == place.identity
+
+    def needs_duty(self, name: str, key: str) -> bool:
+        """Return True if the duty ``key`` is the only trace of an attempt that this process holds."""
+        entry = self._entries.get(name)
+        return entry is not None and not entry.landed and make_duty_key(entry.pending) == key
+
+    async def _write_pending(self, entry: _SavedRetry) -> None:
+        name = entry.job.name
+        while not (entry.landed or entry.taken or entry.over):
+            if not self._state.is_open:
+                with anyio.move_on_after(STORE_RETRY_DELAY):
+                    await self._state.wait_open()
+                continue
+            async with self._retry_log.get_lock(name):
+                if not (entry.taken or entry.over):
+                    entry.sent = True
+                    entry.landed = await self._retry_log.append(name, entry.pending)
+            if not (entry.landed or entry.taken or entry.over):
+                await self._clock.sleep(STORE_RETRY_DELAY)
+        if not (entry.landed and self._duties.covers(entry.job)):
+            return
+        if not self.can_move(entry.job):
+            await self._mark_as_logged(entry)
+        elif self._entries.get(name) is entry and not entry.doubtful:
+            self._finish_duty(entry)
+
+    async def _mark_as_logged(self, entry: _SavedRetry) -> None:
+        """Note in a local store that the log has the duty. After a restart, a missing duty then shows a handover."""
+        for pause in LOG_CHECKS if entry.pending.logged_in is None else ():
+            await self._clock.sleep(pause)
+            if self._entries.get(entry.job.name) is not entry or entry.taking or entry.taken:
+                return
+            if (fence := self._duties.find_fence(entry.pending)) is not None:
+                entry.pending = replace(entry.pending, logged_in=fence)
+                self._retry_log.write(entry.job.name, entry.pending)
+                return
+
+    def _finish_duty(self, entry: _SavedRetry) -> None:
+        self._duties.finish(make_duty_key(entry.pending))
+
+    # -- starting it --------------------------------------------------------------------------------------------------
+
+    def is_taking(self, name: str) -> bool:
+        """Return True while the job's due attempt is being taken from the store."""
+        entry = self._entries.get(name)
+        return entry is not None and entry.taking
+
+    def may_start(self, name: str, on_answer: Callable[[LaunchVerdict], None]) -> bool:
+        """Return True if this node has taken the due attempt.
+
+        Otherwise start taking it in the background, and pass the store's answer to ``on_answer``.
+        """
+        entry = self._entries.get(name)
+        if entry is None or entry.taken or not self.enabled:
+            return True
+        if not entry.taking:
+            entry.taking = True
+            self._background.start(partial(self._take, entry, on_answer))
+        return False
+
+    def forget_launched(self, name: str, attempt: int) -> None:
+        """Forget an attempt whose process has started. The store already lists it as launched."""
+        entry = self._entries.get(name)
+        if entry is not None and entry.pending.place.attempt == attempt and (entry.taken or not self.enabled):
+            del self._entries[name]
+            self._finish_duty(entry)
+            if entry.tries:
+                self._remember_end(entry.pending.place, entry.tries[-1])
+
+    async def _take(self, entry: _SavedRetry, on_answer: Callable[[LaunchVerdict], None]) -> None:
+        name, place = entry.job.name, entry.pending.place
+        if entry.adopted or entry.doubtful:
+            trace = await self._earlier.find(entry.job, place)
+            if self._entries.get(name) is not entry:
+                return
+            if trace is not Trace.NONE:
+                entry.taking = False
+                if trace is Trace.STARTED:
+                    self.close(name, SettleReason.LAUNCHED, None, is_owner=True)
+                on_answer(_VERDICTS[trace])
+                return
+        launched = self._retry_log.make_closing_record(SettleReason.LAUNCHED, place)
+        written: list[WriteResult] = []
+        async with self._retry_log.get_lock(name):
+            if self._entries.get(name) is not entry:
+                return
+            closed = self._state.fail_closed
+            # A store that has lost the record ends the attempt only if another node may have had it.
+            landed = entry.landed and entry.doubtful
+            move = (
+                take(entry.pending, launched, tries=entry.tries, landed=landed, fail_closed=closed)
+                if self._retry_log.can_move(name)
+                else take_without_lock(launched, fail_closed=closed)
+            )
+            # The record is listed before it is sent, so that a stop in between can revoke it.
+            entry.tries = (*entry.tries, launched)
+            taken = await self._retry_log.execute(name, move, written.append)
+            entry.taking = False
+        if self._entries.get(name) is not entry:
+            return
+        if taken is LaunchVerdict.GO:
+            entry.taken = True
+            if WriteResult.YES not in written:
+                # The attempt starts without confirmation. Queue its record for when the store returns.
+                self._remember_end(place, launched)
+                self._retry_log.write(name, launched)
+        elif taken is LaunchVerdict.GONE:
+            del self._entries[name]
+            entry.over = True
+            self._finish_duty(entry)
+        on_answer(taken)
+
+    # -- leaving it to another process --------------------------------------------------------------------------------
+
+    def leave(self, name: str, report: Report) -> None:
+        """Leave the attempt in the store at shutdown. ``finish`` calls ``report`` if nothing can keep it."""
+        if (entry := self._entries.pop(name, None)) is None:
+            return
+        if entry.tries:
+            # The attempt was taken and has not started.
+            voids = list_revoked_tokens(entry.pending, entry.tries)
+            again = replace(entry.pending, token=self._retry_log.make_token(), voids=voids, logged_in=None)
+            entry.over = True
+            self._finish_duty(entry)
+            entry = _SavedRetry(entry.job, again)
+        if self._duties.covers(entry.job) and not (entry.landed and self.can_move(entry.job)):
+            self._duties.release(name, entry.pending)
+        if not entry.landed:
+            self._unsaved[entry] = report
+            if entry.pending.voids:
+                self._background.start(partial(self._write_pending, entry))
+
+    def hand_over(self, name: str, report: Report) -> None:
+        """Leave the attempt to the job's new owner. ``report`` is as in ``leave``."""
+        if (entry := self._entries.pop(name, None)) is None:
+            return
+        retry_log, voids = self._retry_log, list_revoked_tokens(entry.pending, entry.tries)
+        record = Handoff(entry.pending.place, retry_log.node, retry_log.make_token(), retry_log.read_time(), voids)
+        self._ends.pop(record.place.identity, None)
+        entry.over = True
+        if self._duties.covers(entry.job):
+            # The duty tells the leader at once. Its next scan may be a minute away.
+            self._finish_duty(entry)
+            self._duties.release(name, record)
+        offered = _SavedRetry(entry.job, entry.pending, landed=entry.landed and not entry.tries, tries=entry.tries)
+        self._unsaved[offered] = report
+        self._background.start(partial(self._hand_over, offered, record))
+
+    async def _hand_over(self, entry: _SavedRetry, record: Handoff) -> None:
+        name = entry.job.name
+        while not entry.over:
+            async with self._retry_log.get_lock(name):
+                move = hand_over(entry.pending, record, entry.tries, landed=entry.landed)
+                result = await self._retry_log.execute(name, move, _ignore)
+            if result in (Result.DONE, Result.GONE):
+                entry.landed = entry.over = True
+                del self._unsaved[entry]
+            elif self._state.is_open:
+                await self._clock.sleep(LOCK_RETRY_DELAY)
+            else:
+                with anyio.move_on_after(STORE_RETRY_DELAY):
+                    await self._state.wait_open()
+
+    async def finish(self) -> None:
+        """Wait briefly for the store at shutdown. Report the attempts that neither the store nor the log has."""
+        if not (self._unsaved or self._closing):
+            return
+        if not self._state.is_open:
+            await self._state.flush()
+        if self._state.is_open:
+            await self._background.finish()
+        if self._state.is_open and not all(entry.landed for entry in self._unsaved):
+            await self._state.flush()
+            await self._background.finish(LOCK_RETRY_DELAY)
+        for entry, report in self._unsaved.items():
+            entry.over = True
+            if not (entry.landed or self._duties.covers(entry.job)):
+                report()
+                closing = self._retry_log.make_closing_record(SettleReason.CANCELLED, entry.pending.place)
+                self._retry_log.write(entry.job.name, closing)
+
+    # -- ending it ----------------------------------------------------------------------------------------------------
+
+    def close(self, name: str, why: SettleReason, report: Report | None, *, is_owner: bool) -> None:
+        """End the job's attempt. ``report`` is called unless another process has launched or ended the attempt."""
+        entry = self._entries.pop(name, None)
+        if entry is None:
+            if report is not None:
+                report()
+            return
+        entry.over = True
+        job, pending = entry.job, entry.pending
+        record = self._retry_log.make_closing_record(why, pending.place)
+        is_overdue = self._retry_log.read_time() > pending.place.not_before
+        is_certain = entry.taken or (is_owner and not entry.doubtful and not (is_overdue and entry.landed))
+        if report is not None and self.can_move(job) and not is_certain:
+            self._closing += 1
+            self._background.start(partial(self._close_doubtful, entry, record, report))
+            return
+        is_logged = self._duties.covers(job) and (entry.adopted or self._duties.find_fence(pending) is not None)
+        if report is not None and not is_owner and is_logged and not self.can_move(job):
+            # The leader may have inherited the duty already. Only the leader knows, so it reports.
+            self._duties.release(name, pending)
+        else:
+            self._remember_end(pending.place, record)
+            if report is not None:
+                report()
+            self._finish_duty(entry)
+        if self.enabled and (entry.sent or is_logged):
+            self._background.start(partial(self._write_end, entry, record))
+
+    async def _close_doubtful(self, entry: _SavedRetry, record: Settled, report: Report) -> None:
+        try:
+            await self._write_end(entry, record, report)
+        finally:
+            self._closing -= 1
+        self._finish_duty(entry)
+
+    async def _write_end(self, entry: _SavedRetry, record: Settled, report: Report | None = None) -> None:
+        name, place = entry.job.name, entry.pending.place
+        for _ in range(LOCK_TRIES):
+            async with self._retry_log.get_lock(name):
+                if not self.can_move(entry.job):
+                    break
+                result = await self.settle(name, place, record, report, entry.tries, ())
+            if result in (Result.DONE, Result.GONE):
+                return
+            if result is Result.UNKNOWN:
+                break
+            await self._clock.sleep(LOCK_RETRY_DELAY)
+        self.end_unchecked(name, place, record, report)
+
+    async def settle(
+        self,
+        name: str,
+        place: PlannedAttempt,
+        record: Settled,
+        report: Report | None,
+        tries: Sequence[Settled],
+        inherited: Sequence[Handoff],
+    ) -> Result:
+        """End an attempt in a shared store, and call ``report`` if it was open. The caller holds the job's lock."""
+        # The report comes before the record, so that a crash between the two repeats it and does not lose it.
+        move = close(place, record, tries, inherited)
+        return await self._retry_log.execute(name, move, lambda _: self._report_once(place, record, report))
+
+    def end_unchecked(self, name: str, place: PlannedAttempt, record: Settled, report: Report | None) -> None:
+        """End an attempt without asking the store whether another node has."""
+        self._report_once(place, record, report)
+        self._retry_log.write(name, record)
+
+    def _report_once(self, place: PlannedAttempt, record: Settled, report: Report | None) -> None:
+        if place.identity not in self._ends:
+            self._remember_end(place, record)
+            if report is not None:
+                report()
+
+    def _remember_end(self, place: PlannedAttempt, record: Settled) -> None:
+        self._ends[place.identity] = record
+        if len(self._ends) > ENDS_KEPT:
+            del self._ends[next(iter(self._ends))]
+
+    def get_end(self, place: PlannedAttempt) -> Settled | None:
+        """Return the record with which this process has launched or ended an attempt. The store may have lost it."""
+        return self._ends.get(place.identity)
+
+
+def _ignore(result: WriteResult) -> None:
+    """Ignore the result of a write."""

@@ -1,0 +1,195 @@
+"""Reads and appends the retry records of each job in the state store."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Generator, Sequence
+from typing import Final, TypeVar, assert_never
+
+import anyio
+
+from cronstable.config.current import Current
+from cronstable.election.manager import ClusterManager
+from cronstable.engine.retry.rules.ownership import (
+    LOCK_TTL,
+    REQUEST_TIMEOUT,
+    LockResult,
+    ReadTail,
+    StoreAnswer,
+    StoreRequest,
+    Tail,
+    Unlock,
+    Write,
+    WriteResult,
+)
+from cronstable.engine.retry.rules.ownership import Lock as AskLock
+from cronstable.engine.retry.rules.records import (
+    Pending,
+    PlannedAttempt,
+    RetryRecord,
+    Settled,
+    SettleReason,
+    decode,
+    encode,
+    round_to_microseconds,
+)
+from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.locks import Busy, Lock, StoreLeases
+from cronstable.engine.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
+from cronstable.model.clock import Clock
+from cronstable.model.job import ClusterPolicy, Job
+from cronstable.plugin.contract.system import Ids
+
+SHARED_RECORDS_KEPT: Final = 64
+"""The number of records kept for a job that runs on every node. All nodes write to the same stream."""
+MOVABLE_RECORDS_KEPT: Final = 32
+"""The number of records kept for a job whose retries can move. Late writes must not push out a waiting attempt."""
+
+T = TypeVar("T")
+
+
+class RetryLog:
+    """Accesses the streams ``retries/<job>``, and knows which jobs' retries can move between nodes."""
+
+    def __init__(
+        self,
+        *,
+        current: Current,
+        state: StateClient,
+        cluster: ClusterManager,
+        clock: Clock,
+        ids: Ids,
+        log: logging.Logger,
+    ) -> None:
+        self.state = state
+        self._cluster = cluster
+        self._current = current
+        self._clock = clock
+        self._ids = ids
+        self._leases = StoreLeases(find=state.lease, current=current, clock=clock, ids=ids, log=log)
+        self._locks: dict[str, anyio.Lock] = {}
+
+    @property
+    def node(self) -> str:
+        """The name under which this node writes."""
+        return self._current.node
+
+    def get_lock(self, name: str) -> anyio.Lock:
+        """Return the lock that serializes this process's store operations on one job."""
+        return self._locks.setdefault(name, anyio.Lock())
+
+    @property
+    def supports_takeover(self) -> bool:
+        """True if retries can move between nodes, which needs a shared store and a running election."""
+        try:
+            return self.state.shared and self._cluster.elects and self._cluster.view() is not None
+        except Exception:  # noqa: BLE001 - the view comes from a plugin; the gate logs its failure
+            return False
+
+    def is_movable(self, job: Job) -> bool:
+        """Return True if the configuration lets another node take over the retries of ``job``."""
+        return (
+            self.state.shared
+            and self._cluster.elects
+            and job.options.cluster_policy is not ClusterPolicy.EVERY_NODE
+            and (job.schedule.timed or not job.schedule.reboot)
+        )
+
+    def can_move(self, name: str) -> bool:
+        """Return True if the job's retries can move to another node now."""
+        job = self._current.jobs.get(name)
+        return job is not None and self.supports_takeover and self.is_movable(job)
+
+    # -- records ------------------------------------------------------------------------------------------------------
+
+    async def read_tail(self, name: str) -> Tail | None:
+        """Return the latest records of a job, or None if the store did not answer."""
+        rows = await self.state.read(get_retry_stream(name), limit=self._get_retention(name))
+        return None if rows is None else Tail(tuple(r for row in rows if (r := decode(row)) is not None))
+
+    async def read_newest(self, name: str) -> RetryRecord | None:
+        """Return the newest record of a job, or None if it is missing or cannot be read."""
+        rows = await self.state.read(get_retry_stream(name), limit=1)
+        return decode(rows[-1]) if rows else None
+
+    async def append(self, name: str, record: RetryRecord) -> bool:
+        """Append a record, and return True if the store confirmed it."""
+        stream_name = get_retry_stream(name)
+        return await self.state.append(WriteKind.RETRY, stream_name, encode(record), keep=self._get_retention(name))
+
+    def write(self, name: str, record: RetryRecord) -> None:
+        """Queue a record without waiting for the store."""
+        self.state.write(WriteKind.RETRY, get_retry_stream(name), encode(record), keep=self._get_retention(name))
+
+    def _get_retention(self, name: str) -> int:
+        job = self._current.jobs.get(name)
+        if job is None or not self.state.shared:
+            return RECORDS_KEPT[WriteKind.RETRY]
+        return MOVABLE_RECORDS_KEPT if self.is_movable(job) else SHARED_RECORDS_KEPT
+
+    def make_closing_record(self, reason: SettleReason, place: PlannedAttempt) -> Settled:
+        """Build a record that closes an attempt."""
+        return Settled(reason, self.node, self.make_token(), self.read_time(), place.attempt, place.first_run_id)
+
+    def make_token(self) -> str:
+        """Return a unique token for a new record."""
+        return self._ids.token(8)
+
+    def read_time(self) -> float:
+        """Return the wall time, rounded to the precision of the records."""
+        return round_to_microseconds(self._clock.now().wall)
+
+    # -- moves --------------------------------------------------------------------------------------------------------
+
+    async def execute(
+        self, name: str, operation: Generator[StoreRequest, StoreAnswer, T], on_write: Callable[[WriteResult], object]
+    ) -> T:
+        """Run an ownership operation against the store. ``on_write`` gets UNKNOWN before a write, then its result."""
+        held: Lock | None = None
+        answer: StoreAnswer = None
+        try:
+            request = next(operation)
+            while True:
+                match request:
+                    case AskLock():
+                        found = await self._leases.lock(make_stream_name("retry-claim", name), LOCK_TTL)
+                        held = found if isinstance(found, Lock) else None
+                        answer = (
+                            LockResult.YES
+                            if held
+                            else LockResult.BUSY
+                            if isinstance(found, Busy)
+                            else LockResult.UNKNOWN
+                        )
+                    case ReadTail():
+                        answer = await self.read_tail(name)
+                    case Write(record, locked):
+                        on_write(WriteResult.UNKNOWN)
+                        answer = await self._send(name, record, held, locked=locked)
+                        on_write(answer)
+                    case Unlock():
+                        answer = None
+                        if held is not None:
+                            # The nonces are kept. If the release fails, they show that the lock is still ours.
+                            await self._leases.release(held.name, held.grant)
+                    case _:
+                        assert_never(request)
+                request = operation.send(answer)
+        except StopIteration as end:
+            result: T = end.value
+            return result
+
+    async def _send(self, name: str, record: RetryRecord, held: Lock | None, *, locked: bool) -> WriteResult:
+        if locked and (held is None or self._clock.now().boot + REQUEST_TIMEOUT > held.until):
+            return WriteResult.NOT_SENT
+        return WriteResult.YES if await self.append(name, record) else WriteResult.UNKNOWN
+
+
+def get_retry_stream(name: str) -> str:
+    """Return the name of a job's retry stream."""
+    return make_stream_name("retries", name)
+
+
+def list_revoked_tokens(pending: Pending, tries: Sequence[Settled]) -> tuple[str, ...]:
+    """Return the tokens of the "launched" records that must be revoked to make an attempt pending again."""
+    return (*pending.voids, *(record.token for record in tries))

@@ -1,0 +1,204 @@
+"""Decides whether a stored or inherited attempt is resumed, ended or left alone."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from cronstable.engine.retry.rules.policy import MIN_DEFERRAL, RetryPolicy, is_same_work
+from cronstable.engine.retry.rules.records import (
+    FailedRun,
+    Handoff,
+    OpenRecord,
+    Pending,
+    PlannedAttempt,
+    RetryRecord,
+    Settled,
+    SettleReason,
+    get_writer,
+    round_to_microseconds,
+)
+from cronstable.model.clock import EpochSeconds, Seconds
+from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
+
+TAKEOVER_GRACE: Final[Seconds] = 30.0
+"""Seconds by which another node's attempt must be overdue for a takeover, if that node could still start it."""
+CLOCK_TOLERANCE: Final[Seconds] = 5.0
+"""How far a time may lie in the future. A later one comes from a wrong clock."""
+RECHECK_DELAY: Final[Seconds] = 5.0
+"""The delay before an attempt that waits for another sequence of its job is checked again."""
+
+_NO_FAILURE: Final = frozenset({SettleReason.LAUNCHED, SettleReason.SUCCEEDED, SettleReason.CANCELLED})
+
+
+class JobFacts(Struct, frozen=True):
+    """This node's knowledge of the job that a retry record belongs to.
+
+    ``digest``: None if the job does not exist. ``deadline``: its ``startingDeadlineSeconds``.
+    ``runs``: its latest history rows. ``current``: the first run of the sequence that it has on this node.
+    """
+
+    digest: str | None
+    enabled: bool
+    reboot: bool
+    policy: RetryPolicy
+    deadline: Seconds | None = None
+    runs: Sequence[RunRecord] = ()
+    current: RunKey | None = None
+
+
+class Leave(Struct, frozen=True):
+    """Action: leave the record alone, and check it again at the wall time ``until``."""
+
+    until: float
+
+
+class Settle(Struct, frozen=True):
+    """Action: record that the attempt will not run."""
+
+    reason: SettleReason
+
+
+class Rearm(Struct, frozen=True):
+    """Action: resume this host's own pending attempt, which is due in ``delay`` seconds."""
+
+    delay: Seconds
+
+
+class TakeOver(Struct, frozen=True):
+    """Action: try to take the attempt over from ``claimed_from``."""
+
+    place: PlannedAttempt
+    claimed_from: str
+
+
+def is_failure(reason: SettleReason) -> bool:
+    """Return True if an attempt that is closed for ``reason`` makes the last failure permanent."""
+    return reason not in _NO_FAILURE
+
+
+def decide_at_startup(record: Pending, facts: JobFacts, *, boot_id: str | None, now: float) -> Rearm | Settle:
+    """Decide what a starting daemon does with an attempt that its node has saved. ``now`` is in wall seconds."""
+    place = record.place
+    if facts.reboot and None not in (record.boot_id, boot_id) and record.boot_id != boot_id:
+        return Settle(SettleReason.REBOOTED)
+    reason = _find_later_run(place, facts, now) or _find_obsolete_reason(place, facts, now)
+    if reason is None and _must_wait(place, facts):
+        reason = SettleReason.SUPERSEDED_BY_RUN
+    # Cap the delay, in case the clock was ahead when the record was written.
+    delay = min(place.not_before - now, max(facts.policy.longest, MIN_DEFERRAL))
+    return Rearm(max(0.0, delay)) if reason is None else Settle(reason)
+
+
+def decide_in_scan(
+    record: OpenRecord, facts: JobFacts, *, grace: Seconds | None, now: float
+) -> TakeOver | Settle | Leave:
+    """Decide what to do with an open attempt that this process does not hold, on the node that owns the job.
+
+    ``grace``: how overdue the attempt must be, or None if no process holds it. ``now`` is in wall seconds.
+    """
+    place = record.place
+    if (reason := _find_later_run(place, facts, now)) is not None:
+        return Settle(reason)
+    if place.armed_at > now + CLOCK_TOLERANCE + (grace or 0.0):
+        # The writer's clock was ahead. Only the length of the delay can be trusted.
+        delay = min(place.not_before - place.armed_at, max(facts.policy.longest, MIN_DEFERRAL))
+        place = replace(place, armed_at=now, not_before=round_to_microseconds(now + max(0.0, delay)))
+    elif grace is not None and not isinstance(record, Handoff) and now < place.not_before + grace:
+        return Leave(place.not_before + grace)
+    if (reason := _find_obsolete_reason(place, facts, now)) is not None:
+        return Settle(reason)
+    return Leave(now + RECHECK_DELAY) if _must_wait(place, facts) else TakeOver(place, get_writer(record))
+
+
+def plan_retry(failed: RunRecord, digest: str, policy: RetryPolicy, node: str) -> Handoff | None:
+    """Return the attempt that follows a run whose daemon may have died before it planned one. None if none is left."""
+    key, ended = failed.key, round_to_microseconds(failed.finished_at)
+    if failed.outcome is not Outcome.FAILURE or key.scheduled_at is None or not policy.allows(key.attempt + 1):
+        return None
+    due, summary = ended + policy.compute_delay(key.attempt + 1, key.run_id), FailedRun.from_record(failed, node)
+    times = round_to_microseconds(due), ended
+    place = PlannedAttempt(key.attempt + 1, key.run_id, key.scheduled_at, digest, *times, failed=summary)
+    return Handoff(place, summary.node, "", ended)
+
+
+def is_duplicate(offer: Handoff, tail: Sequence[RetryRecord]) -> bool:
+    """Return True if another sequence in ``tail`` has planned an attempt after the same failed run."""
+    failed, places = offer.place.failed, (record.place for record in tail if not isinstance(record, Settled))
+    others = (place.failed for place in places if place.first_run_id != offer.place.first_run_id)
+    return failed is not None and any(other is not None and other.run_id == failed.run_id for other in others)
+
+
+def has_no_row(place: PlannedAttempt, runs: Sequence[RunRecord]) -> bool:
+    """Return True if ``runs`` contain the run that the attempt follows, and no run of the attempt."""
+    ids = [run.key.run_id for run in runs]
+    if place.failed is None or place.failed.run_id not in ids:
+        return False
+    later = runs if place.scheduled_at is not None else runs[ids.index(place.failed.run_id) :]
+    return not any(place.is_reached_by(run.key) for run in later)
+
+
+def has_newer_occurrence(keys: Iterable[RunKey], scheduled_at: EpochSeconds, now: float) -> bool:
+    """Return True if one of the runs belongs to an occurrence after ``scheduled_at``, and not to one in the future."""
+    return any(key.run_id and scheduled_at < (key.scheduled_at or 0) <= now + CLOCK_TOLERANCE for key in keys)
+
+
+def _find_later_run(place: PlannedAttempt, facts: JobFacts, now: float) -> SettleReason | None:
+    """Return how a later run has ended the wait for the attempt, or None."""
+    runs = [run for run in facts.runs if run.key.run_id]
+    since = [run for run in runs if place.armed_at < (run.started_at or 0) <= now + CLOCK_TOLERANCE]
+    at, current = place.scheduled_at, facts.current
+    if any(place.is_reached_by(run.key) for run in (runs if at else since)):
+        return SettleReason.LAUNCHED
+    if any(_is_manual_success(run, place) for run in since):
+        return SettleReason.SUCCEEDED
+    if at is None:
+        begun = [*(run.key for run in since), *(() if current is None else (current,))]
+        is_newer = any(key.scheduled_at is not None or key.trigger is Trigger.REBOOT for key in begun)
+    else:
+        later = since if facts.policy.is_repeated(place.attempt) else runs
+        is_newer = has_newer_occurrence(
+            [*(run.key for run in later), *(() if current is None else (current,))], at, now
+        )
+        # An occurrence that a wrong clock started early is older than one that began after the correction.
+        is_newer |= at > now + CLOCK_TOLERANCE + TAKEOVER_GRACE and current is not None
+    return SettleReason.SUPERSEDED_BY_RUN if is_newer else None
+
+
+def _is_manual_success(run: RunRecord, place: PlannedAttempt) -> bool:
+    is_manual = run.key.scheduled_at is None and run.key.trigger is not Trigger.REBOOT
+    return is_manual and run.outcome is Outcome.SUCCESS and is_same_work(run.key, place.make_first_key(run.key.job))
+
+
+def _must_wait(place: PlannedAttempt, facts: JobFacts) -> bool:
+    """Return True if this node's sequence is a manual one or belongs to the same occurrence. Its end decides."""
+    return facts.current is not None and facts.current.scheduled_at in (None, place.scheduled_at)
+
+
+def _find_obsolete_reason(place: PlannedAttempt, facts: JobFacts, now: float) -> SettleReason | None:
+    """Return why the job's configuration rules the attempt out, or None."""
+    if facts.digest is None:
+        return SettleReason.JOB_REMOVED
+    if not facts.enabled:
+        return SettleReason.DISABLED
+    if facts.digest != place.job_digest:
+        return SettleReason.CONFIG_CHANGED
+    if not facts.policy.allows(place.attempt):
+        return SettleReason.EXHAUSTED
+    if facts.deadline is not None and now > place.not_before + facts.deadline:
+        return SettleReason.STARTING_DEADLINE
+    return None
+
+
+def find_failed_run(job: str, place: PlannedAttempt, runs: Sequence[RunRecord]) -> RunRecord:
+    """Return the record of the run that the attempt follows: its history row, or else what the attempt knows of it."""
+    failures = [run for run in runs if run.outcome is Outcome.FAILURE]
+    if place.failed is not None:
+        stored = next((run for run in failures if run.key.run_id == place.failed.run_id), None)
+        return stored or place.failed.to_record(place.make_first_key(job))
+    key = place.make_first_key(job)
+    unknown = RunRecord(key, Outcome.FAILURE, None, None, place.armed_at, None, "the run's record is lost")
+    return next((run for run in reversed(failures) if run.key.scheduled_at == place.scheduled_at), unknown)

@@ -1,0 +1,199 @@
+"""Launches, takes over, hands over and closes stored retries, so that each attempt has exactly one owner.
+
+Each operation is a generator that yields store requests and receives their answers. It holds the lock
+``retry-claim/<job>`` and writes only while the lock will outlast the request. The next holder of the lock therefore
+sees all earlier writes. See docs/design/state-and-retries.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Sequence
+from enum import Enum
+from typing import Final, TypeAlias
+
+from msgspec import Struct
+
+from cronstable.engine.retry.rules.records import (
+    Handoff,
+    Pending,
+    PlannedAttempt,
+    RetryRecord,
+    Settled,
+    find_latest,
+    is_closed,
+    list_open,
+)
+from cronstable.model.clock import Seconds
+
+LOCK_TTL: Final[Seconds] = 30.0
+"""The lifetime of the lease ``retry-claim/<job>``."""
+REQUEST_TIMEOUT: Final[Seconds] = 10.0
+"""The timeout of one store request."""
+
+
+class LockResult(Enum):
+    """The result of trying to acquire the lock."""
+
+    YES = "yes"
+    BUSY = "busy"
+    UNKNOWN = "unknown"
+
+
+class WriteResult(Enum):
+    """The result of appending a record."""
+
+    YES = "yes"
+    NOT_SENT = "not sent"
+    """The lock was too close to expiry."""
+    UNKNOWN = "unknown"
+    """The store did not answer. The record may have been written, or may be written later."""
+
+
+class Lock(Struct, frozen=True):
+    """A request to acquire the lock, answered with ``LockResult``."""
+
+
+class ReadTail(Struct, frozen=True):
+    """A request to read the latest records, answered with ``Tail``, or None if the store did not answer."""
+
+
+class Tail(Struct, frozen=True):
+    """The last records of a job's stream, oldest first."""
+
+    records: tuple[RetryRecord, ...] = ()
+
+
+class Write(Struct, frozen=True):
+    """A request to append a record, answered with ``WriteResult``. If ``locked``, the lock must outlast the request."""
+
+    record: RetryRecord
+    locked: bool = True
+
+
+class Unlock(Struct, frozen=True):
+    """A request to release the lock. Its answer is ignored."""
+
+
+StoreRequest: TypeAlias = Lock | ReadTail | Write | Unlock
+StoreAnswer: TypeAlias = LockResult | Tail | WriteResult | None
+
+
+class Result(Enum):
+    """The result of changing the state of an attempt."""
+
+    DONE = "done"
+    GONE = "gone"
+    """Another process was first."""
+    BUSY = "busy"
+    """Another process holds the lock."""
+    UNKNOWN = "unknown"
+    """The store did not answer. The record may have been written, or may be written later."""
+
+
+class LaunchVerdict(Enum):
+    """The verdict on launching a due attempt."""
+
+    GO = "go"
+    LATER = "later"
+    GONE = "gone"
+    """Another process owns, has launched or has ended the attempt. Drop it without a report or a record."""
+    UNKNOWN = "unknown"
+    """No store can rule out an earlier start. Give the attempt up, and report that."""
+
+
+def take_without_lock(launched: Settled, *, fail_closed: bool) -> Generator[StoreRequest, StoreAnswer, LaunchVerdict]:
+    """Record an attempt as launched, without the lock. Use this when no other node can take it over."""
+    written = yield Write(launched, locked=False)
+    return LaunchVerdict.GO if written is WriteResult.YES or not fail_closed else LaunchVerdict.LATER
+
+
+def take(
+    pending: Pending, launched: Settled, *, tries: Sequence[Settled], landed: bool, fail_closed: bool
+) -> Generator[StoreRequest, StoreAnswer, LaunchVerdict]:
+    """Record an attempt as launched in a shared store, if this process still owns it.
+
+    ``tries``: this process's earlier unconfirmed ``launched`` records. ``landed``: the store confirmed ``pending``.
+    Otherwise that record may be missing. If the store does not answer, the attempt runs unless ``fail_closed``.
+    """
+    fallback = LaunchVerdict.LATER if fail_closed else LaunchVerdict.GO
+    locked = yield Lock()
+    if locked is LockResult.BUSY or (locked is not LockResult.YES and fail_closed):
+        return LaunchVerdict.LATER
+    tail = yield ReadTail()
+    if not isinstance(tail, Tail):
+        taken = fallback
+    elif not _is_owned(tail, pending, tries, landed=landed):
+        taken = LaunchVerdict.GONE
+    else:
+        match (yield Write(launched, locked=locked is LockResult.YES)):
+            case WriteResult.YES:
+                taken = LaunchVerdict.GO
+            case WriteResult.NOT_SENT:
+                taken = LaunchVerdict.LATER
+            case _:
+                taken = fallback
+    if locked is LockResult.YES:
+        yield Unlock()
+    return taken
+
+
+def _is_owned(tail: Tail, pending: Pending, tries: Sequence[Settled], *, landed: bool) -> bool:
+    latest = find_latest(tail.records, pending.place.first_run_id, tries)
+    if latest == pending:
+        return True
+    if is_closed(tail.records, pending.place, tries):
+        return False
+    if isinstance(latest, Pending) and (latest.claimed_from, latest.place.attempt) == (
+        pending.host,
+        pending.place.attempt,
+    ):
+        return False
+    return not landed and pending not in tail.records
+
+
+def take_over(
+    seen: RetryRecord, record: Pending, inherited: Sequence[Handoff]
+) -> Generator[StoreRequest, StoreAnswer, Result]:
+    """Append ``record`` if ``seen`` is still the state of its sequence. ``inherited`` precede the stored records."""
+
+    def plan(tail: Tail) -> Sequence[RetryRecord]:
+        return (record,) if find_latest((*inherited, *tail.records), record.place.first_run_id) == seen else ()
+
+    return _append_under_lock(plan)
+
+
+def hand_over(
+    pending: Pending, record: Handoff, tries: Sequence[Settled], *, landed: bool
+) -> Generator[StoreRequest, StoreAnswer, Result]:
+    """Offer an attempt to the job's new owner, if this process still owns it. See ``take`` for the arguments."""
+    return _append_under_lock(lambda tail: (record,) if _is_owned(tail, pending, tries, landed=landed) else ())
+
+
+def close(
+    place: PlannedAttempt, record: Settled, tries: Sequence[Settled], inherited: Sequence[Handoff]
+) -> Generator[StoreRequest, StoreAnswer, Result]:
+    """End an attempt, whoever owns it, unless it was launched or has ended. The one who ends it reports that."""
+
+    def plan(tail: Tail) -> Sequence[RetryRecord]:
+        if is_closed((*inherited, *tail.records), place, tries):
+            return ()
+        # A node of version 2.1 drops its attempt if another record follows, so such an attempt is appended again.
+        old = [each for each in list_open(tail.records) if each.place.failed is None]
+        return (record, *(each for each in old if each.place.first_run_id != place.first_run_id))
+
+    return _append_under_lock(plan)
+
+
+def _append_under_lock(plan: Callable[[Tail], Sequence[RetryRecord]]) -> Generator[StoreRequest, StoreAnswer, Result]:
+    locked = yield Lock()
+    if locked is not LockResult.YES:
+        return Result.BUSY if locked is LockResult.BUSY else Result.UNKNOWN
+    tail = yield ReadTail()
+    result = Result.GONE if isinstance(tail, Tail) else Result.UNKNOWN
+    for record in plan(tail) if isinstance(tail, Tail) else ():
+        if (yield Write(record)) is not WriteResult.YES:
+            result = Result.UNKNOWN
+            break
+        result = Result.DONE
+    yield Unlock()
+    return result

@@ -1,0 +1,479 @@
+"""Finds the waiting attempts that no process holds, in the state store or in duties, and resumes or ends them."""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from functools import partial
+from typing import Final, assert_never
+
+import anyio
+
+from cronstable.election.manager import ClusterManager
+from cronstable.engine.gate.gate import Gate
+from cronstable.engine.journal.active import ActiveRuns
+from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.retry.duties import PREFIX as DUTY_PREFIX
+from cronstable.engine.retry.duties import RetryDuties, decode_duty, make_duty_key
+from cronstable.engine.retry.earlier_starts import EarlierStarts
+from cronstable.engine.retry.ends import END_MESSAGES, NOT_STARTED, RetryEnds
+from cronstable.engine.retry.persistence import SavedRetries
+from cronstable.engine.retry.record_log import RetryLog, get_retry_stream
+from cronstable.engine.retry.retries import Retries
+from cronstable.engine.retry.rules.decisions import (
+    TAKEOVER_GRACE,
+    JobFacts,
+    Leave,
+    Rearm,
+    Settle,
+    TakeOver,
+    decide_at_startup,
+    decide_in_scan,
+    find_failed_run,
+    has_no_row,
+    is_duplicate,
+    is_failure,
+    plan_retry,
+)
+from cronstable.engine.retry.rules.ownership import Result, take_over
+from cronstable.engine.retry.rules.policy import read_retry_policy
+from cronstable.engine.retry.rules.records import (
+    Handoff,
+    OpenRecord,
+    Pending,
+    PlannedAttempt,
+    RetryRecord,
+    SettleReason,
+    find_last_launch,
+    get_writer,
+    list_open,
+)
+from cronstable.engine.state.history import RunHistory
+from cronstable.engine.state.rules.duties import REPORT, unpack
+from cronstable.model.clock import Seconds
+from cronstable.model.decision import Verdict
+from cronstable.model.fingerprint import hash_job
+from cronstable.model.job import ClusterPolicy, Job, Json
+from cronstable.model.runs import RunRecord
+from cronstable.plugin.contract.system import Rng
+
+SCAN_INTERVAL: Final[Seconds] = 55.0
+JITTER: Final = 0.1
+RETRY_DELAY: Final[Seconds] = 5.0
+"""The delay before a failed read or takeover is tried again."""
+LEADER_POLL_INTERVAL: Final[Seconds] = 1.0
+"""How often a restarted node checks who leads, while that determines the fate of an attempt in its local store."""
+LAUNCH_GRACE: Final[Seconds] = 10.0
+"""How long a launched attempt may be without a trace, before it counts as lost."""
+READERS: Final = 8
+PREFIX: Final = "retries/"
+
+
+class RetryScan(RunObserver):
+    """Reads the saved attempts at the start, and about once a minute if retries can move between nodes."""
+
+    def __init__(
+        self,
+        *,
+        retry_log: RetryLog,
+        saved: SavedRetries,
+        duties: RetryDuties,
+        earlier: EarlierStarts,
+        retries: Retries,
+        ends: RetryEnds,
+        gate: Gate,
+        cluster: ClusterManager,
+        history: RunHistory,
+        active: ActiveRuns,
+        read_boot_id: Callable[[], Awaitable[str | None]],
+        rng: Rng,
+        log: logging.Logger,
+    ) -> None:
+        self._retry_log = retry_log
+        self._saved = saved
+        self._duties = duties
+        self._earlier = earlier
+        self._retries = retries
+        self._ends = ends
+        self._gate = gate
+        self._cluster = cluster
+        self._history = history
+        self._active = active
+        self._read_boot_id = read_boot_id
+        self._rng = rng
+        self._log = log
+        self._inherited: dict[str, dict[str, Handoff]] = {}  # by job and duty key
+        self._undecided: set[str] = set()  # jobs with an attempt that this node saved before its restart
+        self._unconfirmed: dict[str, Pending] = {}  # takeovers that the store may or may not have
+        self._quiet: dict[str, RetryRecord] = {}  # the last record of each stream that had no open attempt
+        self._traceless: dict[str, tuple[str, float]] = {}  # the token of a launch without a trace, and since when
+        self._left_alone: set[str] = set()  # jobs with an open attempt that a newer run would end
+        self._check_at: dict[str, float] = {}
+        self._wake = anyio.Event()
+        self._must_list = True
+
+    def wake(self) -> None:
+        """Scan now, after a change of leadership."""
+        self._must_list = True
+        self._wake.set()
+
+    def on_inherited(self, key: str, duty: Mapping[str, Json]) -> None:
+        self._earlier.note_room()
+        owed = unpack(key, duty) if key.startswith(REPORT) else None
+        if owed is not None and any(event == "onPermanentFailure" for event, _ in owed[1]):
+            # The daemon that gave a sequence up may have died before it stored that.
+            self._ends.mark_told(owed[0].key.run_id)
+        if not key.startswith(DUTY_PREFIX):
+            return
+        if (found := decode_duty(duty)) is None:
+            self._duties.finish(key)
+        else:
+            self._inherited.setdefault(found[0], {})[key] = found[1]
+            self._wake.set()
+
+    def on_finished(self, job: Job, record: RunRecord) -> None:
+        if job.name in self._left_alone:
+            self._check_at[job.name] = 0.0
+            self._wake.set()
+
+    def on_untold(self, job: Job, record: RunRecord) -> None:
+        """Plan the retry of a failed run whose daemon is gone. Without a shared store, its failure is permanent."""
+        offer = plan_retry(record, hash_job(job), read_retry_policy(job.options.raw), self._retry_log.node)
+        if offer is not None and self._retry_log.is_movable(job):
+            self._duties.add(job.name, offer)
+            self._inherited.setdefault(job.name, {})[make_duty_key(offer)] = offer
+            self._retries.expect_retry(record)
+            self._wake.set()
+        elif not self._retries.will_retry(job, record):
+            self._ends.mark_told(record.key.run_id)
+
+    async def run(self) -> None:
+        """Resume this node's saved attempts, and then those that other processes leave, until cancelled."""
+        self._saved.boot_id = await self._read_boot_id()
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(self._wake_when_open)
+            await self._loop()
+
+    async def _wake_when_open(self) -> None:
+        await self._retry_log.state.wait_open()
+        self.wake()
+
+    async def _loop(self) -> None:
+        state, is_restored = self._retry_log.state, False
+        list_at, check_at = 0.0, self._check_at
+        while True:
+            if state.configured and not is_restored:
+                is_restored = await self._list_own()
+            now = anyio.current_time()
+            if (self._must_list or now >= list_at) and self._retry_log.supports_takeover:
+                self._must_list, names = False, await self._list_jobs()
+                interval = SCAN_INTERVAL * (1 + JITTER * (2 * self._rng.random() - 1))
+                list_at = now + (RETRY_DELAY if names is None else interval)
+                check_at |= dict.fromkeys(names or (), now)
+            elif now >= list_at:
+                list_at = now + SCAN_INTERVAL
+            due = {name for name, at in check_at.items() if at <= now} | self._undecided
+            if is_restored or not state.configured or state.shared:
+                due |= self._inherited.keys()
+            await _run_concurrently(sorted(due), self._check)
+            wake_at = math.inf if not state.configured else list_at if is_restored else now + RETRY_DELAY
+            with anyio.move_on_after(max(0.05, min([wake_at, *check_at.values()]) - anyio.current_time())):
+                await self._wake.wait()
+            self._wake = anyio.Event()
+
+    async def _list_own(self) -> bool:
+        """Note the jobs for which this node may have saved an attempt. Return False if the store did not answer."""
+        names = await self._list_jobs()
+        self._undecided.update(names or ())
+        return names is not None
+
+    async def _list_jobs(self) -> list[str] | None:
+        """Return the names of the jobs that have a retry stream, including removed jobs."""
+        streams = await self._retry_log.state.streams(PREFIX)
+        if not streams:
+            return None if streams is None else []
+        names = {get_retry_stream(name): name for name in self._gate.jobs}
+        found = [names.get(text, text.removeprefix(PREFIX)) for text in streams]
+        self._quiet = {name: self._quiet[name] for name in found if name in self._quiet}
+        return found
+
+    async def _check(self, name: str) -> None:
+        """Deal with the job's open attempts, and note when that is needed again."""
+        self._check_at.pop(name, None)
+        self._left_alone.discard(name)
+        job = self._gate.jobs.get(name)
+        async with self._retry_log.get_lock(name):
+            pause = await self._restore(name) if name in self._undecided else None
+            if pause is None:
+                self._undecided.discard(name)
+            if self._retry_log.supports_takeover and (job is None or self._retry_log.is_movable(job)):
+                pause = await self._scan(name) or pause
+            elif pause is None:
+                pause = self._abandon_inherited(name)
+        if pause is not None and pause < SCAN_INTERVAL * (1 + JITTER):
+            self._check_at.setdefault(name, anyio.current_time() + pause)
+
+    # -- this node's attempts, after the start ------------------------------------------------------------------------
+
+    async def _restore(self, name: str) -> Seconds | None:
+        """Resume or end what this node saved before its restart. Return the delay until the next try, or None."""
+        retry_log, job = self._retry_log, self._gate.jobs.get(name)
+        if (tail := await retry_log.read_tail(name)) is None:
+            return RETRY_DELAY
+        shared = retry_log.state.shared and (job is None or retry_log.is_movable(job))
+        records = [each for each in tail.records if shared or get_writer(each) == retry_log.node]
+        for record in list_open(records):
+            place = record.place
+            is_left_over = isinstance(record, Pending) or not (shared and self._cluster.elects)
+            if get_writer(record) != retry_log.node or not is_left_over or self._is_known(name, place):
+                continue
+            if (runs := await self._history.read_latest(name)) is None:
+                return RETRY_DELAY
+            if self._gate.jobs.get(name) is not job or not await self._restore_one(name, record, runs, shared=shared):
+                return LEADER_POLL_INTERVAL
+        return None if shared and self._cluster.elects else await self._check_launch(name, records, shared=False)
+
+    async def _restore_one(self, name: str, record: OpenRecord, runs: Sequence[RunRecord], *, shared: bool) -> bool:
+        job, place, retry_log = self._gate.jobs.get(name), record.place, self._retry_log
+        pending = record if isinstance(record, Pending) else Pending(place, retry_log.node, record.token, record.at)
+        if pending.logged_in is not None and self._cluster.claims is not None:
+            if (is_abandoned := self._was_abandoned(pending)) is None:
+                return False
+            if is_abandoned:
+                # The leader that inherited the duty has reported the failure, or will.
+                self._ends.abandon(name, place.scheduled_at, place.attempt, END_MESSAGES[SettleReason.OWNER_MOVED])
+                retry_log.write(name, retry_log.make_closing_record(SettleReason.OWNER_MOVED, place))
+                return True
+        facts = self._collect_facts(name, runs)
+        match decide_at_startup(pending, facts, boot_id=self._saved.boot_id, now=retry_log.read_time()):
+            case Rearm(delay) if job is not None:
+                self._retries.resume(job, pending, delay, find_failed_run(name, place, runs), landed=True)
+            case Settle(reason):
+                return await self._settle(name, place, reason, runs, check=shared)
+        return True
+
+    def _was_abandoned(self, record: Pending) -> bool | None:
+        """Return whether another leader has inherited the attempt's duty, or None if that is not known yet."""
+        if (fence := self._duties.fence) is not None:
+            # A lower fence belongs to a new log, which never had the duty.
+            return self._duties.find_fence(record) is None and fence > (record.logged_in or 0)
+        view = self._cluster.view()
+        return True if view is not None and view.quorate and view.leader not in (None, view.node_name) else None
+
+    # -- the attempts of other processes ------------------------------------------------------------------------------
+
+    def _abandon_inherited(self, name: str) -> Seconds | None:
+        """End the inherited attempts that this node cannot continue. Return a delay if that is not known yet."""
+        job, state = self._gate.jobs.get(name), self._retry_log.state
+        if name not in self._inherited:
+            return None
+        if state.configured and (state.info is None or (job is not None and self._retry_log.is_movable(job))):
+            return RETRY_DELAY
+        for key, record in self._inherited.pop(name).items():
+            place = record.place
+            if self._saved.holds(name, place):
+                continue
+            if not self._duties.has_started(name, place):
+                closing = self._retry_log.make_closing_record(SettleReason.OWNER_MOVED, place)
+                self._saved.end_unchecked(name, place, closing, partial(self._tell, name, place, closing.reason, ()))
+            self._duties.finish(key)
+        return None
+
+    async def _scan(self, name: str) -> Seconds | None:
+        """Take over or end the job's open attempts. Return the delay until the job should be checked again, or None."""
+        retry_log, inherited = self._retry_log, dict(self._inherited.get(name, {}))
+        if not self._is_owner(name):
+            if (job := self._gate.jobs.get(name)) is not None and self._gate.has_moved(job):
+                self._release_inherited(name)
+            return RETRY_DELAY if name in self._inherited else None
+        if not inherited and name in self._quiet and await retry_log.read_newest(name) == self._quiet[name]:
+            return None
+        tail = await retry_log.read_tail(name)
+        if tail is None and (not inherited or retry_log.state.fail_closed):
+            return RETRY_DELAY
+        stored = () if tail is None else tail.records
+        offers = [offer for offer in inherited.values() if not is_duplicate(offer, stored)]
+        found = list_open((*offers, *stored))
+        self._quiet.pop(name, None)
+        waiting: dict[tuple[str, int] | None, Seconds] = {}
+        if (pause := await self._check_launch(name, stored, shared=True)) is not None:
+            waiting[None] = pause
+        elif stored and not found:
+            self._quiet[name] = stored[-1]
+        for record in found:
+            if not self._saved.holds(name, record.place):
+                pause = await self._decide(name, record, offers, is_stored=tail is not None)
+                if pause is not None:
+                    waiting[record.place.identity] = pause
+        for key, offer in inherited.items():
+            if offer.place.identity not in waiting:
+                self._forget_inherited(name, key)
+        return min(waiting.values(), default=None)
+
+    def _forget_inherited(self, name: str, key: str) -> None:
+        left = self._inherited.get(name, {})
+        left.pop(key, None)
+        if not left:
+            self._inherited.pop(name, None)
+        if not self._saved.needs_duty(name, key):
+            self._duties.finish(key)
+
+    def _release_inherited(self, name: str) -> None:
+        for offer in self._inherited.pop(name, {}).values():
+            self._duties.release(name, offer)
+
+    async def _decide(
+        self, name: str, seen: OpenRecord, offers: Sequence[Handoff], *, is_stored: bool
+    ) -> Seconds | None:
+        """Deal with one open attempt. ``is_stored`` is False if the state store does not answer."""
+        place, now = seen.place, self._retry_log.read_time()
+        unstored = self._earlier.list_unstored(name)
+        runs = await self._history.read_latest(name) if is_stored else None
+        if runs is None and (is_stored or place.scheduled_at is None):
+            # Without the store, only a claim can keep an attempt from starting twice.
+            return RETRY_DELAY
+        runs, job = (*(runs or ()), *unstored), self._gate.jobs.get(name)
+        is_offered = any(
+            each.place.identity == place.identity and each.from_host == get_writer(seen) for each in offers
+        )
+        grace = None if is_offered or seen == self._unconfirmed.get(name) else self._get_grace(job)
+        facts = self._collect_facts(name, runs)
+        action = decide_in_scan(seen, facts, grace=grace, now=now)
+        if (end := self._saved.get_end(place)) is not None:
+            action = Settle(end.reason)
+        elif is_offered and self._duties.has_started(name, place):
+            action = Settle(SettleReason.LAUNCHED)
+        match action:
+            case Leave(until):
+                self._left_alone.add(name)
+                return until - now
+            case Settle(reason):
+                return None if await self._settle(name, place, reason, runs, check=is_stored) else RETRY_DELAY
+            case TakeOver():
+                assert job is not None
+                return await self._take_over(job, seen, action, facts, offers if is_stored else None)
+            case _:
+                assert_never(action)
+
+    async def _take_over(
+        self, job: Job, seen: OpenRecord, action: TakeOver, facts: JobFacts, offers: Sequence[Handoff] | None
+    ) -> Seconds | None:
+        """Make an attempt this node's. ``offers`` is None if the state store does not answer."""
+        retry_log, name, place = self._retry_log, job.name, action.place
+        token, now = retry_log.make_token(), retry_log.read_time()
+        # A duty may be all that revokes a launch, and it ends with the takeover.
+        same = (each for each in (seen, *(offers or ())) if each.place.identity == place.identity)
+        voids = tuple(dict.fromkeys(void for each in same for void in each.voids))
+        pending = Pending(place, retry_log.node, token, now, action.claimed_from, self._saved.boot_id, voids)
+        if offers is not None:
+            result = await retry_log.execute(name, take_over(seen, pending, offers), lambda _: None)
+            if result is not Result.DONE or self._retries.get_first_run(name) != facts.current:
+                self._unconfirmed[name] = pending
+                return LEADER_POLL_INTERVAL if result is not Result.UNKNOWN else RETRY_DELAY
+        self._unconfirmed.pop(name, None)
+        self._log.info("job %s: retry %d is taken over from %s", name, place.attempt, action.claimed_from)
+        delay = max(0.0, place.not_before - retry_log.read_time())
+        self._retries.resume(job, pending, delay, find_failed_run(name, place, facts.runs), landed=offers is not None)
+        return None
+
+    # -- both ---------------------------------------------------------------------------------------------------------
+
+    async def _check_launch(self, name: str, records: Sequence[RetryRecord], *, shared: bool) -> Seconds | None:
+        """End an attempt whose daemon was lost between its "launched" record and its start. It is never started.
+
+        Return the delay until the next check, or None. In a ``shared`` stream, only the claim log can tell.
+        """
+        job, found, before = self._gate.jobs.get(name), find_last_launch(records), self._traceless.pop(name, None)
+        if job is None or found is None or found[0].failed is None or self._is_known(name, found[0]):
+            return None
+        (place, launched), now = found, anyio.current_time()
+        if shared and not (self._duties.covers(job) and job.options.cluster_policy is ClusterPolicy.LEADER):
+            return None
+        if (shared and self._duties.fence is None) or (runs := await self._history.read_latest(name)) is None:
+            return RETRY_DELAY
+        keys = [run.key for run in self._active.list_runs(name)]
+        is_active = any(key.scheduled_at == place.scheduled_at and key.attempt >= place.attempt for key in keys)
+        has_trace = is_active or not has_no_row(place, self._collect_facts(name, runs).runs)
+        if has_trace or (shared and not self._duties.is_unclaimed(name, place)):
+            return None
+        since = before[1] if before is not None and before[0] == launched.token else now
+        self._traceless[name] = launched.token, since
+        if now < since + LAUNCH_GRACE:
+            return since + LAUNCH_GRACE - now
+
+        def tell() -> None:
+            self._ends.abandon(name, place.scheduled_at, place.attempt, NOT_STARTED)
+            self._ends.give_up(job, find_failed_run(name, place, runs))
+
+        self._saved.end_unchecked(name, place, self._retry_log.make_closing_record(SettleReason.CANCELLED, place), tell)
+        return None
+
+    async def _settle(
+        self, name: str, place: PlannedAttempt, reason: SettleReason, runs: Sequence[RunRecord], *, check: bool
+    ) -> bool:
+        """End an attempt. With ``check``, the store decides which node does so. Return False to try again."""
+        record, tell = (
+            self._retry_log.make_closing_record(reason, place),
+            partial(self._tell, name, place, reason, runs),
+        )
+        if not check:
+            self._saved.end_unchecked(name, place, record, tell)
+            return True
+        offers = tuple(self._inherited.get(name, {}).values())
+        return await self._saved.settle(name, place, record, tell, (), offers) in (Result.DONE, Result.GONE)
+
+    def _tell(self, name: str, place: PlannedAttempt, reason: SettleReason, runs: Sequence[RunRecord]) -> None:
+        job = self._gate.jobs.get(name)
+        if is_failure(reason) and (job is None or reason is SettleReason.OWNER_MOVED):
+            self._ends.abandon(name, place.scheduled_at, place.attempt, END_MESSAGES[reason])
+        else:
+            self._ends.announce(name, place.attempt, END_MESSAGES[reason])
+        if is_failure(reason) and job is not None:
+            self._ends.give_up(job, find_failed_run(name, place, runs))
+
+    def _is_known(self, name: str, place: PlannedAttempt) -> bool:
+        """Return True if this process has the attempt's sequence, or has ended the attempt."""
+        first = self._retries.get_first_run(name)
+        return (first is not None and first.run_id == place.first_run_id) or self._saved.get_end(place) is not None
+
+    def _is_owner(self, name: str) -> bool:
+        """Return True if this node decides about the job's attempts. For a removed job, the leader does."""
+        if (job := self._gate.jobs.get(name)) is not None:
+            return self._gate.check_leadership(job).verdict is Verdict.RUN
+        view = self._cluster.view()
+        return view is not None and view.is_leader
+
+    def _get_grace(self, job: Job | None) -> Seconds:
+        """Return how long to wait for an overdue attempt's owner. An owner that our term fences out gets no time."""
+        claims = self._cluster.claims
+        fenced = claims is not None and claims.term is not None
+        is_exclusive = job is not None and job.options.cluster_policy is ClusterPolicy.LEADER
+        return 0.0 if fenced and is_exclusive else TAKEOVER_GRACE
+
+    def _collect_facts(self, name: str, runs: Sequence[RunRecord]) -> JobFacts:
+        if (job := self._gate.jobs.get(name)) is None:
+            return JobFacts(None, enabled=False, reboot=False, policy=read_retry_policy({}))
+        if not self._retry_log.is_movable(job):
+            runs = [run for run in runs if run.node in (None, self._retry_log.node)]
+        return JobFacts(
+            hash_job(job),
+            enabled=job.options.enabled,
+            reboot=job.schedule.reboot and not job.schedule.timed,
+            policy=read_retry_policy(job.options.raw),
+            deadline=job.options.starting_deadline,
+            runs=runs,
+            current=self._retries.get_first_run(name),
+        )
+
+
+async def _run_concurrently(names: Iterable[str], call: Callable[[str], Awaitable[None]]) -> None:
+    waiting = iter(names)
+
+    async def work() -> None:
+        for name in waiting:
+            await call(name)
+
+    async with anyio.create_task_group() as tasks:
+        for _ in range(READERS):
+            tasks.start_soon(work)

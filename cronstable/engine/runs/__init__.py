@@ -1,0 +1,1 @@
+"""Starts a run, follows its process or runner, and ends it. Start at ``launcher.py``."""

@@ -1,0 +1,184 @@
+"""The built-in ``command`` runner, which executes a job in a local process group."""
+
+from __future__ import annotations
+
+import logging
+import signal
+from collections.abc import Callable, Mapping
+from types import MappingProxyType
+from typing import Final
+
+import anyio
+from msgspec import Struct
+
+from cronstable.engine.journal.capture import LineSink
+from cronstable.engine.journal.request import FORCED_KILL_GRACE, START_TIMEOUT, RunRequest
+from cronstable.engine.runs.prepare import prepare
+from cronstable.engine.runs.process_group import SIGKILL_TIMEOUT, GroupRunner
+from cronstable.engine.runs.rules.outcome import describe_timeout
+from cronstable.engine.runs.supervisor import Result, RunSupervisor
+from cronstable.model.clock import Clock, Instant, Seconds
+from cronstable.model.job import Job
+from cronstable.model.runs import EXECUTION_TIMEOUT, LAUNCH_FAILED, LiveRun, Outcome, RunRecord
+from cronstable.plugin.contract.runner import RunEnd, StartRefused, StartRequest, WriteOutput
+from cronstable.plugin.contract.system import Threads
+from cronstable.process.spawn import Process, Spawner, SpawnFailed, Stream
+
+OUTPUT_GRACE: Final[Seconds] = 1.0
+"""How long output from background children is still read after the command has exited."""
+
+NICE: Final = MappingProxyType({"idle": 19, "below-normal": 10, "above-normal": -5, "high": -10})
+"""The nice value of each ``priority``. ``normal`` inherits the daemon's value."""
+
+_EXIT_CODE_LOST: Final = RunEnd(1, "the exit code is unknown, because other code in the daemon reaped the process")
+
+
+class RunTools(Struct, frozen=True):
+    """The dependencies that all commands share. ``environ`` is the daemon's environment, which jobs inherit."""
+
+    spawner: Spawner
+    clock: Clock
+    threads: Threads
+    sink: LineSink
+    log: logging.Logger
+    environ: Mapping[str, str]
+
+
+class _CancelledBeforeSpawn(Exception):
+    pass
+
+
+async def run_command(
+    request: RunRequest, tools: RunTools, on_started: Callable[[LiveRun], None], permit: Callable[[], None]
+) -> RunRecord:
+    """Run a job's command once and return the record. Failures of the command are recorded, not raised.
+
+    ``on_started`` is called when the process runs. An exception from ``permit`` prevents the spawn and propagates.
+    Cancelling this coroutine kills the whole process group.
+    """
+    job, cancellation, timeout = request.job, request.cancellation, request.job.options.execution_timeout
+
+    def before_spawn() -> None:
+        if cancellation.requested:
+            raise _CancelledBeforeSpawn
+        permit()
+
+    runner = CommandRunner(job, tools, before_spawn, lambda pid, at: on_started(LiveRun(request.key, pid, at)))
+    supervisor = RunSupervisor(
+        runner, request, clock=tools.clock, sink=tools.sink, log=tools.log, cancel_nowait=runner.cancel_nowait
+    )
+    try:
+        end = await supervisor.follow(await runner.start(request.to_start_request()), timeout)
+    except _CancelledBeforeSpawn:
+        result = Result(Outcome.CANCELLED, None, cancellation.reason)
+    except StartRefused as error:
+        tools.log.error("job %s: launch failed: %s", job.name, error)
+        result = supervisor.judge(RunEnd(LAUNCH_FAILED), f"launch failed: {error}")
+    else:
+        end = None if end is _EXIT_CODE_LOST else end
+        if runner.was_signalled and supervisor.timed_out:
+            result = supervisor.judge(RunEnd(EXECUTION_TIMEOUT), describe_timeout(timeout or 0))
+        elif runner.was_signalled:
+            result = Result(Outcome.CANCELLED, None if end is None else end.exit_code, cancellation.reason)
+        else:
+            result = Result(Outcome.UNKNOWN, None, _EXIT_CODE_LOST.failure) if end is None else supervisor.judge(end)
+    return supervisor.make_record(result, runner.started, runner.ended)
+
+
+class CommandRunner(GroupRunner):
+    """A ``Runner`` for one process group. It is not durable: cancelling ``follow`` kills the group.
+
+    ``before_spawn`` is called with no await between it and the spawn, so its check of the lease cannot go stale.
+    ``on_started`` receives the pid and the wall time of the spawn.
+    """
+
+    def __init__(
+        self, job: Job, tools: RunTools, before_spawn: Callable[[], None], on_started: Callable[[int, float], None]
+    ) -> None:
+        super().__init__(job, tools.clock, tools.log)
+        self._tools = tools
+        self._before_spawn = before_spawn
+        self._on_started = on_started
+        self._process: Process | None = None
+        self.started: Instant | None = None
+
+    async def start(self, request: StartRequest) -> str:
+        """Spawn the command, and return its pid as the handle."""
+        tools = self._tools
+        try:
+            spec = await prepare(self._job, request.variables, environ=tools.environ, threads=tools.threads)
+            self._before_spawn()
+            self.started = tools.clock.now()
+            process = self._process = tools.spawner.spawn(spec)
+            try:
+                await _wait_started(process)
+                self._on_started(process.pid, self.started.wall)
+                self._renice(process)
+            except BaseException:
+                await self._clean_up(process)
+                raise
+        except SpawnFailed as error:
+            raise StartRefused(str(error)) from error
+        return str(process.pid)
+
+    async def follow(self, handle: str, write: WriteOutput) -> RunEnd:
+        """Copy the captured streams until the command has exited."""
+        if (process := self._process) is None:
+            return RunEnd(1, "this runner has started no process")
+        streams: list[Stream] = ["stdout"] if self._job.options.capture_stdout else []
+        if self._job.options.capture_stderr:
+            streams.append("stderr")
+        try:
+            code = await (self._wait_and_copy(process, streams, write) if streams else self._wait(process))
+        finally:
+            await self._clean_up(process)
+        return _EXIT_CODE_LOST if code is None else RunEnd(code)
+
+    def _renice(self, process: Process) -> None:
+        priority = self._job.options.priority
+        if priority in NICE:
+            try:
+                process.renice(NICE[priority])
+            except OSError as error:
+                self._tools.log.warning("job %s: priority %s was not set: %s", self._job.name, priority, error.strerror)
+
+    async def _wait_and_copy(self, process: Process, streams: list[Stream], write: WriteOutput) -> int | None:
+        async with anyio.create_task_group() as readers:
+            for stream in streams:
+                readers.start_soon(_copy, process, stream, write)
+            code = await self._wait(process)
+            # A background child that holds a pipe must not keep the run open, and neither must a congested log.
+            readers.cancel_scope.deadline = anyio.current_time() + OUTPUT_GRACE
+        if readers.cancel_scope.cancel_called:
+            process.end_output()
+            for stream in streams:
+                while data := await process.read(stream):
+                    with anyio.move_on_after(0):
+                        await write(stream, data)
+        return code
+
+    async def _clean_up(self, process: Process) -> None:
+        """Release the process. If it is still running, kill its group first."""
+        try:
+            if self.ended is None:
+                with anyio.move_on_after(FORCED_KILL_GRACE + SIGKILL_TIMEOUT, shield=True):
+                    process.signal_group(signal.SIGTERM)
+                    with anyio.move_on_after(min(FORCED_KILL_GRACE, self._job.options.kill_timeout)):
+                        await process.wait()
+                    process.signal_group(signal.SIGKILL)
+                    await self._wait_for_group(process)
+        finally:
+            process.release()
+
+
+async def _wait_started(process: Process) -> None:
+    if not process.direct:
+        with anyio.move_on_after(START_TIMEOUT) as limit:
+            await process.wait_started()
+        if limit.cancelled_caught:
+            raise SpawnFailed(f"the command did not start within {START_TIMEOUT:g} s")
+
+
+async def _copy(process: Process, stream: Stream, write: WriteOutput) -> None:
+    while data := await process.read(stream):
+        await write(stream, data)

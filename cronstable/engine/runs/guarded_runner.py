@@ -1,0 +1,117 @@
+"""Protects the host from a plugin's runner: limits its calls, repeats them in an outage and hides its error texts."""
+
+from __future__ import annotations
+
+from collections import Counter
+from contextlib import suppress
+from typing import Final, Literal
+
+import anyio
+
+from cronstable.engine.journal.request import START_TIMEOUT, RunRequest
+from cronstable.model.clock import Seconds
+from cronstable.plugin.contract.host import Host
+from cronstable.plugin.contract.runner import (
+    Occurrence,
+    RunEnd,
+    Runner,
+    RunnerUnavailable,
+    StartRefused,
+    StartRequest,
+    WriteOutput,
+)
+
+START_TRIES: Final = 3
+CALL_TIMEOUT: Final[Seconds] = 5.0
+RETRY_DELAY: Final[Seconds] = 2.0
+
+
+def _describe(error: Exception) -> str:
+    """Describe a runner's error. Only the texts of the protocol's own errors are known to hold no secret."""
+    if isinstance(error, RunnerUnavailable | StartRefused):
+        return str(error)
+    return "no answer in time" if isinstance(error, TimeoutError) else type(error).__name__
+
+
+class GuardedRunner:
+    """A ``Runner`` that wraps the runner of one run. It raises only ``StartRefused`` and ``RunnerUnavailable``."""
+
+    def __init__(self, runner: Runner, run: RunRequest, host: Host, *, idempotent: bool) -> None:
+        self._runner = runner
+        self._run = run
+        self._host = host
+        self._tries = START_TRIES if idempotent else 1
+        self._warned = False
+
+    async def start(self, request: StartRequest) -> str:
+        """Start the run. Repeat an unconfirmed start if that is safe, and finally look the run up."""
+        unconfirmed = None
+        for left in reversed(range(self._tries)):
+            try:
+                with anyio.fail_after(START_TIMEOUT):
+                    return await self._runner.start(request)
+            except Exception as error:
+                # A refusal says nothing about an earlier try.
+                if isinstance(error, StartRefused) and unconfirmed is None:
+                    raise
+                unconfirmed = _describe(error)
+            if left:
+                await self._host.clock.sleep(RETRY_DELAY)
+            if self._run.cancellation.requested:
+                break
+        with suppress(RunnerUnavailable):
+            if (handle := await self.find(request.occurrence)) is not None:
+                return handle
+        name = self._run.job.runner
+        raise RunnerUnavailable(f"{name} did not confirm the start ({unconfirmed}); the run may have started")
+
+    async def follow(self, handle: str, write: WriteOutput) -> RunEnd:
+        """Follow the run through outages. Output that the runner writes a second time is dropped."""
+        written, position = Counter[str](), Counter[str]()
+
+        async def write_new(stream: Literal["stdout", "stderr"], data: bytes) -> None:
+            new = data[written[stream] - position[stream] :]
+            position[stream] += len(data)
+            written[stream] += len(new)
+            await write(stream, new)
+
+        while True:
+            position.clear()
+            try:
+                return await self._runner.follow(handle, write_new)
+            except OSError as error:
+                await self.wait_after(error)
+            except Exception as error:  # noqa: BLE001 - a plugin can raise anything
+                return RunEnd(1, f"the runner {self._run.job.runner} failed: {_describe(error)}")
+
+    async def follow_lost(self, handle: str, write: WriteOutput) -> RunEnd:
+        """Follow a lost run once more. An error says nothing about the run, so it stays lost."""
+        try:
+            return await self._runner.follow(handle, write)
+        except Exception:  # noqa: BLE001 - a plugin can raise anything
+            return RunEnd(1, lost=True)
+
+    async def cancel(self, handle: str, grace: Seconds) -> None:
+        """Repeat the request until the engine accepts it."""
+        while True:
+            try:
+                with anyio.fail_after(CALL_TIMEOUT):
+                    return await self._runner.cancel(handle, grace)
+            except Exception as error:  # noqa: BLE001 - a plugin can raise anything
+                await self.wait_after(error)
+
+    async def find(self, occurrence: Occurrence) -> str | None:
+        """Ask the engine once for the run's handle."""
+        try:
+            with anyio.fail_after(CALL_TIMEOUT):
+                return await self._runner.find(occurrence)
+        except Exception as error:  # noqa: BLE001 - a plugin can raise anything
+            raise RunnerUnavailable(_describe(error)) from None
+
+    async def wait_after(self, error: Exception) -> None:
+        """Wait before the next try. Only the run's first outage is logged."""
+        if not self._warned:
+            self._warned = True
+            job, message = self._run.job, "job %s: %s is unavailable, trying again: %s (run %s)"
+            self._host.log.warning(message, job.name, job.runner, _describe(error), self._run.key.run_id)
+        await self._host.clock.sleep(RETRY_DELAY)

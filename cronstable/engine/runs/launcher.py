@@ -1,0 +1,296 @@
+"""Takes a run from its admission to the record of how it ended. See docs/design/life-of-a-run.md."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
+from functools import partial
+from types import MappingProxyType
+from typing import Protocol, TypeAlias
+
+import anyio
+from anyio.abc import TaskGroup
+from msgspec import Struct
+
+from cronstable.config.current import Current
+from cronstable.engine.gate.gate import Gate
+from cronstable.engine.journal.active import ActiveRun, ActiveRuns
+from cronstable.engine.journal.journal import Journal
+from cronstable.engine.journal.observer import Observers, RunObserver
+from cronstable.engine.journal.recent_output import RecentOutput
+from cronstable.engine.journal.request import RunRequest, build_variables
+from cronstable.engine.runs.rules.overlap import REPLACE_GRACE, Enqueue, Full, Overlap, Replace, Skip, decide_overlap
+from cronstable.engine.state.slots import Slots
+from cronstable.model.attempt import Attempt
+from cronstable.model.clock import Clock
+from cronstable.model.decision import Decision, Reason, Verdict
+from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, RunRecord
+from cronstable.plugin.contract.system import Ids
+
+Execute: TypeAlias = Callable[[RunRequest, Callable[[LiveRun], None], Callable[[], None]], Awaitable[RunRecord]]
+"""Executes one run and returns its record.
+
+The arguments are the request, a callback for the started process, and a permission check. The check is called right
+before the spawn, and raises to prevent it.
+"""
+
+
+class HeldClaim(Protocol):
+    """The claim under which an attempt starts."""
+
+    @property
+    def fence(self) -> int: ...
+
+    def permit(self, decision: Decision) -> Decision:
+        """Turn the gate's last decision into the final one. After RUN the claim counts as started."""
+
+    def refuse(self, refusal: Decision) -> Decision:
+        """Turn a refusal into a deferral if the claim has meanwhile gone to another leader, which may start it."""
+
+    def release(self, refusal: Decision | None) -> bool:
+        """Handle the end of the launch. Return False if the attempt was deferred and is launched again."""
+
+
+class Adoption(Struct, frozen=True):
+    """A run that another daemon started. ``follow`` waits for its end and returns its record.
+
+    Without ``has_result``, as for a process that is not our child, the end is neither reported nor retried.
+    """
+
+    request: RunRequest
+    run: LiveRun
+    follow: Callable[[], Awaitable[RunRecord]]
+    has_result: bool
+
+
+class Denied(Exception):
+    """A run was refused after its admission."""
+
+    def __init__(self, decision: Decision) -> None:
+        super().__init__(decision.reason)
+        self.decision = decision
+
+
+class RunLeft(Exception):
+    """This daemon has stopped following a run that goes on without it, and records nothing about it."""
+
+
+class Launcher:
+    """Starts and adopts runs, and tells the observers how each one goes."""
+
+    def __init__(
+        self,
+        *,
+        tasks: TaskGroup,
+        current: Current,
+        gate: Gate,
+        active: ActiveRuns,
+        slots: Slots,
+        execute: Execute,
+        journal: Journal,
+        observers: Observers,
+        output: RecentOutput,
+        clock: Clock,
+        ids: Ids,
+        log: logging.Logger,
+    ) -> None:
+        self._tasks = tasks
+        self._current = current
+        self._gate = gate
+        self._active = active
+        self._slots = slots
+        self._execute = execute
+        self._journal = journal
+        self._notify = observers.notify
+        self._output = output
+        self._clock = clock
+        self._ids = ids
+        self._log = log
+
+    def launch(self, attempt: Attempt, decision: Decision, claim: HeldClaim | None) -> Decision:
+        """Make an active run of an attempt that ``decision`` allows. Return that decision, or the recorded refusal.
+
+        Nothing is awaited between the overlap check and the registration of the run. A scheduled start and a
+        simultaneous manual start therefore cannot both pass the check.
+        """
+        job = attempt.job
+        self._active.ends.flush(job.name)
+        runs = self._active.list_runs(job.name)
+        overlap = _check_overlap(attempt, runs)
+        if refusal := self._gate.check_conditions(attempt) or _refuse_overlap(overlap):
+            self._journal.record(job, attempt.scheduled_at, refusal, rerun=attempt.rerun)
+            attempt.finish(refusal)
+            return refusal
+        key = attempt.make_key(attempt.run_id or self._ids.token(8))
+        active = ActiveRun(job, key, self._clock.now().wall, attempt.first_run_id)
+        if isinstance(overlap, Replace | Enqueue):
+            active.ahead, active.queued = tuple(runs), isinstance(overlap, Enqueue)
+        self._active.add(active)
+        self._notify(RunObserver.on_admitted, job, key)
+        if isinstance(overlap, Enqueue):
+            queued = Decision(Verdict.DEFER, Reason.QUEUED, MappingProxyType({"behind": overlap.behind.key.run_id}))
+            self._journal.record(job, key.scheduled_at, queued, run_id=key.run_id, rerun=attempt.rerun)
+        self._tasks.start_soon(self._run, active, attempt, decision, claim)
+        return decision
+
+    async def _run(self, active: ActiveRun, attempt: Attempt, decision: Decision, claim: HeldClaim | None) -> None:
+        """Wait for the run's turn, check it one last time, execute it, and finish it whatever happens."""
+        job, key = active.job, active.key
+        replaces = bool(active.ahead) and not active.queued
+        record: RunRecord | None = None
+        refusal: Decision | None = None
+        is_left = False
+
+        def permit() -> None:
+            final = self._gate.check_again(attempt, has_replaced=replaces)
+            final = final if claim is None else claim.permit(final)
+            if final.verdict is not Verdict.RUN:
+                raise Denied(final)
+            self._journal.record(job, key.scheduled_at, decision, run_id=key.run_id, rerun=attempt.rerun)
+
+        def finish() -> None:
+            self._remove(active)
+            is_over = claim is None or claim.release(refusal)
+            if refusal is not None:
+                self._notify(RunObserver.on_denied, job, key, refusal)
+            self._finish(active, record, is_left=is_left, has_result=True)
+            if is_over:
+                attempt.finish(refusal)
+
+        self._output.open(key.run_id)
+        try:
+            if active.ahead:
+                await (self._replace(active) if replaces else self._wait_in_queue(active))
+            if self._slots.is_needed(job):
+                await self._enter_slot(active)
+            request = self._make_request(active, claim)
+            record = await self._execute(request, partial(self._active.set_started, active), permit)
+        except Denied as denied:
+            refusal = denied.decision if claim is None else claim.refuse(denied.decision)
+            self._journal.record(job, key.scheduled_at, refusal, rerun=attempt.rerun)
+        except RunLeft:
+            is_left = True
+        except Exception as error:  # noqa: BLE001 - an escaping error would cancel every other run
+            record = self._make_error_record(active, error)
+        finally:
+            self._active.ends.submit(job.name, finish)
+
+    def _finish(self, active: ActiveRun, record: RunRecord | None, *, is_left: bool, has_result: bool) -> None:
+        """Record how a run ended. The observers then store, retry and report it."""
+        job, key = active.job, active.key
+        if record is not None:
+            handle = None if active.run is None else active.run.handle
+            if handle is not None or active.usage is not None:
+                record = replace(record, handle=handle, resources=active.usage)
+            if record.outcome is Outcome.CANCELLED:
+                record = replace(record, cancelled_by=active.cancellation.by)
+            self._log_result(record)
+            self._journal.add_row(record)
+            if has_result:
+                self._notify(RunObserver.on_finished, job, record)
+        elif is_left and has_result:
+            self._notify(RunObserver.on_left, job, key)
+        self._notify(RunObserver.on_ended, job, key, record)
+
+    # -- adopted runs -------------------------------------------------------------------------------------------------
+
+    def adopt(self, adoption: Adoption) -> None:
+        """Make another daemon's run active here at once, and follow it to its end."""
+        request, run = adoption.request, adoption.run
+        active = ActiveRun(
+            request.job, run.key, run.started_at, request.first_run_id, request.cancellation, run, is_adopted=True
+        )
+        self._output.open(run.key.run_id)
+        self._slots.adopt(active.job, run.key.run_id)
+        self._active.add(active)
+        self._notify(RunObserver.on_adopted, active.job, run)
+        self._tasks.start_soon(self._follow, active, adoption)
+
+    async def _follow(self, active: ActiveRun, adoption: Adoption) -> None:
+        record: RunRecord | None = None
+        is_left = False
+
+        def finish() -> None:
+            self._remove(active)
+            self._finish(active, record, is_left=is_left, has_result=adoption.has_result)
+
+        try:
+            record = await adoption.follow()
+        except RunLeft:
+            is_left = True
+        except Exception as error:  # noqa: BLE001 - an escaping error would cancel every other run
+            record = self._make_error_record(active, error)
+        finally:
+            self._active.ends.submit(active.job.name, finish)
+
+    # -- the steps ----------------------------------------------------------------------------------------------------
+
+    async def _wait_in_queue(self, active: ActiveRun) -> None:
+        """Wait until the runs ahead have ended or this run is cancelled."""
+        with active.cancellation.scope():
+            for other in active.ahead:
+                await other.wait_finished()
+        active.queued = False
+
+    async def _replace(self, active: ActiveRun) -> None:
+        for other in active.ahead:
+            other.cancellation.request("replaced")
+        with anyio.move_on_after(active.job.options.kill_timeout + REPLACE_GRACE):
+            for other in active.ahead:
+                await other.wait_finished()
+            return
+        raise Denied(_skip_as_forbidden("the run to be replaced did not end in time"))
+
+    async def _enter_slot(self, active: ActiveRun) -> None:
+        refusal: Decision | None = None
+        with active.cancellation.scope():
+            refusal = await self._slots.enter(active.job, active.key)
+        if refusal is not None:
+            raise Denied(refusal)
+
+    def _make_request(self, active: ActiveRun, claim: HeldClaim | None) -> RunRequest:
+        variables: dict[str, str] = {}
+        self._notify(RunObserver.on_starting, active.job, active.key, variables)
+        fence = None if claim is None else claim.fence
+        variables |= build_variables(active.job, active.key, self._current.node, active.first_run_id, fence)
+        return RunRequest(active.key, active.job, active.cancellation, variables, active.first_run_id)
+
+    def _remove(self, active: ActiveRun) -> None:
+        self._output.close(active.key.run_id)
+        self._slots.leave(active.key.run_id)
+        self._active.remove(active)
+
+    def _make_error_record(self, active: ActiveRun, error: Exception) -> RunRecord:
+        """Log an internal error, and build the run's record: a failure before the start, and ``unknown`` after it."""
+        key = active.key
+        self._log.error("job %s: the run failed with an internal error (run %s)", key.job, key.run_id, exc_info=error)
+        # The error's text is left out, because it may hold a secret.
+        now, reason = self._clock.now().wall, f"internal error in cronstable: {type(error).__name__}"
+        if active.run is None:
+            return RunRecord(key, Outcome.FAILURE, LAUNCH_FAILED, None, now, None, f"launch failed: {reason}")
+        started = active.run.started_at
+        return RunRecord(key, Outcome.UNKNOWN, None, started, now, now - started, reason)
+
+    def _log_result(self, record: RunRecord) -> None:
+        name, run = record.key.job, record.key.run_id
+        if record.outcome is Outcome.FAILURE:
+            self._log.warning("job %s: failed: %s (run %s)", name, record.fail_text, run)
+        else:
+            self._log.info("job %s: %s in %.3f s (run %s)", name, record.outcome, record.duration or 0.0, run)
+
+
+def _check_overlap(attempt: Attempt, runs: Sequence[ActiveRun]) -> Overlap:
+    live = [active.as_live() for active in runs]
+    waiting = next((active.as_live() for active in runs if active.queued), None) if live else None
+    return decide_overlap(attempt.job.options.concurrency_policy, live, waiting=waiting)
+
+
+def _refuse_overlap(overlap: Overlap) -> Decision | None:
+    if isinstance(overlap, Full):
+        return Decision(Verdict.SKIP, Reason.QUEUE_FULL, MappingProxyType({"waiting": overlap.waiting.key.run_id}))
+    return _skip_as_forbidden(overlap.reason) if isinstance(overlap, Skip) else None
+
+
+def _skip_as_forbidden(detail: str) -> Decision:
+    return Decision(Verdict.SKIP, Reason.CONCURRENCY_FORBID, MappingProxyType({"detail": detail}))

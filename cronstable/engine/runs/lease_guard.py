@@ -1,0 +1,166 @@
+"""Ends runs that must not outlive the lease under which they were started (``onLeaseLost``)."""
+
+from __future__ import annotations
+
+import logging
+
+import anyio
+from msgspec import Struct
+
+from cronstable.election.manager import ClusterManager
+from cronstable.engine.gate.gate import Gate
+from cronstable.engine.journal.active import ActiveRuns
+from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.runs.rules.lease_loss import TerminationTimes, plan_termination, read_on_lease_lost
+from cronstable.model.clock import Clock, Seconds, time_until_next_tick
+from cronstable.model.decision import Reason, Verdict
+from cronstable.model.job import ClusterPolicy, Job, OnLeaseLost
+from cronstable.model.runs import LiveRun, RunKey, RunRecord, Trigger
+
+CHECK_INTERVAL: Seconds = 1.0
+"""How often the lease deadline is checked while a guarded run is active."""
+IDLE_INTERVAL: Seconds = 60.0
+ADOPTED_RUN_TIMEOUT: Seconds = 5.0
+"""How soon an adopted run is ended unless this node becomes leader."""
+KILL_WAIT_TIMEOUT: Seconds = 2.0
+"""How long a graceful shutdown keeps the lease while killed runs exit."""
+
+END_REASON = "the lease under which it was started is lost"
+_NOT_LOST = frozenset({Reason.GATE_ERROR, Reason.STOPPING, Reason.MANAGER_ABSENT})
+"""Skip reasons that do not show that another node leads. The lease deadline still applies."""
+
+
+class _GuardedRun(Struct):
+    job: Job
+    mode: OnLeaseLost
+    deadline: float | None
+    ending: bool = False
+
+
+class LeaseGuard(RunObserver):
+    """Watches the lease deadline and ends guarded runs before it passes."""
+
+    def __init__(
+        self, *, gate: Gate, cluster: ClusterManager, active: ActiveRuns, clock: Clock, log: logging.Logger
+    ) -> None:
+        self._clock = clock
+        self._gate = gate
+        self._cluster = cluster
+        self._active = active
+        self._log = log
+        self._runs: dict[str, _GuardedRun] = {}
+        self._term: Seconds = 0.0
+        self._deadline: float | None = None
+        self._sleep = anyio.CancelScope()
+        self._run_ended = anyio.Event()
+
+    def on_started(self, job: Job, run: LiveRun) -> None:
+        """Guard the run if its job sets ``onLeaseLost``. Manual runs do not depend on the lease."""
+        mode = read_on_lease_lost(job)
+        if mode is OnLeaseLost.CONTINUE or run.key.trigger is Trigger.MANUAL or not self._cluster.elects:
+            return
+        self._refresh_deadline()
+        self._runs[run.key.run_id] = _GuardedRun(job, mode, self._deadline)
+        self.wake()
+
+    def on_adopted(self, job: Job, run: LiveRun) -> None:
+        """Guard a run that outlived an earlier daemon.
+
+        The remaining time of that daemon's lease is unknown. The run is therefore ended soon unless this node leads.
+        """
+        mode = read_on_lease_lost(job)
+        if mode is OnLeaseLost.CONTINUE or run.key.trigger is Trigger.MANUAL:
+            return
+        self._refresh_deadline()
+        deadline = self._deadline
+        if deadline is None:
+            deadline = self._clock.now().boot + ADOPTED_RUN_TIMEOUT
+        self._runs[run.key.run_id] = _GuardedRun(job, mode, deadline)
+        self.wake()
+
+    def must_end_before_release(self, run_id: str) -> bool:
+        """Return True if the run must end before this daemon releases its lease."""
+        return self._cluster.elects and run_id in self._runs
+
+    def on_ended(self, job: Job, key: RunKey, record: RunRecord | None) -> None:
+        if self._runs.pop(key.run_id, None) is not None:
+            self._run_ended.set()
+
+    def wake(self) -> None:
+        """Check the guarded runs now, after a change of leadership."""
+        self._sleep.cancel()
+
+    async def run(self) -> None:
+        """Check the guarded runs regularly until cancelled."""
+        while True:
+            self._sleep = anyio.CancelScope()
+            pause = self._check_runs()
+            with self._sleep:
+                await self._clock.sleep(pause)
+
+    async def end_runs_before_release(self) -> None:
+        """End all guarded runs, and wait briefly for the killed ones to exit."""
+        for run_id, guarded in self._runs.items():
+            self._end(run_id, guarded, 0.0 if guarded.mode is OnLeaseLost.KILL else None)
+        with anyio.move_on_after(KILL_WAIT_TIMEOUT, shield=True):
+            while any(guarded.mode is OnLeaseLost.KILL for guarded in self._runs.values()):
+                self._run_ended = anyio.Event()
+                await self._run_ended.wait()
+
+    def _check_runs(self) -> Seconds:
+        """End the runs whose time is up, and return the delay until the next check."""
+        if not self._runs or not self._cluster.elects:
+            return time_until_next_tick(IDLE_INTERVAL, self._clock.now())
+        self._refresh_deadline()
+        boot = self._clock.now().boot
+        pause = CHECK_INTERVAL
+        for run_id, guarded in self._runs.items():
+            if guarded.ending:
+                continue
+            left = self._compute_time_left(guarded, boot)
+            if left > 0:
+                pause = min(pause, left)
+                continue
+            gone_by = boot if guarded.deadline is None else self._plan_termination(guarded, guarded.deadline).kill_at
+            grace = 0.0 if guarded.mode is OnLeaseLost.KILL else max(0.0, gone_by - boot)
+            # Without a lease there is no deadline, so the job gets its full killTimeout.
+            full_grace = guarded.deadline is None and guarded.mode is OnLeaseLost.TERM
+            self._end(run_id, guarded, None if full_grace else grace)
+        return pause
+
+    def _compute_time_left(self, guarded: _GuardedRun, boot: float) -> Seconds:
+        """Return the seconds that remain until the run must be signalled."""
+        decision = self._gate.check_leadership(guarded.job)
+        if decision.verdict is Verdict.SKIP and decision.reason not in _NOT_LOST:
+            return 0.0
+        if guarded.job.options.cluster_policy is not ClusterPolicy.LEADER:
+            # PreferLeader may run without a lease, and then has none to lose.
+            return CHECK_INTERVAL
+        if decision.verdict is Verdict.RUN:
+            guarded.deadline = self._deadline
+        if guarded.deadline is None:
+            return CHECK_INTERVAL
+        return self._plan_termination(guarded, guarded.deadline).signal_at - boot
+
+    def _plan_termination(self, guarded: _GuardedRun, deadline: float) -> TerminationTimes:
+        return plan_termination(
+            guarded.mode, deadline=deadline, term=self._term, kill_timeout=guarded.job.options.kill_timeout
+        )
+
+    def _refresh_deadline(self) -> None:
+        """Read the current lease deadline, which each renewal extends."""
+        try:
+            view = self._cluster.view()
+        except Exception:  # noqa: BLE001 - the view comes from a plugin; the gate logs its failure
+            return
+        deadline = view.deadline if view is not None else None
+        if deadline is not None and deadline != self._deadline:
+            self._term = max(self._term, deadline - self._clock.now().boot)
+        self._deadline = deadline
+
+    def _end(self, run_id: str, guarded: _GuardedRun, grace: Seconds | None) -> None:
+        if guarded.ending:
+            return
+        guarded.ending = True
+        self._log.warning("job %s: ended, because %s (run %s)", guarded.job.name, END_REASON, run_id)
+        self._active.end(guarded.job.name, run_id, END_REASON, grace=grace)

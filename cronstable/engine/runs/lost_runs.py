@@ -1,0 +1,62 @@
+"""Keeps asking for the results of lost runs, and corrects their rows. A late result is not reported or retried."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from typing import Final, TypeAlias
+
+import anyio
+from anyio.abc import TaskGroup
+
+from cronstable.engine.journal.journal import Journal
+from cronstable.engine.journal.observer import RunObserver
+from cronstable.model.clock import Clock, Seconds
+from cronstable.model.job import Job
+from cronstable.model.runs import Outcome, RunKey, RunRecord, is_lost
+
+MAX_WAIT: Final[Seconds] = 86_400.0
+MAX_RUNS: Final = 1000
+"""The number of lost runs that are asked for. One more pushes out the oldest."""
+FIRST_DELAY: Final[Seconds] = 1.0
+MAX_DELAY: Final[Seconds] = 60.0
+BACKOFF: Final = 1.1
+
+Recheck: TypeAlias = Callable[[], Awaitable[RunRecord | None]]
+"""Asks the engine again. Returns the run's real record, or None if it is still lost."""
+
+
+class LostRuns(RunObserver):
+    """The lost runs that this daemon has recorded. A shutdown cancels ``tasks`` and does not wait for them."""
+
+    def __init__(self, *, tasks: TaskGroup, journal: Journal, clock: Clock) -> None:
+        self._tasks = tasks
+        self._journal = journal
+        self._clock = clock
+        self._unrecorded: dict[str, Recheck] = {}
+        self._watched: dict[RunKey, anyio.CancelScope] = {}
+
+    def add(self, run_id: str, recheck: Recheck) -> None:
+        """Note an active run that is lost. It is asked for only if this daemon records it."""
+        self._unrecorded[run_id] = recheck
+
+    def on_ended(self, job: Job, key: RunKey, record: RunRecord | None) -> None:
+        recheck = self._unrecorded.pop(key.run_id, None)
+        if recheck is None or record is None or not is_lost(record):
+            return
+        if len(self._watched) >= MAX_RUNS:
+            self._watched.pop(next(iter(self._watched))).cancel()
+        scope = self._watched[key] = anyio.CancelScope(deadline=anyio.current_time() + MAX_WAIT)
+        self._tasks.start_soon(self._watch, replace(record, stdout=None, stderr=None), recheck, scope)
+
+    async def _watch(self, lost: RunRecord, recheck: Recheck, scope: anyio.CancelScope) -> None:
+        with scope:
+            record, delay = None, FIRST_DELAY
+            while record is None:
+                await self._clock.sleep(delay)
+                record, delay = await recheck(), min(delay * BACKOFF, MAX_DELAY)
+            if record.outcome is Outcome.FAILURE:
+                # Failures in a row are counted by their times, so a second time would count this run twice.
+                record = replace(record, finished_at=lost.finished_at, duration=lost.duration)
+            self._journal.correct_row(replace(record, handle=lost.handle))
+        self._watched.pop(lost.key, None)

@@ -1,0 +1,48 @@
+"""Passes the output of runs to the daemon's stdout and to the live log."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from cronstable.engine.journal.capture import LineBatch
+from cronstable.engine.journal.recent_output import RecentOutput
+from cronstable.model.clock import Clock, Seconds
+from cronstable.system.console import Console
+
+STDOUT_TIMEOUT: Seconds = 1.0
+"""How long a job is slowed down while the daemon's stdout is blocked. After that, its lines are dropped."""
+STDOUT_POLL_INTERVAL: Seconds = 0.02
+
+
+class OutputSink:
+    """A ``LineSink`` that writes job output to the daemon's stdout and to the live log."""
+
+    def __init__(
+        self,
+        console: Console,
+        hub: RecentOutput,
+        clock: Clock,
+        render: Callable[[LineBatch], str],
+    ) -> None:
+        self._console = console
+        self._render = render
+        self._hub = hub
+        self._clock = clock
+        self._timed_out = False
+
+    def write(self, batch: LineBatch) -> None:
+        self._console.write(self._render(batch).encode("utf-8", "backslashreplace"))
+        self._hub.extend(batch.key.run_id, batch)
+
+    async def ready(self) -> None:
+        """Wait for at most ``STDOUT_TIMEOUT`` while stdout is congested.
+
+        After one timeout, no job waits again until stdout recovers. A timeout per batch would slow a long output to a
+        crawl when stdout is never read.
+        """
+        deadline = self._clock.now().boot + STDOUT_TIMEOUT
+        while self._console.congested and not self._timed_out:
+            await self._clock.sleep(STDOUT_POLL_INTERVAL)
+            self._timed_out = self._clock.now().boot >= deadline
+        if not self._console.congested:
+            self._timed_out = False

@@ -1,0 +1,185 @@
+"""Executes one run in an engine: starts or finds it, supervises it and builds the record."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+import anyio
+from msgspec.structs import replace
+
+from cronstable.engine.journal.active import ActiveRuns
+from cronstable.engine.journal.capture import LineBatch, LineSink
+from cronstable.engine.journal.request import Cancellation, RunRequest
+from cronstable.engine.runs.guarded_runner import CALL_TIMEOUT, GuardedRunner
+from cronstable.engine.runs.lost_runs import LostRuns
+from cronstable.engine.runs.rules.outcome import describe_timeout
+from cronstable.engine.runs.rules.overlap import REPLACE_GRACE
+from cronstable.engine.runs.runner_factories import RunnerFactories
+from cronstable.engine.runs.supervisor import Result, RunSupervisor
+from cronstable.model.clock import Instant, Seconds
+from cronstable.model.runs import EXECUTION_TIMEOUT, LAUNCH_FAILED, LOST, Outcome, RunRecord
+from cronstable.plugin.contract.host import Host
+from cronstable.plugin.contract.runner import Occurrence, RunEnd, Runner, RunnerUnavailable, StartRefused, WriteOutput
+
+END_TIMEOUT: Final[Seconds] = REPLACE_GRACE + 1
+"""The wait for a cancelled run after its grace period. A replacing run gives up earlier, so the two do not overlap."""
+
+
+class _FindingRunner:
+    """A ``Runner`` that looks up the handle before it uses it. Timeouts and cancellations thus cover the search."""
+
+    def __init__(self, runner: GuardedRunner, occurrence: Occurrence, on_handle: Callable[[str], None]) -> None:
+        self._runner = runner
+        self._occurrence = occurrence
+        self._on_handle = on_handle
+        self._searched = anyio.Event()
+        self._handle: str | None = None
+        self.start, self.find = runner.start, runner.find
+
+    @property
+    def is_unknown(self) -> bool:
+        """Whether the engine has answered that it has no such run."""
+        return self._searched.is_set() and self._handle is None
+
+    async def follow(self, handle: str, write: WriteOutput) -> RunEnd:
+        while not self._searched.is_set():
+            try:
+                self._handle = await self.find(self._occurrence)
+                self._searched.set()
+            except RunnerUnavailable as error:
+                await self._runner.wait_after(error)
+        if self._handle is None:
+            return RunEnd(LAUNCH_FAILED)
+        self._on_handle(self._handle)
+        return await self._runner.follow(self._handle, write)
+
+    async def cancel(self, handle: str, grace: Seconds) -> None:
+        await self._searched.wait()
+        if self._handle is not None:
+            await self._runner.cancel(self._handle, grace)
+
+
+class _LostRunner:
+    """A ``Runner`` for a run that is lost."""
+
+    def __init__(self, runner: GuardedRunner) -> None:
+        self.start, self.follow, self.cancel, self.find = runner.start, runner.follow_lost, runner.cancel, runner.find
+
+
+class _NoSink:
+    """Drops lines. The live output of a recorded run is closed, and each recheck would repeat it."""
+
+    def write(self, batch: LineBatch) -> None:
+        pass
+
+    async def ready(self) -> None:
+        pass
+
+
+class RemoteRun:
+    """One run in an engine. Call either ``start`` or ``resume``, once. ``on_handle`` receives the run's handle."""
+
+    def __init__(
+        self,
+        runner: GuardedRunner,
+        request: RunRequest,
+        host: Host,
+        sink: LineSink,
+        lost: LostRuns,
+        on_handle: Callable[[str], None],
+    ) -> None:
+        self._runner = runner
+        self._request = request
+        self._host = host
+        self._sink = sink
+        self._lost = lost
+        self._on_handle = on_handle
+        self._handle = ""
+
+    def _set_handle(self, handle: str) -> None:
+        self._handle = handle
+        self._on_handle(handle)
+
+    async def start(self) -> RunRecord:
+        """Start the run and return its record."""
+        request, started = self._request, self._host.clock.now()
+        try:
+            handle = await self._runner.start(request.to_start_request())
+        except (StartRefused, RunnerUnavailable) as error:
+            outcome = Outcome.CANCELLED if request.cancellation.requested else Outcome.FAILURE
+            now = self._host.clock.now().wall
+            return RunRecord(request.key, outcome, LAUNCH_FAILED, None, now, None, f"launch failed: {error}")
+        self._set_handle(handle)
+        return await self._supervise(self._runner, handle, started, self._compute_time_left(started))
+
+    async def resume(self, handle: str | None, started_at: float) -> RunRecord | None:
+        """Follow a run that another daemon started. Return its record, or None if the engine does not know it."""
+        now = self._host.clock.now()
+        started = Instant(started_at, now.boot - max(0.0, now.wall - started_at))
+        # The run may have ended in time while nobody followed it, so the engine gets a moment to say so.
+        left = self._compute_time_left(started, CALL_TIMEOUT)
+        if handle is not None:
+            self._set_handle(handle)
+            return await self._supervise(self._runner, handle, started, left)
+        finder = _FindingRunner(self._runner, self._request.to_start_request().occurrence, self._set_handle)
+        record = await self._supervise(finder, "", started, left)
+        return None if finder.is_unknown and record.outcome is not Outcome.CANCELLED else record
+
+    def _compute_time_left(self, started: Instant, at_least: Seconds = 0.0) -> Seconds | None:
+        limit = self._request.job.options.execution_timeout
+        return None if limit is None else max(at_least, started.boot + limit - self._host.clock.now().boot)
+
+    async def _supervise(self, runner: Runner, handle: str, started: Instant, left: Seconds | None) -> RunRecord:
+        request = self._request
+        host, job, cancellation = self._host, request.job, request.cancellation
+        supervisor = RunSupervisor(
+            runner, request, clock=host.clock, sink=self._sink, log=host.log, end_timeout=END_TIMEOUT
+        )
+        end = await supervisor.follow(handle, left)
+        note = "" if end else f"; {job.runner} did not confirm the end, so the run may still be going"
+        if supervisor.timed_out:
+            reason = describe_timeout(job.options.execution_timeout or 0)
+            result = Result(Outcome.FAILURE, EXECUTION_TIMEOUT, reason + note)
+        elif end is None or cancellation.requested:
+            result = Result(Outcome.CANCELLED, None if end is None else end.exit_code, cancellation.reason + note)
+            if end is None:
+                # A cancelled run is not reported, and its log line has no reason.
+                host.log.warning("job %s: %s (run %s)", job.name, result.reason, request.key.run_id)
+        elif end.lost:
+            result = Result(Outcome.FAILURE, end.exit_code, LOST + (end.failure or "no result"), end.retry_after)
+            self._lost.add(request.key.run_id, partial(self._recheck, started))
+        else:
+            result = supervisor.judge(end)
+        return supervisor.make_record(result, started)
+
+    async def _recheck(self, started: Instant) -> RunRecord | None:
+        """Return the real record of a lost run, or None if it is still lost."""
+        host, request = self._host, replace(self._request, cancellation=Cancellation())
+        supervisor = RunSupervisor(_LostRunner(self._runner), request, clock=host.clock, sink=_NoSink(), log=host.log)
+        end = await supervisor.follow(self._handle, None)
+        return None if end is None or end.lost else supervisor.make_record(supervisor.judge(end), started)
+
+
+class RemoteRuns:
+    """Creates the ``RemoteRun`` of each run whose job has a runner."""
+
+    def __init__(
+        self, *, factories: RunnerFactories, active: ActiveRuns, lost: LostRuns, host: Host, sink: LineSink
+    ) -> None:
+        self._factories = factories
+        self._active = active
+        self._lost = lost
+        self._host = host
+        self._sink = sink
+
+    async def prepare(self, request: RunRequest) -> RemoteRun:
+        """Load the job's runner and return the run, which has not started yet. Raise ``PluginError`` on failure."""
+        job = request.job
+        assert job.runner is not None
+        runner = await self._factories.create(job.runner, job.runner_settings)
+        request = replace(request, variables={**dict(job.options.environment), **request.variables})
+        guarded = GuardedRunner(runner, request, self._host, idempotent=self._factories.is_idempotent(job))
+        on_handle = partial(self._active.set_handle, request.key)
+        return RemoteRun(guarded, request, self._host, self._sink, self._lost, on_handle)

@@ -1,0 +1,170 @@
+"""Follows a started run through its ``Runner``, captures its output, and ends it on a timeout or a cancellation."""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+import anyio
+from anyio.abc import TaskGroup
+from msgspec import Struct
+
+from cronstable.engine.journal.capture import LineBatch, LineSink, StreamCapture, format_prefix
+from cronstable.engine.journal.request import RunRequest
+from cronstable.engine.runs.rules.outcome import LineCounts, find_fail_reason
+from cronstable.model.clock import Clock, Instant, Seconds
+from cronstable.model.printable import format_count
+from cronstable.model.runs import Outcome, RunRecord
+from cronstable.plugin.contract.runner import RunEnd, Runner
+
+MAX_SLEEP: Final[Seconds] = 60.0
+"""Long waits are made in steps, because the event loop's clock may stop while the machine is suspended."""
+
+
+class Result(Struct, frozen=True):
+    """The verdict on a run."""
+
+    outcome: Outcome
+    exit_code: int | None
+    reason: str | None
+    retry_after: Seconds | None = None
+
+
+class RunSupervisor:
+    """Supervises one run of any runner.
+
+    ``end_timeout`` limits the wait for a cancelled run after its grace period. ``cancel_nowait`` is a form of the
+    runner's ``cancel`` that needs no task, if it has one.
+    """
+
+    def __init__(
+        self,
+        runner: Runner,
+        request: RunRequest,
+        *,
+        clock: Clock,
+        sink: LineSink,
+        log: logging.Logger,
+        end_timeout: Seconds = math.inf,
+        cancel_nowait: Callable[[Seconds], None] | None = None,
+    ) -> None:
+        self._runner = runner
+        self._request = request
+        self._clock = clock
+        self._sink = sink
+        self._log = log
+        self._end_timeout = end_timeout
+        self._cancel_nowait = cancel_nowait
+        options = self._options = request.job.options
+        self._captures = {
+            stream: StreamCapture(options.save_limit, options.max_line_length)
+            for stream, wanted in (("stdout", options.capture_stdout), ("stderr", options.capture_stderr))
+            if wanted
+        }
+        self._lines = 0
+        self._kill_at: float | None = None
+        self.timed_out = False
+
+    async def follow(self, handle: str, timeout: Seconds | None) -> RunEnd | None:
+        """Wait for the run, and end it after ``timeout``. Return None if the runner did not confirm a requested end."""
+        end: RunEnd | None
+        if timeout is None and (cancel := self._cancel_nowait) is not None:
+            # A task group would add a tenth to the CPU time of a short command.
+            with self._request.cancellation.watch(lambda: cancel(self._choose_grace())):
+                end = await self._runner.follow(handle, self._write)
+        else:
+            end = await self._follow_with_tasks(handle, timeout)
+        self._finish_output()
+        return end
+
+    async def _follow_with_tasks(self, handle: str, timeout: Seconds | None) -> RunEnd | None:
+        end = None
+        # Tasks are started only when needed, because each one delays the other starts of a burst.
+        async with anyio.create_task_group() as tasks:
+            if timeout is not None:
+                tasks.start_soon(self._time_out, tasks, handle, self._clock.now().boot + timeout)
+            with self._request.cancellation.watch(partial(self._end, tasks, handle)):
+                end = await self._runner.follow(handle, self._write)
+            if timeout is not None or self._kill_at is not None:
+                tasks.cancel_scope.cancel()
+        return end
+
+    def judge(self, end: RunEnd, detail: str | None = None) -> Result:
+        """Apply the job's ``failsWhen``. ``detail`` is added to the reason, and always fails the run."""
+        produced = LineCounts(**{stream: capture.produced for stream, capture in self._captures.items()})
+        reason = end.failure or find_fail_reason(self._options.fails_when, end.exit_code, produced, detail)
+        return Result(Outcome.SUCCESS if reason is None else Outcome.FAILURE, end.exit_code, reason, end.retry_after)
+
+    def make_record(self, result: Result, started: Instant | None, ended: Instant | None = None) -> RunRecord:
+        """Return the run's record with its output. Call this once. ``ended`` defaults to now."""
+        ended = ended or self._clock.now()
+        texts = {stream: capture.text() for stream, capture in self._captures.items()}
+        # Free the lines now. The traceback of a cancelled timer keeps this object until the next garbage collection.
+        self._captures.clear()
+        return RunRecord(
+            key=self._request.key,
+            outcome=result.outcome,
+            exit_code=result.exit_code,
+            started_at=None if started is None else started.wall,
+            finished_at=ended.wall,
+            duration=None if started is None else ended.boot - started.boot,
+            fail_reason=result.reason,
+            stdout=texts.get("stdout"),
+            stderr=texts.get("stderr"),
+            retry_after=result.retry_after,
+        )
+
+    # -- ending the run -----------------------------------------------------------------------------------------------
+
+    async def _time_out(self, tasks: TaskGroup, handle: str, deadline: float) -> None:
+        while (left := deadline - self._clock.now().boot) > 0:
+            await self._clock.sleep(min(left, MAX_SLEEP))
+        self.timed_out = not self._request.cancellation.requested
+        self._end(tasks, handle)
+
+    def _choose_grace(self) -> Seconds:
+        asked, timeout = self._request.cancellation.grace, self._options.kill_timeout
+        return timeout if asked is None else min(timeout, asked)
+
+    def _end(self, tasks: TaskGroup, handle: str) -> None:
+        """Ask the runner to end the run, unless it already has an earlier deadline."""
+        grace = self._choose_grace()
+        kill_at = self._clock.now().boot + grace
+        if self._kill_at is None or kill_at < self._kill_at:
+            self._kill_at = kill_at
+            tasks.start_soon(self._cancel, tasks.cancel_scope, handle, grace)
+
+    async def _cancel(self, following: anyio.CancelScope, handle: str, grace: Seconds) -> None:
+        following.deadline = anyio.current_time() + grace + self._end_timeout
+        await self._runner.cancel(handle, grace)
+
+    # -- output -------------------------------------------------------------------------------------------------------
+
+    async def _write(self, stream: str, data: bytes) -> None:
+        if stream in self._captures:
+            self._forward(stream, self._captures[stream].feed(data))
+            await self._sink.ready()
+        # Yield between pieces, so that a job that writes fast cannot starve other tasks.
+        await anyio.lowlevel.checkpoint()
+
+    def _forward(self, stream: str, texts: list[str]) -> None:
+        if texts:
+            key = self._request.key
+            prefix = format_prefix(self._options.stream_prefix, self._request.job.name, stream)
+            self._sink.write(LineBatch(key, stream, prefix, self._lines + 1, texts, self._clock.now().wall))
+            self._lines += len(texts)
+
+    def _finish_output(self) -> None:
+        for stream, capture in self._captures.items():
+            self._forward(stream, capture.finish())
+            if capture.overlong:
+                self._log.warning(
+                    "job %s: left out %s of %s for being longer than maxLineLength (%d)",
+                    self._request.job.name,
+                    format_count(capture.overlong, "line"),
+                    stream,
+                    self._options.max_line_length,
+                )

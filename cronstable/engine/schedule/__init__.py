@@ -1,0 +1,1 @@
+"""The timer. It makes an attempt for each due occurrence and each @reboot job."""

@@ -1,0 +1,141 @@
+"""Keeps an occurrence that a fast clock has started early from starting again when its time really comes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+import anyio
+
+from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.gate.gate import Gate
+from cronstable.engine.journal.journal import Journal
+from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.journal.recent_runs import HISTORY_LENGTH
+from cronstable.engine.missed.history_reader import Evidence, for_each
+from cronstable.engine.missed.job_snapshots import Rosters
+from cronstable.engine.missed.rules.job_snapshot import identify_job
+from cronstable.engine.occurrences.due import DueQueue
+from cronstable.engine.occurrences.ranges import Gap, list_early
+from cronstable.engine.state.history import MAX_SEARCHED_ROWS
+from cronstable.model.clock import EpochSeconds, Seconds
+from cronstable.model.decision import DecisionRecord, Verdict
+from cronstable.model.job import Job
+from cronstable.model.runs import RunRecord
+
+SEARCH_TIMEOUT: Final[Seconds] = 2.0
+"""How long the scheduler waits for the history after the clock was set back."""
+
+
+class EarlyStarts(RunObserver):
+    """Tells the queue of due occurrences which times have been handled, by this daemon or by an earlier one."""
+
+    def __init__(
+        self,
+        *,
+        gate: Gate,
+        claims: LocalClaims,
+        due: DueQueue,
+        rosters: Rosters,
+        evidence: Evidence,
+        journal: Journal,
+    ) -> None:
+        self._gate = gate
+        self._claims = claims
+        self._due = due
+        self._rosters = rosters
+        self._evidence = evidence
+        self._journal = journal
+        self._suspects: dict[str, None] = {}  # the jobs whose stored history may hold more early rows
+        self._wake = anyio.Event()
+
+    def on_decided(self, record: DecisionRecord) -> None:
+        if record.scheduled_at is not None and record.decision.verdict is Verdict.RUN:
+            self._due.mark(record.job, Gap.of(record.scheduled_at))
+            if record.scheduled_at > record.decided_at:
+                # It has waited since before the clock was set back.
+                self._rosters.wake()
+
+    def on_restored(self, job: str, rows: Sequence[RunRecord]) -> None:
+        found = self._gate.jobs.get(job)
+        if found is not None and self._mark(found, rows) and not self._claims.needs_claim(found):
+            self._suspects[job] = None
+            self._wake.set()
+
+    def _get_position(self) -> EpochSeconds:
+        """Return the time after which the scheduler has yet to start occurrences. It may lag behind the clock."""
+        return self._due.since if self._due.through is None else self._due.through
+
+    def _mark(self, job: Job, rows: Iterable[RunRecord]) -> bool:
+        """Mark the future times that have a row. Return True if one of them is news."""
+        now = self._get_position()
+        ahead = (row for row in rows if (row.key.scheduled_at or 0) > now and self._evidence.concerns(job, row.node))
+        is_news = sum(self._due.mark(job.name, Gap.of(at)) for at in list_early(ahead, now)) > 0
+        if is_news:
+            self._rosters.wake()
+        return is_news
+
+    async def restore(self) -> None:
+        """Before the first start, search the history if the last daemon's clock was ahead."""
+        await self._rosters.wait_read()
+        now = self._get_position()
+        await self._apply_rosters()
+        # The history of some jobs may have been read before the jobs were loaded.
+        for name, rows in self._journal.recent.get_history().items():
+            self.on_restored(name, rows)
+        for job in self._gate.jobs.values():
+            stored = self._rosters.get_stored(job)
+            if stored is not None and stored.at > now and not self._claims.needs_claim(job):
+                self._suspects[job.name] = None
+        await self._search()
+
+    async def follow_step_back(self) -> None:
+        """Find what earlier daemons have handled beyond the corrected time."""
+        now = self._get_position()
+        for name, rows in self._journal.recent.get_history().items():
+            if (job := self._gate.jobs.get(name)) is not None:
+                self._mark(job, rows)
+                if self._rosters.get_stored(job) is not None and all((row.key.scheduled_at or 0) > now for row in rows):
+                    self._suspects[name] = None
+        with anyio.move_on_after(SEARCH_TIMEOUT):
+            await self._search()
+        self._wake.set()
+
+    async def run(self) -> None:
+        """Finish the searches that the scheduler could not wait for, until cancelled."""
+        await self._rosters.wait_read()
+        await self._apply_rosters()
+        while True:
+            await self._search()
+            await self._wake.wait()
+            self._wake = anyio.Event()
+
+    async def _apply_rosters(self) -> None:
+        async def apply(job: Job) -> None:
+            if (stored := self._rosters.get_stored(job)) is not None and stored.early:
+                for span in stored.early.get(identify_job(job), ()):
+                    self._due.mark(job.name, span)
+                    self._rosters.wake()
+
+        if self._rosters.has_early:
+            await for_each(self._gate.jobs.values(), apply)
+
+    async def _search(self) -> None:
+        if self._suspects:
+            await for_each(list(self._suspects), self._search_job)
+
+    async def _search_job(self, name: str) -> None:
+        job = self._gate.jobs.get(name)
+        for limit in (HISTORY_LENGTH, MAX_SEARCHED_ROWS):
+            if job is None or not (rows := await self._evidence.read_rows(job, limit)):
+                break
+            self._mark(job, rows)
+            now = self._get_position()
+            if not self._evidence.may_be_cut(rows, limit) or not list_early(rows, now):
+                break
+            oldest, stored = rows[0].key.scheduled_at or 0, self._rosters.get_stored(job)
+            if limit == MAX_SEARCHED_ROWS and stored is not None and oldest > now:
+                # The older rows are trimmed. The last daemon has handled every time since it began to run.
+                since = stored.since.get(identify_job(job), oldest)
+                self._due.mark(name, Gap(max(now, stored.running_since, since), oldest))
+        self._suspects.pop(name, None)

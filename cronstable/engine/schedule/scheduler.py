@@ -1,0 +1,169 @@
+"""The timer: makes an attempt for each occurrence when it is due."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping, Sequence
+from types import MappingProxyType
+
+import anyio
+import anyio.lowlevel
+
+from cronstable.config.current import Current
+from cronstable.election.manager import ClusterManager
+from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.dispatcher import Dispatcher
+from cronstable.engine.gate.gate import Gate
+from cronstable.engine.journal.deferred_ends import DeferredEnds
+from cronstable.engine.journal.journal import Journal
+from cronstable.engine.missed.checkpoints import is_elected
+from cronstable.engine.missed.downtime import Downtime
+from cronstable.engine.missed.job_snapshots import Rosters
+from cronstable.engine.occurrences.due import BACKWARD_LIMIT, Due, DueQueue, Missed
+from cronstable.engine.schedule.early import EarlyStarts
+from cronstable.model.attempt import Attempt, Cause
+from cronstable.model.clock import Clock, EpochSeconds, Instant, Seconds, time_until_next_tick
+from cronstable.model.decision import SILENT_SKIPS, Decision, Reason, Verdict
+from cronstable.model.job import Job
+
+LAUNCH_BATCH_SIZE = 16
+"""The number of attempts after which the scheduler yields to the event loop."""
+MAX_SLEEP: Seconds = 60.0
+CLOCK_STEP_THRESHOLD: Seconds = 1.0
+"""A wall clock that moves this far against the boot clock is logged as stepped."""
+
+
+class Scheduler:
+    """Passes due occurrences to the dispatcher, then sleeps until the next one is due, for at most a minute."""
+
+    def __init__(
+        self,
+        *,
+        current: Current,
+        gate: Gate,
+        dispatcher: Dispatcher,
+        claims: LocalClaims,
+        cluster: ClusterManager,
+        due: DueQueue,
+        downtime: Downtime,
+        early: EarlyStarts,
+        rosters: Rosters,
+        journal: Journal,
+        ends: DeferredEnds,
+        clock: Clock,
+        log: logging.Logger,
+    ) -> None:
+        self._current = current
+        self._gate = gate
+        self._dispatcher = dispatcher
+        self._claims = claims
+        self._cluster = cluster
+        self._journal = journal
+        self._ends = ends
+        self._clock = clock
+        self._log = log
+        self._due = due
+        self._downtime = downtime
+        self._early = early
+        self._rosters = rosters
+        self._sleep = anyio.CancelScope()
+        self._before: Instant | None = None
+
+    def load(self) -> None:
+        """Follow the schedules of the gate's jobs."""
+        now = self._clock.now()
+        self._before = self._before or now
+        self._due.load(self._gate.jobs.values(), now.wall)
+        self._sleep.cancel()
+
+    def next_fires(self) -> Mapping[str, EpochSeconds | None]:
+        """Return the next scheduled time of every job. The same object is returned until a time changes."""
+        return self._due.get_next_occurrences()
+
+    async def run(self) -> None:
+        """Start due jobs until cancelled."""
+        async with anyio.create_task_group() as tasks:
+            while not self._current.stopping:
+                while self._follow_clock(now := self._clock.now()):
+                    await self._early.follow_step_back()
+                batch = self._due.take(now.wall)
+                for missed in batch.missed:
+                    self._skip_missed(missed, now)
+                deferred: list[Due] = []
+                for due in batch.rounds:
+                    deferred += await self._start_all(due)
+                self._due.through = int(now.wall)
+                if deferred:
+                    # Use a separate task, so that a stale election does not delay jobs that need no leader.
+                    tasks.start_soon(self._start_after_refresh, deferred)
+                await self._wait()
+
+    async def finish(self) -> None:
+        """At the stop, store up to when all occurrences have their fate. The clock may have just jumped."""
+        self._follow_clock(self._clock.now())
+        await self._downtime.finish()
+
+    async def _start_all(self, due: Sequence[Due]) -> list[Due]:
+        """Start simultaneous occurrences. Return those that a stale view of the election has deferred."""
+        deferred = []
+        try:
+            for i, occurrence in enumerate(due, start=1):
+                decision = self._start(occurrence.job, occurrence.scheduled_at, is_last_try=False)
+                if decision.reason is Reason.STALE_VIEW:
+                    deferred.append(occurrence)
+                # Yield after the last start too, so that those runs spawn before the hold ends.
+                if i % LAUNCH_BATCH_SIZE == 0 or i == len(due):
+                    self._ends.hold(self)
+                    await anyio.lowlevel.checkpoint()
+        finally:
+            self._ends.release(self)
+        return deferred
+
+    def _start(self, job: Job, at: EpochSeconds, *, is_last_try: bool) -> Decision:
+        decision = self._dispatcher.start(Attempt(job, Cause.DUE, at), is_last_try=is_last_try)
+        if decision.reason in SILENT_SKIPS or self._claims.needs_claim(job):
+            # Another node or the claim log decides. A start here is marked when it happens.
+            self._due.unmark(job.name, at)
+        return decision
+
+    async def _start_after_refresh(self, deferred: Sequence[Due]) -> None:
+        """Refresh the election, then try each occurrence once more with its job's current definition."""
+        await self._cluster.refresh()
+        for i, occurrence in enumerate(deferred, start=1):
+            job = self._gate.jobs.get(occurrence.job.name, occurrence.job)
+            self._start(job, occurrence.scheduled_at, is_last_try=True)
+            if i % LAUNCH_BATCH_SIZE == 0:
+                await anyio.lowlevel.checkpoint()
+
+    async def _wait(self) -> None:
+        with anyio.CancelScope() as self._sleep:
+            now = self._clock.now()
+            due = self._due.next_at
+            longest = time_until_next_tick(MAX_SLEEP, now)
+            await self._clock.sleep(longest if due is None else min(due - now.wall, longest))
+
+    def _skip_missed(self, missed: Missed, now: Instant) -> None:
+        if is_elected(self._cluster, missed.job):
+            # Another node may have run them. With a claim log, the sweep and the log's gaps decide.
+            evidence = {"first": missed.first, "last": missed.last, "late_by": now.wall - missed.last}
+            decision = Decision(Verdict.SKIP, Reason.LATE_RESYNC, MappingProxyType(evidence))
+            self._journal.record(missed.job, missed.last, decision, provisional=True)
+        if not self._claims.needs_claim(missed.job):
+            self._downtime.add_late(missed)
+
+    def _follow_clock(self, now: Instant) -> bool:
+        """Log a step of the wall clock. Return True if the times were recomputed, after a step back."""
+        before, self._before = self._before or now, now
+        step = (now.wall - before.wall) - (now.boot - before.boot)
+        if abs(step) > CLOCK_STEP_THRESHOLD:
+            self._log.warning("the wall clock was stepped by %+.1f s; jobs follow the new time", step)
+        if abs(step) > BACKWARD_LIMIT:
+            self._due.running_since = int(now.wall)
+            self._rosters.wake()
+        if step > BACKWARD_LIMIT:
+            self._due.follow_step_forward(now.wall)
+        if step < -BACKWARD_LIMIT:
+            # The step happened during the sleep, so what came due in the sleep needs a fate too.
+            self._downtime.follow_step_back(before.wall + step, step)
+            self._due.reseed(before.wall + step)
+        return step < -BACKWARD_LIMIT

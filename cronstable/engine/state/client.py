@@ -1,0 +1,538 @@
+"""The daemon's client for the state store.
+
+It keeps a slow, hung, full or missing store from delaying the schedule. Writes are queued, and reads have a timeout.
+After a failure, the client reopens the store with backoff. Calls fail at once until that succeeds.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from types import MappingProxyType
+from typing import Final, Literal, TypeAlias, TypeVar
+
+import anyio
+from msgspec import Struct
+
+from cronstable.config.model import StateConfig
+from cronstable.engine.state.queue_writer import WORKERS, NoAnswer, QueueWriter
+from cronstable.engine.state.rate_limit import Operations, Throttle
+from cronstable.engine.state.rules.records import MAX_RECORD_BYTES, WriteKind, decode, encode
+from cronstable.engine.state.write_queue import Write, WriteQueue
+from cronstable.model.clock import Clock, Seconds
+from cronstable.model.job import Json
+from cronstable.model.lease import StoreUnavailable
+from cronstable.plugin.contract.host import Host, StateStatus
+from cronstable.plugin.contract.lease_store import LeaseStore
+from cronstable.plugin.contract.state_store import (
+    Document,
+    HasBatches,
+    HasLockCounts,
+    HasWarning,
+    RecordsUnreadable,
+    StateStore,
+    StoredRecord,
+    StoreInfo,
+    Topology,
+)
+from cronstable.plugin.contract.system import Rng
+
+CALL_TIMEOUT: Final[Seconds] = 10.0
+"""The timeout of one store call."""
+FLUSH_TIMEOUT: Final[Seconds] = 5.0
+"""How long queued writes may take when the daemon stops or a reload replaces the store."""
+CLOSE_TIMEOUT: Final[Seconds] = 3.0
+WRITE_OPERATIONS: Final = ("append", "put")
+FIRST_RETRY_DELAY: Final[Seconds] = 1.0
+MAX_RETRY_DELAY: Final[Seconds] = 15.0
+WARNING_INTERVAL: Final[Seconds] = 30.0
+
+MakeStore: TypeAlias = Callable[[StateConfig, Host], StateStore]
+T = TypeVar("T")
+
+
+class Newest(Struct, frozen=True):
+    """The newest record of a stream, or None if the stream is empty."""
+
+    record: Mapping[str, Json] | None
+
+
+class Stored(Struct, frozen=True):
+    """A stored document. An update must pass its ``version``."""
+
+    data: Mapping[str, Json]
+    version: str
+
+
+class Absent(Struct, frozen=True):
+    """There is no such document."""
+
+
+class Conflict(Struct, frozen=True):
+    """The document had another version than expected, so nothing was written."""
+
+
+class Unavailable(Struct, frozen=True):
+    """The store did not answer. A write may have taken effect anyway, or may do so later."""
+
+
+class StateClient:
+    """Queues, throttles and times out calls to the state store, if one is configured. Only ``call`` raises."""
+
+    def __init__(self, *, make: MakeStore, host: Host, clock: Clock, rng: Rng, log: logging.Logger) -> None:
+        self._make = make
+        self._host = host
+        self._clock = clock
+        self._rng = rng
+        self._log = log
+        self._queue = WriteQueue()
+        self._throttle = Throttle(clock)
+        self._operations = Operations()
+        self._dropped: Counter[str] = Counter()
+        self._changed = anyio.Event()
+        self._opened = anyio.Event()
+        self._failed = anyio.Event()
+        self._tried = anyio.Event()
+        self._reopen_now = anyio.Event()
+        self._store: StateStore | None = None
+        self._locking: HasLockCounts | None = None  # the store that is or was open, if it counts its locks
+        self._has_batches = False
+        self._healthy = False
+        self._write_error: str | None = None
+        self._store_warning: str | None = None
+        self._warned: set[str] = set()
+        self.policy: StateConfig | None = None
+        self.info: StoreInfo | None = None
+        self.error: str | None = None
+        self.generation = 0
+
+    # -- status -------------------------------------------------------------------------------------------------------
+
+    @property
+    def configured(self) -> bool:
+        """True if the configuration has a ``state`` section."""
+        return self.policy is not None
+
+    @property
+    def shared(self) -> bool:
+        """True if all nodes use the same store."""
+        return self.info is not None and self.info.topology is Topology.SHARED
+
+    @property
+    def fail_closed(self) -> bool:
+        """True if ``onStoreUnavailable`` is ``fail-closed``."""
+        return self.policy is not None and self.policy.fail_closed
+
+    @property
+    def dropped(self) -> Mapping[str, int]:
+        """The number of dropped writes by kind, since the daemon started."""
+        return MappingProxyType(self._dropped)
+
+    def status(self) -> StateStatus | None:
+        """Return the store's health and counters, or None without a ``state`` section."""
+        if self.policy is None:
+            return None
+        return StateStatus(
+            backend=self.policy.backend.name,
+            info=self.info,
+            error=self.error,
+            write_error=self._write_error,
+            warning=self._store_warning,
+            max_runs_per_job=self.policy.max_runs_per_job,
+            fail_closed=self.policy.fail_closed,
+            pending=len(self._queue),
+            dropped=MappingProxyType(dict(self._dropped)),
+            operations=self._operations.counts(),
+            throttled=self._throttle.throttled,
+            throttle_wait=self._throttle.waited,
+            workers=WORKERS,
+            inflight=self._operations.inflight,
+            peak=self._operations.peak,
+            locks=None if self._locking is None else self._locking.locks(),
+        )
+
+    # -- writing ------------------------------------------------------------------------------------------------------
+
+    def write(self, kind: WriteKind, stream: str, data: Mapping[str, Json], *, keep: int | None = None) -> Write | None:
+        """Queue a record, or return None if it is dropped. The records of one stream are written in order."""
+        return None if self.policy is None else self._enqueue(kind, stream, data, keep, urgent=False)
+
+    async def append(self, kind: WriteKind, stream: str, data: Mapping[str, Json], *, keep: int | None = None) -> bool:
+        """Append a record. Return True once it is durable, or False if that is not confirmed in time."""
+        if self._store is None:
+            if self.policy is not None:
+                self._drop(kind, "the store does not answer")
+            return False
+        write = self._enqueue(kind, stream, data, keep, urgent=True)
+        if write is None:
+            return False
+        with anyio.move_on_after(CALL_TIMEOUT):
+            await write.over.wait()
+        return write.landed
+
+    def _enqueue(
+        self, kind: WriteKind, stream: str, data: Mapping[str, Json], keep: int | None, *, urgent: bool
+    ) -> Write | None:
+        try:
+            raw = encode(data)
+        except ValueError as error:
+            self._drop(kind, f"{stream}: {error}")
+            return None
+        if len(raw) > MAX_RECORD_BYTES:
+            self._drop(kind, f"{stream}: a record of {len(raw)} bytes is too long")
+            return None
+        write = Write(kind, stream, raw, keep, is_urgent=urgent)
+        if not self._queue.add(write):
+            self._drop(kind, f"{len(self._queue)} writes are already queued")
+            return None
+        return write
+
+    @property
+    def takes_batches(self) -> bool:
+        """True if writes may share a call now. ``maxOpsPerSecond`` rules that out, because it counts each write."""
+        return self._store is not None and self._has_batches and self._healthy and not self._throttle.rate
+
+    async def wait_writable(self, *, is_probe: bool) -> None:
+        """Wait for an open store. Until a new or reopened one has answered, only the probe may write."""
+        while self._store is None or not (is_probe or self._healthy):
+            await self._opened.wait()
+
+    def _give_up(self, write: Write) -> None:
+        self._drop(write.kind, f"{write.stream}: {self.error}")
+
+    def _drop(self, kind: WriteKind, why: str) -> None:
+        self._dropped[kind.value] += 1
+        self._warn_once(kind.value, f"a write of kind {kind} is dropped: {why}")
+
+    def _warn_once(self, topic: str, text: str) -> None:
+        """Log a warning once per topic until the store recovers."""
+        if topic not in self._warned:
+            self._warned.add(topic)
+            self._log.warning("state: %s", text)
+
+    # -- reading ------------------------------------------------------------------------------------------------------
+
+    @property
+    def is_open(self) -> bool:
+        """True if the store accepts calls. A single stream may still be unreadable."""
+        return self._store is not None
+
+    async def read(
+        self, stream: str, *, limit: int | None = None, gaps: bool = False
+    ) -> Sequence[Mapping[str, Json]] | None:
+        """Return the newest ``limit`` records, oldest first, or None if the store did not answer.
+
+        Records that are damaged or have a newer format are quarantined and omitted. A temporarily unreadable record
+        fails the whole read, unless ``gaps`` is set and other records are readable.
+        """
+        try:
+            found = await self.call("read", lambda store: store.read(stream, limit=limit))
+        except NoAnswer as error:
+            if not gaps or not error.readable:
+                return None
+            found = error.readable
+        return [data for record in found if (data := await self._decode_record(stream, record)) is not None]
+
+    async def read_after(self, stream: str, after: str, limit: int) -> Sequence[tuple[str, object]] | None:
+        """Return (name, data) for the newest readable records named above ``after``, or None without an answer."""
+        try:
+            found = await self.call("read", lambda store: store.read(stream, limit=limit, after=after))
+        except NoAnswer as error:
+            if not (found := error.readable):
+                return None
+        return [(record.name, decode(record.data)) for record in found]
+
+    async def _decode_record(self, stream: str, record: StoredRecord) -> Mapping[str, Json] | None:
+        data = decode(record.data)
+        if data is None:
+            self._log.warning("state: record %s of %s cannot be read and is put aside", record.name, stream)
+            with suppress(NoAnswer):
+                await self.call("put_aside", lambda store: store.put_aside(stream, record.name))
+        return data
+
+    async def newest(self, stream: str, *, gaps: bool = False) -> Newest | None:
+        """Return the newest valid record, or None if the store did not answer. See ``read`` for ``gaps``."""
+        while True:
+            try:
+                found = await self.call("read", lambda store: store.read(stream, limit=1))
+            except NoAnswer as error:
+                if not gaps or not error.readable:
+                    return None
+                found = error.readable
+            if not found:
+                return Newest(None)
+            data = await self._decode_record(stream, found[-1])
+            if data is not None:
+                return Newest(data)
+            again = await self.read(stream, gaps=gaps)
+            return None if again is None else Newest(again[-1] if again else None)
+
+    async def streams(self, prefix: str = "") -> Sequence[str] | None:
+        """Return the sorted stream names, or None if the store did not answer."""
+        try:
+            return await self.call("list", lambda store: store.streams(prefix))
+        except NoAnswer:
+            return None
+
+    async def names(self, kind: Literal["streams", "documents"], prefix: str = "") -> Sequence[str] | None:
+        """Return the sorted names of streams or documents, or None if the store did not answer."""
+        if kind == "streams":
+            return await self.streams(prefix)
+        try:
+            return await self.call("list", lambda store: store.documents(prefix))
+        except NoAnswer:
+            return None
+
+    async def trim(self, stream: str, keep: int) -> bool:
+        """Drop all but the newest ``keep`` records of a stream. Return True if the store answered."""
+        try:
+            await self.call("trim", lambda store: store.trim(stream, keep))
+        except NoAnswer:
+            return False
+        return True
+
+    async def get(self, document: str) -> Stored | Absent | Unavailable:
+        """Read a document. A damaged one counts as unavailable, so that it is not overwritten."""
+        try:
+            found = await self.call("get", lambda store: store.get(document))
+        except NoAnswer:
+            return Unavailable()
+        return Absent() if found is None else self._decode_document(document, found)
+
+    def _decode_document(self, name: str, found: Document) -> Stored | Unavailable:
+        data = decode(found.data)
+        if data is None:
+            self._warn_once(f"document {name}", f"document {name} cannot be read")
+            return Unavailable()
+        return Stored(data, found.version)
+
+    async def put(self, document: str, data: Mapping[str, Json], expect: str | None) -> Stored | Conflict | Unavailable:
+        """Write a document if its version is ``expect``. Pass None to create it."""
+        try:
+            raw = encode(data)
+            written = await self.call("put", lambda store: store.put(document, raw, expect))
+        except ValueError as error:
+            self._warn_once(f"document {document}", f"document {document} cannot be written: {error}")
+            return Unavailable()
+        except NoAnswer:
+            return Unavailable()
+        return Conflict() if written is None else Stored(data, written.version)
+
+    async def delete(self, document: str, expect: str) -> Absent | Conflict | Unavailable:
+        """Remove a document if its version is ``expect``."""
+        try:
+            removed = await self.call("delete", lambda store: store.delete(document, expect))
+        except NoAnswer:
+            return Unavailable()
+        return Absent() if removed else Conflict()
+
+    def lease(self, name: str) -> LeaseStore | None:
+        """Return the named lease, or None while the store is not open. Lease calls are never throttled."""
+        return self._store.lease(name) if self._store is not None else None
+
+    async def call(self, op: str, call: Callable[[StateStore], Awaitable[T]]) -> T:
+        """Make one store call with throttling and a timeout. Raise ``NoAnswer`` if it fails."""
+        store = self._store
+        if store is None:
+            raise NoAnswer
+        failed = True
+        started_at = self._clock.now().boot
+        self._operations.begin()
+        try:
+            with anyio.fail_after(CALL_TIMEOUT):
+                await self._throttle.wait()
+                started_at = self._clock.now().boot
+                answer = await call(store)
+            failed = False
+            self._mark_healthy(store, wrote=op in WRITE_OPERATIONS)
+            return answer
+        except RecordsUnreadable as error:
+            self._warn_once(f"records {error}", str(error))
+            raise NoAnswer(error.readable) from None
+        except StoreUnavailable as error:
+            if op in WRITE_OPERATIONS and store is self._store:
+                self._write_error = str(error)
+            self._mark_failed(store, str(error))
+        except TimeoutError:
+            self._mark_failed(store, f"no answer to {op} within {CALL_TIMEOUT:g} s")
+        except anyio.get_cancelled_exc_class():
+            failed = False
+            raise
+        except Exception as error:  # noqa: BLE001 - a plugin's store may cost records, never the daemon
+            self._log.exception("state: unexpected store error in %s", op)
+            self._mark_failed(store, type(error).__name__)
+        finally:
+            self._operations.end(op, self._clock.now().boot - started_at, failed=failed)
+        raise NoAnswer
+
+    def _mark_healthy(self, store: StateStore, *, wrote: bool) -> None:
+        """Enable concurrent writes after a store's first answer. After a failed write, only a write counts."""
+        if store is self._store and not self._healthy and (wrote or self._write_error is None):
+            self._healthy, self._write_error = True, None
+            self._wake_waiters()
+            if self._warned:
+                self._log.info("state: the store answers again")
+                self._warned.clear()
+
+    def _mark_failed(self, store: StateStore, error: str) -> None:
+        if store is self._store:
+            self._store = None
+            self.error = error
+            self._warn_once("store", f"the store failed: {error}")
+            self._failed.set()
+
+    # -- the life of the store ----------------------------------------------------------------------------------------
+
+    def configure(self, policy: StateConfig | None) -> None:
+        """Apply a ``state`` section. A changed section opens a new store."""
+        if policy != self.policy:
+            self.policy = policy
+            self._throttle.rate = policy.max_ops_per_second if policy is not None else 0.0
+            self._warned.clear()
+            self._changed.set()
+
+    async def wait_first_open(self, within: Seconds) -> bool:
+        """Wait for at most ``within`` seconds for the first attempt to open the store. Return True if it is open."""
+        with anyio.move_on_after(within):
+            while self.policy is not None and self._store is None and self.error is None:
+                await self._tried.wait()
+        return self._store is not None
+
+    async def wait_open(self, after: int = 0) -> int:
+        """Wait for an open store whose generation is above ``after``. Each new store gets the next generation."""
+        while self._store is None or self.generation <= after:
+            await self._opened.wait()
+        return self.generation
+
+    async def run(self) -> None:
+        """Keep the configured store open and write the queued records, until cancelled."""
+        while True:
+            policy = self.policy
+            changed = self._changed = anyio.Event()
+            self.info = self.error = self._store_warning = None
+            if policy is None:
+                await changed.wait()
+                continue
+            async with anyio.create_task_group() as tasks:
+                tasks.start_soon(self._serve, policy)
+                await changed.wait()
+                await self.flush()
+                tasks.cancel_scope.cancel()
+
+    def wake(self) -> None:
+        """Reopen a failed store now. A change in the cluster often means that the network is back."""
+        self._reopen_now.set()
+
+    async def flush(self, within: Seconds = FLUSH_TIMEOUT) -> None:
+        """Wait for the queued writes. A failed store is reopened at once, as the operator may have just fixed it."""
+        with anyio.move_on_after(within, shield=True):
+            if self._store is None and len(self._queue):
+                tried = self._tried
+                self._reopen_now.set()
+                await tried.wait()
+            if self._store is not None:
+                await self._queue.wait_empty()
+
+    async def finish(self) -> None:
+        """Flush the queue at shutdown, and log how many writes are lost."""
+        await self.flush()
+        if len(self._queue):
+            count = len(self._queue)
+            lost, them = ("1 write is", "it") if count == 1 else (f"{count} writes are", "them")
+            self._log.warning("state: %s lost: the store did not accept %s in time", lost, them)
+
+    async def _serve(self, policy: StateConfig) -> None:
+        store: StateStore | None = None
+        pause = FIRST_RETRY_DELAY
+        try:
+            async with anyio.create_task_group() as tasks:
+                writer = QueueWriter(queue=self._queue, connection=self, on_dropped=self._give_up, clock=self._clock)
+                tasks.start_soon(writer.run)
+                fresh = True
+                while True:
+                    store = store or self._create_store(policy)
+                    if store is not None and await self._open(store, fresh=fresh):
+                        if fresh and isinstance(store, HasWarning):
+                            tasks.start_soon(self._poll_warning, store)
+                        fresh = False
+                        await self._failed.wait()
+                        pause = FIRST_RETRY_DELAY if self._healthy else pause
+                    self._reopen_now = anyio.Event()
+                    with anyio.move_on_after(pause * (0.75 + self._rng.random() / 2)):
+                        await self._reopen_now.wait()
+                    pause = min(2 * pause, MAX_RETRY_DELAY)
+        finally:
+            self._store = None
+            if store is not None:
+                await self._close(store)
+
+    async def _poll_warning(self, store: HasWarning) -> None:
+        """Keep the store's warning current. A failed check does not count as a failure of the store."""
+        while True:
+            await self.wait_open()
+            try:
+                with suppress(StoreUnavailable), anyio.move_on_after(CALL_TIMEOUT):
+                    warning = await store.find_warning()
+                    if warning and not self._store_warning:
+                        self._log.warning("state: %s", warning)
+                    self._store_warning = warning
+            except Exception:  # noqa: BLE001 - the store comes from a plugin
+                self._log.exception("state: unexpected store error in find_warning, which is not called again")
+                self._store_warning = None
+                return
+            await self._clock.sleep(WARNING_INTERVAL)
+
+    def _create_store(self, policy: StateConfig) -> StateStore | None:
+        try:
+            return self._make(policy, self._host)
+        except Exception as error:  # noqa: BLE001 - the factory comes from a plugin
+            self._log.exception("state: the store %s cannot be created", policy.backend.name)
+            self._record_open_error(f"the factory failed: {type(error).__name__}")
+            return None
+
+    async def _open(self, store: StateStore, *, fresh: bool) -> bool:
+        try:
+            with anyio.fail_after(CALL_TIMEOUT):
+                info = await store.open()
+        except StoreUnavailable as error:
+            return self._record_open_error(str(error))
+        except TimeoutError:
+            return self._record_open_error(f"it did not open within {CALL_TIMEOUT:g} s")
+        except Exception as error:  # noqa: BLE001 - the store comes from a plugin
+            self._log.exception("state: unexpected store error in open")
+            return self._record_open_error(type(error).__name__)
+        if fresh:
+            self.generation += 1
+            self._write_error = None
+            self._log.info("state: %s at %s, %s", info.backend, info.location, info.topology)
+            self._warned.clear()
+        self._healthy = False
+        self.info, self.error = info, None
+        self._failed = anyio.Event()
+        self._store = store
+        self._has_batches = isinstance(store, HasBatches)
+        self._locking = store if isinstance(store, HasLockCounts) else None
+        self._wake_waiters()
+        return True
+
+    def _record_open_error(self, error: str) -> bool:
+        self.error = error
+        self._warn_once("store", f"the store cannot be opened, retrying: {error}")
+        self._wake_waiters(opened=False)
+        return False
+
+    def _wake_waiters(self, *, opened: bool = True) -> None:
+        tried, self._tried = self._tried, anyio.Event()
+        tried.set()
+        if opened:
+            waited, self._opened = self._opened, anyio.Event()
+            waited.set()
+
+    async def _close(self, store: StateStore) -> None:
+        try:
+            with anyio.move_on_after(CLOSE_TIMEOUT, shield=True):
+                await store.aclose()
+        except Exception:  # noqa: BLE001 - the store comes from a plugin
+            self._log.exception("state: unexpected store error in aclose")

@@ -1,0 +1,216 @@
+"""Stores the history of runs and skips, and reads it back after a start."""
+
+from __future__ import annotations
+
+import logging
+from collections import deque
+from collections.abc import Sequence
+from types import MappingProxyType
+from typing import Final
+
+import anyio
+
+from cronstable.config.current import Current
+from cronstable.engine.journal.journal import Journal
+from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.journal.recent_runs import HISTORY_LENGTH
+from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.rules.records import (
+    IN_ORDER,
+    WriteKind,
+    decode_run,
+    decode_runs,
+    encode_run,
+    make_stream_name,
+)
+from cronstable.engine.state.write_queue import Write
+from cronstable.model.clock import Clock, Seconds
+from cronstable.model.decision import Decision, Reason, Verdict
+from cronstable.model.job import Job
+from cronstable.model.open_run import OpenRun
+from cronstable.model.printable import format_count
+from cronstable.model.runs import Outcome, RunKey, RunRecord, merge_rows
+
+MAX_SEARCHED_ROWS: Final = 1000
+"""The most rows that are searched for a job's last run when its newest rows are all skips."""
+MAX_AGE: Final[Seconds] = 20.0
+"""How long a job's last run, as read from a shared store, counts as up to date."""
+READERS: Final = 8
+"""The number of concurrent reads when the history is urgent or the store is shared.
+
+A local disk is otherwise read one job at a time, which takes about half the CPU time.
+"""
+POLL_INTERVAL: Final[Seconds] = 5.0
+"""How often missing history is requested from the store."""
+
+
+class RunHistory(RunObserver):
+    """Writes new history rows and reads stored ones, both in the background."""
+
+    def __init__(
+        self, *, current: Current, state: StateClient, journal: Journal, clock: Clock, log: logging.Logger
+    ) -> None:
+        self._state = state
+        self._journal = journal
+        self._clock = clock
+        self._current = current
+        self._log = log
+        self._known: set[str] = set()
+        self._read_at: dict[str, float] = {}
+        self._restored = anyio.Event()
+        self._writes: deque[Write] = deque()
+        self._latest: tuple[RunKey, Write] | None = None
+
+    def on_recorded(self, record: RunRecord) -> None:
+        write = self.store(record)
+        self._latest = None if write is None else (record.key, write)
+
+    def get_write(self, record: RunRecord) -> Write | None:
+        """Return the queued write of the row that the observers are hearing of."""
+        return self._latest[1] if self._latest is not None and self._latest[0] is record.key else None
+
+    def store(self, record: RunRecord) -> Write | None:
+        """Queue a row for the store. Return None without a store, or if the queue is full."""
+        policy = self._state.policy
+        if policy is None:
+            return None
+        row = encode_run(record, self._current.node)
+        if self._journal.recent.follows_future_row(record):
+            row = {**row, IN_ORDER: True}
+        while self._writes and self._writes[0].over.is_set():
+            self._writes.popleft()
+        stream = make_stream_name("runs", record.key.job)
+        if write := self._state.write(WriteKind.RUN_RECORD, stream, row, keep=policy.max_runs_per_job):
+            self._writes.append(write)
+        return write
+
+    async def wait_stored(self, timeout: Seconds) -> bool:
+        """Wait for the rows that are queued now. Return False if one is dropped or not stored within ``timeout``."""
+        writes = [write for write in self._writes if not write.over.is_set()]
+        with anyio.move_on_after(timeout):
+            for write in writes:
+                await write.over.wait()
+        return all(write.landed for write in writes)
+
+    async def runs(self, job: str, limit: int) -> Sequence[RunRecord]:
+        """Return a job's latest runs, newest first. Only rows in memory are returned if the store does not answer."""
+        stored = await self._read(job, limit, gaps=True) if limit > 0 and self._state.configured else ()
+        return self._journal.recent.combine(job, stored or (), limit)[::-1]
+
+    async def read_latest(self, job: str) -> Sequence[RunRecord] | None:
+        """Return a job's latest stored and local rows, oldest first, or None if the store did not answer."""
+        stored = await self._read(job, HISTORY_LENGTH)
+        return None if stored is None else self._journal.recent.combine(job, stored, HISTORY_LENGTH)
+
+    async def _read(self, job: str, limit: int, *, gaps: bool = False) -> Sequence[RunRecord] | None:
+        rows = await self._state.read(make_stream_name("runs", job), limit=limit, gaps=gaps)
+        return None if rows is None else decode_runs(job, rows, self._clock.now().wall)
+
+    # -- runs of other daemons ----------------------------------------------------------------------------------------
+
+    async def read_since(self, run: OpenRun) -> Sequence[RunRecord] | None:
+        """Return the stored rows among which the run's row would be, or None if the store did not answer."""
+        job, since = run.key.job, run.started_at or run.key.scheduled_at or 0
+        for limit in (HISTORY_LENGTH, MAX_SEARCHED_ROWS):
+            stored = await self._state.read(make_stream_name("runs", job), limit=limit, gaps=True)
+            if stored is None:
+                return None
+            rows = [row for data in stored if (row := decode_run(job, data)) is not None]
+            if len(stored) < limit or any(row.finished_at < since for row in rows):
+                break
+        return rows
+
+    def find_row(self, run: OpenRun, stored: Sequence[RunRecord] | None) -> RunRecord | None:
+        """Return the run's row, if it is in memory or among the ``stored`` rows."""
+        known = (*self._journal.recent.get_history().get(run.key.job, ()), *(stored or ()))
+        return next(iter(merge_rows(1, (row for row in known if row.key.run_id == run.key.run_id))), None)
+
+    # -- onlyIfLastSucceeded ------------------------------------------------------------------------------------------
+
+    def check_last_succeeded(self, job: Job) -> Decision | None:
+        """Return a skip decision if ``onlyIfLastSucceeded`` blocks the job, or else None.
+
+        A job that has never run is not blocked. If the store does not answer, the history in memory decides, except
+        that ``fail-closed`` blocks the job.
+        """
+        if not job.options.only_if_last_succeeded:
+            return None
+        if self._state.fail_closed and (self._state.error is not None or not self._is_known(job.name)):
+            return Decision(Verdict.SKIP, Reason.STORE_UNAVAILABLE, MappingProxyType({"key": "onlyIfLastSucceeded"}))
+        last = self._journal.recent.get_last_runs().get(job.name)
+        if last is None or last.run.outcome is Outcome.SUCCESS:
+            return None
+        evidence = MappingProxyType({"run": last.run.key.run_id, "outcome": last.run.outcome.value})
+        return Decision(Verdict.SKIP, Reason.LAST_NOT_SUCCEEDED, evidence)
+
+    def _is_known(self, job: str) -> bool:
+        read_at = self._read_at.get(job)
+        if read_at is None:
+            return False
+        return not self._state.shared or self._clock.now().boot <= read_at + MAX_AGE
+
+    async def wait_restored(self) -> None:
+        """Wait until the history of the jobs with ``onlyIfLastSucceeded`` has been read."""
+        if any(job.options.only_if_last_succeeded for job in self._current.jobs.values()):
+            await self._restored.wait()
+
+    # -- after the start ----------------------------------------------------------------------------------------------
+
+    async def run(self) -> None:
+        """Read the stored history for each new store and each new job, until cancelled."""
+        generation = 0
+        while True:
+            opened = await self._state.wait_open()
+            if opened != generation:
+                self._known.clear()
+                self._read_at.clear()
+                generation = opened
+            jobs = self._current.jobs
+            gated = [job.name for job in jobs.values() if job.options.only_if_last_succeeded]
+            await self._restore([name for name in gated if self._state.shared or name not in self._known], READERS)
+            self._restored.set()
+            await self._restore(
+                [name for name in jobs if name not in self._known], READERS if self._state.shared else 1
+            )
+            await self._clock.sleep(POLL_INTERVAL)
+
+    async def _restore(self, names: Sequence[str], readers: int) -> None:
+        started = self._clock.now().boot
+        if not names:
+            return
+        jobs, waiting = self._current.jobs, iter(names)
+        found = 0
+
+        async def read() -> None:
+            nonlocal found
+            for name in waiting:
+                job, first = jobs.get(name), name not in self._known
+                if job is None:
+                    # A reload removed it while others were read.
+                    continue
+                gated = job.options.only_if_last_succeeded
+                # A gated job allows no gaps, because an older row must not stand in for its last run.
+                rows = await self._read(name, MAX_SEARCHED_ROWS if first and gated else HISTORY_LENGTH, gaps=not gated)
+                if (
+                    first
+                    and rows
+                    and len(rows) >= HISTORY_LENGTH
+                    and all(row.outcome is Outcome.SKIPPED for row in rows)
+                ):
+                    rows = await self._read(name, MAX_SEARCHED_ROWS, gaps=not gated)
+                if rows is None and self._state.is_open:
+                    continue
+                if rows is None:
+                    return
+                self._known.add(name)
+                self._read_at[name] = self._clock.now().boot
+                if rows:
+                    found += first
+                    self._journal.restore(name, rows)
+
+        async with anyio.create_task_group() as tasks:
+            for _ in range(readers):
+                tasks.start_soon(read)
+        if found:
+            count = format_count(found, "job")
+            self._log.info("state: loaded the history of %s in %.1f s", count, self._clock.now().boot - started)

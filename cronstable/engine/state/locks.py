@@ -1,0 +1,140 @@
+"""Uses leases of the state store as short locks and as concurrency slots.
+
+The leader's lease has its own state machine in ``election.rules.lease``.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable
+from collections.abc import Set as AbstractSet
+from dataclasses import replace
+from typing import Final, TypeVar
+
+import anyio
+from msgspec import Struct
+
+from cronstable.config.current import Current
+from cronstable.election.rules.lease import clamp_ttl, compute_dead_time
+from cronstable.election.rules.lease_state import ObservedRecord
+from cronstable.engine.state.rules.slots import MIN_SLOT_TTL
+from cronstable.model.clock import Clock, Seconds
+from cronstable.model.lease import Grant, Held, Holder, Observation, Seen, StoreUnavailable, Vacant
+from cronstable.plugin.contract.lease_store import LeaseStore
+from cronstable.plugin.contract.system import Ids
+
+CALL_TIMEOUT: Final[Seconds] = 10.0
+"""The timeout of one lease call."""
+NONCES_KEPT: Final = 16
+"""The number of recent nonces kept per lease, to recognize our own writes after lost answers."""
+
+Answer = TypeVar("Answer")
+FindLease = Callable[[str], LeaseStore | None]
+"""Returns the named lease, or None while the store is not open."""
+
+
+class Lock(Struct, frozen=True):
+    """A lock that this process holds until the boot time ``until``."""
+
+    name: str
+    grant: Grant
+    until: float
+
+
+class Busy(Struct, frozen=True):
+    """The lock appears to be held by another process."""
+
+
+class StoreLeases:
+    """Acquires, renews and releases leases of the state store for this process. No method raises."""
+
+    def __init__(self, *, find: FindLease, current: Current, clock: Clock, ids: Ids, log: logging.Logger) -> None:
+        self._find = find
+        self._clock = clock
+        self._ids = ids
+        self._log = log
+        self._current = current
+        self._token = ids.token(8)
+        self._nonces: dict[str, tuple[str, ...]] = {}
+        self._observed: dict[str, ObservedRecord] = {}
+
+    async def acquire(self, name: str, ttl: Seconds, over: Seen | None = None) -> Observation | None:
+        """Try to acquire the lease. Return None if the store did not answer, although the call may have succeeded."""
+        holder = Holder(self._current.node, self._token)
+        nonce = self._make_nonce(name)
+        return await self._call(name, lambda lease: lease.acquire(holder, ttl, nonce=nonce, over=over))
+
+    async def renew(self, name: str, grant: Grant) -> Observation | None:
+        """Renew the lease. Return None if the store did not answer."""
+        known = self.add_nonces(name, grant)
+        nonce = self._make_nonce(name)
+        return await self._call(name, lambda lease: lease.renew(known, nonce=nonce))
+
+    def add_nonces(self, name: str, grant: Grant) -> Grant:
+        """Return ``grant`` with the nonces of all writes that may have taken effect."""
+        return replace(grant, tried=self._nonces.get(name, ()))
+
+    async def release(self, name: str, grant: Grant) -> None:
+        """Release the lease, ignoring failures."""
+        known = self.add_nonces(name, grant)
+        await self._call(name, lambda lease: lease.release(known, ()))
+
+    async def release_own(self, name: str) -> None:
+        """Release the lease if an unanswered call acquired it, ignoring failures."""
+        found = await self._call(name, lambda lease: lease.observe())
+        if isinstance(found, Seen) and found.record.nonce in self.get_nonces(name):
+            await self.release(name, _make_grant(found))
+
+    def get_nonces(self, name: str) -> AbstractSet[str]:
+        """Return the nonces that identify this process's writes to the lease."""
+        return frozenset(self._nonces.get(name, ()))
+
+    async def lock(self, name: str, ttl: Seconds) -> Lock | Busy | None:
+        """Acquire the lease as a lock, also from a dead holder. Return None if its state is unknown."""
+        over: Seen | None = None
+        while True:
+            sent = self._clock.now().boot
+            found = await self.acquire(name, ttl, over)
+            if isinstance(found, Seen) and found.record.nonce in self.get_nonces(name):
+                sent = self._clock.now().boot
+                found = await self.renew(name, _make_grant(found))
+            match found:
+                case Held(grant):
+                    self._observed.pop(name, None)
+                    return Lock(name, grant, sent + min(ttl, grant.ttl))
+                case Seen() if over is None and self._is_dead(name, found, ttl):
+                    over = found
+                case Seen() | Vacant():
+                    return Busy()
+                case _:
+                    return None
+
+    def _is_dead(self, name: str, found: Seen, ttl: Seconds) -> bool:
+        now = self._clock.now()
+        observed = self._observed.get(name)
+        if observed is None or observed.record != found.record:
+            observed = self._observed[name] = ObservedRecord(found.record, now.boot)
+        return now.boot >= compute_dead_time(observed, clamp_ttl(found.record, ttl, MIN_SLOT_TTL), now)
+
+    def _make_nonce(self, name: str) -> str:
+        nonce = self._ids.token(8)
+        self._nonces[name] = (*self._nonces.get(name, ()), nonce)[-NONCES_KEPT:]
+        return nonce
+
+    async def _call(self, name: str, call: Callable[[LeaseStore], Awaitable[Answer]]) -> Answer | None:
+        lease = self._find(name)
+        if lease is None:
+            return None
+        with anyio.move_on_after(CALL_TIMEOUT):
+            try:
+                return await call(lease)
+            except StoreUnavailable as error:
+                self._log.debug("state: the lease %s did not answer: %s", name, error)
+            except Exception:  # noqa: BLE001 - a plugin's store may cost a start, never the daemon
+                self._log.exception("state: unexpected store error in the lease %s", name)
+        return None
+
+
+def _make_grant(found: Seen) -> Grant:
+    record = found.record
+    return Grant(record.holder, record.fence, record.nonce, record.ttl, record.expires_at)

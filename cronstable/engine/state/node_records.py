@@ -1,0 +1,114 @@
+"""Stores each node's metric counters and its manifest, the list of its jobs."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from types import MappingProxyType
+from typing import Final, Protocol
+
+from cronstable.config.current import Current
+from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.rules.counters import SHARD_COUNT, decode_counters, encode_counters, group_by_shard
+from cronstable.engine.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
+from cronstable.engine.state.rules.retention import MANIFEST_INTERVAL, Manifest, count_manifests_to_keep
+from cronstable.model.clock import Clock, Seconds
+from cronstable.model.metrics import JobMetrics
+
+SNAPSHOT_INTERVAL: Final[Seconds] = 15.0
+NAMES_PER_RECORD: Final = 5000
+"""The most job names in one manifest record. A larger job set takes several records."""
+
+
+class Counts(Protocol):
+    """The part of ``MetricsCollector`` whose counters are stored."""
+
+    def get_jobs(self) -> Mapping[str, JobMetrics]: ...
+    def restore(self, jobs: Mapping[str, JobMetrics]) -> None: ...
+
+
+class Counters:
+    """Keeps the jobs' metric counters across restarts."""
+
+    def __init__(self, *, state: StateClient, counts: Counts, current: Current, clock: Clock) -> None:
+        self._state = state
+        self._counts = counts
+        self._clock = clock
+        self._current = current
+        self._read: set[int] = set()
+        self._written: Mapping[str, JobMetrics] = MappingProxyType({})
+
+    async def run(self) -> None:
+        """Restore the stored counters, then save changes regularly until cancelled."""
+        known = 0
+        while True:
+            generation = await self._state.wait_open()
+            if known not in (0, generation):
+                # A reload replaced the store. Write all counters to the new one, and restore none from it.
+                self._written = MappingProxyType({})
+            known = generation
+            if not await self._restore():
+                await self._clock.sleep(1.0)
+                continue
+            await self._clock.sleep(SNAPSHOT_INTERVAL)
+            self.snapshot()
+
+    async def _restore(self) -> bool:
+        for part in range(SHARD_COUNT):
+            if part in self._read:
+                continue
+            newest = await self._state.newest(self._get_stream(part), gaps=True)
+            if newest is None:
+                return False
+            self._read.add(part)
+            if newest.record is not None:
+                self._counts.restore(decode_counters(newest.record))
+        return True
+
+    async def finish(self) -> None:
+        """Save the last changes at shutdown."""
+        self.snapshot()
+
+    def snapshot(self) -> None:
+        """Write the counters that changed. Nothing is written until the stored counters have been restored."""
+        if len(self._read) < SHARD_COUNT:
+            return
+        jobs = self._counts.get_jobs()
+        if jobs is self._written:
+            return
+        changed = [name for name, counts in jobs.items() if self._written.get(name) is not counts]
+        changed += [name for name in self._written if name not in jobs]
+        names = group_by_shard(jobs)
+        for part in group_by_shard(changed):
+            data = encode_counters({name: jobs[name] for name in names.get(part, ())})
+            self._state.write(WriteKind.COUNTERS, self._get_stream(part), data, keep=RECORDS_KEPT[WriteKind.COUNTERS])
+        self._written = jobs
+
+    def _get_stream(self, part: int) -> str:
+        return make_stream_name("counters", self._current.node, str(part))
+
+
+class Manifests:
+    """Stores this node's job names every six hours, so that garbage collection can recognize removed jobs."""
+
+    def __init__(self, *, state: StateClient, current: Current, clock: Clock) -> None:
+        self._state = state
+        self._clock = clock
+        self._current = current
+
+    async def run(self) -> None:
+        """Write a manifest when the store opens, and then regularly until cancelled."""
+        while True:
+            await self._state.wait_open()
+            self.write()
+            await self._clock.sleep(MANIFEST_INTERVAL)
+
+    def write(self) -> None:
+        """Write one manifest, split into as many records as it needs."""
+        config, node, now = self._current.config, self._current.node, self._clock.now().wall
+        names = sorted(job.name for job in config.jobs)
+        pieces = [names[i : i + NAMES_PER_RECORD] for i in range(0, len(names), NAMES_PER_RECORD)] or [[]]
+        policy = self._state.policy
+        keep = count_manifests_to_keep(policy.gc_grace if policy is not None else None) * len(pieces)
+        for piece in pieces:
+            manifest = Manifest(node, config.job_set_id, frozenset(piece), now)
+            self._state.write(WriteKind.MANIFEST, make_stream_name("manifests", node), manifest.encode(), keep=keep)

@@ -1,0 +1,157 @@
+"""Moves queued writes into the state store, and trims the streams that have grown."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from itertools import islice
+from typing import Final, Protocol, TypeVar, cast
+
+import anyio
+
+from cronstable.engine.state.write_queue import Write, WriteQueue
+from cronstable.model.clock import Clock, Seconds
+from cronstable.plugin.contract.state_store import BATCH_BYTES, BATCH_STREAMS, HasBatches, StateStore, StoredRecord
+
+WORKERS: Final = 8
+WRITE_TRIES: Final = 3
+"""How often a write is tried before it is dropped, so that it cannot block its stream forever."""
+BATCH_PAUSE: Final[Seconds] = 0.05
+"""The pause after a batch that has emptied the queue, so that the next writes share a call."""
+TRIM_SLACK: Final = 8
+"""A stream is trimmed after it has grown by an eighth of its retention, but by at least this many records."""
+
+T = TypeVar("T")
+
+
+class NoAnswer(Exception):
+    """A store call failed. If only some records were unreadable, ``readable`` holds the others."""
+
+    def __init__(self, readable: Sequence[StoredRecord] = ()) -> None:
+        self.readable = readable
+
+
+class Connection(Protocol):
+    """The part of ``StateClient`` that the writer needs."""
+
+    @property
+    def takes_batches(self) -> bool: ...
+    async def wait_writable(self, *, is_probe: bool) -> None: ...
+    async def call(self, op: str, call: Callable[[StateStore], Awaitable[T]]) -> T: ...
+
+
+class QueueWriter:
+    """Serves the queue for one store. ``on_dropped`` hears of each write that has used up its tries."""
+
+    def __init__(
+        self, *, queue: WriteQueue, connection: Connection, on_dropped: Callable[[Write], None], clock: Clock
+    ) -> None:
+        self._queue = queue
+        self._connection = connection
+        self._on_dropped = on_dropped
+        self._clock = clock
+        self._appends_since_trim: dict[str, int] = {}
+        self._to_trim: dict[str, int] = {}  # the records to keep, by stream
+        self._has_grown = anyio.Event()
+
+    async def run(self) -> None:
+        """Write and trim until cancelled."""
+        async with anyio.create_task_group() as tasks:
+            for number in range(WORKERS):
+                tasks.start_soon(self._write_singly, number == 0)
+            tasks.start_soon(self._write_batches)
+            await self._trim_grown()
+
+    # -- appending ----------------------------------------------------------------------------------------------------
+
+    async def _write_singly(self, is_probe: bool) -> None:
+        queue, connection = self._queue, self._connection
+        while True:
+            await connection.wait_writable(is_probe=is_probe)
+            if (write := queue.take()) is None:
+                await queue.wait_for_single()
+            else:
+                await self._append(write)
+
+    async def _append(self, write: Write) -> None:
+        try:
+            await self._connection.call("append", lambda store: store.append(write.stream, write.data))
+        except NoAnswer:
+            write.tries += 1
+            if write.tries < WRITE_TRIES:
+                self._queue.put_back(write)
+            else:
+                self._queue.settle(write, landed=False)
+                self._on_dropped(write)
+        except anyio.get_cancelled_exc_class():
+            self._queue.put_back(write)
+            raise
+        else:
+            self._settle(write)
+
+    async def _write_batches(self) -> None:
+        queue = self._queue
+        while True:
+            await queue.wait_for_batch()
+            if not self._connection.takes_batches:
+                queue.offer_singly()
+                continue
+            batch = queue.take_batch(BATCH_STREAMS, BATCH_BYTES)
+            is_everything = len(batch) == len(queue)
+            await (self._append_many(batch) if len(batch) > 1 else self._append(batch[0]))
+            if is_everything:
+                await self._clock.sleep(BATCH_PAUSE)
+
+    async def _append_many(self, batch: Sequence[Write]) -> None:
+        """Append a batch. What it fails to store is appended singly, so that one bad stream costs no other its try."""
+        records = {write.stream: write.data for write in batch}
+        stored: Mapping[str, str] = {}
+        try:
+            with suppress(NoAnswer):
+                stored = await self._connection.call("append", lambda store: _as_batches(store).append_many(records))
+        finally:
+            for write in batch:
+                if write.stream in stored:
+                    self._settle(write)
+                else:
+                    self._queue.put_back(write)
+
+    def _settle(self, write: Write) -> None:
+        """Finish a stored write. Its stream is trimmed after this process's first write, and whenever it has grown."""
+        self._queue.settle(write, landed=True)
+        if write.keep is None:
+            return
+        appends = self._appends_since_trim.get(write.stream)
+        if appends is not None and appends + 1 < max(TRIM_SLACK, write.keep // 8):
+            self._appends_since_trim[write.stream] = appends + 1
+            return
+        self._appends_since_trim[write.stream] = 0
+        self._to_trim[write.stream] = write.keep
+        self._has_grown.set()
+
+    # -- trimming -----------------------------------------------------------------------------------------------------
+
+    async def _trim_grown(self) -> None:
+        while True:
+            await self._has_grown.wait()
+            self._has_grown = anyio.Event()
+            while self._to_trim:
+                await self._connection.wait_writable(is_probe=False)
+                keep = {stream: self._to_trim.pop(stream) for stream in tuple(islice(self._to_trim, BATCH_STREAMS))}
+                done = set(await self._trim_many(keep))
+                for stream in (stream for stream in keep if stream not in done):
+                    await self._trim(stream, keep[stream])
+
+    async def _trim_many(self, keep: Mapping[str, int]) -> Iterable[str]:
+        if len(keep) > 1 and self._connection.takes_batches:
+            with suppress(NoAnswer):
+                return await self._connection.call("trim", lambda store: _as_batches(store).trim_many(keep))
+        return ()
+
+    async def _trim(self, stream: str, keep: int) -> None:
+        with suppress(NoAnswer):
+            await self._connection.call("trim", lambda store: store.trim(stream, keep))
+
+
+def _as_batches(store: StateStore) -> HasBatches:
+    return cast(HasBatches, store)

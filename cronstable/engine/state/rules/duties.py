@@ -1,0 +1,93 @@
+"""The duties that stand for a row that is not stored and for reports that are not delivered."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Collection, Mapping
+from typing import Final, TypeAlias
+
+from cronstable.engine.state.rules.records import decode_run, encode_run
+from cronstable.model.decoding import decode_as
+from cronstable.model.hooks import JobEvent
+from cronstable.model.job import Json
+from cronstable.model.runs import RunRecord, rank_certainty
+
+ROW: Final = "row/"
+REPORT: Final = "report/"
+MAX_TEXT: Final = 300
+"""The most characters of a failure's reason that a duty keeps."""
+
+Recipient: TypeAlias = tuple[JobEvent, str]
+"""An event, and the name of one of its reporters or ``ALERT``."""
+ALERT: Final = ""
+"""Stands for the job's ``alert`` section, which has to count the failure."""
+
+_COLUMNS: Final[Mapping[str, Json]] = {
+    "scheduledAt": None,
+    "node": None,
+    "finishedAt": None,
+    "startedAt": None,
+    "duration": None,
+    "exitCode": 0,
+    "outcome": "success",
+    "failReason": None,
+    "attempt": 0,
+    "trigger": "schedule",
+}
+"""The fields of a stored row that a duty lists without their names. Usual values at the end are left out."""
+_EVENTS: Final[Mapping[str, JobEvent]] = {"f": "onFailure", "p": "onPermanentFailure"}
+
+
+def identify(record: RunRecord) -> str:
+    """Return the name of a row in the keys of duties. An interruption and the run's late result have different ones."""
+    key = record.key
+    if not key.run_id:
+        return "~" + _hash((key.job, key.scheduled_at, record.skip_reason, record.finished_at), 8)
+    return key.run_id + ("~0", "~1", "")[rank_certainty(record)]
+
+
+def list_row_keys(run_id: str) -> tuple[str, ...]:
+    """Return the keys under which a row of the run may be owed."""
+    return tuple(f"{ROW}{run_id}{suffix}" for suffix in ("", "~0", "~1"))
+
+
+def make_report_key(name: str, recipients: Collection[Recipient]) -> str:
+    """Return the key for the reports of the row ``name``. It changes with each delivery, because a duty cannot."""
+    return f"{REPORT}{name}/{_hash(sorted(recipients), 3)}"
+
+
+def pack(record: RunRecord, node: str, recipients: Collection[Recipient] = ()) -> dict[str, Json]:
+    """Return the value of a duty. It has no output. ``node`` is used if the record names none."""
+    row = {name: value for name, value in encode_run(record, node).items() if name != "runId"}
+    if record.started_at is not None and record.duration is not None:
+        row |= {"startedAt": round(record.started_at, 6), "duration": round(record.duration, 6)}
+    if record.fail_reason is not None:
+        row["failReason"] = record.fail_reason[:MAX_TEXT]
+    columns, usual = [row.pop(name, None) for name in _COLUMNS], list(_COLUMNS.values())
+    while columns and columns[-1] == usual[len(columns) - 1]:
+        columns.pop()
+    value: dict[str, Json] = {"r": [record.key.job, *columns], **row}
+    if recipients:
+        value["to"] = [
+            *sorted(f"{code}{name}" for code, e in _EVENTS.items() for event, name in recipients if e == event)
+        ]
+    return value
+
+
+def is_row_of(job: str, key: str, value: Mapping[str, Json]) -> bool:
+    """Return True if a duty stands for a row of ``job``. This is much faster than ``unpack``."""
+    return key.startswith(ROW) and isinstance(listed := value.get("r"), list) and listed[:1] == [job]
+
+
+def unpack(key: str, value: Mapping[str, Json]) -> tuple[RunRecord, set[Recipient]] | None:
+    """Return the row and the recipients of a duty, or None if it is damaged."""
+    listed, to = value.get("r"), decode_as(list[str], value.get("to", []))
+    if not isinstance(listed, list) or not listed or not isinstance(listed[0], str) or to is None:
+        return None
+    row = {**value, **_COLUMNS, **dict(zip(_COLUMNS, listed[1:], strict=False))}
+    record = decode_run(listed[0], row | {"runId": key.split("/")[1].partition("~")[0]})
+    return None if record is None else (record, {(_EVENTS[t[0]], t[1:]) for t in to if t[:1] in _EVENTS})
+
+
+def _hash(value: object, size: int) -> str:
+    return hashlib.blake2b(ascii(value).encode(), digest_size=size).hexdigest()

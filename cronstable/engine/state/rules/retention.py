@@ -1,0 +1,119 @@
+"""Decides when the records of a removed job may be deleted.
+
+Every six hours, each node lists its jobs in ``manifests/<host>``. A job's records are deleted when neither a manifest
+nor a record within the grace period mentions it. The manifests must also cover that whole period. Otherwise the first
+node back after a long shutdown would delete the jobs of nodes that have not started yet.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Mapping
+from datetime import datetime
+from typing import Final
+
+from msgspec import Struct
+
+from cronstable.engine.state.rules.records import make_stream_name
+from cronstable.model.clock import Seconds
+from cronstable.model.decoding import decode_as
+from cronstable.model.job import Json
+
+MANIFEST_INTERVAL: Final[Seconds] = 6 * 3600.0
+MAX_MANIFEST_GAP: Final[Seconds] = 24 * 3600.0
+"""The longest time without a manifest from any node that still counts as covered."""
+JOB_STREAM_PREFIXES: Final = ("runs", "logs", "catchup", "retries", "reboot", "inflight", "slots", "paused")
+"""The prefixes of the streams that belong to a job."""
+
+_TIME_KEYS: Final = ("finishedAt", "at", "startedAt", "armedAt", "notBefore", "until", "decidedAt", "scheduledAt")
+
+
+class Manifest(Struct, frozen=True):
+    """The names of the jobs that a node had at wall time ``at``."""
+
+    host: str
+    job_set_id: str
+    names: frozenset[str]
+    at: float
+
+    def encode(self) -> Mapping[str, Json]:
+        """Return the record for the stream ``manifests/<host>``."""
+        names: list[Json] = [*sorted(self.names)]
+        return {"host": self.host, "jobSetId": self.job_set_id, "names": names, "at": self.at}
+
+
+def decode_manifest(row: Mapping[str, Json]) -> Manifest | None:
+    """Parse a stored manifest. Return None if it is damaged."""
+    return decode_as(Manifest, {**row, "host": str(row.get("host", "")), "job_set_id": str(row.get("jobSetId", ""))})
+
+
+def count_manifests_to_keep(grace: Seconds | None) -> int:
+    """Return how many manifests a node must keep to cover the grace period."""
+    return 4 + math.ceil((grace or 0.0) / MANIFEST_INTERVAL)
+
+
+class Retention(Struct, frozen=True):
+    """The jobs ``named`` by manifests in the ``grace`` seconds before ``now``, and whether that period is covered."""
+
+    grace: Seconds
+    now: float
+    named: frozenset[str]
+    covered: bool
+
+    @classmethod
+    def from_manifests(cls, manifests: Iterable[Manifest], grace: Seconds, now: float) -> Retention:
+        """Summarise the manifests of all nodes. A manifest dated in the future counts as recent."""
+        found = list(manifests)
+        named = frozenset(name for manifest in found if manifest.at > now - grace for name in manifest.names)
+        return cls(grace, now, named, _is_covered(sorted(manifest.at for manifest in found), now - grace, now))
+
+    def is_candidate(self, name: str) -> bool:
+        """Return True if the stream ``name`` belongs to a job that no manifest listed during the whole grace period."""
+        prefix, _, rest = name.partition("/")
+        if not self.covered or not rest or prefix not in JOB_STREAM_PREFIXES:
+            return False
+        if prefix == "catchup" and rest.startswith("~"):
+            # This name is a hash of job and node, so its job cannot be determined.
+            return False
+        return not any(
+            name == make_stream_name(prefix, job) or name.startswith(f"{prefix}/{job}/")
+            for job in self._find_possible_owners(rest)
+        )
+
+    def is_expired(self, newest: Mapping[str, Json] | None) -> bool:
+        """Return True if a stream's newest record is older than the grace period. A record without a time is not."""
+        at = None if newest is None else find_latest_time(newest)
+        return at is not None and at <= self.now - self.grace
+
+    def _find_possible_owners(self, rest: str) -> Iterable[str]:
+        """Return the listed jobs that could own a stream whose name ends in ``rest``. A hash could belong to any."""
+        if rest.startswith("~"):
+            return self.named
+        parts = rest.split("/")
+        return [job for end in range(1, len(parts) + 1) if (job := "/".join(parts[:end])) in self.named]
+
+
+def find_latest_time(data: Mapping[str, Json]) -> float | None:
+    """Return the latest wall time in a record, or None. Stored times are numbers or RFC 3339 text."""
+    times = [at for key in _TIME_KEYS if (at := _parse_time(data.get(key))) is not None]
+    return max(times, default=None)
+
+
+def _parse_time(value: Json) -> float | None:
+    if not isinstance(value, str):
+        return None if value is None else decode_as(float, value)
+    try:
+        at = datetime.fromisoformat(value)
+    except ValueError:
+        return None
+    return at.timestamp() if at.tzinfo is not None else None
+
+
+def _is_covered(times: list[float], start: float, end: float) -> bool:
+    """Return True if the sorted ``times`` cover the period from ``start`` to ``end`` without a long gap."""
+    last: float | None = None
+    for at in times:
+        if last is not None and at > start and min(at, end) - max(last, start) > MAX_MANIFEST_GAP:
+            return False
+        last = at
+    return bool(times) and times[0] <= start and last is not None and end - max(last, start) <= MAX_MANIFEST_GAP

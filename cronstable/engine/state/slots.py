@@ -1,0 +1,309 @@
+"""Implements ``concurrencyScope: cluster`` with one lease per job, called a slot.
+
+A slot is acquired before a run is spawned, renewed while runs are active, and released after the last one.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping
+from functools import partial
+from types import MappingProxyType
+from typing import Final, assert_never
+
+import anyio
+from anyio.abc import TaskGroup
+from msgspec.structs import replace
+
+from cronstable.config.current import Current
+from cronstable.election.rules.lease_state import ObservedRecord
+from cronstable.engine.journal.active import ActiveRuns
+from cronstable.engine.journal.observer import Observers, RunObserver
+from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.locks import StoreLeases
+from cronstable.engine.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
+from cronstable.engine.state.rules.slots import (
+    RENEWALS_PER_TTL,
+    Acquire,
+    Acquired,
+    AcquireResult,
+    Adopt,
+    Answer,
+    Lost,
+    NoAnswer,
+    Occupied,
+    Regained,
+    RequestCancel,
+    Sleep,
+    Slot,
+    SlotRequest,
+    Unchanged,
+    WhenOccupied,
+    acquire_slot,
+    add_run,
+    apply_renewal,
+    encode_cancel,
+    find_canceller,
+    remove_run,
+)
+from cronstable.model.clock import Clock, Seconds
+from cronstable.model.decision import Decision, Reason, Verdict
+from cronstable.model.job import ConcurrencyPolicy, Job
+from cronstable.model.lease import Grant, Observation
+from cronstable.model.runs import RunKey, Trigger
+from cronstable.plugin.contract.host import SlotView
+from cronstable.system.background_tasks import BackgroundTasks
+
+DEFAULT_TTL: Final[Seconds] = 30.0
+_POLICIES: Final = frozenset({ConcurrencyPolicy.FORBID, ConcurrencyPolicy.REPLACE})
+
+
+def is_shared(job: Job) -> bool:
+    """Return True if runs of ``job`` on other nodes count for its ``concurrencyPolicy``."""
+    return job.options.cluster_scoped and job.options.concurrency_policy in _POLICIES
+
+
+def _choose_wait_policy(job: Job, key: RunKey) -> WhenOccupied:
+    if key.trigger is Trigger.CATCHUP and key.attempt > 0:
+        # This is a rerun. The node of the interrupted run holds the slot until it expires.
+        return WhenOccupied.WAIT
+    replaces = job.options.concurrency_policy is ConcurrencyPolicy.REPLACE
+    return WhenOccupied.CANCEL_HOLDER if replaces else WhenOccupied.GIVE_UP
+
+
+class Slots:
+    """Holds this node's slots."""
+
+    def __init__(
+        self,
+        *,
+        tasks: TaskGroup,
+        current: Current,
+        state: StateClient,
+        leases: StoreLeases,
+        runs: ActiveRuns,
+        observers: Observers,
+        background: BackgroundTasks,
+        clock: Clock,
+        log: logging.Logger,
+    ) -> None:
+        self._state = state
+        self._leases = leases
+        self._runs = runs
+        self._background = background
+        self._clock = clock
+        self._log = log
+        self._current = current
+        self._slots: dict[str, Slot] = {}
+        self._observed: dict[str, ObservedRecord | None] = {}
+        self._locks: dict[str, anyio.Lock] = {}
+        self._job_by_run: dict[str, str] = {}
+        self._adopted: set[str] = set()
+        self._cancelled_fences: dict[str, int] = {}
+        self._seen: dict[str, tuple[str, float]] = {}
+        self._tasks = tasks
+        self._outage_logged = False
+        self._observers = observers
+
+    def view(self) -> Mapping[str, SlotView]:
+        """Return the known slots by job. Another node's slot is shown for one ttl after it was seen."""
+        if not self._seen and not self._slots:
+            return {}
+        since = self._clock.now().boot - self._ttl
+        seen = {name: SlotView(False, holder, 0) for name, (holder, at) in self._seen.items() if at > since}
+        return MappingProxyType(seen | {name: self._view(slot) for name, slot in self._slots.items()})
+
+    def _view(self, slot: Slot) -> SlotView:
+        held = slot.grant is not None and not slot.lost
+        return SlotView(held, self._current.node if held else slot.holder, slot.refs)
+
+    @property
+    def _ttl(self) -> Seconds:
+        policy = self._state.policy
+        return DEFAULT_TTL if policy is None else policy.slot_ttl
+
+    # -- entering -----------------------------------------------------------------------------------------------------
+
+    def is_needed(self, job: Job) -> bool:
+        """Return True if runs of ``job`` need a slot."""
+        return is_shared(job) and self._state.policy is not None
+
+    async def enter(self, job: Job, key: RunKey) -> Decision | None:
+        """Acquire the slot for a run. Return None on success, or the decision that refuses the run.
+
+        The call may wait for a holder that is being replaced or seems dead. If cancelled, it leaves no slot held.
+        """
+        try:
+            async with self._get_lock(job.name):
+                entry = await self._acquire(job, _choose_wait_policy(job, key))
+                if isinstance(entry, Occupied):
+                    return self._refuse(job, entry)
+                if isinstance(entry, NoAnswer):
+                    return self._decide_without_store(job)
+                self._outage_logged = False
+                self._job_by_run[key.run_id] = job.name
+                return None
+        except anyio.get_cancelled_exc_class():
+            self._background.start(partial(self._clean_up, job.name))
+            raise
+
+    def leave(self, run_id: str) -> None:
+        """Remove a run from its slot, and release the slot if no run remains."""
+        self._adopted.discard(run_id)
+        name = self._job_by_run.pop(run_id, None)
+        if name is None:
+            return
+        slot, grant = remove_run(self._slots[name])
+        self._slots[name] = slot
+        if slot.refs == 0:
+            self._background.start(partial(self._release, name, grant))
+
+    def adopt(self, job: Job, run_id: str) -> None:
+        """Reacquire the slot for an adopted run as soon as the dead daemon's lease has expired."""
+        if self.is_needed(job):
+            self._adopted.add(run_id)
+            self._background.start(partial(self._reacquire, job, run_id))
+
+    async def _reacquire(self, job: Job, run_id: str) -> None:
+        async with self._get_lock(job.name):
+            entry = await self._acquire(job, WhenOccupied.WAIT)
+            if isinstance(entry, Acquired):
+                self._job_by_run[run_id] = job.name
+                if run_id not in self._adopted:
+                    self.leave(run_id)
+            elif isinstance(entry, Occupied) and run_id in self._adopted:
+                self._log_change(job.name, Lost(entry.holder))
+
+    async def _acquire(self, job: Job, wait_policy: WhenOccupied) -> AcquireResult:
+        name, before = job.name, self._slots.get(job.name, Slot())
+        now = self._clock.now()
+        if before.refs and before.grant is not None and not before.lost and now.boot < before.until:
+            self._slots[name] = add_run(before, None)
+            return Acquired(before.grant, before.until)
+        operation = acquire_slot(
+            wait_policy, self._ttl, self._observed.get(name), self._leases.get_nonces(_get_lease_name(name)), now
+        )
+        request: SlotRequest = next(operation)
+        while True:
+            sent = self._clock.now().boot
+            observation = await self._execute(name, request)
+            try:
+                request = operation.send(Answer(observation, sent, self._clock.now()))
+            except StopIteration as end:
+                entry, self._observed[name] = end.value
+                return self._apply_result(job, before, entry)
+
+    def _apply_result(self, job: Job, before: Slot, entry: AcquireResult) -> AcquireResult:
+        name = job.name
+        match entry:
+            case Acquired():
+                self._seen.pop(name, None)
+                if entry.dead is not None:
+                    self._observers.notify(RunObserver.on_slot_taken, job, entry.dead.name)
+                self._slots[name] = add_run(before, entry)
+                self._tasks.start_soon(self._renew, name, entry.grant.fence)
+            case Occupied(holder):
+                self._seen[name] = (holder, self._clock.now().boot)
+            case NoAnswer():
+                pass
+            case _:
+                assert_never(entry)
+        return entry
+
+    async def _execute(self, name: str, request: SlotRequest) -> Observation | None:
+        match request:
+            case Acquire(over):
+                return await self._leases.acquire(_get_lease_name(name), self._ttl, over)
+            case Adopt(grant):
+                return await self._leases.renew(_get_lease_name(name), grant)
+            case RequestCancel(fence):
+                record = encode_cancel(fence, self._current.node, self._clock.now().wall)
+                self._state.write(WriteKind.SLOT, _get_lease_name(name), record, keep=RECORDS_KEPT[WriteKind.SLOT])
+                self._log.info("job %s: the node that runs it is asked to end its run", name)
+            case Sleep(seconds):
+                await self._clock.sleep(seconds)
+            case _:
+                assert_never(request)
+        return None
+
+    def _refuse(self, job: Job, entry: Occupied) -> Decision:
+        self._log.warning("job %s: not started, %s runs it (concurrencyScope: cluster)", job.name, entry.holder)
+        evidence = MappingProxyType({"holder": entry.holder})
+        return Decision(Verdict.SKIP, Reason.SLOT_HELD, evidence)
+
+    def _decide_without_store(self, job: Job) -> Decision | None:
+        if self._state.fail_closed:
+            return Decision(Verdict.SKIP, Reason.STORE_UNAVAILABLE, MappingProxyType({"what": "slot"}))
+        if not self._outage_logged:
+            self._outage_logged = True
+            self._log.warning("job %s: cannot determine whether another node runs it; it runs here", job.name)
+        return None
+
+    # -- holding ------------------------------------------------------------------------------------------------------
+
+    async def _renew(self, name: str, fence: int) -> None:
+        """Renew one term of a slot while local runs use it."""
+        while True:
+            await self._clock.sleep(self._ttl / RENEWALS_PER_TTL)
+            async with self._get_lock(name):
+                slot = self._slots.get(name, Slot())
+                grant = slot.grant
+                if slot.refs == 0 or grant is None or grant.fence != fence:
+                    return
+                sent = self._clock.now().boot
+                observation = await self._leases.renew(_get_lease_name(name), grant)
+                # Runs may have started or ended during the renewal. They change only the reference count.
+                now = replace(
+                    self._slots.get(name, Slot()), grant=self._leases.add_nonces(_get_lease_name(name), grant)
+                )
+                self._slots[name], change = apply_renewal(now, observation, self._ttl, sent, self._clock.now().boot)
+                if self._slots[name].refs == 0:
+                    return
+            self._log_change(name, change)
+            await self._apply_cancel_request(name, fence)
+
+    def _log_change(self, name: str, change: Unchanged | Lost | Regained) -> None:
+        match change:
+            case Lost(holder):
+                whose = f"{holder} has it" if holder is not None else "the holder is unknown"
+                self._log.warning("job %s: its slot is lost, %s: the local run continues and may overlap", name, whose)
+            case Regained():
+                self._log.info("job %s: its slot was reacquired", name)
+            case Unchanged():
+                pass
+            case _:
+                assert_never(change)
+
+    async def _apply_cancel_request(self, name: str, fence: int) -> None:
+        """End the runs that another node wants to replace."""
+        found = await self._state.newest(_get_lease_name(name))
+        by = find_canceller(found.record if found is not None else None, fence)
+        if by is None or self._cancelled_fences.get(name) == fence:
+            return
+        self._cancelled_fences[name] = fence
+        self._log.info("job %s: ended, %s wants to run it", name, by)
+        for run in self._runs.get_live_runs().get(name, ()):
+            if self._job_by_run.get(run.key.run_id) == name:
+                self._runs.end(name, run.key.run_id, f"replaced by a run on {by}")
+
+    async def _release(self, name: str, grant: Grant | None) -> None:
+        async with self._get_lock(name):
+            if self._slots.get(name, Slot()).refs:
+                return
+            self._slots.pop(name, None)
+            if grant is not None:
+                await self._leases.release(_get_lease_name(name), grant)
+
+    async def _clean_up(self, name: str) -> None:
+        """Release a slot that a cancelled acquisition may have won."""
+        async with self._get_lock(name):
+            if not self._slots.get(name, Slot()).refs:
+                await self._leases.release_own(_get_lease_name(name))
+
+    def _get_lock(self, name: str) -> anyio.Lock:
+        return self._locks.setdefault(name, anyio.Lock())
+
+
+def _get_lease_name(name: str) -> str:
+    """Return the name of a slot's lease, which is also the name of its stream of cancel requests."""
+    return make_stream_name("slots", name)

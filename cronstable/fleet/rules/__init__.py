@@ -1,1 +1,0 @@
-"""Pure rules for merging and encoding the runs of several nodes."""

@@ -1,1 +1,0 @@
-"""Turns repeated deliveries of one start request into one run."""

@@ -1,1 +1,0 @@
-"""Decides whether an attempt may start on this node, and runs it. See docs/design/life-of-a-run.md."""

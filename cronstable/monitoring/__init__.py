@@ -1,1 +1,0 @@
-"""Reports, check-ins, metrics, traces and SLA checks for runs."""

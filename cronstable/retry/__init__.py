@@ -1,1 +1,0 @@
-"""Retries of failed runs, also across restarts and nodes."""

@@ -1,1 +1,0 @@
-"""Pure rules for retries. They use no I/O, clock or randomness."""

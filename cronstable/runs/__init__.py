@@ -1,1 +1,0 @@
-"""The parts of a run: its process or runner, its output, and the tables of active and finished runs."""

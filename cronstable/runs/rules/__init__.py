@@ -1,1 +1,0 @@
-"""Pure rules for runs. They use no I/O, clock or randomness."""

@@ -1,1 +1,0 @@
-"""Makes the attempts that follow from a schedule: due, missed and @reboot."""

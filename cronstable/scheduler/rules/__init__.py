@@ -1,1 +1,0 @@
-"""Pure rules for scheduling. They use no I/O, clock or randomness."""

@@ -1,1 +1,0 @@
-"""Durable state: the store client, run history, active runs, slots, counters and archived output."""

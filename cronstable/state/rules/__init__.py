@@ -1,1 +1,0 @@
-"""Pure rules for stored state. They use no I/O, clock or randomness."""

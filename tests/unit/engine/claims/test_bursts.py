@@ -1,0 +1,69 @@
+"""Tests a burst of claimed starts in whole daemons, on virtual time."""
+
+import pytest
+
+from cronstable.engine.claims.rules import session, sweep
+from cronstable.model.events import RunFinished, RunStarted
+from cronstable.model.runs import Outcome
+from tests.daemons import DUE, Fleet, virtual
+
+
+def make_fleet(count, *others, **keys):
+    jobs = [{"name": f"job{number}", "command": "true", "schedule": "* * * * *"} for number in range(count)]
+    return Fleet(*others, *jobs, election="claims", state="shared", at=DUE - 20, **keys)
+
+
+@virtual
+async def test_ends_wait_until_the_last_chunk_has_started():
+    async with make_fleet(200).running() as fleet:
+        node = await fleet.start()
+        await fleet.wait_until(5)
+        order = [type(event) for event in node.events if isinstance(event, RunStarted | RunFinished)]
+        assert order == [RunStarted] * 200 + [RunFinished] * 200
+        assert all(len(fleet.read_stream(f"runs/job{number}")) == 1 for number in range(200))
+
+
+@pytest.mark.slow
+@virtual
+async def test_a_deferred_end_does_not_forbid_the_next_run():
+    tick = {"name": "tick", "command": "true", "schedule": "0,1 * * * * * *", "concurrencyPolicy": "Forbid"}
+    async with make_fleet(300, tick, lasts=1.05).running() as fleet:
+        fleet.prepare = 0.06
+        node = await fleet.start()
+        await fleet.wait_until(10)
+        assert node.get_rows("job299")[0].started_at > DUE + 1
+        assert [row.outcome for row in node.get_rows("tick")] == [Outcome.SUCCESS] * 2
+
+
+@virtual
+async def test_late_starts_do_not_cost_a_sweep_for_each_limit(monkeypatch):
+    sweeps, original = [], sweep.sweep
+    async with make_fleet(200, cluster={"catchUp": {"limit": 5}}).running() as fleet:
+        first = await fleet.start()
+        await fleet.wait_until(-2)
+        first.kill()
+        await fleet.wait_until(20)
+        monkeypatch.setattr(sweep, "sweep", lambda *args: sweeps.append(found := original(*args)) or found)
+        await fleet.start("b")
+        await fleet.wait_until(40)
+        assert [start.job for start in fleet.starts] == [f"job{number}" for number in range(200)]
+        assert sum(bool(found.starts) for found in sweeps) <= 2
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("keys", "most"), [({}, 4), ({"startingDeadlineSeconds": 3}, None)])
+@virtual
+async def test_a_long_burst_is_swept_less_often_unless_a_job_has_a_deadline(monkeypatch, keys, most):
+    sweeps, original = [], sweep.sweep
+    monkeypatch.setattr(session, "STARTS_PER_INTERVAL", 10)
+    monkeypatch.setattr(sweep, "sweep", lambda *args: sweeps.append(found := original(*args)) or found)
+    async with make_fleet(400, defaults=keys).running() as fleet:
+        fleet.prepare = 0.3
+        node = await fleet.start()
+        await fleet.wait_until(15)
+        if most:
+            assert len(fleet.starts) == 400
+            assert sum(bool(found.starts) for found in sweeps) <= most
+        else:
+            # The last chunk that is claimed in time takes 1.2 s to start.
+            assert max(node.get_rows(start.job)[0].started_at for start in fleet.starts) < DUE + 4.5

@@ -1,0 +1,40 @@
+import random
+
+from cronstable.engine.gate.rules.pause_set import BOOK_BYTES, KEPT_FOR, Book, applies_to, measure, merge
+from cronstable.engine.gate.rules.pauses import Change, Interval
+
+
+def make_change(order, job, until=None):
+    pause = None if until is None else Interval(order, until, "x" * 500)
+    return Change(f"id-{order}", order, order, pause, *(((), (job,)) if "*" in job else ((job,), ())))
+
+
+def is_paused(changes, job, now):
+    last = next((change for change in reversed(changes) if applies_to(change, job)), None)
+    return last is not None and last.is_in_force(now)
+
+
+def test_making_room_and_stale_copies_never_change_what_is_paused():
+    rng, book, everything, copies = random.Random(1), Book(), [], []
+    for now in range(1, 200):
+        job = rng.choice([f"job-{now}", f"job-{now - 1}", f"job-{rng.randrange(now)}", f"job-{now // 10}*"])
+        everything.append(make_change(now, job, rng.choice([None, None, now + 5, now + 10_000])))
+        book = merge(book, Book((everything[-1],)), now)
+        copies.append(book)
+        book = merge(book, rng.choice(copies), now)
+    assert book.floor
+    for job in (f"job-{index}" for index in range(200)):
+        assert is_paused(book.changes, job, now) == is_paused(everything, job, now), job
+
+
+def test_the_history_of_one_job_stays_within_the_room():
+    book = Book()
+    for now in range(1, 100):
+        book = merge(book, Book((make_change(now, "job", now + 10_000 if now % 2 else None),)), now)
+    assert (sum(map(measure, book.changes)) <= BOOK_BYTES, book.floor) == (True, 0)
+
+
+def test_an_old_resume_stays_as_long_as_the_pause_that_it_ended():
+    book = Book((make_change(1, "job", 3 * KEPT_FOR), make_change(2, "job"), make_change(3, "other")))
+    assert merge(book, Book(), 2 * KEPT_FOR).changes == book.changes[:2]
+    assert merge(book, Book(), 4 * KEPT_FOR) == Book()

@@ -1,0 +1,439 @@
+"""Tests the life cycle of one run with a fake spawner, on virtual time."""
+
+from __future__ import annotations
+
+import logging
+import signal
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import TypeVar
+from zoneinfo import ZoneInfo
+
+import anyio
+import pytest
+
+from cronstable.cron.expression import Schedule
+from cronstable.engine.journal.capture import LineBatch
+from cronstable.engine.journal.request import FORCED_KILL_GRACE, Cancellation, RunRequest
+from cronstable.engine.runs.command import RunTools
+from cronstable.model.clock import Seconds
+from cronstable.model.job import Job, JobOptions
+from cronstable.model.runs import EXECUTION_TIMEOUT, LAUNCH_FAILED, LiveRun, Outcome, RunKey, RunRecord
+from cronstable.process.spawn import SpawnFailed, SpawnSpec, Stream
+from cronstable.testing.clock import VirtualClock, run_virtual
+from tests.commands import run_command
+
+T = TypeVar("T")
+
+KEY = RunKey("run", "job", 60)
+LOG = logging.getLogger("cronstable.test")
+
+
+class FakeThreads:
+    """A fake thread pool that runs calls inline or hangs."""
+
+    def __init__(self, clock: VirtualClock) -> None:
+        self.clock = clock
+        self.hangs = False
+
+    async def run(self, call: Callable[[], T], *, timeout: Seconds, lane: str = "default") -> T:
+        if self.hangs:
+            await self.clock.sleep(timeout)
+            raise TimeoutError
+        return call()
+
+
+class Sink:
+    """An output sink that is congested until ``flow`` is set."""
+
+    def __init__(self) -> None:
+        self.texts: list[str] = []
+        self.flow = anyio.Event()
+        self.flow.set()
+
+    def write(self, batch: LineBatch) -> None:
+        self.texts.extend(batch.texts)
+
+    async def ready(self) -> None:
+        await self.flow.wait()
+
+
+class FakeProcess:
+    """A process that ends after ``lifetime`` seconds with ``code``, or at a signal that it does not ``ignore``."""
+
+    pid = 4242
+
+    def __init__(self, clock: VirtualClock) -> None:
+        self.clock = clock
+        self.lifetime = 10.0
+        self.code: int | None = 0
+        self.ignores: set[int] = set()
+        self.survivors_until = 0.0
+        self.chunks: dict[str, list[bytes]] = {"stdout": [], "stderr": []}
+        self.holds_pipe = False
+        self.refusal: str | None = None
+        self.direct = False
+        self.denies_priority = False
+        self.signals: list[tuple[float, int]] = []
+        self.released = False
+        self.began = clock.now().boot
+        self._ended = anyio.Event()
+        self._output_ended = anyio.Event()
+
+    async def wait_started(self) -> None:
+        if self.refusal is not None:
+            self._ended.set()
+            raise SpawnFailed(self.refusal)
+
+    async def wait(self) -> int | None:
+        with anyio.move_on_after(max(0.0, self.began + self.lifetime - self.clock.now().boot)):
+            await self._ended.wait()
+        self._ended.set()
+        return self.code
+
+    async def read(self, stream: Stream) -> bytes:
+        if self.chunks[stream]:
+            return self.chunks[stream].pop(0)
+        if self.holds_pipe:
+            await self._output_ended.wait()
+        elif not self._output_ended.is_set():
+            await self.wait()
+        return b""
+
+    def end_output(self) -> None:
+        self._output_ended.set()
+
+    def signal_group(self, signum: int) -> None:
+        self.signals.append((round(self.clock.now().boot - self.began, 3), signum))
+        if signum in (signal.SIGTERM, signal.SIGKILL) and signum not in self.ignores:
+            self.code = -signum if not self._ended.is_set() else self.code
+            self._ended.set()
+        if signum == signal.SIGKILL:
+            self.survivors_until = 0.0
+
+    def is_group_alive(self) -> bool:
+        return not self._ended.is_set() or self.clock.now().boot - self.began < self.survivors_until
+
+    def renice(self, nice: int) -> None:
+        if self.denies_priority:
+            raise PermissionError(13, "Permission denied")
+
+    def release(self) -> None:
+        self.released = True
+
+
+class RunHarness:
+    """One run with its fake dependencies."""
+
+    def __init__(self, **options: object) -> None:
+        self.clock = VirtualClock.of_loop()
+        self.process = FakeProcess(self.clock)
+        self.sink = Sink()
+        self.threads = FakeThreads(self.clock)
+        self.cancellation = Cancellation()
+        self.failure: str | None = None
+        self.specs: list[SpawnSpec] = []
+        self.started: list[LiveRun] = []
+        self.job = Job("job", "command", Schedule("* * * * *", ZoneInfo("UTC")), JobOptions(**options))
+
+    def spawn(self, spec: SpawnSpec) -> FakeProcess:
+        self.specs.append(spec)
+        if self.failure is not None:
+            raise SpawnFailed(self.failure)
+        return self.process
+
+    async def run(self) -> RunRecord:
+        tools = RunTools(self, self.clock, self.threads, self.sink, LOG, {"PATH": "/bin"})
+        request = RunRequest(KEY, self.job, self.cancellation)
+        return await run_command(request, tools, on_started=self.started.append)
+
+    async def run_beside(self, other: Callable[[], Coroutine[object, object, None]]) -> RunRecord:
+        """Execute the run concurrently with ``other``."""
+        records: list[RunRecord] = []
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(other)
+            records.append(await self.run())
+        return records[0]
+
+
+def run_scenario(play: Callable[[], Awaitable[T]]) -> T:
+    return run_virtual(play)
+
+
+def test_the_duration_is_that_of_the_boot_clock() -> None:
+    async def play() -> RunRecord:
+        return await RunHarness().run()
+
+    record = run_scenario(play)
+    assert (record.outcome, record.exit_code, record.duration) == (Outcome.SUCCESS, 0, 10.0)
+
+
+def test_a_timeout_is_a_failure_whatever_the_command_answers_to_sigterm() -> None:
+    async def play() -> tuple[RunRecord, list[tuple[float, int]], bool]:
+        stage = RunHarness(execution_timeout=3.0)
+        record = await stage.run()
+        return record, stage.process.signals, stage.process.released
+
+    record, signals, released = run_scenario(play)
+    assert (record.outcome, record.exit_code) == (Outcome.FAILURE, EXECUTION_TIMEOUT)
+    assert record.fail_reason == "failsWhen=nonzeroReturn and retcode=-100 (executionTimeout of 3 s expired)"
+    assert signals == [(3.0, signal.SIGTERM), (3.0, signal.SIGCONT), (3.0, signal.SIGKILL)]
+    assert released
+
+
+def test_sigkill_follows_after_the_kill_timeout() -> None:
+    async def play() -> tuple[RunRecord, list[tuple[float, int]]]:
+        stage = RunHarness(execution_timeout=3.0, kill_timeout=2.0)
+        stage.process.ignores.add(signal.SIGTERM)
+        return await stage.run(), stage.process.signals
+
+    record, signals = run_scenario(play)
+    assert signals[-1] == (5.0, signal.SIGKILL)
+    assert record.duration == 5.0
+
+
+def test_a_member_of_the_group_that_outlives_the_leader_gets_all_of_the_kill_timeout() -> None:
+    async def play() -> list[tuple[float, int]]:
+        stage = RunHarness(execution_timeout=1.0, kill_timeout=30.0)
+        stage.process.survivors_until = 6.0
+        await stage.run()
+        return stage.process.signals
+
+    at, last = run_scenario(play)[-1]
+    assert last == signal.SIGKILL
+    assert 6.0 <= at < 7.0
+
+
+def test_a_group_that_sigkill_does_not_end_is_warned_of_and_waited_for(caplog: pytest.LogCaptureFixture) -> None:
+    async def play() -> RunRecord:
+        stage = RunHarness(execution_timeout=1.0, kill_timeout=1.0)
+        stage.process.ignores |= {signal.SIGTERM, signal.SIGKILL}
+        stage.process.lifetime = 100.0
+        return await stage.run()
+
+    record = run_scenario(play)
+    assert record.duration == 100.0
+    assert "still there 5 s after SIGKILL" in caplog.text
+
+
+def test_a_timeout_counts_the_time_that_the_machine_was_suspended() -> None:
+    async def play() -> RunRecord:
+        stage = RunHarness(execution_timeout=3600.0)
+        stage.process.lifetime = 1e6
+
+        async def suspend() -> None:
+            await stage.clock.sleep(10)
+            stage.clock.advance(7200)
+
+        return await stage.run_beside(suspend)
+
+    record = run_scenario(play)
+    assert record.exit_code == EXECUTION_TIMEOUT
+    assert record.duration is not None
+    assert record.duration < 7200 + 10 + 61
+
+
+def test_a_cancelled_run_is_neither_success_nor_failure() -> None:
+    async def play() -> RunRecord:
+        stage = RunHarness()
+
+        async def cancel() -> None:
+            await stage.clock.sleep(2)
+            stage.cancellation.request("replaced")
+            stage.cancellation.request("a later reason")
+
+        return await stage.run_beside(cancel)
+
+    record = run_scenario(play)
+    assert (record.outcome, record.exit_code, record.fail_reason) == (Outcome.CANCELLED, -15, "replaced")
+
+
+def test_hurry_cuts_the_kill_timeout_short() -> None:
+    async def play() -> float | None:
+        stage = RunHarness(kill_timeout=600.0)
+        stage.process.ignores.add(signal.SIGTERM)
+        stage.process.lifetime = 1e6
+
+        async def cancel() -> None:
+            await stage.clock.sleep(2)
+            stage.cancellation.request("stopping")
+            await stage.clock.sleep(5)
+            stage.cancellation.request("told twice", grace=FORCED_KILL_GRACE)
+
+        record = await stage.run_beside(cancel)
+        return record.duration
+
+    assert run_scenario(play) == 8.0
+
+
+@pytest.mark.parametrize(
+    ("first", "later", "over_at"),
+    [
+        (None, 3.0, 8.0),  # cancelled by a person, then its lease is lost
+        (None, 0.0, 5.0),
+        (20.0, 3.0, 8.0),
+        (4.0, 3.0, 6.0),  # the first deadline is earlier
+        (4.0, None, 6.0),
+        (None, 900.0, 602.0),
+    ],
+)
+def test_a_later_request_can_shorten_the_kill_grace(first: float | None, later: float | None, over_at: float) -> None:
+    async def play() -> RunRecord:
+        stage = RunHarness(kill_timeout=600.0)
+        stage.process.ignores.add(signal.SIGTERM)
+        stage.process.lifetime = 1e6
+
+        async def cancel() -> None:
+            await stage.clock.sleep(2)
+            stage.cancellation.request("cancelled", grace=first)
+            await stage.clock.sleep(3)
+            stage.cancellation.request("the lease is lost", grace=later)
+
+        return await stage.run_beside(cancel)
+
+    record = run_scenario(play)
+    assert (record.duration, record.outcome, record.fail_reason) == (over_at, Outcome.CANCELLED, "cancelled")
+
+
+def test_a_lost_lease_shortens_the_kill_grace_after_a_timeout() -> None:
+    async def play() -> RunRecord:
+        stage = RunHarness(execution_timeout=2.0, kill_timeout=600.0)
+        stage.process.ignores.add(signal.SIGTERM)
+        stage.process.lifetime = 1e6
+
+        async def lose() -> None:
+            await stage.clock.sleep(5)
+            stage.cancellation.request("the lease is lost", grace=0.0)
+
+        return await stage.run_beside(lose)
+
+    record = run_scenario(play)
+    assert (record.duration, record.outcome, record.exit_code) == (5.0, Outcome.FAILURE, EXECUTION_TIMEOUT)
+
+
+def test_a_cancellation_after_the_end_changes_nothing() -> None:
+    async def play() -> RunRecord:
+        stage = RunHarness()
+        record = await stage.run()
+        stage.cancellation.request("too late")
+        return record
+
+    assert run_scenario(play).outcome is Outcome.SUCCESS
+
+
+def test_a_failed_spawn_is_a_record(caplog: pytest.LogCaptureFixture) -> None:
+    async def play() -> tuple[RunRecord, list[LiveRun]]:
+        stage = RunHarness()
+        stage.failure = "no such command"
+        return await stage.run(), stage.started
+
+    record, started = run_scenario(play)
+    assert (record.outcome, record.exit_code, started) == (Outcome.FAILURE, LAUNCH_FAILED, [])
+    assert record.fail_reason == "failsWhen=nonzeroReturn and retcode=127 (launch failed: no such command)"
+    assert "launch failed: no such command" in caplog.text
+
+
+def test_a_start_that_the_helper_refuses_is_a_failed_launch_and_leaves_nothing() -> None:
+    async def play() -> tuple[RunRecord, bool, list[LiveRun]]:
+        stage = RunHarness()
+        stage.process.refusal = "cannot switch to uid 5"
+        return await stage.run(), stage.process.released, stage.started
+
+    record, released, started = run_scenario(play)
+    assert record.exit_code == LAUNCH_FAILED
+    assert "cannot switch to uid 5" in (record.fail_reason or "")
+    assert (released, started) == (True, [])
+
+
+@pytest.mark.parametrize(
+    ("options", "what"),
+    [
+        ({"working_directory": "/mnt/hangs"}, "the working directory '/mnt/hangs'"),
+        ({"env_file": "/mnt/hangs"}, "env_file '/mnt/hangs'"),
+        ({"user": "nobody"}, "the account database"),
+    ],
+)
+def test_a_hung_mount_fails_only_that_launch(options: dict[str, str], what: str) -> None:
+    async def play() -> tuple[RunRecord, list[SpawnSpec]]:
+        stage = RunHarness(**options)
+        stage.threads.hangs = True
+        return await stage.run(), stage.specs
+
+    record, specs = run_scenario(play)
+    assert f"{what} did not answer within 10 s" in (record.fail_reason or "")
+    assert specs == []
+
+
+def test_an_exit_status_reaped_elsewhere_gives_an_unknown_outcome() -> None:
+    async def play() -> RunRecord:
+        stage = RunHarness()
+        stage.process.code = None
+        return await stage.run()
+
+    record = run_scenario(play)
+    assert (record.outcome, record.exit_code) == (Outcome.UNKNOWN, None)
+
+
+def test_an_inherited_pipe_is_read_for_a_second_outside_the_duration() -> None:
+    async def play() -> tuple[RunRecord, float]:
+        stage = RunHarness(capture_stdout=True)
+        stage.process.holds_pipe = True
+        stage.process.chunks["stdout"] = [b"done\n"]
+        return await stage.run(), stage.clock.now().boot - stage.process.began
+
+    record, passed = run_scenario(play)
+    assert (record.duration, record.stdout, passed) == (10.0, "done\n", 11.0)
+
+
+def test_a_congested_log_stops_the_reading_and_not_the_daemon() -> None:
+    async def play() -> tuple[list[str], list[str], RunRecord]:
+        stage = RunHarness(capture_stdout=True)
+        stage.process.chunks["stdout"] = [b"one\n", b"two\n", b"three\n"]
+        stage.sink.flow = anyio.Event()
+        early: list[str] = []
+
+        async def open_up() -> None:
+            await stage.clock.sleep(5)
+            early.extend(stage.sink.texts)
+            stage.sink.flow.set()
+
+        record = await stage.run_beside(open_up)
+        return early, stage.sink.texts, record
+
+    early, late, record = run_scenario(play)
+    assert early == ["one"]
+    assert late == ["one", "two", "three"]
+    assert record.stdout == "one\ntwo\nthree\n"
+
+
+def test_a_congested_log_does_not_block_a_finished_run() -> None:
+    async def play() -> tuple[RunRecord, float]:
+        stage = RunHarness(capture_stdout=True)
+        stage.process.chunks["stdout"] = [b"one\n", b"two\n"]
+        stage.sink.flow = anyio.Event()
+        return await stage.run(), stage.clock.now().boot - stage.process.began
+
+    record, passed = run_scenario(play)
+    assert (passed, record.stdout) == (11.0, "one\ntwo\n")
+
+
+def test_a_priority_that_is_not_allowed_is_a_warning(caplog: pytest.LogCaptureFixture) -> None:
+    async def play() -> RunRecord:
+        stage = RunHarness(priority="high")
+        stage.process.denies_priority = True
+        return await stage.run()
+
+    assert run_scenario(play).outcome is Outcome.SUCCESS
+    assert "priority high was not set: Permission denied" in caplog.text
+
+
+def test_a_run_whose_task_is_cancelled_kills_its_group_first() -> None:
+    async def play() -> tuple[list[tuple[float, int]], bool]:
+        stage = RunHarness()
+        stage.process.ignores.add(signal.SIGTERM)
+        with anyio.move_on_after(2):
+            await stage.run()
+        return stage.process.signals, stage.process.released
+
+    signals, released = run_scenario(play)
+    assert signals == [(2.0, signal.SIGTERM), (3.0, signal.SIGKILL)]
+    assert released
