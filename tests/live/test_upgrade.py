@@ -1,12 +1,11 @@
-"""A rolling upgrade from release 2.1.0 on each backend, and runs that one version leaves to the other."""
+"""A rolling upgrade from release 2.2.0 and back on each backend, and runs that one build leaves to the other."""
 
 import json
 import os
 import runpy
 import signal
-import time
 import zipfile
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager, nullcontext, suppress
 
 import httpx
 import pytest
@@ -20,15 +19,24 @@ from tests.live.test_postgres import Server as Postgres
 
 pytestmark = pytest.mark.integration
 
-JOB = (
-    "  - name: tick\n"
-    "    command: 'echo \"$BUILD $CRONSTABLE_SCHEDULED_AT $(date +%s.%N)\" >> STAMPS'\n"
-    '    schedule: "* * * * * * *"\n'
-)
-STEPS = ((0, "new"), (1, "old"), (0, "old-plugins"), (1, "new"), (2, "new"))
-"""The node to restart, counted from the first leader, and its next build."""
-OLDEST_PLUGINS = ((0, "oldest-plugins"), (1, "new"))
-"""Further steps for the backends that release 2.0.0 had."""
+RELEASE = "2.2.0"
+MARKED_RELEASE = f"{RELEASE}+released"
+"""The version that the release reports here, because the work tree may have the same number."""
+JOBS = """\
+  - name: tick
+    command: 'echo "$BUILD $CRONSTABLE_SCHEDULED_AT $(date +%s.%N)" >> STAMPS'
+    schedule: "* * * * * * *"
+  - name: flaky
+    command: |
+      echo "$BUILD $CRONSTABLE_ATTEMPT" >> attempts
+      timeout 60 sh -c 'until test -e may-end; do sleep 0.05; done'
+      test $CRONSTABLE_ATTEMPT = 1
+    schedule: "0 0 29 2 *"
+    onFailure:
+      retry: {maximumRetries: 1, initialDelay: 0.2, maximumDelay: 0.2, backoffMultiplier: 1}
+"""
+PLUGINS_SINCE_2_1 = ("plugins-2.2.0", "plugins-2.1.0")
+PLUGINS_SINCE_2_0 = (*PLUGINS_SINCE_2_1, "plugins-2.0.0")
 HANG = """
 if rm $CRONSTABLE_JOB_NAME.$NODE 2>/dev/null; then
   echo $CRONSTABLE_RUN_ID $$ > $CRONSTABLE_JOB_NAME.$NODE.hangs
@@ -41,8 +49,7 @@ fi
 def builds(build_release, tmp_path_factory):
     """The variables that select each build.
 
-    ``old`` is release 2.1.0. ``old-plugins`` and ``oldest-plugins`` are the current host with the plugins of 2.1.0 and
-    of 2.0.0.
+    ``old`` is the release, and ``new`` is the work tree. ``plugins-VERSION`` is the new host with released plugins.
     """
 
     def unpack(wheels):
@@ -50,18 +57,24 @@ def builds(build_release, tmp_path_factory):
         for wheel in wheels:
             with zipfile.ZipFile(wheel) as archive:
                 archive.extractall(directory)
-        return str(directory)
+        return directory
 
-    def unpack_plugins(version):
-        return unpack(wheel for name, wheel in build_release(version).items() if name != "cronstable")
+    def import_first(directory):
+        return {"PYTHONPATH": os.pathsep.join(filter(None, (str(directory), os.environ.get("PYTHONPATH"))))}
 
-    wheels = build_release("2.1.0")
+    def unpack_plugins(build):
+        wheels = build_release(build.removeprefix("plugins-"))
+        return unpack(wheel for name, wheel in wheels.items() if name != "cronstable")
+
+    wheels = build_release(RELEASE)
+    old = unpack(wheels.values())
+    with (old / "cronstable/__init__.py").open("a") as file:
+        file.write(f"__version__ = {MARKED_RELEASE!r}\n")
     later = [h.plugin.name for h in load_plugins({}).health if h.plugin.distribution not in wheels]
     return {
-        "old": {"PYTHONPATH": unpack(wheels.values()), "CRONSTABLE_DISABLED_PLUGINS": ",".join(later)},
-        "old-plugins": {"PYTHONPATH": unpack_plugins("2.1.0")},
-        "oldest-plugins": {"PYTHONPATH": unpack_plugins("2.0.0")},
+        "old": {**import_first(old), "CRONSTABLE_DISABLED_PLUGINS": ",".join(later)},
         "new": {},
+        **{build: import_first(unpack_plugins(build)) for build in PLUGINS_SINCE_2_0},
     }
 
 
@@ -81,80 +94,126 @@ def start(builds, monkeypatch, tmp_path):
 
 
 @pytest.fixture
-def roll(start, waiting):
-    """A function that starts a fleet on the release and restarts its nodes in turn."""
+def restart(start, waiting):
+    """A function that restarts a node on a build, and waits for the cluster's next run."""
 
-    def wait_for_run(fleet):
-        now = time.time()
-        waiting(lambda: any(at > now for _, _, at in fleet.occurrences()), 60, "a run")
+    def restart(fleet, node, build, *, gossip=False):
+        node.send(signal.SIGTERM)
+        assert node.wait(30) == 0
+        fleet.wait_for_leader(30, other_than=node)
+        start(node, build)
+        fleet.wait_until_whole(60)
+        if gossip:
+            settle(fleet, waiting)
+        fleet.wait_for_next_run()
+        assert is_on(node, build)
+        assert len({other.cluster()["job_set_id"] for other in fleet.nodes}) == 1
 
-    def roll(fleet, *more_steps, gossip=False):
-        def wait_until_settled():
-            fleet.wait_until_whole(60)
-            if gossip:
-                settle(fleet, waiting)
+    return restart
 
+
+@contextmanager
+def carry_pause(leader, successor):
+    """Pause ``flaky`` before a handover. Afterwards, check that the successor has the pause, and end it there."""
+    fetch(leader, "/jobs/flaky/pause", "POST")
+    pause = fetch(leader, "/jobs/flaky").json()["paused"]
+    assert pause
+    yield
+    assert fetch(successor, "/jobs/flaky").json()["paused"] == pause
+    fetch(successor, "/jobs/flaky/resume", "POST")
+
+
+@pytest.fixture
+def carry_retry(tmp_path, waiting):
+    """Like ``carry_pause``, with a retry that waits for the end of the pause. The other build must start it once."""
+    attempts, may_end = tmp_path / "attempts", tmp_path / "may-end"
+    attempts.touch()
+    expected = []  # for each attempt: whether the release starts it, and its number
+
+    def read_attempts():
+        return [(build == "old", int(number)) for build, number in map(str.split, attempts.read_text().splitlines())]
+
+    @contextmanager
+    def carry_retry(leader, successor):
+        may_end.unlink(missing_ok=True)
+        fetch(leader, "/jobs/flaky/start", "POST")
+        expected.append((is_on(leader, "old"), 0))
+        with carry_pause(leader, successor):
+            may_end.touch()
+            waiting(lambda: fetch(leader, "/jobs/flaky").json().get("retry"), 30, "the retry to be planned")
+            yield
+            assert read_attempts() == expected
+        expected.append((is_on(successor, "old"), 1))
+        waiting(lambda: read_attempts() == expected, 30, "the retry")
+
+    yield carry_retry
+    assert read_attempts() == expected == [(True, 0), (False, 1), (False, 0), (True, 1)]
+
+
+@pytest.fixture
+def roll(start, restart):
+    """A function that takes two nodes from the release to the work tree and back, always by restarting the leader.
+
+    ``carry`` surrounds each handover between the old host and the new one.
+    """
+
+    def roll(fleet, plugin_builds, carry=carry_pause):
         start(fleet, "old")
-        wait_until_settled()
-        wait_for_run(fleet)
-        first = fleet.wait_for_leader(30)
-        nodes = sorted(fleet.nodes, key=lambda node: node is not first)
-        steps = [(nodes[i], build) for i, build in (*STEPS, *more_steps) if i < len(nodes)]
-        for node, build in steps:
-            node.send(signal.SIGTERM)
-            assert node.wait(30) == 0
-            fleet.wait_for_leader(30, other_than=node)
-            start(node, build)
-            wait_until_settled()
-            wait_for_run(fleet)
-            assert is_on(node, build)
-            assert len({other.cluster()["job_set_id"] for other in nodes}) == 1
-        assert {build for build, _, _ in fleet.occurrences()} == {build for _, build in steps}
-        assert [node.name for node in nodes if "Traceback" in node.log.read_text()] == []
-        _, starts = fleet.count_starts()
-        assert [at for at, count in starts.items() if count > 1] == []
+        fleet.wait_until_whole(60)
+        fleet.wait_for_next_run()
+        leader = fleet.wait_for_leader(30)
+        (successor,) = (node for node in fleet.nodes if node is not leader)
+        for build in (*plugin_builds, "new", "old", "old"):
+            is_mixed = is_on(leader, "old") != is_on(successor, "old")
+            with carry(leader, successor) if is_mixed else nullcontext():
+                restart(fleet, leader, build)
+            leader, successor = successor, leader
+        leading = [build for build, _, _ in fleet.occurrences()]
+        assert set(leading) == {"old", *plugin_builds, "new"}
+        assert leading[0] == leading[-1] == "old"
+        fleet.expect_each_second_once()
+        assert fleet.two_leaders_at() == []
+        expect_no_traceback(fleet)
 
     return roll
 
 
-def fetch(node, path):
-    return httpx.get(f"http://127.0.0.1:{node.port}{path}", trust_env=False, timeout=30).raise_for_status()
+def fetch(node, path, method="GET"):
+    return httpx.request(method, f"http://127.0.0.1:{node.port}{path}", trust_env=False, timeout=30).raise_for_status()
 
 
 def is_on(node, build):
-    return fetch(node, "/version").text == ("2.1.0" if build == "old" else __version__)
+    return fetch(node, "/version").text == (MARKED_RELEASE if build == "old" else __version__)
 
 
-def expect_no_loss(fleet):
-    fleet.expect_each_second_once()
-    assert fleet.two_leaders_at() == []
+def expect_no_traceback(fleet):
+    assert [node.name for node in fleet.nodes if "Traceback" in node.log.read_text()] == []
 
 
 def expect_history(fleet):
-    """Check that each node shows the first run, which the release stored."""
-    _, first, _ = fleet.occurrences()[0]
+    """Check that each node shows the first run of each build."""
+    firsts = {build: scheduled[:19] for build, scheduled, _ in reversed(fleet.occurrences())}
     for node in fleet.nodes:
         runs = fetch(node, "/jobs/tick/runs?limit=1000").json()["runs"]
-        assert first[:19] in {run["scheduled_at"][:19] for run in runs if run["outcome"] == "success"}
+        assert set(firsts.values()) <= {run["scheduled_at"][:19] for run in runs if run["outcome"] == "success"}
 
 
-def test_a_store_loses_no_run_and_keeps_the_history(roll, fresh_store, make_fleet, tmp_path):
+def test_a_store_loses_no_run_and_keeps_the_history(roll, carry_retry, fresh_store, make_fleet, tmp_path):
     url = getattr(fresh_store, "url", None)
-    state = f"backend: etcd, etcd: {{endpoints: ['{url}']}}" if url else f"path: {tmp_path}/state"
-    fleet = make_fleet(2, backend_of=fresh_store.section, jobs=f"{JOB}state: {{{state}}}\n")
-    roll(fleet, *OLDEST_PLUGINS)
-    expect_no_loss(fleet)
+    state = f"backend: etcd, etcd: {{endpoints: ['{url}']}}" if url else f"path: {tmp_path}/state, topology: shared"
+    (tmp_path / "state").mkdir()
+    fleet = make_fleet(2, backend_of=fresh_store.section, jobs=f"{JOBS}state: {{{state}}}\n")
+    roll(fleet, PLUGINS_SINCE_2_0, carry_retry)
     expect_history(fleet)
 
 
 @pytest.mark.skipif(not Postgres.find(), reason=Postgres.MISSING)
-def test_postgres_loses_no_run_and_keeps_the_history(roll, make_fleet, free_ports):
+def test_postgres_loses_no_run_and_keeps_the_history(roll, carry_retry, make_fleet, free_ports):
     with closing(Postgres(*free_ports(1))) as server:
         server.start()
         section = f"  backend: postgres\n  postgres:\n    url: {server.url}\n"
-        fleet = make_fleet(2, backend_of=lambda i: f"{section}    ttl: 5\nstate:\n{section}", jobs=JOB)
-        roll(fleet)
-        expect_no_loss(fleet)
+        fleet = make_fleet(2, backend_of=lambda i: f"{section}    ttl: 5\nstate:\n{section}", jobs=JOBS)
+        roll(fleet, PLUGINS_SINCE_2_1, carry_retry)
         expect_history(fleet)
 
 
@@ -163,26 +222,34 @@ def test_a_server_without_a_state_store_loses_no_run(backend, roll, make_fleet, 
     script = repo / f"plugins/cronstable-{backend}/tests/server.py"
     with runpy.run_path(str(script))["Server"](tmp_path, free_ports, {}, durable=True) as server:
         section = f"  backend: {backend}\n  {backend}: {{url: '{server.url}', ttl: 5}}\n"
-        fleet = make_fleet(2, backend_of=lambda i: section, jobs=JOB)
-        roll(fleet)
-        expect_no_loss(fleet)
+        fleet = make_fleet(2, backend_of=lambda i: section, jobs=JOBS)
+        roll(fleet, PLUGINS_SINCE_2_1)
 
 
 def test_kubernetes_loses_no_run(roll, make_fleet, tmp_path, free_ports):
     server = start_stand_in(tmp_path, *free_ports(1))
     try:
-        fleet = make_fleet(2, backend_of=server.section, jobs=JOB)
-        roll(fleet, *OLDEST_PLUGINS)
-        expect_no_loss(fleet)
+        fleet = make_fleet(2, backend_of=server.section, jobs=JOBS)
+        roll(fleet, PLUGINS_SINCE_2_0)
     finally:
         server.process.kill()
         server.process.communicate()
 
 
-def test_gossip_nodes_of_both_versions_agree(roll, make_fleet, tmp_path, free_ports):
-    fleet = make_fleet(3, backend_of=Mesh(tmp_path, free_ports(3), links=False).cluster_of, jobs=JOB)
-    roll(fleet, *OLDEST_PLUGINS, gossip=True)  # Gossip has no catch-up, so a handover may skip a run.
-    assert fleet.wait_for_leader(30) is fleet.nodes[0]
+def test_gossip_nodes_of_both_versions_agree(start, restart, waiting, make_fleet, tmp_path, free_ports):
+    fleet = make_fleet(3, backend_of=Mesh(tmp_path, free_ports(3), links=False).cluster_of, jobs=JOBS)
+    a, b, c = fleet.nodes
+    start(fleet, "old")
+    fleet.wait_until_whole(60)
+    settle(fleet, waiting)
+    fleet.wait_for_next_run()
+    upgrade = [(a, "new"), (b, "new"), (c, "new"), *((a, build) for build in PLUGINS_SINCE_2_0)]
+    for node, build in (*upgrade, (a, "old"), (b, "old"), (c, "old")):
+        restart(fleet, node, build, gossip=True)
+        assert fleet.wait_for_leader(30) is a
+    assert {build for build, _, _ in fleet.occurrences()} == {"old", "new", *PLUGINS_SINCE_2_0}
+    assert max(fleet.count_starts()[1].values()) == 1  # Gossip has no catch-up, so a handover may skip a run.
+    expect_no_traceback(fleet)
 
 
 @pytest.fixture
