@@ -25,12 +25,6 @@ class FileSnapshot(Struct, frozen=True):
 
     entries: tuple[_Entry, ...]
 
-    def list_changes(self, other: FileSnapshot) -> tuple[str, ...]:
-        """Return the paths that differ between the two snapshots."""
-        before = {entry[0]: entry for entry in self.entries}
-        after = {entry[0]: entry for entry in other.entries}
-        return tuple(sorted(path for path in before.keys() | after.keys() if before.get(path) != after.get(path)))
-
 
 def take_snapshot(paths: Iterable[str]) -> FileSnapshot:
     """Take a snapshot of the paths, including missing and unreadable ones. Blocks on file I/O."""

@@ -52,7 +52,6 @@ class Reaper:
         self._clock = clock
         self._grace = grace
         self._zombie_since: dict[int, float] = {}
-        self.collected = 0
 
     async def run_where_needed(self, needed: Callable[[], bool] = must_reap) -> None:
         """Reap until cancelled if this process adopts orphans. Except as PID 1, first wait for an unknown child."""
@@ -103,7 +102,6 @@ class Reaper:
             # The code that started it may have reaped it just now.
             with contextlib.suppress(ChildProcessError):
                 os.waitpid(pid, os.WNOHANG)
-                self.collected += 1
             del self._zombie_since[pid]
         return bool(self._zombie_since)
 

@@ -46,6 +46,14 @@ class Sink:
 def children():
     return [int(p) for f in Path("/proc/self/task").glob("*/children") for p in f.read_text().split()]
 
+class CountingReaper(Reaper):
+    collected = 0
+    def collect(self):
+        before = set(children()) - set(self._owned())
+        remain = super().collect()
+        self.collected += len(before - set(children()))
+        return remain
+
 async def main():
     if sys.argv[1] == "subreaper":
         before = must_reap()
@@ -54,7 +62,7 @@ async def main():
         before = None
     spawner, clock = PosixSpawner(), SystemClock()
     tools = RunTools(spawner, clock, ThreadLanes(), Sink(), logging.getLogger(), dict(os.environ))
-    reaper = Reaper(spawner.get_owned_pids, clock, grace=0.2)
+    reaper = CountingReaper(spawner.get_owned_pids, clock, grace=0.2)
     gate = anyio.Semaphore(16)
     codes = []
 

@@ -52,7 +52,7 @@ def test_unknown_zombie_is_reaped_after_the_grace_period(table: Table) -> None:
     assert table.taken == []
     clock.advance(0.1)
     assert not subject.collect()
-    assert (table.taken, subject.collected) == ([7], 1)
+    assert table.taken == [7]
 
 
 def test_spawner_child_is_never_reaped(table: Table) -> None:
@@ -95,7 +95,7 @@ def test_zombie_reaped_elsewhere_is_not_an_error(table: Table, monkeypatch: pyte
     monkeypatch.setattr(reaper, "_list_children", lambda: [7])
     monkeypatch.setattr(reaper, "_is_zombie", lambda pid: True)
     assert not subject.collect()
-    assert subject.collected == 0
+    assert table.taken == []
 
 
 async def test_sigchld_triggers_reaping(table: Table) -> None:

@@ -26,9 +26,7 @@ class Skip(Struct, frozen=True):
 
 
 class Replace(Struct, frozen=True):
-    """Cancel ``victims``, oldest first, and start the run when they have ended."""
-
-    victims: tuple[LiveRun, ...]
+    """Cancel the active runs, and start the run when they have ended."""
 
 
 class Enqueue(Struct, frozen=True):
@@ -59,6 +57,6 @@ def decide_overlap(policy: ConcurrencyPolicy, live: Sequence[LiveRun], *, waitin
         case ConcurrencyPolicy.FORBID:
             return Skip(f"concurrencyPolicy=Forbid and run {live[0].key.run_id} is still running")
         case ConcurrencyPolicy.REPLACE:
-            return Replace(tuple(live))
+            return Replace()
         case ConcurrencyPolicy.QUEUE:
             return Enqueue(live[-1]) if waiting is None else Full(waiting)

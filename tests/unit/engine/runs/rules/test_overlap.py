@@ -27,8 +27,8 @@ def test_forbid_skips_and_names_the_run_in_the_way() -> None:
     )
 
 
-def test_replace_cancels_all_living_runs_oldest_first() -> None:
-    assert decide_overlap(ConcurrencyPolicy.REPLACE, [OLD, NEW]) == Replace((OLD, NEW))
+def test_replace_cancels_the_active_runs() -> None:
+    assert decide_overlap(ConcurrencyPolicy.REPLACE, [OLD, NEW]) == Replace()
 
 
 def test_queue_waits_behind_the_newest_and_only_one_waits() -> None:
