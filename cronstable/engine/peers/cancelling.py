@@ -163,10 +163,8 @@ class Cancelling:
         found.gap = ONLY_LEADER if found.gap == NOT_CONNECTED else found.gap
 
     def _doubt_unasked(self, node: str) -> Doubt:
-        member = self._replica.members[node]
-        where = f"; cancel it at {member.address}" if member.address else ""
-        if (update := self._replica.get_update(node)) is not None and update.busy:
+        if self._replica.get_update(node) is not None:
             return Doubt(node, f"{node} has just started a run, which the request did not cover", True)
-        if update is not None:
-            return Doubt(node, f"{node} runs the job, and its version takes no requests from nodes{where}", True)
+        address = self._replica.members[node].address
+        where = f"; cancel it at {address}" if address else ""
         return Doubt(node, f"{node} was last seen running the job, and is out of contact{where}", True)

@@ -159,7 +159,7 @@ class RunOutput:
             return _fill(page, lines)
         if self._messenger.is_near(node):
             return await self._ask(node, ask, LINE_WAIT + ANSWER_TIMEOUT)
-        # An idle node does not look for requests, and a node of version 2.1 never does.
+        # An idle node does not look for requests.
         member = self._replica.members.get(node)
         if member is None or member.status != "up":
             return OutputPage(problem=f"{node} is not in contact")

@@ -87,8 +87,6 @@ class PeerFeed:
         if isinstance(request, AskRuns):
             without = frozenset(request.without)
             update = self._replica.build_update(request.cursor, 2 * POLL_INTERVAL, lambda _, node: node not in without)
-            if request.waits is None:
-                return update
             since = request.waits if request.cursor.instance == update.sender.instance else 0
             return structs.replace(update, waits=self._replica.own_waits.build(since))
         if (peer := self._update_peers().get(request.node)) is not None:

@@ -161,13 +161,6 @@ class RunSharing(RunObserver):
         self._replica.add_rows(record.key.job, [record], share=True)
         self._announce(record.key.job)
 
-    def on_finished(self, job: Job, record: RunRecord) -> None:
-        """Read the history of an ``EveryNode`` job that also runs on a node too old to send updates."""
-        if self._state.shared and job.options.cluster_policy is ClusterPolicy.EVERY_NODE:
-            recent = self._replica.table.list_recent_nodes(job.name, record.finished_at)
-            if recent - {self._replica.node, *self._replica.members}:
-                self._store.load_soon(job.name)
-
     def on_decided(self, record: DecisionRecord) -> None:
         if self._state.shared and record.decision.reason in SILENT_SKIPS and record.scheduled_at is not None:
             self._store.expect(record.job, record.scheduled_at)
@@ -295,7 +288,7 @@ class RunSharing(RunObserver):
         return Coverage("store", f"the waiting attempts of {lacking} have not arrived yet" if lacking else None)
 
     def _list_unheard(self) -> list[str]:
-        """Return the leader and peers that have sent no update, such as nodes of an older version."""
+        """Return the leader and peers that have sent no update."""
         snapshot = self._host.snapshot()
         names = [] if snapshot.fleet is None else [node.get("node_name") for node in snapshot.fleet.nodes]
         names.append(None if snapshot.cluster is None else snapshot.cluster.leader)

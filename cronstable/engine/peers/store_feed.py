@@ -120,7 +120,7 @@ class StoreFeed:
         self._writer.request()
 
     def expect(self, job: str, scheduled_at: EpochSeconds) -> None:
-        """Expect another node to run an occurrence. That node may die before its update, or be too old to send one."""
+        """Expect another node to run an occurrence. That node may die before its update."""
         due, earlier = self._clock.now().boot + 1.0, self._expected.get(job)
         if earlier is not None and not self._is_reported(job, earlier):
             due = min(due, earlier.due)
@@ -143,7 +143,7 @@ class StoreFeed:
                 self._waits_written, self._resends_waits = 0, False
             waits, lacks, self._lacks = self._replica.own_waits.build(self._waits_written), self._lacks, ()
             update = structs.replace(self._build_update(), calls=tuple(sorted(self._calls)), waits=waits, lacks=lacks)
-            self._unseen, self._announced_busy, self._calls = update.at, bool(update.busy), set()
+            self._unseen, self._announced_busy, self._calls = update.at, update.busy, set()
             if not await self._state.append(WriteKind.FLEET, STREAM, to_builtins(update), keep=KEPT):
                 return
             self._written, self._unconfirmed = self._written.advance(update), update.more
@@ -218,12 +218,8 @@ class StoreFeed:
     def search_streak(self, job: str) -> None:
         """Read further back once, if the loaded history of a failing job does not reach its last success."""
         if self._has_open_streak(job):
-            self.load_soon(job)
-
-    def load_soon(self, job: str) -> None:
-        """Read a job's stored history in the background."""
-        self._outdated.add(job)
-        self._loader.request()
+            self._outdated.add(job)
+            self._loader.request()
 
     def _has_open_streak(self, job: str) -> bool:
         return job not in self._searched and self._replica.table.has_only_failures(job)

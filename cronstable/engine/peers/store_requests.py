@@ -75,9 +75,8 @@ class StoreRequests:
     # -- asking -------------------------------------------------------------------------------------------------------
 
     def can_ask(self, node: str) -> bool:
-        """Return True if ``node`` is in contact through the store, and its version takes requests."""
-        update = self._replica.get_update(node)
-        return update is not None and update.busy is not None and self.is_used() and self._state.is_open
+        """Return True if ``node`` is in contact through the store."""
+        return self._replica.get_update(node) is not None and self.is_used() and self._state.is_open
 
     def is_listening(self, node: str) -> bool:
         """Return True if ``node`` answers within a second or two. Otherwise it needs up to ``IDLE_INTERVAL``."""

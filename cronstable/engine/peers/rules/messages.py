@@ -84,9 +84,9 @@ class Update(Struct, frozen=True, rename="camel"):
     """A node's active runs at wall time ``at``, and the changes of its table up to version ``upto``.
 
     The node counts as silent after ``valid_for`` seconds without another update. ``more``: further changes are waiting.
-    ``busy``: the node has active runs or waiting retries, so it looks for requests. It is None from version 2.1, which
-    takes none. ``calls``: the idle nodes for which a request is waiting. ``waits`` is None if the node has never used
-    an admission rule. ``lacks``: the instances that should send all their ``Waits`` again.
+    ``busy``: the node has active runs or waiting retries, so it looks for requests.
+    ``calls``: the idle nodes for which a request is waiting. ``waits`` is None if the node has never used an admission
+    rule. ``lacks``: the instances that should send all their ``Waits`` again.
     """
 
     sender: Sender
@@ -97,7 +97,7 @@ class Update(Struct, frozen=True, rename="camel"):
     changes: tuple[Change, ...] = ()
     more: bool = False
     stopped: bool = False
-    busy: bool | None = None
+    busy: bool = False
     calls: tuple[str, ...] = ()
     waits: Waits | None = None
     lacks: tuple[str, ...] = ()
@@ -122,12 +122,12 @@ class Cursor(Struct, frozen=True):
 class AskRuns(Struct, frozen=True, tag="runs"):
     """A request for an ``Update``. It omits the runs of the nodes in ``without``, which the caller asks directly.
 
-    ``waits``: the version of the ``Waits`` that the caller has. It is None from version 2.1, which reads none.
+    ``waits``: the version of the ``Waits`` that the caller has.
     """
 
     cursor: Cursor
     without: tuple[str, ...] = ()
-    waits: int | None = None
+    waits: int = 0
 
 
 class AskOutput(Struct, frozen=True, tag="output"):

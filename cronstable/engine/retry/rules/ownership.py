@@ -21,7 +21,6 @@ from cronstable.engine.retry.rules.records import (
     Settled,
     find_latest,
     is_closed,
-    list_open,
 )
 from cronstable.model.clock import Seconds
 
@@ -156,44 +155,34 @@ def take_over(
 ) -> Generator[StoreRequest, StoreAnswer, Result]:
     """Append ``record`` if ``seen`` is still the state of its sequence. ``inherited`` precede the stored records."""
 
-    def plan(tail: Tail) -> Sequence[RetryRecord]:
-        return (record,) if find_latest((*inherited, *tail.records), record.place.first_run_id) == seen else ()
+    def is_unchanged(tail: Tail) -> bool:
+        return find_latest((*inherited, *tail.records), record.place.first_run_id) == seen
 
-    return _append_under_lock(plan)
+    return _append_if(record, is_unchanged)
 
 
 def hand_over(
     pending: Pending, record: Handoff, tries: Sequence[Settled], *, landed: bool
 ) -> Generator[StoreRequest, StoreAnswer, Result]:
     """Offer an attempt to the job's new owner, if this process still owns it. See ``take`` for the arguments."""
-    return _append_under_lock(lambda tail: (record,) if _is_owned(tail, pending, tries, landed=landed) else ())
+    return _append_if(record, lambda tail: _is_owned(tail, pending, tries, landed=landed))
 
 
 def close(
     place: PlannedAttempt, record: Settled, tries: Sequence[Settled], inherited: Sequence[Handoff]
 ) -> Generator[StoreRequest, StoreAnswer, Result]:
     """End an attempt, whoever owns it, unless it was launched or has ended. The one who ends it reports that."""
-
-    def plan(tail: Tail) -> Sequence[RetryRecord]:
-        if is_closed((*inherited, *tail.records), place, tries):
-            return ()
-        # A node of version 2.1 drops its attempt if another record follows, so such an attempt is appended again.
-        old = [each for each in list_open(tail.records) if each.place.failed is None]
-        return (record, *(each for each in old if each.place.first_run_id != place.first_run_id))
-
-    return _append_under_lock(plan)
+    return _append_if(record, lambda tail: not is_closed((*inherited, *tail.records), place, tries))
 
 
-def _append_under_lock(plan: Callable[[Tail], Sequence[RetryRecord]]) -> Generator[StoreRequest, StoreAnswer, Result]:
+def _append_if(record: RetryRecord, condition: Callable[[Tail], bool]) -> Generator[StoreRequest, StoreAnswer, Result]:
+    """Lock the stream, and append ``record`` if the stream's tail meets ``condition``."""
     locked = yield Lock()
     if locked is not LockResult.YES:
         return Result.BUSY if locked is LockResult.BUSY else Result.UNKNOWN
     tail = yield ReadTail()
     result = Result.GONE if isinstance(tail, Tail) else Result.UNKNOWN
-    for record in plan(tail) if isinstance(tail, Tail) else ():
-        if (yield Write(record)) is not WriteResult.YES:
-            result = Result.UNKNOWN
-            break
-        result = Result.DONE
+    if isinstance(tail, Tail) and condition(tail):
+        result = Result.DONE if (yield Write(record)) is WriteResult.YES else Result.UNKNOWN
     yield Unlock()
     return result

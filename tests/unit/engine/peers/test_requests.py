@@ -167,15 +167,13 @@ def test_a_node_that_is_cut_off_is_not_said_to_be_idle(after, known):
     play(scenario)
 
 
-def test_a_node_of_an_older_version_is_named_with_its_address():
+def test_an_idle_node_is_asked_for_output_at_its_address():
     async def scenario(fleet, a, b, c):
-        run = {"key": {"run_id": "r", "job": "j0", "scheduled_at": None}, "pid": 1, "started_at": DUE}
-        sender = {"name": "old", "instance": "x", "version": "2.1.0", "address": "http://old"}
-        fleet.add_record(store_feed.STREAM, {"sender": sender, "at": DUE, "validFor": 15, "running": [run]})
-        assert "takes no requests from nodes; cancel it at http://old" in (await b.cancel()).reason
-        await b.read_output("r", "old")
-        assert fleet.requests[0].startswith("http://old/jobs/j0/output")
-        assert fleet.read_stream(store_requests.STREAM) == []
+        sender = {"name": "idle", "instance": "x", "version": "2.2.0", "address": "http://idle"}
+        fleet.add_record(store_feed.STREAM, {"sender": sender, "at": DUE, "validFor": 60, "busy": False})
+        await b.runs.refresh()
+        await b.read_output("r", "idle")
+        assert fleet.requests[0].startswith("http://idle/jobs/j0/output")
 
     play(scenario)
 

@@ -67,7 +67,7 @@ class Cluster(Fleet):
         vars(process).update(self.behavior)
 
     def add_old_row(self, outcome):
-        """Store a row like a node that is too old to send updates."""
+        """Store a row like a node that dies before its update."""
         now = self.clock.now().wall
         row = RunRecord(RunKey(f"old-{now}", "j0", int(now)), Outcome(outcome), 1, now, now, 0.0, node="old")
         self.add_record("runs/j0", encode_run(row, "old"))
@@ -173,19 +173,6 @@ def test_a_run_that_is_only_in_the_history_appears(cause, schedule):
         assert (await b.show()).history == (row,)
 
     play(scenario, schedule=schedule)
-
-
-def test_an_old_node_s_failure_of_an_every_node_job_appears():
-    async def scenario(fleet, *nodes):
-        fleet.add_old_row("success")
-        d = await fleet.start("d", wait=30)
-        fleet.add_old_row("failure")
-        fleet.behavior = {}
-        await d.start()
-        await anyio.sleep(1)
-        assert d.runs.get_job(d.snapshot().jobs["j0"]).nodes["old"].streak == 1
-
-    play(scenario, clusterPolicy="EveryNode")
 
 
 def test_a_hung_store_is_named_and_an_emptied_one_is_followed():

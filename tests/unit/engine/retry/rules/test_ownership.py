@@ -171,11 +171,6 @@ def test_an_attempt_is_closed_once() -> None:
     assert change(close(PLACE, OVER, (), ()), OVER, OWN) == ([], Result.GONE)
 
 
-def test_closing_an_attempt_leaves_that_of_a_node_of_version_2_1_at_the_end() -> None:
-    old = Pending(replace(PLACE, first_run_id="newer", failed=None), "node-c", "c1", START)
-    assert change(close(PLACE, OVER, (), ()), OWN, old) == ([OVER, old], Result.DONE)
-
-
 # -- the model --------------------------------------------------------------------------------------------------------
 
 
