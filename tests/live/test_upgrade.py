@@ -141,6 +141,8 @@ def carry_retry(tmp_path, waiting):
         with carry_pause(leader, successor):
             may_end.touch()
             waiting(lambda: fetch(leader, "/jobs/flaky").json().get("retry"), 30, "the retry to be planned")
+            # A new leader may start a due retry of a manual run before it has read the pauses in the claim log.
+            waiting(lambda: fetch(successor, "/jobs/flaky").json()["paused"], 30, "the pause to reach the successor")
             yield
             assert read_attempts() == expected
         expected.append((is_on(successor, "old"), 1))
