@@ -74,7 +74,7 @@ bench: $(READY) ## print the tables of docs/performance.md (20 minutes); select 
 REPEATS ?= 50
 # The number of simulator seeds per backend. 2,000 seeds cover half a cluster-month.
 SEEDS ?= 2000
-# The number of seeds of tests/fates for each of its three set-ups, without and with pools and parents.
+# The number of seeds of tests/fates for each of its set-ups, without and with pools and parents.
 # A seed takes about a second.
 FATE_SEEDS ?= 700
 FLOW_SEEDS ?= 300

@@ -21,7 +21,7 @@ def list_timeline(evidence, job=""):
         what = " ".join(filter(None, (each.kind, each.job, each.note, f"{each.amount:+g} s" * (each.kind == "clock"))))
         events += [(each.start, each.nodes, f"FAULT   {what}"), (each.end, each.nodes, f"HEALED  {what}")]
     for life in evidence.lives:
-        events.append((life.start, life.node, "BOOT"))
+        events.append((life.start, life.node, "BOOT" + f"    as {life.hostname}" * (life.hostname != life.node)))
         if life.end <= evidence.end:
             events.append((life.end, life.node, "KILLED" if life.killed else "EXITED"))
         lines = (line for line in life.lines if job in line[2] or not line[2].startswith("job "))
@@ -72,6 +72,8 @@ def _parse_arguments():
     arguments.faults = arguments.faults and arguments.faults.split(",")
     if unknown := set(arguments.faults or ()) - {"none", *flow_plan.COMMANDS, *kinds}:
         parser.error(f"unknown faults: {', '.join(sorted(unknown))}")
+    if arguments.flow and arguments.setup not in (*flow_plan.SETUPS, "all"):
+        parser.error(f"--flow supports these set-ups: {', '.join(flow_plan.SETUPS)}")
     return arguments
 
 
@@ -79,7 +81,8 @@ def main():
     arguments = _parse_arguments()
     logging.root.addHandler(logging.NullHandler())
     gc.set_threshold(20_000, 20, 20)
-    setups = SETUPS if arguments.setup == "all" else [arguments.setup]
+    supported = flow_plan.SETUPS if arguments.flow else SETUPS
+    setups = supported if arguments.setup == "all" else [arguments.setup]
     draw = flow_plan.draw_plan if arguments.flow else draw_plan
     plans = [draw(setup, seed, arguments.faults) for setup in setups for seed in arguments.seeds]
     if arguments.case and not (plans := [plan for name, plan in read_rare_cases().items() if arguments.case in name]):

@@ -9,7 +9,7 @@ from itertools import pairwise
 from cronstable.api import Outcome, RunRecord
 from cronstable.engine.retry.rules.ownership import LOCK_TTL
 from tests.daemons import DUE
-from tests.fates.plan import TTL, WINDOW
+from tests.fates.plan import SETUPS, TTL, WINDOW
 
 LOG_FAULTS = frozenset({"log-outage", "log-lossy", "log-slow", "log-mute", "no-room", "full", "cut-off"})
 STATE_FAULTS = frozenset({"state-outage", "state-lossy", "state-slow", "cut-off"})
@@ -24,9 +24,14 @@ def show_time(at):
     return "-" if at is None else f"{at - DUE:.2f}".removesuffix(".00")
 
 
+def get_machine(hostname):
+    """Return the machine of a host name. The replacements of "a" are "a1", "a2" and so on."""
+    return hostname[0]
+
+
 @dataclass(eq=False)
 class Life:
-    """One daemon process on the machine ``node``.
+    """One daemon process on the machine ``node``. Its ``hostname`` is also its node name.
 
     ``configs``: (time, jobs by name) for each load. ``lines``: (time, level, text) for each log line.
     ``samples``: (time, leads, ``blocked`` of the snapshot) for each second. ``missed``: that metric, by job.
@@ -41,6 +46,10 @@ class Life:
     lines: list = field(default_factory=list)
     samples: list = field(default_factory=list)
     missed: Counter = field(default_factory=Counter)
+    hostname: str = ""
+
+    def __post_init__(self):
+        self.hostname = self.hostname or self.node
 
     def list_lines(self, level, start, end):
         return [text for at, each, text in self.lines if each >= level and start <= at <= end]
@@ -163,10 +172,17 @@ class Evidence:
 
     @property
     def has_state(self):
-        return self.setup != "log"
+        return SETUPS[self.setup].state is not None
+
+    @property
+    def has_shared_state(self):
+        return SETUPS[self.setup].state == "shared"
+
+    def is_elected(self, job):
+        return SETUPS[self.setup].election is not None and job.policy != "EveryNode"
 
     def is_claimed(self, job):
-        return self.setup != "single" and job.policy != "EveryNode"
+        return SETUPS[self.setup].election == "claims" and self.is_elected(job)
 
     def find_episodes(self, kinds, start, end, node=None):
         """Return the faults of some kinds that touch a period, on one node or on any."""
@@ -192,13 +208,18 @@ class Evidence:
 
     @cached_property
     def tracks(self):
-        """One track for each job, or for each job and node if every node runs it."""
+        """One track for each job, or for each job and node if every node runs it.
+
+        In a cluster, a new host name is a new node. A single daemon stays the same node under any name.
+        """
         jobs = {name: job for life in self.lives for _, config in life.configs for name, job in config.items()}
-        nodes = sorted({life.node for life in self.lives})
+        nodes = defaultdict(list)
+        for life in self.lives:
+            nodes[life.hostname if SETUPS[self.setup].election else life.node].append(life)
         return [
-            Track(self, job, node)
+            Track(self, job, lives)
             for job in jobs.values()
-            for node in (nodes if job.policy == "EveryNode" or self.setup == "single" else [None])
+            for lives in ([self.lives] if self.is_elected(job) else nodes.values())
         ]
 
     @cached_property
@@ -237,12 +258,16 @@ class Track:
 
     ``possible``: the times at which some machine had the job due. ``owed``: the judged times at which all machines had,
     or the one that led. ``skips``: the rows that skip first attempts. ``given_up``: ``onPermanentFailure`` by time.
+    ``is_best_effort``: an election without claims decides where the job runs, as with gossip.
     """
 
-    def __init__(self, evidence, job, node):
-        self.evidence, self.job, self.node, self.claimed = evidence, job, node, evidence.is_claimed(job)
-        self.lives = [life for life in evidence.lives if node in (None, life.node)]
-        self.runs = [run for run in evidence.runs if run.job.name == job.name and node in (None, run.life.node)]
+    def __init__(self, evidence, job, lives):
+        self.evidence, self.job, self.lives = evidence, job, lives
+        self.elected, self.claimed = evidence.is_elected(job), evidence.is_claimed(job)
+        self.is_best_effort = self.elected and not self.claimed
+        self.node = node = None if self.elected else lives[0].node
+        self._hostnames = {life.hostname for life in lives}
+        self.runs = [run for run in evidence.runs if run.job.name == job.name and (self.elected or run.life in lives)]
         self.rows = [row for row in evidence.rows if self._is_about(row.record, row.life)]
         self.attempts, self.rows_by_run = defaultdict(list), defaultdict(list)
         for run in self.runs:
@@ -261,19 +286,29 @@ class Track:
             if each.event == "onPermanentFailure" and self._is_about(each.record, each.life):
                 self.given_up[each.record.key.scheduled_at].append(each)
         self.possible, self.owed = [], []
+        first, last = self._find_judged_period()
         for at, configs in evidence.deployed.items():
             sets = [jobs for name in configs if node in (None, name) for jobs in configs[name]]
             if any(due := [is_due(jobs, job.name, at) for jobs in sets]):
                 self.possible.append(at)
                 is_agreed = all(due) and len({jobs[job.name].period for jobs in sets}) == 1
-                if evidence.first <= at <= evidence.last and (is_agreed or self._is_due_on_leader(at)):
+                if first <= at <= last and (is_agreed or self._is_due_on_leader(at)):
                     self.owed.append(at)
 
+    def _find_judged_period(self):
+        """A node owes nothing from before its name was first used, or after the last daemon of that name."""
+        first, last = self.lives[0], self.lives[-1]
+        others = [life for life in self.evidence.lives if life.node == self.node and life not in self.lives]
+        is_new = any(life.start < first.start for life in others)
+        is_replaced = any(life.start > last.start for life in others)
+        end = min(last.end, last.stopping) - 1 if is_replaced else self.evidence.last
+        return first.start + 1 if is_new else self.evidence.first, end
+
     def _is_about(self, record, life):
-        return record.key.job == self.job.name and self.node in (None, record.node or life.node)
+        return record.key.job == self.job.name and (self.elected or (record.node or life.hostname) in self._hostnames)
 
     def _is_due_on_leader(self, at):
-        leaders = (life for life in self.lives if self.claimed and life.led(at - 2, at + 2))
+        leaders = (life for life in self.lives if self.elected and life.led(at - 2, at + 2))
         return any(all(is_due(c, self.job.name, at) for c in life.get_configs(at - 2, at + 2)) for life in leaders)
 
     def name(self, at):
@@ -298,7 +333,7 @@ class Track:
         for life in self.lives:
             for at in range(math.ceil(start), int(min(end, life.end, life.stopping)) - seconds):
                 is_well = self.evidence.is_well(life, at - 2, at + seconds, apart_from=apart_from)
-                if is_well and (not self.claimed or life.led(at, at + seconds)):
+                if is_well and (not self.elected or life.led(at, at + seconds)):
                     return life
         return None
 
@@ -331,7 +366,7 @@ class Track:
         was_paused = any(self.may_be_paused(at) for at in range(int(due), int(start)))
         # A successor waits one ttl for word from the former leader.
         wait = TTL + 3
-        if self.evidence.setup == "both" and self.evidence.find_episodes({"kill", *STATE_FAULTS}, 0, due):
+        if self.evidence.has_shared_state and self.evidence.find_episodes({"kill", *STATE_FAULTS}, 0, due):
             # The job's lock in the state store may not have been released. Its next user waits until it has expired.
             wait += int(LOCK_TTL) * any(each.life is not run.life for each in newer[:1])
         return [] if self.find_able(due, start, seconds=wait) and not was_paused else newer
@@ -357,7 +392,8 @@ class Track:
             end = min([pause.end, deadline, *(each.start for each in find({"resumed"}, pause.start, pause.end))])
             if pause.start + 1 < at < end - 1 and not find({"clock"}, pause.start, pause.end):
                 was_told = life.node in pause.nodes and life.start < pause.start
-                is_stored = self.evidence.has_state and pause.nodes and life.start > pause.start + 1
+                can_read = self.evidence.has_state if life.node in pause.nodes else self.evidence.has_shared_state
+                is_stored = can_read and pause.nodes and life.start > pause.start + 1
                 if was_told or (is_stored and not find(STATE_FAULTS, pause.start - 16, life.start + 6)):
                     return True
         return False

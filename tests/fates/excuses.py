@@ -2,6 +2,7 @@
 
 from itertools import pairwise
 
+from cronstable.engine.retry.rules.decisions import TAKEOVER_GRACE
 from tests.fates.evidence import AMNESIA, LOG_FAULTS, STATE_FAULTS, Run, is_due
 from tests.fates.plan import TTL, WINDOW
 
@@ -11,6 +12,8 @@ REOPEN_TIME = 16
 """The longest time between two tries to reopen the state store."""
 NOTICE_TIME = 3
 """The seconds after which a daemon has noticed a corrected clock. It does so when its next job is due."""
+SCAN_TIME = 61
+"""The longest time between two searches of a shared store for the retries of other nodes."""
 NO_LOG = frozenset({*LOG_FAULTS, *AMNESIA, "freeze"})
 
 
@@ -54,6 +57,16 @@ def _get_time(fate):
     return fate.start if isinstance(fate, Run) else fate.made
 
 
+def _had_steady_leader(track, at):
+    """Return True if a daemon had the job, and led with a right clock, from shortly before to shortly after a time."""
+    return any(
+        life.led(at - 1, at + 1)
+        and track.evidence.is_well(life, at - 1, at + 1, apart_from=STATE_FAULTS - LOG_FAULTS)
+        and all(is_due(jobs, track.job.name, at) for jobs in life.get_configs(at - 1, at + 1))
+        for life in track.lives
+    )
+
+
 # -- a second start
 
 
@@ -62,7 +75,7 @@ def prefer_leader_without_store(evidence, first, second):
     unclaimed = (run for run in (first, second) if not run.claimed)
     cut_off = any(evidence.find_episodes(NO_LOG, run.start - TTL, run.start, run.life.node) for run in unclaimed)
     return (
-        evidence.is_claimed(first.job)
+        evidence.is_elected(first.job)
         and first.job.policy == "PreferLeader"
         and first.life is not second.life
         and cut_off
@@ -108,6 +121,13 @@ def early_start_was_unreadable(evidence, first, second):
     return is_early and _is_covered(second.life.start, second.start, _list_spells_without_state(evidence, second.life))
 
 
+def early_start_by_former_leader(evidence, first, second):
+    """Without claims, a leader does not ask what its predecessor started. Their clocks differed."""
+    is_best_effort = evidence.is_elected(first.job) and not evidence.is_claimed(first.job)
+    is_on_time = not (second.catch_up or second.attempt) and first.clock_error > second.clock_error
+    return is_best_effort and is_on_time and first.life.node != second.life.node
+
+
 for_second_start = _any_of(
     prefer_leader_without_store,
     rollback_forgot_the_claim,
@@ -115,6 +135,7 @@ for_second_start = _any_of(
     start_was_never_stored,
     both_stores_lack_the_start,
     early_start_was_unreadable,
+    early_start_by_former_leader,
 )
 
 # -- a wrong row, or a second fate
@@ -148,14 +169,14 @@ def decided_without_the_log(track, row, other):
         for each in (row, other)
         if not getattr(each, "claimed", False)
     )
-    return track.claimed and track.job.policy == "PreferLeader" and row.life is not other.life and any(cut_off)
+    return track.elected and track.job.policy == "PreferLeader" and row.life is not other.life and any(cut_off)
 
 
 def first_fate_was_forgotten(track, row, other):
     """Promise 8: a store that went back in time can decide again what it forgot. A new one can repeat a skip."""
     first, second = sorted(map(_get_time, (row, other)))
     rollbacks = track.evidence.find_episodes({"rollback"}, first, second)
-    is_lost = not track.evidence.has_state and bool(track.evidence.find_episodes({"new-store"}, first, second))
+    is_lost = not track.evidence.has_shared_state and bool(track.evidence.find_episodes({"new-store"}, first, second))
     is_same = is_lost and row.reason == getattr(other, "reason", None)
     return track.claimed and (is_same or any(each.end - each.amount <= first for each in rollbacks))
 
@@ -173,8 +194,20 @@ def uptime_was_never_stored(track, row):
     return is_local and any(_ended_without_state(track.evidence, life, row.at) for life in lives)
 
 
+def skipped_by_another_node(track, row, other):
+    """Without claims, each node decides for itself. One that cannot run the job writes a row for its own skip."""
+    skips = (each for each in (row, other) if getattr(each, "reason", None) in ("no-quorum", "paused"))
+    is_follower = any(not each.life.led(each.made - 1, each.made + 1) for each in skips)
+    return track.is_best_effort and row.life is not other.life and is_follower
+
+
+def handover_found_later(track, row):
+    """Without claims, a handover leaves no row. A later leader may find the hole, and cannot know its cause."""
+    return row.reason in ("downtime", "fate-unknown") and due_during_handover(track, row.at)
+
+
 for_wrong_row = _any_of(written_by_fast_clock)
-for_wrong_reason = _any_of(uptime_was_never_stored)
+for_wrong_reason = _any_of(uptime_was_never_stored, handover_found_later)
 for_second_fate = _any_of(
     one_was_written_by_fast_clock,
     started_after_step_back,
@@ -182,6 +215,7 @@ for_second_fate = _any_of(
     decided_without_the_log,
     first_fate_was_forgotten,
     skipped_after_unstored_start,
+    skipped_by_another_node,
 )
 
 # -- no fate, no catch-up, or a start that is too late
@@ -199,11 +233,11 @@ def node_down_without_state(track, at):
 
 
 def lost_log_without_state(track, at):
-    """Without a state store, a new log and new daemons cannot know that the job existed before them."""
+    """Without a shared store, a new log and new daemons cannot know that the job existed before them."""
     begins = track.evidence.find_new_logs(at - 2 * TTL, track.evidence.end)
     leaders = ([life for life in track.lives if life.led(begin + TTL, begin + 2 * TTL)] for begin in begins)
     is_lost = any(all(life.start >= at for life in lives) for lives in leaders)
-    return not track.evidence.has_state and track.claimed and is_lost
+    return not track.evidence.has_shared_state and track.claimed and is_lost
 
 
 def passed_by_fast_clock(track, at):
@@ -291,7 +325,8 @@ def no_store_heard_of_the_job(track, at):
     had = [life for life in track.lives if life.end > last and has_job(life, min(life.end, at))]
     firsts = ((life, next(when for when, jobs in life.configs if is_due(jobs, name, at))) for life in had)
     is_unstored = all(_ended_without_state(evidence, *each) for each in firsts)
-    return bool(had) and (track.claimed or last < at) and (is_unstored if evidence.has_state else track.claimed)
+    has_state = evidence.has_shared_state if track.claimed else evidence.has_state
+    return bool(had) and (track.claimed or last < at) and (is_unstored if has_state else track.claimed)
 
 
 def killed_between_skip_and_row(track, at):
@@ -299,7 +334,7 @@ def killed_between_skip_and_row(track, at):
     last = (each for each in track.evidence.appends if each.life.killed and each.life.end - each.at < 0.01)
     is_skipped = track.may_be_paused(at) or track.job.forbid or track.job.gated
     was_logged = any(not each.refused and at <= each.at <= at + WINDOW for each in last)
-    return track.claimed and not track.evidence.has_state and is_skipped and was_logged
+    return track.claimed and not track.evidence.has_shared_state and is_skipped and was_logged
 
 
 def withdrawn_before_any_claim(track, at):
@@ -371,6 +406,12 @@ def absence_was_never_stored(track, at):
     )
 
 
+def due_during_handover(track, at):
+    """Without claims, an occurrence is skipped while nodes are up and none leads. ``onMissed`` does not cover that."""
+    is_up = any(life.start < at < min(life.end, life.stopping) for life in track.lives)
+    return track.is_best_effort and is_up and not _had_steady_leader(track, at)
+
+
 def claimed_in_time(evidence, run):
     """A claim that was made within the window stays good while its daemon is frozen or waits for the answer."""
     held_up = evidence.find_episodes({"freeze", *LOG_FAULTS}, run.at, run.start, run.life.node)
@@ -395,6 +436,7 @@ _NEVER_KNOWN = (
     decided_early_without_the_job,
     edit_dated_by_wrong_clock,
     no_store_heard_of_the_job,
+    due_during_handover,
 )
 for_no_fate = _any_of(
     *_NEVER_KNOWN, killed_between_skip_and_row, withdrawn_before_any_claim, withdrawn_before_state_returned
@@ -424,7 +466,7 @@ def rollback_forgot_the_result(evidence, run):
     """Promise 8: the claim log was the only store, and it went back to between the claim and the end of the run."""
     rollbacks = evidence.find_episodes({"rollback"}, run.start, evidence.end)
     forgot = any(run.start - WRITE_TIME <= each.end - each.amount <= run.end + WRITE_TIME for each in rollbacks)
-    return run.claimed and not evidence.has_state and forgot
+    return run.claimed and not evidence.has_shared_state and forgot
 
 
 def _ended_without_receiver(evidence, life, since, delay):
@@ -485,6 +527,17 @@ def repeat_after_fault(evidence, first, second):
     return bool(troubled) or is_late or first.life.end <= first.at + 2
 
 
+def retry_ended_only_locally(evidence, first, second):
+    """Promise 4 is "at least once". A restarted leader ended a retry of its local store, and soon stopped leading.
+
+    It had not yet inherited the copy in the claim log, so the next leader ends that one.
+    """
+    is_local = evidence.has_state and not evidence.has_shared_state and first.life.node != second.life.node
+    is_restored = first.record.node == first.life.hostname and first.record.finished_at < first.life.start
+    has_left = not first.life.led(first.at, first.at + TTL + 2)
+    return is_local and first.event == "onPermanentFailure" and is_restored and has_left
+
+
 for_lost_run = _any_of(died_with_the_only_copy)
 for_lost_interruption = _any_of(died_with_the_only_copy, interrupted_job_was_removed)
 for_lost_report = _any_of(report_had_nowhere_to_go, reporter_was_removed, outlived_its_daemon)
@@ -493,7 +546,7 @@ for_false_failure = _any_of(
     outlived_its_daemon, result_was_never_stored, silent_when_judged, rollback_forgot_the_result
 )
 for_lost_alert = _any_of(alert_died_with_its_node)
-for_repeated_report = _any_of(result_follows_interruption, repeat_after_fault)
+for_repeated_report = _any_of(result_follows_interruption, repeat_after_fault, retry_ended_only_locally)
 
 # -- a retry sequence that ends in silence, or too early
 
@@ -520,7 +573,7 @@ def job_was_edited(track, run, report):
 def handover_without_state(track, run, report):
     """Promise 5: without a shared state store, a handover or a stop abandons the retry."""
     evidence, life, until = track.evidence, run.life, report.at
-    if evidence.has_state or not track.claimed:
+    if evidence.has_shared_state or not track.claimed:
         return not evidence.has_state and min(life.end, life.stopping) <= until
     return not life.led(run.start, until) or bool(evidence.find_episodes(NO_LOG, run.start, until, life.node))
 
@@ -549,6 +602,31 @@ def killed_while_retry_awaited_claim(track, run, report):
     return track.claimed and evidence.has_state and has_row and is_held_up
 
 
+def overtaken_before_takeover(track, run, report):
+    """Without claims, a new owner finds a retry within a minute. The next occurrence started before that."""
+    due = run.end + run.job.delay
+    newer = next((each for each in track.runs if each.at != run.at and run.start < each.start <= report.at), None)
+    has_moved = track.is_best_effort and newer is not None and not run.life.led(run.start, due + 1)
+    return has_moved and not track.find_able(due, newer.start, seconds=SCAN_TIME)
+
+
+def given_up_under_new_name(track, run, report):
+    """A single daemon may report the retry of a former host name instead of making it, once that is overdue."""
+    is_renamed = not track.elected and report.life.hostname != run.life.hostname
+    refusals = track.evidence.find_episodes({"receiver"}, run.end, report.at)
+    is_late = track.find_able(run.end + run.job.delay, report.at, seconds=int(TAKEOVER_GRACE) + REOPEN_TIME)
+    return is_renamed and (bool(refusals) or not is_late)
+
+
+def node_left_the_cluster(track, run):
+    """Only its own node retries an ``EveryNode`` job. No daemon of that name could, and the name never returned."""
+    is_replaced = track.node is not None and any(
+        life.node == track.node and life.start > track.lives[-1].start for life in track.evidence.lives
+    )
+    is_waiting = run.attempt < run.job.retries and not track.find_able(run.end + run.job.delay, track.evidence.end)
+    return is_replaced and is_waiting
+
+
 def retry_died_with_its_node(track, run):
     """A daemon was killed while a retry waited, and before any store had heard of the run."""
     return (
@@ -567,7 +645,7 @@ def job_was_removed(track, run):
 
 
 def for_open_sequence(track, run):
-    own = _any_of(next_occurrence_took_over, retry_died_with_its_node, job_was_removed)
+    own = _any_of(next_occurrence_took_over, retry_died_with_its_node, job_was_removed, node_left_the_cluster)
     return for_lost_report(track.evidence, run) or own(track, run)
 
 
@@ -578,6 +656,8 @@ for_short_sequence = _any_of(
     stopped_without_state,
     attempt_was_interrupted,
     killed_while_retry_awaited_claim,
+    overtaken_before_takeover,
+    given_up_under_new_name,
 )
 
 # -- a start during a confirmed pause

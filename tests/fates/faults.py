@@ -46,8 +46,7 @@ class Saboteur:
     def _choose(self, fault):
         if fault.target == "all" or fault.kind in ("receiver", "no-room"):
             return self.machines
-        record = self.world.lease.record
-        leader = record.holder.name if record else self.machines[0]
+        leader = self.world.get_leader() or self.machines[0]
         return leader if fault.target == "leader" else self.machines[self.machines.index(leader) - 1]
 
     @contextmanager
@@ -263,8 +262,7 @@ class Saboteur:
 
     def _order(self):
         """Return the machines with the leader last, as a careful operator takes them."""
-        record = self.world.lease.record
-        return sorted(self.machines, key=lambda name: record is not None and name == record.holder.name)
+        return sorted(self.machines, key=lambda name: name == self.world.get_leader())
 
     async def _deploy(self, fault, roll_out):
         """Roll out an edit. One that takes a job away, and some of the others, are undone after a while."""

@@ -5,8 +5,25 @@ from random import Random
 
 from tests.daemons import REPORT
 
-SETUPS = ("both", "log", "single")
-"""A claim log with a shared state store, a claim log alone, and one daemon with a local state store."""
+
+@dataclass(frozen=True)
+class Setup:
+    """``election`` and ``state`` are those of ``Fleet``. ``renames``: most restarts bring a new host name."""
+
+    election: str | None
+    state: str | None
+    renames: bool = False
+
+
+SETUPS = {
+    "both": Setup("claims", "shared"),
+    "log": Setup("claims", None),
+    "single": Setup(None, "local"),
+    "both-renamed": Setup("claims", "shared", renames=True),
+    "single-renamed": Setup(None, "local", renames=True),
+    "no-claims": Setup("lease", "shared"),
+    "local-stores": Setup("claims", "local"),
+}
 WINDOW = 20
 TTL = 5
 RECOVERY = 25
@@ -20,15 +37,19 @@ EDITS = ("add", "remove", "rename", "reschedule", "disable", "command")
 _DEPLOYMENTS = ("reload", "rolling", "redeploy")
 _ANYWHERE = ("kill", "stop", "freeze", "all-down", "receiver", "clock", "boot-clock", "pause", *_DEPLOYMENTS)
 _STATE = ("state-outage", "state-lossy", "state-slow")
-_LOG = ("log-outage", "log-lossy", "log-slow", "rollback", "new-store", "full", "no-room", "log-mute", "large")
+_ELECTION = ("log-outage", "log-lossy", "log-slow")
+_LOG = (*_ELECTION, "rollback", "new-store", "full", "no-room", "log-mute", "large")
 _COMMANDS = ("drain", "cancel")
 """What only ``_draw_commands`` draws."""
 KINDS = {
     "both": (*_ANYWHERE, *_STATE, *_LOG, "cut-off", *_COMMANDS),
     "log": (*_ANYWHERE, *_LOG, *_COMMANDS),
     "single": (*_ANYWHERE, *_STATE),
+    "no-claims": (*_ANYWHERE, *_STATE, *_ELECTION, "cut-off", "cancel"),
+    "local-stores": (*_ANYWHERE, *_STATE, *_LOG, *_COMMANDS),
 }
-ON_REQUEST = {"both": ("store-clock",), "log": ("store-clock",), "single": ()}
+KINDS |= {"both-renamed": KINDS["both"], "single-renamed": KINDS["single"]}
+ON_REQUEST = {name: ("store-clock",) if setup.election == "claims" else () for name, setup in SETUPS.items()}
 """Faults that are drawn only if they are named. ``store-clock``: the store and all nodes share one wrong clock."""
 
 PAIRS = (
@@ -124,8 +145,9 @@ class Plan:
 def draw_plan(setup, seed, kinds=None):
     """Return the plan of a seed. ``kinds`` limits the kinds of faults."""
     random = Random(f"{setup}/{seed}")
-    machines = "a" if setup == "single" else random.choice(("ab", "ab", "abc"))
-    jobs = _draw_jobs(random, setup)
+    is_alone = SETUPS[setup].election is None
+    machines = "a" if is_alone else random.choice(("ab", "ab", "abc"))
+    jobs = _draw_jobs(random, is_alone)
     allowed = [kind for kind in KINDS[setup] if kinds is None or kind in kinds]
     allowed += [kind for kind in ON_REQUEST[setup] if kind in (kinds or ())]
     others = [kind for kind in allowed if kind not in _COMMANDS]
@@ -135,8 +157,12 @@ def draw_plan(setup, seed, kinds=None):
         job, *opening = plots[seed // 3 % len(plots)]
         since = max(fault.at + fault.length for fault in opening) - random.choice((0, 0, 10))
         jobs, faults = (*jobs, job), (*opening, *(fault for fault in faults if fault.at > since))
+    restarts = [kind for kind in allowed if kind in ("kill", "stop")]
+    if SETUPS[setup].renames and restarts and seed % 3 != 2:
+        job, restart = _draw_restart_during_retry(random, restarts)
+        jobs, faults = (*jobs, job), (restart, *faults)
     commands = [kind for kind in allowed if kind in ("pause", *_COMMANDS)]
-    if setup != "single" and commands and seed % 2:
+    if not is_alone and commands and seed % 2:
         faults = (*_draw_commands(random, commands, jobs, faults), *faults)
     if seed % 10 == 7:
         # Enough jobs at one time that a daemon postpones their ends and stores their rows in batches.
@@ -153,6 +179,13 @@ def _draw_commands(random, kinds, jobs, faults):
         if fault.kind == "cancel":
             job = max(jobs, key=lambda each: each.lasts / each.period).name
         yield replace(fault, target=random.choice(("leader", "follower")), job=job)
+
+
+def _draw_restart_during_retry(random, kinds):
+    """Return a job, and a restart while its retry waits. The job is rare, so no newer occurrence ends the sequence."""
+    at = random.randrange(12, 40)
+    job = JobSpec("plot", 300, at, fails=random.choice(("always", "first")), lasts=0.5, retries=1, delay=8.0)
+    return job, Fault(random.choice(kinds), round(at + random.uniform(1, 7), 2), random.choice((1, 3, 14)))
 
 
 def _draw_plots(random):
@@ -178,17 +211,17 @@ def _draw_plots(random):
     )
 
 
-def _draw_jobs(random, setup):
+def _draw_jobs(random, is_alone):
     def draw(name, periods, **fields):
         period = random.choice(periods)
-        policy = "Leader" if setup == "single" else random.choice(("Leader",) * 5 + ("PreferLeader", "EveryNode"))
+        policy = "Leader" if is_alone else random.choice(("Leader",) * 5 + ("PreferLeader", "EveryNode"))
         return JobSpec(name, period, random.randrange(period), **{"policy": policy, **fields})
 
     def toss():
         return random.random() < 0.5
 
     others = [
-        draw("prefer", (3, 4), policy="Leader" if setup == "single" else "PreferLeader"),
+        draw("prefer", (3, 4), policy="Leader" if is_alone else "PreferLeader"),
         draw("local", (6, 10), policy="EveryNode", fails=random.choice(("never", "waves"))),
         draw("rare", (30, 60), alert=True, alert_on_missed=toss()),
         draw("once", (10, 60, 60, 120), on_missed="run-once", alert=toss(), alert_on_missed=toss()),

@@ -23,8 +23,8 @@ from cronstable.plugin.manager import Provided
 from cronstable.testing.clock import VirtualClock
 from cronstable.testing.memory import MemoryLeaseStore, Point
 from tests.daemons import DUE, Fleet, Node, get_plugins
-from tests.fates.evidence import Append, Episode, Evidence, Life, Message, Row, Run
-from tests.fates.plan import TTL, WINDOW
+from tests.fates.evidence import Append, Episode, Evidence, Life, Message, Row, Run, get_machine
+from tests.fates.plan import SETUPS, TTL, WINDOW
 
 BEGINNING = DUE + 0.3
 LOG_OPERATIONS = frozenset({"append", "read", "span", "trim"})
@@ -162,10 +162,10 @@ class _BatchAccess(_StateAccess):
 
 
 class Daemon(Node):
-    """A node whose stores and receiver answer as the current faults dictate."""
+    """A node whose stores and receiver answer as the current faults dictate. ``name`` is that of its machine."""
 
     def __init__(self, fleet, name, clock):
-        self.life, clock.node = Life(name, fleet.now), self
+        self.life, clock.node = Life(name, fleet.now, hostname=fleet.choose_hostname(name)), self
         self._random = Random(f"{fleet.plan.seed}/{len(fleet.nodes)}")
         super().__init__(fleet, name, clock)
         self.log_records = _Lines(self)
@@ -176,12 +176,15 @@ class Daemon(Node):
         self.life.configs.append((world.now, self.specs))
         mappings = (job.to_mapping() for job in world.specs)
         world.jobs = [*mappings, *world.ballast]
-        result = super().load()
+        result = world.load(self.life.hostname)
         assert result.config is not None, result.findings
         return result
 
+    def make_dependencies(self):
+        return structs.replace(super().make_dependencies(), hostname=self.life.hostname)
+
     def make_election(self, config, context, host):
-        capabilities = frozenset({Capability.OCCURRENCE_CLAIMS})
+        capabilities = frozenset({Capability.OCCURRENCE_CLAIMS} if self.fleet.election == "claims" else ())
         return LeaseBackend(_LogStore(self), context, host, timing=self.fleet.timing, capabilities=capabilities)
 
     def make_store(self, config, host):
@@ -267,7 +270,7 @@ class World(Fleet):
     node_class = Daemon
 
     def __init__(self, plan):
-        election, state = {"both": ("claims", "shared"), "log": ("claims", None), "single": (None, "local")}[plan.setup]
+        election, state = SETUPS[plan.setup].election, SETUPS[plan.setup].state
         super().__init__(election=election, state=state, at=BEGINNING, cluster={"catchUp": {"window": WINDOW}})
         if election is None:
             self.sections.clear()
@@ -303,6 +306,18 @@ class World(Fleet):
 
     def get_clock_error(self, node):
         return sum(each.amount for each in self.active if each.kind == "clock" and node in each.nodes)
+
+    def get_leader(self):
+        """Return the machine that the lease names, or None."""
+        return get_machine(self.lease.record.holder.name) if self.lease.record else None
+
+    def choose_hostname(self, machine):
+        """Return the host name of a machine's next daemon. A container whose jobs still run has not been replaced."""
+        if not SETUPS[self.plan.setup].renames or machine not in self.current:
+            return machine
+        has_jobs = any(process.machine.name == machine for process in self.processes.values())
+        restarts = sum(node.name == machine for node in self.nodes)
+        return self.current[machine].life.hostname if has_jobs or restarts % 3 == 0 else f"{machine}{restarts}"
 
     async def boot(self, name):
         clock = VirtualClock.of_loop(wall=self.now + self.get_clock_error(name))
@@ -376,13 +391,16 @@ class World(Fleet):
             return record.key.job, identify_row(record), record.outcome, record.skip_reason
 
         made, rows = {identify(row.record): row for row in reversed(self.rows)}, {}
-        exact = {(*identify(row.record), row.life.node, row.record.skipped_count): row for row in reversed(self.rows)}
-        for stream in self.get_contents().streams:
+        exact = {
+            (*identify(row.record), row.life.hostname, row.record.skipped_count): row for row in reversed(self.rows)
+        }
+        machines = self.plan.machines if self.state == "local" else self.plan.machines[0]
+        for machine, stream in [(each, name) for each in machines for name in self.get_contents(each).streams]:
             if stream.startswith("runs/"):
-                for data in self.read_stream(stream):
+                for data in self.read_stream(stream, machine):
                     record = decode_run(stream.removeprefix("runs/"), data)
                     key = (*identify(record), record.node, record.skipped_count)
                     origin = (exact.get(key) if record.skipped_count else None) or made.get(identify(record))
-                    life = origin.life if origin else self.current[record.node].life
+                    life = origin.life if origin else self.current[get_machine(record.node)].life
                     rows[key] = Row(record, life, origin.made if origin else self.now, not origin)
         return list(rows.values())

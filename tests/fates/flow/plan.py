@@ -5,6 +5,8 @@ from random import Random
 
 from tests.fates import plan as basic
 
+SETUPS = ("both", "log", "single")
+"""The set-ups that the judges of pools and parents support."""
 EDITS = ("limit", "pool", "link", "unlink", "when", "split")
 COMMANDS = ("start", "rerun")
 WHEN = ("success", "failure", "always")

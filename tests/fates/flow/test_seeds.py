@@ -1,11 +1,11 @@
-"""Pools and parents under seeded faults, in all three set-ups."""
+"""Pools and parents under seeded faults."""
 
 import os
 
 import pytest
 
 from tests.fates import plan as basic
-from tests.fates.flow.plan import COMMANDS, EDITS, WHEN, draw_plan, get_parents
+from tests.fates.flow.plan import COMMANDS, EDITS, SETUPS, WHEN, draw_plan, get_parents
 from tests.fates.flow.run import check_seed
 
 SEEDS_IN_CI = {"both": 6, "log": 6, "single": 6}
@@ -20,7 +20,7 @@ def test_limits_order_and_promises_hold(setup, number):
     check_seed(setup, number)
 
 
-@pytest.mark.parametrize("setup", basic.SETUPS)
+@pytest.mark.parametrize("setup", SETUPS)
 def test_every_kind_of_fault_edit_and_condition_is_drawn(setup):
     plans = [draw_plan(setup, seed) for seed in range(400)]
     faults = [fault for plan in plans for fault in plan.faults]
