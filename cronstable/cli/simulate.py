@@ -162,7 +162,7 @@ def _parse_faults(text: str) -> tuple[Kind, ...]:
 
 def _build_setup(config: Config, backend: str | None) -> Setup:
     """Return a simulation setup with the jobs and cluster settings of ``config``."""
-    from cronstable.engine.claims.rules.sweep import CatchUpMode
+    from cronstable.engine.claims.values import CatchUpMode
     from cronstable.testing.sim import Setup
 
     chosen = backend or _choose_backend(config.cluster)

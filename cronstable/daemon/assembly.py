@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from cronstable.config import Config, LoadResult
 from cronstable.daemon.daemon import Daemon, Phases, Step
 from cronstable.daemon.dependencies import Dependencies
@@ -27,7 +29,7 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
     keys = KeyStores(base.current, base.cluster, base.state)
     commands = Commands(
         current=base.current,
-        gate=layers.launching.gate,
+        gate=layers.admitting.gate,
         dispatcher=layers.dispatching.dispatcher,
         rooms=layers.control.rooms,
         rerunning=layers.control.rerunning,
@@ -43,7 +45,7 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
         log=log,
     )
     base.observers.subscribe(*list_observers(layers), commands)
-    history, decisions = layers.storage.history, base.journal.decisions
+    history, decisions = layers.storage.history, layers.storage.journal.decisions
     base.host.bind(
         DaemonAccess(daemon.snapshot, commands.do, decisions, history.runs, base.state.names, base.claims.get_window)
     )
@@ -51,38 +53,32 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
 
 
 def list_observers(layers: Layers) -> list[RunObserver]:
-    """Return the observers in the order in which they hear of each event. Those of plugins follow them."""
-    gaps = layers.scheduling.gaps
+    """Return the engine's observers. Their order does not matter, and a test shuffles it."""
     return [
-        # Those that decide what runs next.
         layers.base.claims,
         layers.launching.guard,
-        layers.repeating.retries,
-        layers.repeating.scan,
-        layers.dispatching.admissions,
-        gaps.checkpoints,
-        gaps.early,
-        gaps.logged,
-        gaps.catch_up,
-        # Those that store. A run leaves its run list only after its row is queued.
-        layers.storage.history,
-        layers.monitoring.debts,
+        layers.retrying.retries,
+        layers.retrying.scan,
+        layers.admitting.admissions,
+        layers.missed.checkpoints,
+        layers.missed.early,
+        layers.missed.logged,
+        layers.missed.catch_up,
+        layers.storage.outbox,
         layers.storage.archive,
         layers.storage.lists,
         layers.launching.lost,
-        # Those that move runs between daemons.
         layers.launching.durable,
         layers.recovery.claimed,
         layers.recovery.listed,
-        layers.repeating.list_watch,
+        layers.dispatching.list_watch,
         layers.recovery.old_streams,
-        # Those that tell.
-        gaps.missed,
+        layers.missed.runs,
         layers.monitoring.events,
-        layers.monitoring.outcomes,
+        layers.reporting.outcomes,
         layers.base.metrics,
-        layers.monitoring.alerts,
-        layers.monitoring.reports,
+        layers.reporting.alerts,
+        layers.reporting.reports,
         layers.monitoring.lateness,
         layers.monitoring.sharing,
     ]
@@ -90,54 +86,51 @@ def list_observers(layers: Layers) -> list[RunObserver]:
 
 def list_phases(layers: Layers) -> Phases:
     """Return the methods that the daemon calls in each phase of its life."""
-    base, storage, launching, recovery = layers.base, layers.storage, layers.launching, layers.recovery
-    scheduling, repeating, monitoring = layers.scheduling, layers.repeating, layers.monitoring
-    gaps = scheduling.gaps
     return Phases(
         service_loops=_list_service_loops(layers),
         on_load=[
-            storage.pauses.load,
-            launching.gate.load,
+            layers.storage.pauses.load,
+            layers.admitting.gate.load,
             layers.control.differences.load,
             layers.control.board.wake,
-            scheduling.scheduler.load,
-            gaps.checkpoints.load,
-            gaps.rosters.wake,
-            gaps.downtime.wake,
-            gaps.logged.wake,
+            layers.scheduling.scheduler.load,
+            layers.missed.checkpoints.load,
+            layers.missed.rosters.wake,
+            layers.missed.downtime.wake,
+            layers.missed.logged.wake,
             layers.dispatching.driver.load,
-            repeating.retries.drop_changed_jobs,
-            layers.dispatching.admissions.load,
-            base.metrics.load,
-            monitoring.reports.load,
-            scheduling.reboot.wake,
+            layers.retrying.retries.drop_changed_jobs,
+            layers.admitting.admissions.load,
+            layers.base.metrics.load,
+            layers.reporting.reports.load,
+            layers.scheduling.reboot.wake,
         ],
         restore_steps=[
-            storage.pauses.wait_restored,
-            storage.history.wait_restored,
-            repeating.list_watch.restore,
-            recovery.old_streams.wait_restored,
-            gaps.early.restore,
+            layers.storage.pauses.wait_restored,
+            layers.storage.history.wait_restored,
+            layers.dispatching.list_watch.restore,
+            layers.recovery.old_streams.wait_restored,
+            layers.missed.early.restore,
         ],
         scheduling_loops=_list_scheduling_loops(layers),
         on_leadership_change=[
-            base.claims.wake,
-            base.state.wake,
-            launching.guard.wake,
-            scheduling.reboot.wake,
-            repeating.retries.follow_leadership,
-            gaps.downtime.wake,
-            gaps.logged.wake,
-            repeating.scan.wake,
-            repeating.list_watch.wake,
+            layers.base.claims.wake,
+            layers.base.state.wake,
+            layers.launching.guard.wake,
+            layers.scheduling.reboot.wake,
+            layers.retrying.retries.follow_leadership,
+            layers.missed.downtime.wake,
+            layers.missed.logged.wake,
+            layers.retrying.scan.wake,
+            layers.dispatching.list_watch.wake,
         ],
         on_stop=[
-            gaps.waits.stop,
-            gaps.checkpoints.stop,
-            repeating.retries.stop,
-            monitoring.debts.stop,
-            recovery.survivors.leave_all,
-            launching.durable.leave_all,
+            layers.missed.waits.stop,
+            layers.missed.checkpoints.stop,
+            layers.retrying.retries.stop,
+            layers.storage.outbox.stop,
+            layers.recovery.survivors.leave_all,
+            layers.launching.durable.leave_all,
         ],
         flush_steps=_list_flush_steps(layers),
     )
@@ -145,71 +138,65 @@ def list_phases(layers: Layers) -> Phases:
 
 def _list_service_loops(layers: Layers) -> list[Step]:
     """Return the loops that run for the whole life of the daemon."""
-    base, storage, recovery = layers.base, layers.storage, layers.recovery
-    monitoring, gaps = layers.monitoring, layers.scheduling.gaps
     return [
-        base.active.ends.run,
-        storage.lists.run,
-        recovery.old_streams.run,
-        storage.history.run,
-        storage.pauses.run,
-        storage.counters.run,
-        storage.manifests.run,
-        gaps.rosters.run,
-        storage.collector.run,
-        monitoring.debts.run,
-        monitoring.reports.run,
-        base.state.run,
-        base.metrics.run,
-        monitoring.sharing.run,
-        monitoring.sharing.serve,
-        monitoring.sharing.follow_term,
+        layers.base.active.ends.run,
+        layers.storage.lists.run,
+        layers.recovery.old_streams.run,
+        layers.storage.history.run,
+        layers.storage.pauses.run,
+        layers.storage.counters.run,
+        layers.storage.manifests.run,
+        layers.missed.rosters.run,
+        layers.storage.collector.run,
+        layers.storage.outbox.run,
+        layers.reporting.reports.run,
+        layers.base.state.run,
+        layers.base.metrics.run,
+        layers.monitoring.sharing.run,
+        layers.monitoring.sharing.serve,
+        layers.monitoring.sharing.follow_term,
     ]
 
 
 def _list_scheduling_loops(layers: Layers) -> list[Step]:
     """Return the loops that may start runs."""
-    scheduling, repeating, monitoring = layers.scheduling, layers.repeating, layers.monitoring
-    gaps = layers.scheduling.gaps
     return [
         layers.dispatching.driver.run,
-        layers.dispatching.admissions.run,
+        layers.admitting.admissions.run,
         layers.waiting.lookups.run,
         layers.control.board.run,
-        scheduling.reboot.run,
-        repeating.retries.run,
-        repeating.scan.run,
-        monitoring.lateness.run,
-        monitoring.alerts.run,
-        gaps.downtime.resume_waits,
-        gaps.downtime.run,
-        gaps.logged.run,
-        gaps.catch_up.run,
-        gaps.early.run,
-        repeating.list_watch.run,
-        scheduling.warm_up.run,
+        layers.scheduling.reboot.run,
+        partial(layers.retrying.retries.run, layers.dispatching.dispatcher),
+        layers.retrying.scan.run,
+        layers.monitoring.lateness.run,
+        layers.reporting.alerts.run,
+        layers.missed.downtime.resume_waits,
+        layers.missed.downtime.run,
+        layers.missed.logged.run,
+        layers.missed.catch_up.run,
+        layers.missed.early.run,
+        layers.dispatching.list_watch.run,
+        layers.scheduling.warm_up.run,
     ]
 
 
 def _list_flush_steps(layers: Layers) -> list[Step]:
     """Return the steps after the last run has ended."""
-    base, storage, scheduling = layers.base, layers.storage, layers.scheduling
-    repeating, monitoring, gaps = layers.repeating, layers.monitoring, layers.scheduling.gaps
     return [
-        repeating.saved.finish,
-        monitoring.plugins.finish,
-        monitoring.outcomes.finish,
+        layers.retrying.saved.finish,
+        layers.monitoring.plugins.finish,
+        layers.reporting.outcomes.finish,
         # Alerts are flushed twice: to queue their messages, and to store that these were delivered.
-        monitoring.alerts.finish,
-        monitoring.reports.finish,
-        monitoring.alerts.finish,
-        monitoring.outcomes.finish,
-        base.background.finish,
-        storage.archive.finish,
-        storage.lists.finish,
-        scheduling.scheduler.finish,
-        gaps.last_leader.finish,
-        storage.counters.finish,
-        monitoring.sharing.finish,
-        base.state.finish,
+        layers.reporting.alerts.finish,
+        layers.reporting.reports.finish,
+        layers.reporting.alerts.finish,
+        layers.reporting.outcomes.finish,
+        layers.base.background.finish,
+        layers.storage.archive.finish,
+        layers.storage.lists.finish,
+        layers.scheduling.scheduler.finish,
+        layers.missed.last_leader.finish,
+        layers.storage.counters.finish,
+        layers.monitoring.sharing.finish,
+        layers.base.state.finish,
     ]

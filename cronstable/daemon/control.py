@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cronstable.daemon.lower_layers import Base, Dispatching, Launching, Storage
+from cronstable.daemon.lower_layers import Admitting, Base, Dispatching, Launching, Storage
 from cronstable.engine.admission.lookups import Lookups
 from cronstable.engine.commands.draining import Draining
 from cronstable.engine.commands.pausing import Pausing
@@ -17,10 +17,16 @@ class Control:
     """Pauses, drains, reruns, the room for manual starts, and the comparison of job sets."""
 
     def __init__(
-        self, base: Base, storage: Storage, launching: Launching, dispatching: Dispatching, lookups: Lookups
+        self,
+        base: Base,
+        storage: Storage,
+        admitting: Admitting,
+        launching: Launching,
+        dispatching: Dispatching,
+        lookups: Lookups,
     ) -> None:
         current, host, cluster, claims, state = base.current, base.host, base.cluster, base.claims, base.state
-        pauses, guard, driver, admissions = storage.pauses, launching.guard, dispatching.driver, dispatching.admissions
+        pauses, guard, driver, admissions = storage.pauses, launching.guard, dispatching.driver, admitting.admissions
         clock, ids, log = host.clock, host.ids, host.log
         self.differences = Differences(current=current, cluster=cluster, threads=host.threads, clock=clock, log=log)
         board = self.board = Board(
@@ -61,7 +67,7 @@ class Control:
         self.rooms = Rooms(current=current, claims=claims, admissions=admissions, board=board, calls=calls)
         self.rerunning = Rerunning(
             current=current,
-            gate=launching.gate,
+            gate=admitting.gate,
             claims=claims,
             admissions=admissions,
             lookups=lookups,

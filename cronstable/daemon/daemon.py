@@ -140,9 +140,7 @@ class Daemon:
     def _load_jobs(self) -> None:
         for load in self._phases.on_load:
             load()
-        self._layers.base.journal.recent.forget(
-            {*self._current.jobs, *(job.name for job in self._active.get_jobs().values())}
-        )
+        self._layers.base.recent.forget({*self._current.jobs, *(job.name for job in self._active.get_jobs().values())})
 
     def _announce(self, phase: Phase) -> None:
         if self._deps.supervisor is not None:
@@ -298,7 +296,7 @@ class Daemon:
         running = f"{self._active.count} running"
         if self._current.stopping:
             return f"stopping, {running}"
-        facts = [format_count(len(self._layers.launching.gate.jobs), "job"), running]
+        facts = [format_count(len(self._layers.admitting.gate.jobs), "job"), running]
         if self._cluster.elects:
             facts.append(self._describe_role())
         if not self._reloader.health.ok:
@@ -324,17 +322,17 @@ class Daemon:
         except Exception as failure:  # noqa: BLE001 - a plugin's view must not take the API down
             view, error = None, f"the view failed: {type(failure).__name__}"
         layers, base = self._layers, self._layers.base
-        recent, scheduling, monitoring = base.journal.recent, layers.scheduling, layers.monitoring
+        recent, scheduling, monitoring = base.recent, layers.scheduling, layers.monitoring
         transitions = (self._cluster.leader_transitions, self._cluster.quorum_transitions)
         # A stopping node has left its waiting attempts and its pools to the next leader.
         has_left = self._current.stopping and self._current.config.cluster is not None
-        waiting, pools = ({}, {}) if has_left else layers.dispatching.admissions.describe()
+        waiting, pools = ({}, {}) if has_left else layers.admitting.admissions.describe()
         return HostSnapshot(
             version=__version__,
             node_name=self._current.node,
             at=self._clock.now().wall,
             started_at=self._started_at,
-            jobs=layers.launching.gate.jobs,
+            jobs=layers.admitting.gate.jobs,
             live=self._active.get_live_runs(),
             next_fires=scheduling.scheduler.next_fires(),
             history=recent.get_history(),
@@ -351,7 +349,7 @@ class Daemon:
             reboot_pending=scheduling.reboot.pending,
             reboot_ran=scheduling.reboot.ran,
             paused=layers.storage.pauses.active,
-            retries=layers.repeating.retries.pending,
+            retries=layers.retrying.retries.pending,
             late=monitoring.lateness.late,
             resources=self._active.get_usage(),
             queued=self._active.queued,
@@ -359,15 +357,15 @@ class Daemon:
             stopping=self._current.stopping,
             state=self._state.status(),
             slots=layers.storage.slots.view(),
-            tally=base.metrics.view(transitions, monitoring.reports.counts),
+            tally=base.metrics.view(transitions, layers.reporting.reports.counts),
             cluster_runs=monitoring.sharing,
             blocked=base.claims.blocked,
             clock_ahead=base.claims.clock_ahead,
             drained=self._cluster.is_drained,
             different_jobs=layers.control.differences.lasting,
             certificates=self.host.expiries,
-            undelivered=monitoring.reports.undelivered,
-            scopes=layers.dispatching.admissions.line.rules.scopes,
+            undelivered=layers.reporting.reports.undelivered,
+            scopes=layers.admitting.admissions.line.rules.scopes,
             waiting=waiting,
             pools=pools,
         )

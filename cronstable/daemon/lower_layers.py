@@ -16,7 +16,10 @@ from cronstable.engine.claims.abandoned import AbandonedClaims
 from cronstable.engine.claims.driver import ClaimsDriver
 from cronstable.engine.claims.launch import ClaimLauncher
 from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.outbox_store import OutboxStore
+from cronstable.engine.claims.skips import LoggedSkips
 from cronstable.engine.dispatcher import Dispatcher
+from cronstable.engine.ending import RunEnding
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.gate.pauses import Pauses
 from cronstable.engine.journal.active import ActiveRuns
@@ -24,16 +27,29 @@ from cronstable.engine.journal.deferred_ends import DeferredEnds
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import Observers
 from cronstable.engine.journal.recent_output import RecentOutput
+from cronstable.engine.journal.recent_runs import RecentRuns
 from cronstable.engine.recovery.claimed_runs import ClaimedRuns
 from cronstable.engine.recovery.durable_runs import DurableRuns
 from cronstable.engine.recovery.interruptions import Interruptions
 from cronstable.engine.recovery.listed_runs import ListedRuns
 from cronstable.engine.recovery.old_streams import OldStreams
-from cronstable.engine.recovery.once import OncePerCluster
 from cronstable.engine.recovery.overlap import ListedOverlap
-from cronstable.engine.recovery.skips import LoggedSkips
+from cronstable.engine.recovery.run_list_watch import RunListWatch
 from cronstable.engine.recovery.survivors import Survivors
+from cronstable.engine.reporting.alerts import Alerts
 from cronstable.engine.reporting.metrics import MetricsCollector
+from cronstable.engine.reporting.outbox import Outbox
+from cronstable.engine.reporting.outcomes import Outcomes
+from cronstable.engine.reporting.reports import Reports
+from cronstable.engine.retry.duties import RetryDuties
+from cronstable.engine.retry.earlier_starts import EarlierStarts
+from cronstable.engine.retry.ends import RetryEnds
+from cronstable.engine.retry.lookup import RetryLookup
+from cronstable.engine.retry.persistence import SavedRetries
+from cronstable.engine.retry.record_log import RetryLog
+from cronstable.engine.retry.reservations import Reservations
+from cronstable.engine.retry.retries import Retries
+from cronstable.engine.retry.scan import RetryScan
 from cronstable.engine.runs.command import RunTools
 from cronstable.engine.runs.launcher import Launcher
 from cronstable.engine.runs.lease_guard import LeaseGuard
@@ -41,11 +57,13 @@ from cronstable.engine.runs.lost_runs import LostRuns
 from cronstable.engine.runs.output_sink import OutputSink
 from cronstable.engine.runs.remote_run import RemoteRuns
 from cronstable.engine.runs.runner_factories import RunnerFactories
+from cronstable.engine.schedule.boot_markers import BootMarkers
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.garbage_collection import GarbageCollector
 from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.locks import StoreLeases
 from cronstable.engine.state.node_records import Counters, Manifests
+from cronstable.engine.state.once import OncePerCluster
 from cronstable.engine.state.output_archive import Archive
 from cronstable.engine.state.run_lists import RunLists
 from cronstable.engine.state.slots import Slots
@@ -73,8 +91,8 @@ class Base:
         )
         self.observers = Observers(log)
         self.active = ActiveRuns(self.observers, DeferredEnds(clock))
-        self.journal = Journal(current=current, observers=self.observers, clock=clock, log=log)
-        self.metrics = MetricsCollector(current=current, recent=self.journal.recent, clock=clock)
+        self.recent = RecentRuns(clock, current)
+        self.metrics = MetricsCollector(current=current, recent=self.recent, clock=clock)
         self.claims = LocalClaims(current=current, cluster=self.cluster, woken=EventWakeup(), clock=clock)
 
 
@@ -83,7 +101,9 @@ class Storage:
 
     def __init__(self, deps: Dependencies, base: Base) -> None:
         current, state, clock, log = base.current, base.state, base.clock, base.log
-        self.history = RunHistory(current=current, state=state, journal=base.journal, clock=clock, log=log)
+        self.history = RunHistory(
+            current=current, state=state, recent=base.recent, observers=base.observers, clock=clock, log=log
+        )
         self.pauses = Pauses(current=current, state=state, clock=clock)
         self.archive = Archive(
             tasks=base.tasks, current=current, state=state, host=base.host, output=base.output, environ=deps.environ
@@ -98,6 +118,28 @@ class Storage:
             is_claimed=base.claims.is_claimed,
             ends=base.active.ends,
             clock=clock,
+        )
+        self.outbox_store = OutboxStore(base.claims, self.lists)
+        self.outbox = Outbox(
+            tasks=base.tasks,
+            current=current,
+            claims=base.claims,
+            state=state,
+            history=self.history,
+            store=self.outbox_store,
+            clock=clock,
+            log=log,
+        )
+        self.journal = Journal(
+            current=current,
+            recent=base.recent,
+            store_row=self.outbox.add_row,
+            observers=base.observers,
+            clock=clock,
+            log=log,
+        )
+        self.markers = BootMarkers(
+            current=current, state=state, active=base.active, fs=deps.seams.fs, threads=deps.seams.threads, clock=clock
         )
         self.once = OncePerCluster(state, me.token)
         self.slots = Slots(
@@ -116,20 +158,121 @@ class Storage:
         self.collector = GarbageCollector(state=state, clock=clock, rng=deps.seams.rng, log=log)
 
 
-class Launching:
-    """The gate, the runners and the launcher."""
+class Admitting:
+    """What decides whether an attempt may start: the gate and the admission rules."""
 
-    def __init__(self, deps: Dependencies, base: Base, storage: Storage) -> None:
+    def __init__(self, base: Base, storage: Storage) -> None:
         current, cluster, clock, log = base.current, base.cluster, base.clock, base.log
-        self.tasks = anyio.create_task_group()
-        """The task group of the runs. The daemon enters it."""
         self.gate = Gate(
             current=current, cluster=cluster, pauses=storage.pauses, history=storage.history, clock=clock, log=log
         )
-        self.guard = LeaseGuard(gate=self.gate, cluster=cluster, active=base.active, clock=clock, log=log)
+        daemon = DaemonSurroundings(
+            current=base.current, gate=self.gate, pauses=storage.pauses, active=base.active, journal=storage.journal
+        )
+        self.admissions = Admissions(
+            daemon=daemon, claims=base.claims, woken=EventWakeup(), lookup_wakeup=EventWakeup(), log=base.log
+        )
+
+
+class Reporting:
+    """What turns the results of runs into reports and alerts."""
+
+    def __init__(self, deps: Dependencies, base: Base, storage: Storage, gate: Gate) -> None:
+        tasks, current, host, state = base.tasks, base.current, base.host, base.state
+        self.reports = Reports(
+            tasks=tasks,
+            current=current,
+            notifiers=deps.plugins.notifiers,
+            make=deps.make_notifier,
+            host=host,
+            bus=base.bus,
+            observers=base.observers,
+        )
+        self.alerts = Alerts(
+            tasks=tasks,
+            current=current,
+            recent=base.recent,
+            host=host,
+            state=state,
+            gate=gate,
+            reports=self.reports,
+        )
+        self.outcomes = Outcomes(
+            tasks=tasks,
+            current=current,
+            claims=base.claims,
+            state=state,
+            history=storage.history,
+            once=storage.once,
+            outbox=storage.outbox,
+            reports=self.reports,
+            alerts=self.alerts,
+            observers=base.observers,
+            clock=base.clock,
+            log=base.log,
+        )
+
+
+class Retrying:
+    """What plans, stores and resumes retries."""
+
+    def __init__(self, base: Base, storage: Storage, admitting: Admitting, outcomes: Outcomes) -> None:
+        current, cluster, clock, log = base.current, base.cluster, base.clock, base.log
+        retry_log = RetryLog(current=current, state=base.state, cluster=cluster, clock=clock, ids=base.ids, log=log)
+        duties, gate = RetryDuties(storage.outbox_store), admitting.gate
+        ends = RetryEnds(journal=storage.journal, outcomes=outcomes, clock=clock, log=log)
+        earlier = EarlierStarts(claims=base.claims, outbox=storage.outbox_store, history=storage.history, clock=clock)
+        saved = self.saved = SavedRetries(
+            retry_log=retry_log,
+            claims=base.claims,
+            duties=duties,
+            earlier=earlier,
+            background=base.background,
+            clock=clock,
+        )
+        self.retries = Retries(
+            current=current,
+            gate=gate,
+            claims=base.claims,
+            saved=saved,
+            reservations=Reservations(admitting.admissions, clock),
+            active=base.active,
+            journal=storage.journal,
+            ends=ends,
+            observers=base.observers,
+            clock=clock,
+            log=log,
+        )
+        self.lookup = RetryLookup(retries=self.retries, duties=duties, retry_log=retry_log)
+        self.scan = RetryScan(
+            retry_log=retry_log,
+            saved=saved,
+            claims=base.claims,
+            duties=duties,
+            earlier=earlier,
+            retries=self.retries,
+            ends=ends,
+            gate=gate,
+            cluster=cluster,
+            history=storage.history,
+            active=base.active,
+            read_boot_id=storage.markers.boot_id,
+            rng=base.host.rng,
+            log=log,
+        )
+
+
+class Launching:
+    """The runners and the launcher."""
+
+    def __init__(self, deps: Dependencies, base: Base, storage: Storage, gate: Gate, ending: RunEnding) -> None:
+        current, cluster, clock, log = base.current, base.cluster, base.clock, base.log
+        self.tasks = anyio.create_task_group()
+        """The task group of the runs. The daemon enters it."""
+        self.guard = LeaseGuard(gate=gate, cluster=cluster, active=base.active, clock=clock, log=log)
         self.sink = OutputSink(deps.stdout, base.output, clock, deps.render_output)
         self.factories = RunnerFactories(tasks=base.tasks, backends=deps.plugins.runners, host=base.host)
-        self.lost = LostRuns(tasks=base.tasks, journal=base.journal, clock=clock)
+        self.lost = LostRuns(tasks=base.tasks, journal=storage.journal, clock=clock)
         remote = RemoteRuns(
             factories=self.factories, active=base.active, lost=self.lost, host=base.host, sink=self.sink
         )
@@ -139,7 +282,7 @@ class Launching:
             lists=storage.lists,
             history=storage.history,
             guard=self.guard,
-            journal=base.journal,
+            journal=storage.journal,
             clock=clock,
             log=log,
         )
@@ -148,11 +291,12 @@ class Launching:
         self.launcher = Launcher(
             tasks=self.tasks,
             current=current,
-            gate=self.gate,
+            gate=gate,
             active=base.active,
             slots=storage.slots,
             execute=runners.execute,
-            journal=base.journal,
+            ending=ending,
+            journal=storage.journal,
             observers=base.observers,
             output=base.output,
             clock=clock,
@@ -164,7 +308,9 @@ class Launching:
 class Recovery:
     """What becomes of the runs of other daemons: they are adopted, or recorded as interrupted."""
 
-    def __init__(self, deps: Dependencies, base: Base, storage: Storage, launching: Launching) -> None:
+    def __init__(
+        self, deps: Dependencies, base: Base, storage: Storage, gate: Gate, ending: RunEnding, launching: Launching
+    ) -> None:
         current, state, clock, lists = base.current, base.state, base.clock, storage.lists
         self.survivors = Survivors(
             current=current,
@@ -183,19 +329,12 @@ class Recovery:
             lists=lists,
             history=storage.history,
             survivors=self.survivors,
+            outbox=storage.outbox_store,
+            ending=ending,
             once=storage.once,
             claims=base.claims,
-            journal=base.journal,
+            journal=storage.journal,
             observers=base.observers,
-            clock=clock,
-            log=base.log,
-        )
-        self.skips = LoggedSkips(
-            tasks=base.tasks,
-            current=current,
-            state=state,
-            history=storage.history,
-            journal=base.journal,
             clock=clock,
             log=base.log,
         )
@@ -208,7 +347,7 @@ class Recovery:
             launcher=launching.launcher,
             claims=base.claims,
             cluster=base.cluster,
-            gate=launching.gate,
+            gate=gate,
             runners=launching.factories,
             clock=clock,
         )
@@ -220,7 +359,7 @@ class Recovery:
             once=storage.once,
             claims=base.claims,
             cluster=base.cluster,
-            gate=launching.gate,
+            gate=gate,
             runners=launching.factories,
             clock=clock,
         )
@@ -229,19 +368,25 @@ class Recovery:
 class Dispatching:
     """The entrance for attempts, and the claims driver between it and the launcher."""
 
-    def __init__(self, base: Base, storage: Storage, launching: Launching, recovery: Recovery) -> None:
-        claims, gate, launcher, clock = base.claims, launching.gate, launching.launcher, base.clock
-        daemon = DaemonSurroundings(
-            current=base.current, gate=gate, pauses=storage.pauses, active=base.active, journal=base.journal
-        )
-        admissions = self.admissions = Admissions(
-            daemon=daemon, claims=claims, woken=EventWakeup(), lookup_wakeup=EventWakeup(), log=base.log
+    def __init__(
+        self, base: Base, storage: Storage, admitting: Admitting, launching: Launching, recovery: Recovery
+    ) -> None:
+        claims, gate, launcher, clock = base.claims, admitting.gate, launching.launcher, base.clock
+        admissions = admitting.admissions
+        skips = LoggedSkips(
+            tasks=base.tasks,
+            current=base.current,
+            state=base.state,
+            history=storage.history,
+            journal=storage.journal,
+            clock=clock,
+            log=base.log,
         )
         abandoned = AbandonedClaims(
             resolver=recovery.interruptions,
-            check_skips=recovery.skips.check,
+            skips=skips,
             claims=claims,
-            journal=base.journal,
+            journal=storage.journal,
             clock=clock,
             log=base.log,
         )
@@ -264,7 +409,7 @@ class Dispatching:
             pauses=storage.pauses,
             runners=launching.factories,
             runs=base.active,
-            journal=base.journal,
+            journal=storage.journal,
             observers=base.observers,
             on_append=base.metrics.record_append,
             clock=clock,
@@ -279,7 +424,7 @@ class Dispatching:
             lists=storage.lists,
             listed=recovery.listed,
             runners=launching.factories,
-            journal=base.journal,
+            journal=storage.journal,
             clock=clock,
         )
         self.dispatcher = Dispatcher(
@@ -289,5 +434,20 @@ class Dispatching:
             overlap=overlap,
             launcher=launcher,
             active=base.active,
-            journal=base.journal,
+            journal=storage.journal,
+        )
+        self.list_watch = RunListWatch(
+            tasks=base.tasks,
+            current=base.current,
+            state=base.state,
+            cluster=base.cluster,
+            lists=storage.lists,
+            listed=recovery.listed,
+            interruptions=recovery.interruptions,
+            once=storage.once,
+            gate=gate,
+            dispatcher=self.dispatcher,
+            active=base.active,
+            clock=clock,
+            log=base.log,
         )

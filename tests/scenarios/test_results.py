@@ -6,7 +6,7 @@ import anyio
 import pytest
 
 from cronstable.api import NotDelivered, StartRun, StoreUnavailable
-from cronstable.engine.reporting import debts
+from cronstable.engine.reporting import outbox as debts
 from cronstable.testing.clock import until
 from tests.daemons import DUE, REPORT, Fleet, Node, virtual
 

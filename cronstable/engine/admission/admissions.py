@@ -43,7 +43,7 @@ class Admissions(RunObserver):
         self._woken = woken
         self.lookup_wakeup = lookup_wakeup
         self._log = log
-        self.statuses = Statuses(claims.runs.outcomes)
+        self.statuses = Statuses(claims.results)
         self.line = Line(self.statuses.find, self._report_error)
         self.logged = LoggedWaits(line=self.line, statuses=self.statuses, claims=claims, daemon=daemon)
         self._unlogged: dict[Waiter, Attempt] = {}  # the waiting attempts that only this process knows
@@ -54,9 +54,8 @@ class Admissions(RunObserver):
         rules, jobs = self._daemon.rules, self._daemon.jobs
         claimed = {name for name in rules.parents if name in jobs and not _is_per_node(jobs[name])}
         self.statuses.results.load(rules.parents, claimed)
-        self._claims.runs.ruled = frozenset(rules.by_job)
         is_shared = (name for name in rules.by_job if name in jobs and not _is_per_node(jobs[name]))
-        self._claims.runs.announced = frozenset(name for name in is_shared if rules.list_pools(name))
+        self._claims.set_admission_rules(rules.by_job, filter(rules.list_pools, is_shared))
         self.line.load(rules, jobs, {key.run_id: _describe_run(key) for key in self._daemon.list_runs()})
         self.logged.load()
         self._woken.set()
@@ -162,7 +161,7 @@ class Admissions(RunObserver):
 
     def has_unlogged_skips(self, job: str) -> bool:
         """Return True while the claim log lacks the skip of a waiting occurrence of the job."""
-        return (session := self._claims.open_session) is not None and session.waits.has_skips(job)
+        return (log := self._claims.open_log) is not None and log.waits.has_skips(job)
 
     def reserve(self, attempt: Attempt, on_answer: Callable[[Decision], None]) -> bool:
         """Return True if a retry may go to the dispatcher now. Otherwise ``on_answer`` is called once, maybe at once.

@@ -13,14 +13,11 @@ from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.admission.rules.queue import Occurrence
 from cronstable.engine.admission.rules.statuses import STATUSES, is_repair, read_result
 from cronstable.engine.claims.local import LocalClaims
-from cronstable.engine.claims.rules.results import Result
-from cronstable.engine.claims.rules.types import OccurrenceState
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.journal import Journal
 from cronstable.model.admission import OccurrenceStatus
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
-from cronstable.model.decision import Reason
 from cronstable.model.job import Job
 from cronstable.model.runs import Outcome, RunRecord
 
@@ -180,11 +177,8 @@ class Lookups:
         self._active.ends.flush(job.name)
         if any(run.key.nominal_time == at for run in self._active.list_runs(job.name)):
             return True
-        if (session := self._claims.open_session) is not None and self._claims.needs_claim(job):
-            claims = (run for run, each in session.state.ledger.open.items() if (each.job, each.at) == (job.name, at))
-            if not all(session.runs.has_ended(run) or run in session.handover.results for run in claims):
-                return True
-        return self._is_open(job, at)
+        log = self._claims.open_log if self._claims.needs_claim(job) else None
+        return (log is not None and log.is_running(job.name, at)) or self._is_open(job, at)
 
     def find_last_attempt(self, name: str, at: EpochSeconds) -> int:
         """Return the highest attempt number of an occurrence in this node's memory and the claim log, or 0."""
@@ -195,8 +189,8 @@ class Lookups:
             numbers.append(decision.rerun)
         if (result := self._statuses.results.get(name, at)) is not None:
             numbers.append(result.attempt)
-        if (session := self._claims.open_session) is not None:
-            numbers += (session.state.ledger.get_last_attempt(name, at), session.waits.get_attempt(name, at))
+        if (log := self._claims.open_log) is not None:
+            numbers.append(log.get_last_attempt(name, at))
         return max([0, *numbers])
 
     async def read_endings(self, job: Job, times: Sequence[EpochSeconds]) -> list[tuple[OccurrenceStatus, int]] | None:
@@ -206,7 +200,8 @@ class Lookups:
             return None
         endings = []
         for at in times:
-            known = self._statuses.results.get(job.name, at), self._find_logged_skip(job.name, at)
+            log = self._claims.open_log
+            known = self._statuses.results.get(job.name, at), None if log is None else log.find_skip(job.name, at)
             found = filter(None, (*known, *(read_result(row, at) for row in rows)))
             result = max(found, key=lambda each: each.rank, default=None)
             last = max(self.find_last_attempt(job.name, at), 0 if result is None else result.attempt)
@@ -218,10 +213,3 @@ class Lookups:
             is_pending = is_retried or at in was_open or self.is_in_progress(job, at)
             endings.append((OccurrenceStatus.PENDING if is_pending else status, last))
         return endings
-
-    def _find_logged_skip(self, name: str, at: EpochSeconds) -> Result | None:
-        session = self._claims.open_session
-        logged = None if session is None else session.state.ledger.get_decision(name, at)
-        if logged is None or logged.state is not OccurrenceState.SKIPPED:
-            return None
-        return Result(Outcome.FAILURE if logged.reason == Reason.RETRY_SETTLED else Outcome.SKIPPED, logged.attempt)

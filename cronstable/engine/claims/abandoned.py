@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final, Protocol
@@ -14,7 +13,8 @@ from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.claims.rules import open_claims, records
 from cronstable.engine.claims.rules.run_tracker import describe_claim
 from cronstable.engine.claims.rules.session import Session
-from cronstable.engine.claims.rules.types import Ledger, OpenClaim, Skip
+from cronstable.engine.claims.rules.types import OpenClaim, Skip
+from cronstable.engine.claims.skips import LoggedSkips
 from cronstable.engine.journal.journal import Journal
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.open_run import Fate, OpenRun
@@ -38,20 +38,20 @@ class Resolver(Protocol):
 
 
 class AbandonedClaims:
-    """Resolves abandoned claims one at a time. ``check_skips`` receives the ledger at the start of each term."""
+    """Resolves abandoned claims one at a time. It also has the ``skips`` checked at the start of each term."""
 
     def __init__(
         self,
         *,
         resolver: Resolver,
-        check_skips: Callable[[Ledger], None],
+        skips: LoggedSkips,
         claims: LocalClaims,
         journal: Journal,
         clock: Clock,
         log: logging.Logger,
     ) -> None:
         self._resolver = resolver
-        self._check_skips = check_skips
+        self._skips = skips
         self._term = ""  # nonce of the term whose skips were checked
         self._claims = claims
         self._journal = journal
@@ -79,7 +79,7 @@ class AbandonedClaims:
         """Look for abandoned claims, and for late results of runs that were recorded as interrupted."""
         if session.is_open and session.state.ledger.term != self._term:
             self._term = session.state.ledger.term
-            self._check_skips(session.state.ledger)
+            self._skips.check(session.state.ledger)
             self._expects_reviews = any(claim.draining for claim in session.state.ledger.open.values())
         presumed = session.runs.find_presumed(session.state, session.handover) if session.is_open else []
         self._presumed |= {run.key.run_id: run for run in presumed}

@@ -56,7 +56,7 @@ class ClaimsDriver:
         launch: ClaimLauncher,
         abandoned: AbandonedClaims,
         admissions: Admitter,
-        take_over: Callable[[Session], frozenset[str]],
+        take_over: Callable[[], frozenset[str]],
         gate: Gate,
         pauses: Pauses,
         runners: RunnerFactories,

@@ -7,14 +7,19 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, Protocol
 
 from cronstable.engine.claims.entry import SharedEntry
+from cronstable.engine.claims.open_log import AdmissionLog, LoggedAttempt, OpenLog, TermView
 from cronstable.engine.claims.rules import clocks
-from cronstable.engine.claims.rules.gaps import Gap, Range, read_backlog
+from cronstable.engine.claims.rules.gaps import Gap, read_backlog
 from cronstable.engine.claims.rules.handover_notes import RunResult
+from cronstable.engine.claims.rules.log import collect_returned
 from cronstable.engine.claims.rules.pending import PendingClaims, should_start_unclaimed
 from cronstable.engine.claims.rules.run_tracker import RunTracker
 from cronstable.engine.claims.rules.session import Session
 from cronstable.engine.claims.rules.sweep import is_claimable
+from cronstable.engine.claims.rules.types import OccurrenceState
+from cronstable.engine.claims.rules.withdrawn import Leftover
 from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.occurrences.ranges import TimeRange, subtract
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.cluster_view import Blocked, ClusterView
@@ -48,7 +53,8 @@ class Cluster(Protocol):
 class LocalClaims(RunObserver):
     """Collects what has to go into the claim log. ``LogWriter`` writes it, and launches the claims that it wins.
 
-    Without a claim log there is no ``session``, and no attempt needs a claim.
+    Without a claim log, no attempt needs a claim. ``session``, ``open_session``, ``log``, ``pending`` and ``runs`` are
+    for this package only.
     """
 
     def __init__(self, *, current: DaemonState, cluster: Cluster, woken: Wakeup, clock: Clock) -> None:
@@ -57,6 +63,8 @@ class LocalClaims(RunObserver):
         self._clock = clock
         self.pending = PendingClaims()
         self.runs = RunTracker()
+        self.results = self.runs.outcomes
+        """The results of the jobs that other jobs wait for."""
         self.log: Claims | None = None
         self.session: Session | None = None
         """The session on ``log``. The driver replaces both when a reload restarts the election."""
@@ -76,6 +84,10 @@ class LocalClaims(RunObserver):
     def needs_claim(self, job: Job) -> bool:
         """Return True if occurrences of ``job`` must be claimed before they start."""
         return self._cluster.claims is not None and is_claimable(job)
+
+    def covers(self, job: Job) -> bool:
+        """Like ``needs_claim``, but also true after a stopping daemon has left the election."""
+        return self.is_enabled and is_claimable(job)
 
     def offer(self, attempt: Attempt) -> bool:
         """Queue an admitted attempt to be claimed and launched. Return False if it starts without a claim.
@@ -102,6 +114,21 @@ class LocalClaims(RunObserver):
         self.wake()
         return True
 
+    def find_attempt(self, job: str, at: EpochSeconds | None, attempt: int) -> LoggedAttempt:
+        """Return what the log showed of an attempt, or of a later one, when this node last read it."""
+        if self.session is None or at is None:
+            return LoggedAttempt()
+        state = self.session.state
+        decision, claims = state.ledger.get_decision(job, at), state.ledger.open.items()
+        runs = {run for run, each in claims if (each.job, each.at) == (job, at) and each.attempt >= attempt}
+        unused = {claim.run_id for claim in state.pending} | state.dropped.keys() | collect_returned(state)
+        has_started = decision is not None and decision.state is OccurrenceState.STARTED and decision.attempt >= attempt
+        return LoggedAttempt(has_started, has_open_claim=bool(runs), may_be_running=bool(runs - unused))
+
+    def set_admission_rules(self, jobs: Iterable[str], pooled: Iterable[str]) -> None:
+        """Name the ``jobs`` that have an admission rule, and those whose runs the leader counts in a pool."""
+        self.runs.ruled, self.runs.announced = frozenset(jobs), frozenset(pooled)
+
     def forget_retries(self, job: str) -> None:
         """Withdraw the retries of ``job``. Attempts that are already claimed are logged as skipped."""
         self.pending.forget_retries(self.session, job, self._clock.now())
@@ -112,6 +139,46 @@ class LocalClaims(RunObserver):
             attempt.finish(NOT_NOW)
 
     # -- the session --------------------------------------------------------------------------------------------------
+
+    @property
+    def has_log(self) -> bool:
+        """True once the driver follows a claim log, whether or not this node leads."""
+        return self.session is not None
+
+    @property
+    def is_enabled(self) -> bool:
+        """True if the election has a claim log, or had one until this daemon began to stop."""
+        return self._cluster.claims is not None or self.has_log
+
+    @property
+    def has_lease(self) -> bool:
+        """True from the moment this node wins the lease until the store shows that it has lost it."""
+        return self.log is not None and self.log.term is not None
+
+    @property
+    def has_term(self) -> bool:
+        """Like ``has_lease``, as of the driver's last round."""
+        return self.session is not None and self.session.term is not None
+
+    @property
+    def expects_open_log(self) -> bool:
+        """True if this node has the lease, reaches the store and is not handing over."""
+        return self.has_lease and not self.has_lost_store and self.session is not None and not self.session.closing
+
+    @property
+    def open_log(self) -> OpenLog | None:
+        """The log, while this node leads and has read the log and the handover notes of its current term."""
+        return None if (session := self.open_session) is None else OpenLog(session)
+
+    @property
+    def admission_log(self) -> AdmissionLog | None:
+        """The waiting attempts in the log. Unlike ``open_log``, they stay until the driver sees the term end."""
+        session = self.session
+        return AdmissionLog(session) if session and session.is_open and session.handover.has_read_notes else None
+
+    def follows(self, view: TermView) -> bool:
+        """Return False once a reload has moved this node away from the log of ``view``."""
+        return view.session is self.session
 
     def may_work(self, session: Session) -> bool:
         """Return True if ``session`` may claim and start runs now."""
@@ -156,7 +223,7 @@ class LocalClaims(RunObserver):
 
     @property
     def open_session(self) -> Session | None:
-        """The session, while this node leads and has read the log and the handover notes of its current term."""
+        """The session behind ``open_log``."""
         session = self.session
         if session is None or not (session.is_open and session.handover.has_read_notes):
             return None
@@ -196,7 +263,7 @@ class LocalClaims(RunObserver):
         growing = session.gaps.growing if session.state.full else None
         return tuple(gap for gap in session.gaps.open if gap != growing and gap.until + 1 <= self.wall)
 
-    def list_ranges(self, gap: Gap, job: str) -> list[Range]:
+    def list_ranges(self, gap: Gap, job: str) -> list[TimeRange]:
         """Return the parts of an open gap in which ``job`` was in force, and has no decision and no backlog.
 
         For a new log, the parts also reach back to before the job existed.
@@ -204,8 +271,16 @@ class LocalClaims(RunObserver):
         session = self.session
         if session is None or job not in session.jobs or gap not in session.gaps.open:
             return []
-        waiting = ((at - 1, at) for at in session.waits.list_times(job))
+        waiting = map(TimeRange.of, session.waits.list_times(job))
         return session.gaps.list_ranges(gap, job, session.state, (*self.pending.list_unclaimed(job), *waiting))
+
+    def take_leftovers(self) -> list[Leftover]:
+        """Return, once, the undecided times of the jobs that a reload has removed, disabled or rescheduled."""
+        if self.session is None:
+            return []
+        found, self.session.withdrawn.leftovers = self.session.withdrawn.leftovers, []
+        unclaimed = self.pending.list_unclaimed
+        return [Leftover(each.job, subtract(each.ranges, unclaimed(each.job.name)), each.until) for each in found]
 
     def close_gap(self, gap: Gap) -> None:
         """Log that each occurrence in ``gap`` has a row or is in the backlog. Call it only if it was open all along."""
@@ -240,33 +315,19 @@ class LocalClaims(RunObserver):
             session.gaps.skip(job, at, reason, detail)
             self.wake()
 
-    # -- duties -------------------------------------------------------------------------------------------------------
-
-    def add_duty(self, key: str, value: Mapping[str, Json]) -> None:
-        """Put something that this daemon owes into the log, so that the next leader inherits it if the daemon is lost.
-
-        ``key`` is unique and begins with a word for its kind. The value is small and never changes. A duty that is
-        added before its run's end is logged reaches the log no later than that end. Without a log, nothing happens.
-        """
-        if self._cluster.claims is not None or self.session is not None:
-            self.runs.duties.add(key, dict(value))
-            self.wake()
-
-    def finish_duty(self, key: str) -> None:
-        """End a duty that this daemon has added or inherited. Other keys are ignored."""
-        if self.runs.duties.finish(key):
-            self.wake()
-
-    def release_duty(self, key: str) -> None:
-        """Leave a duty to the next leader at once. A daemon that exits releases all its duties."""
-        self.runs.duties.release(key)
-        self.wake()
-
     # -- claimed runs -------------------------------------------------------------------------------------------------
 
     def is_claimed(self, run_id: str) -> bool:
         """Return True if this active run has a claim in the log."""
         return run_id in self.runs.running
+
+    def owns_claim(self, run_id: str) -> bool:
+        """Return True if this daemon has started or adopted a claimed run, and has not logged its end."""
+        return self.runs.knows(run_id)
+
+    def is_open(self, run_id: str) -> bool:
+        """Return True if the run's claim was open when this node last read the log."""
+        return self.session is not None and run_id in self.session.state.ledger.open
 
     def adopt(self, run_id: str) -> None:
         """Answer for a run that another process claimed, until it has a history row."""
@@ -282,7 +343,8 @@ class LocalClaims(RunObserver):
         if self.session is not None and self.pending.record_spawn(self.session, run.key.run_id, self._clock.now()):
             self.wake()
 
-    def on_recorded(self, record: RunRecord) -> None:
+    def end_run(self, record: RunRecord) -> None:
+        """Have the end of a claimed run logged, which closes its claim. Other runs are ignored."""
         run_id = record.key.run_id
         if not self.is_claimed(run_id):
             return
@@ -290,6 +352,19 @@ class LocalClaims(RunObserver):
             self.runs.end(run_id, RunResult.from_record(record))
         elif self.pending.record_end(self.session, run_id, RunResult.from_record(record)):
             self.wake()
+
+    def hold_end(self, run_id: str) -> bool:
+        """Keep an end that is not logged yet out of the log, until ``release_end``. Return True if it is held."""
+        is_held = self.runs.hold(run_id)
+        if self.runs.holds_all:
+            # The driver may be about to log the last starts on their own.
+            self.wake()
+        return is_held
+
+    def release_end(self, run_id: str, *, is_urgent: bool) -> None:
+        """Let a held end be logged. An urgent one does not wait for others."""
+        self.runs.release(run_id, is_urgent=is_urgent)
+        self.wake()
 
     def on_left(self, job: Job, key: RunKey) -> None:
         self.runs.running.pop(key.run_id, None)

@@ -93,7 +93,7 @@ class LogWriter:
         admissions: Admitter,
         is_paused: Callable[[Job, EpochSeconds], bool],
         sync_pauses: Callable[[Session], Mapping[str, Json]],
-        take_over: Callable[[Session], frozenset[str]],
+        take_over: Callable[[], frozenset[str]],
         check_abandoned: Callable[[Session], None],
         reports: Reports,
         clock: Clock,
@@ -143,7 +143,7 @@ class LogWriter:
         if session.term is None:
             if (other := self._claims.other_leader) is not None:
                 session.record_other_leader(other, self._boot(), self.log.worst_handover)
-            self._take_over(session)
+            self._take_over()
             await self._come_back_if_corrected()
             # The new leader must learn of runs that outlived this node's term.
             await self.notes.refresh_if_due()
@@ -168,7 +168,7 @@ class LogWriter:
                 return True
             if session.durable and self._claims.open_session is None:
                 return False
-            self._held = self._take_over(session)
+            self._held = self._take_over()
             self._check_abandoned(session)
             self._launch.launch_covered(session)
         elif session.is_opening and (problem := session.health.record_opening(self._boot())) is not None:

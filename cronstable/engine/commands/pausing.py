@@ -10,7 +10,6 @@ import anyio
 from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.claims.local import LocalClaims
-from cronstable.engine.claims.rules.pause_metadata import is_confirmed
 from cronstable.engine.gate.pauses import POLL_INTERVAL, Pauses
 from cronstable.engine.gate.rules.pause_set import CHANGE_BYTES, is_overtaken, measure
 from cronstable.engine.gate.rules.pauses import Change, Interval
@@ -117,8 +116,8 @@ class Pausing:
         def is_answered() -> bool:
             if not self._pauses.book.has(change):
                 return True  # It was overtaken.
-            if (session := self._claims.open_session) is not None:
-                return is_confirmed(session.state, change)
+            if (log := self._claims.open_log) is not None:
+                return log.has_pause(change)
             return any(change.id in other.confirmed for other in self._board.list_heard())
 
         self._claims.wake()

@@ -16,7 +16,7 @@ from cronstable.config.current import Current
 from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.admission.lookups import Lookups
 from cronstable.engine.claims.local import LocalClaims
-from cronstable.engine.claims.rules.types import Start
+from cronstable.engine.claims.values import Start
 from cronstable.engine.commands.rules.reruns import MAX_RERUNS, explain_pending, explain_refusal, list_occurrences
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
@@ -129,7 +129,7 @@ class Rerunning:
             policy = read_retry_policy(jobs[name].options.raw)
             for time, (status, last) in zip(times, endings, strict=True):
                 reruns[name, time] = Rerun(name, time, policy.begin_round(last), status)
-        if is_claimed and self._claims.open_session is None:
+        if is_claimed and self._claims.open_log is None:
             raise OSError("the leader has changed")
         ordered = tuple(reruns[each] for each in found if each in reruns)
         statuses = [(each.job, each.scheduled_at, each.status) for each in ordered]
@@ -161,10 +161,9 @@ class Rerunning:
         return Plan(request.reruns)
 
     async def _wait_until_logged(self, reruns: Sequence[Rerun]) -> None:
-        deadline, session = self._clock.now().boot + LOG_TIMEOUT, self._claims.open_session
-        waits = None if session is None else session.waits
-        while session is not None and session.waits is waits and self._clock.now().boot < deadline:
-            if not any(session.waits.is_unlogged(each.job, each.scheduled_at) for each in reruns):
+        deadline, log = self._clock.now().boot + LOG_TIMEOUT, self._claims.open_log
+        while log is not None and log.is_current and self._clock.now().boot < deadline:
+            if not any(log.waits.is_unlogged(each.job, each.scheduled_at) for each in reruns):
                 return
             await self._clock.sleep(CHECK_INTERVAL)
         raise OSError("the claim log has not taken it")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Callable
 from dataclasses import replace
 from types import MappingProxyType
 from typing import Final
@@ -21,15 +21,25 @@ DETAILED_SKIPS: Final = RULE_SKIPS | {Reason.STARTING_DEADLINE, Reason.CANCELLED
 
 
 class Journal:
-    """Holds the latest ``decisions``, and the ``recent`` rows of each job. ``RunHistory`` stores the rows."""
+    """Holds the latest ``decisions``, and the ``recent`` rows of each job. ``store_row`` puts a row into the outbox."""
 
-    def __init__(self, *, current: Current, observers: Observers, clock: Clock, log: logging.Logger) -> None:
+    def __init__(
+        self,
+        *,
+        current: Current,
+        recent: RecentRuns,
+        store_row: Callable[[RunRecord], None],
+        observers: Observers,
+        clock: Clock,
+        log: logging.Logger,
+    ) -> None:
         self._current = current
+        self._store_row = store_row
         self._observers = observers
         self._clock = clock
         self._log = log
         self.decisions = DecisionRing()
-        self.recent = RecentRuns(clock, current)
+        self.recent = recent
 
     def record(
         self,
@@ -78,7 +88,7 @@ class Journal:
     def add_row(self, record: RunRecord) -> None:
         """Add a row to the history of its job."""
         self.recent.add(record)
-        self._observers.notify(RunObserver.on_recorded, record)
+        self.publish_row(record)
 
     def correct_row(self, record: RunRecord) -> None:
         """Replace the row of an interrupted or lost run by its real result. The run is not counted again."""
@@ -87,9 +97,11 @@ class Journal:
                 "job %s: run %s has a result after all: %s", record.key.job, record.key.run_id, record.outcome
             )
             self.recent.merge(record.key.job, [record])
-            self._observers.notify(RunObserver.on_recorded, record)
+            self.publish_row(record)
 
-    def restore(self, job: str, rows: Sequence[RunRecord]) -> None:
-        """Merge stored rows, from an earlier daemon or from other nodes, into the history of ``job``."""
-        self.recent.merge(job, rows)
-        self._observers.notify(RunObserver.on_restored, job, rows)
+    def publish_row(self, record: RunRecord) -> None:
+        """Store a row that is already among the ``recent`` ones, and then tell the observers."""
+        try:
+            self._store_row(record)
+        finally:
+            self._observers.notify(RunObserver.on_recorded, record)

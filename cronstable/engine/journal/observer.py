@@ -1,4 +1,4 @@
-"""The one way in which components hear of runs."""
+"""Tells components of runs. Steps whose order matters are calls instead; see ``engine/ending.py``."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ P = ParamSpec("P")
 class RunObserver(Observer):
     """Adds the events that only the engine hears to those of ``Observer``, which plugins hear too.
 
-    The methods run on the event loop and must not block. ``daemon/assembly.py`` sets the order of the observers.
+    The methods run on the event loop and must not block. No observer may rely on its place in the order.
     """
 
     # -- before the start
@@ -46,13 +46,10 @@ class RunObserver(Observer):
     # -- at the end
 
     def on_recorded(self, record: RunRecord) -> None:
-        """Handle a new row in this node's history, which is a run or a skip."""
+        """Handle a new row in this node's history, a run or a skip. It is already queued for the state store."""
 
     def on_left(self, job: Job, key: RunKey) -> None:
         """Handle a durable run that this daemon has stopped following. It gets no record here."""
-
-    def on_given_up(self, job: Job, record: RunRecord) -> None:
-        """Handle a failed run whose planned retry will not happen."""
 
     def on_report(self, report: Report) -> None:
         """Handle an event of a job, such as ``onFailure``. It need not have a reporter."""
@@ -61,9 +58,6 @@ class RunObserver(Observer):
         """Handle the end of a failure report to one reporter: it was delivered, refused for good, or dropped."""
 
     # -- runs of other daemons
-
-    def on_untold(self, job: Job, record: RunRecord) -> None:
-        """Handle a failure that a lost daemon has stored, and may not have reported."""
 
     def on_restored(self, job: str, rows: Sequence[RunRecord]) -> None:
         """Handle history rows that were read from the state store."""
@@ -75,7 +69,7 @@ class RunObserver(Observer):
         """Handle a waiting retry that this node has taken from an earlier daemon or another node."""
 
     def on_inherited(self, key: str, duty: Mapping[str, Json]) -> None:
-        """Handle a duty that another daemon left in the claim log. End it with ``LocalClaims.finish_duty``."""
+        """Handle a duty that another daemon left in the claim log. End it with ``OutboxStore.remove``."""
 
     def on_slot_taken(self, job: Job, holder: str) -> None:
         """Handle the takeover of a job's expired slot from the node ``holder``, which may have died during a run."""

@@ -14,7 +14,7 @@ import anyio
 
 from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.claims.local import LocalClaims
-from cronstable.engine.claims.rules.sweep import is_exclusive
+from cronstable.engine.claims.values import is_exclusive
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.active import ActiveRuns

@@ -15,7 +15,7 @@ from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.missed.rules.missed import NO_CHECKPOINT, Checkpoint
-from cronstable.engine.occurrences.ranges import Gap, has_occurrence
+from cronstable.engine.occurrences.ranges import TimeRange, has_occurrence
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
 from cronstable.model.clock import Clock, EpochSeconds
@@ -104,7 +104,7 @@ class Checkpoints(RunObserver):
             yield
         finally:
             self._adopting, held = None, self._held[job.name][1]
-            is_ahead = stored is None or has_occurrence(job.schedule, Gap(stored, held.through))
+            is_ahead = stored is None or has_occurrence(job.schedule, TimeRange(stored, held.through))
             if is_ahead or (held.gap, held.owed) != (found.gap, found.owed):
                 self._set(job, held)
 
@@ -137,7 +137,7 @@ class Checkpoints(RunObserver):
         """Advance the checkpoint over the times that ``schedule`` has excluded, so that they are never caught up."""
         now = int(self._clock.now().wall)
         through = min(now, (schedule.next_after(checkpoint.through) or now + 1) - 1)
-        if has_occurrence(schedule.without_calendars, Gap(checkpoint.through, through)):
+        if has_occurrence(schedule.without_calendars, TimeRange(checkpoint.through, through)):
             self._set(job, replace(checkpoint, through=through))
 
     def backdate(self, job: Job, added_at: EpochSeconds) -> None:
@@ -148,7 +148,7 @@ class Checkpoints(RunObserver):
     def forget_early_load(self, job: Job, added_at: EpochSeconds) -> None:
         """Move a checkpoint back to now if it has passed no occurrence since ``added_at``, a time of a fast clock."""
         held = self._held.get(job.name)
-        if held is not None and not has_occurrence(job.schedule, Gap(added_at, held[1].through)):
+        if held is not None and not has_occurrence(job.schedule, TimeRange(added_at, held[1].through)):
             self.backdate(job, int(self._clock.now().wall))
 
     async def drop_orphans(self, has_had: Callable[[str, str], bool]) -> bool:
@@ -202,7 +202,7 @@ class Checkpoints(RunObserver):
 
     # -- the backlog --------------------------------------------------------------------------------------------------
 
-    def set_backlog(self, job: Job, times: Iterable[EpochSeconds], gap: Gap | None = None) -> None:
+    def set_backlog(self, job: Job, times: Iterable[EpochSeconds], gap: TimeRange | None = None) -> None:
         """Replace what is left to catch up, if the checkpoint is held."""
         if (held := self._held.get(job.name)) is not None:
             self._set(job, replace(held[1], gap=gap, owed=tuple(sorted(times))))

@@ -23,7 +23,7 @@ from cronstable.engine.missed.missed import MissedRuns
 from cronstable.engine.missed.rules.missed import Checkpoint
 from cronstable.engine.missed.saved_waits import SavedWaits
 from cronstable.engine.occurrences.due import DueQueue, Missed
-from cronstable.engine.occurrences.ranges import Gap, Past, clip, has_occurrence, span, subtract
+from cronstable.engine.occurrences.ranges import Past, TimeRange, clip, has_occurrence, span, subtract
 from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.decision import SILENT_SKIPS, Reason, Verdict
@@ -77,7 +77,7 @@ class Downtime:
         self._log = log
         self._boot = clock.now().boot
         self._down: set[str] | None = None  # the jobs whose downtime is not settled
-        self._late: dict[str, list[Gap]] = {}
+        self._late: dict[str, list[TimeRange]] = {}
         self._waiting: dict[str, None] = {}  # the jobs to visit
         self._seen: tuple[Mapping[str, Job], object] | None = None
 
@@ -85,7 +85,7 @@ class Downtime:
         """Settle occurrences that the scheduler has noticed too late."""
         job = missed.job
         earlier = self._late.get(job.name, [])[1 - LATE_GAPS_KEPT :]
-        self._late[job.name] = [*earlier, Gap(missed.first - 1, missed.last)]
+        self._late[job.name] = [*earlier, TimeRange(missed.first - 1, missed.last)]
         self._waiting[job.name] = None
         if self._checkpoints.is_contested(job):
             self._checkpoints.release(job.name)
@@ -99,7 +99,7 @@ class Downtime:
             if job.name in self._due and loaded_at > wall and self._rosters.may_be_added_at(job, added_at):
                 self._due.backdate(job.name, added_at)
                 self._checkpoints.backdate(job, added_at)
-                if not self._claims.needs_claim(job) and has_occurrence(job.schedule, Gap(added_at, int(wall))):
+                if not self._claims.needs_claim(job) and has_occurrence(job.schedule, TimeRange(added_at, int(wall))):
                     self.add_late(Missed(job, added_at + 1, int(wall)))
 
     def is_settled(self, name: str) -> bool:
@@ -227,7 +227,7 @@ class Downtime:
         is_held, is_contested = self._checkpoints.is_held(name), self._checkpoints.is_contested(job)
         through = None if is_held else found.get_through(job, self._clock.now().wall)
         presence = self._rosters.find(job, through) if name in self._due else Presence()
-        down = Gap(presence.after, self._due.since) if is_down and presence.after is not None else None
+        down = TimeRange(presence.after, self._due.since) if is_down and presence.after is not None else None
         down = down if down is not None and has_occurrence(job.schedule, down) else None
         left = [] if is_held else found.list_unfinished()
         late, earlier = self._late.get(name, ()), self._find_earlier_life(job, presence)
@@ -257,7 +257,7 @@ class Downtime:
         if not left:
             return past
         is_in_force = job.name in self._due and found.is_for(job)
-        owed = [at for at in found.owed if subtract([Gap.of(at)], past.known)]
+        owed = [at for at in found.owed if subtract([TimeRange.of(at)], past.known)]
         kept = [at for at in owed if is_in_force and presence.absent_until < at]
         self._checkpoints.set_backlog(job, kept)
         self._checkpoints.record_dropped(job, (at for at in owed if at not in kept))
@@ -266,10 +266,10 @@ class Downtime:
             self._missed.settle(job, gaps, Reason.DOWNTIME, now)
         return past.including(left)
 
-    def _settle_downtime(self, job: Job, gap: Gap, past: Past, presence: Presence, through: int | None) -> None:
+    def _settle_downtime(self, job: Job, gap: TimeRange, past: Past, presence: Presence, through: int | None) -> None:
         if early := self._rosters.list_early(job):
             past = replace(past, on_time=tuple(subtract(past.on_time, early)))
-            through = through if through is not None and subtract([Gap.of(through)], early) else None
+            through = through if through is not None and subtract([TimeRange.of(through)], early) else None
         holes, tail = past.split(gap, through, is_proven=presence.is_proven)
         self._missed.settle(job, tail, Reason.DOWNTIME, self._clock.now().wall)
         # A daemon was running at these times, and the row or the start was lost with it.
@@ -289,21 +289,21 @@ class Downtime:
             self._missed.settle(job, tail, Reason.LATE_RESYNC, now)
             self._missed.give_up(job, holes, Reason.FATE_UNKNOWN, is_missed=False)
 
-    def _find_earlier_life(self, job: Job, presence: Presence) -> Gap:
+    def _find_earlier_life(self, job: Job, presence: Presence) -> TimeRange:
         """Return the times for which an earlier daemon has had the job, and may have left occurrences without a row."""
         after, stored = presence.after or 0, self._rosters.get_stored(job)
         if stored is None or stored.at > self._clock.now().wall:
-            return Gap(after, after)
+            return TimeRange(after, after)
         is_exact = stored.through is not None and not is_elected(self._cluster, job)
         until = max(after, int(min(stored.at, stored.through or 0) if is_exact else stored.at))
-        return Gap(after or until, until)
+        return TimeRange(after or until, until)
 
-    def _take_late(self, job: Job, after: int) -> Sequence[Gap]:
+    def _take_late(self, job: Job, after: int) -> Sequence[TimeRange]:
         """Take the job's late gaps, without the times before ``after`` and those that a wrong clock has added."""
         now = int(self._clock.now().wall)
         gaps = self._late.pop(job.name, []) if job.name in self._due else []
         return clip(
-            (Gap(gap.after, min(gap.until, now)) for gap in gaps), max(after, self._due.get_loaded_at(job.name))
+            (TimeRange(gap.after, min(gap.until, now)) for gap in gaps), max(after, self._due.get_loaded_at(job.name))
         )
 
     def _settle_blindly(self, job: Job) -> None:

@@ -17,7 +17,7 @@ from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.recent_runs import HISTORY_LENGTH
 from cronstable.engine.missed.checkpoints import is_elected
 from cronstable.engine.occurrences.due import DueQueue
-from cronstable.engine.occurrences.ranges import Gap, Past, read_past
+from cronstable.engine.occurrences.ranges import Past, TimeRange, read_past
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import MAX_SEARCHED_ROWS, READERS
 from cronstable.engine.state.rules.records import decode_run, make_stream_name
@@ -94,7 +94,7 @@ class Evidence:
         """Return what is known without the stored history."""
         return self._combine(job, scene, (), -math.inf)
 
-    async def read(self, job: Job, scene: Scene, gap: Gap, *, is_tail_enough: bool) -> Past | None:
+    async def read(self, job: Job, scene: Scene, gap: TimeRange, *, is_tail_enough: bool) -> Past | None:
         """Return what is known of ``gap``, or None if the store did not answer.
 
         With ``is_tail_enough``, the search ends at the last start inside the gap.

@@ -26,7 +26,7 @@ from cronstable.engine.missed.rules.job_snapshot import (
     identify_job,
 )
 from cronstable.engine.occurrences.due import DueQueue
-from cronstable.engine.occurrences.ranges import Gap, clip, subtract
+from cronstable.engine.occurrences.ranges import TimeRange, clip, subtract
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.rules.records import WriteKind, make_stream_name
 from cronstable.engine.state.write_queue import Write
@@ -57,11 +57,11 @@ def _find_added_at(loaded_at: EpochSeconds, stored: Roster | None, now: float) -
     return loaded_at if stored is None or stored.at > now else max(loaded_at, int(stored.at))
 
 
-def _find_set_back(stored: Roster | None, started_at: EpochSeconds, now: float) -> Gap | None:
+def _find_set_back(stored: Roster | None, started_at: EpochSeconds, now: float) -> TimeRange | None:
     """Return ``Roster.set_back`` for a daemon that has found ``stored``. It ends when the clock has passed it."""
     if stored is None:
         return None
-    found = stored.set_back or (Gap(started_at, int(stored.at)) if started_at < stored.began else None)
+    found = stored.set_back or (TimeRange(started_at, int(stored.at)) if started_at < stored.began else None)
     return found if found is not None and now < found.until else None
 
 
@@ -172,7 +172,7 @@ class Rosters:
             return Presence(max(after, stored.through), absent_until, is_proven=True)
         return Presence(after, absent_until, checkpoint is not None)
 
-    def list_early(self, job: Job) -> Sequence[Gap]:
+    def list_early(self, job: Job) -> Sequence[TimeRange]:
         """Return the times that an earlier daemon handled early. They do not show that it still ran at those times."""
         stored = self.get_stored(job)
         return stored.early.get(identify_job(job), ()) if stored is not None and stored.early else ()
@@ -249,12 +249,14 @@ class Rosters:
         self._written = content if all(writes) else None
         return all(writes)
 
-    def _list_handled(self, job: Job, after: EpochSeconds) -> Sequence[Gap]:
+    def _list_handled(self, job: Job, after: EpochSeconds) -> Sequence[TimeRange]:
         """Return the handled times later than ``after``. A crash loses a waiting attempt, so that does not count."""
         if not (handled := clip(self._due.list_handled(job.name), after)):
             return ()
         waiting = (each.key for each in self._admissions.list_waiting(job.name))
-        return subtract(handled, (Gap.of(key.scheduled_at) for key in waiting if key.scheduled_at and not key.attempt))
+        return subtract(
+            handled, (TimeRange.of(key.scheduled_at) for key in waiting if key.scheduled_at and not key.attempt)
+        )
 
     async def _build(self, through: EpochSeconds | None) -> Roster:
         now, due = self._clock.now().wall, self._due
@@ -263,7 +265,7 @@ class Rosters:
         # A stop can outlast the times that were started early.
         early_after = int(now) + 1 if through is None else min(through, int(now) + 1)
         since: dict[bytes, EpochSeconds] = {}
-        early: dict[bytes, tuple[Gap, ...]] = {}
+        early: dict[bytes, tuple[TimeRange, ...]] = {}
         for number, job in enumerate(islice((job for job in self._gate.jobs.values() if job.name in due), MAX_JOBS), 1):
             key, stored = identify_job(job), self.get_stored(job) if due.is_original(job.name) else None
             inherited = None if stored is None else stored.since.get(key)

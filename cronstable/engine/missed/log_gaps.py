@@ -12,12 +12,8 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from cronstable.engine.claims.local import LocalClaims
-from cronstable.engine.claims.rules import gaps as claim_gaps
-from cronstable.engine.claims.rules.gaps import GapKind
-from cronstable.engine.claims.rules.known_jobs import to_wall
-from cronstable.engine.claims.rules.session import Session
-from cronstable.engine.claims.rules.sweep import CatchUpMode, is_exclusive
-from cronstable.engine.claims.rules.withdrawn import Leftover
+from cronstable.engine.claims.open_log import OpenLog
+from cronstable.engine.claims.values import CatchUpMode, Gap, GapKind, Leftover, is_exclusive
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.gate.pauses import Pauses
 from cronstable.engine.journal.observer import RunObserver
@@ -28,7 +24,7 @@ from cronstable.engine.missed.last_leader import LastLeader
 from cronstable.engine.missed.missed import MissedRuns
 from cronstable.engine.missed.rules.missed import Checkpoint, Window
 from cronstable.engine.occurrences.due import REPLAY_LIMIT, DueQueue
-from cronstable.engine.occurrences.ranges import Gap, Past, clip, has_occurrence, span, subtract
+from cronstable.engine.occurrences.ranges import Past, TimeRange, clip, has_occurrence, span, subtract
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
 from cronstable.model.clock import Clock, EpochSeconds, Seconds, time_until_next_tick
@@ -61,11 +57,11 @@ class _Work(Struct):
 class _Term(Struct):
     """What this leader has learnt in its term. ``found`` has the time in each checkpoint when it was first read."""
 
-    gaps: claim_gaps.Gaps
+    log: OpenLog
     jobs: object = None
     unread: list[str] = field(default_factory=list)
     found: dict[str, EpochSeconds | None] = field(default_factory=dict)
-    work: dict[claim_gaps.Gap, _Work] = field(default_factory=dict)
+    work: dict[Gap, _Work] = field(default_factory=dict)
 
 
 class LogGaps(RunObserver):
@@ -104,7 +100,7 @@ class LogGaps(RunObserver):
         self._clock = clock
         self._log = log
         self._term: _Term | None = None
-        self._session: Session | None = None
+        self._led: OpenLog | None = None  # of the last term
 
     def wake(self) -> None:
         """Look at the term and its gaps now."""
@@ -124,43 +120,41 @@ class LogGaps(RunObserver):
                 await self._clock.sleep(IDLE_INTERVAL)
                 continue
             self._missed.summarise()
-            idle = math.inf if self._claims.session is None else time_until_next_tick(IDLE_INTERVAL, self._clock.now())
+            idle = time_until_next_tick(IDLE_INTERVAL, self._clock.now()) if self._claims.has_log else math.inf
             await self._woken.wait(idle if is_done else POLL_INTERVAL)
 
     async def _step(self) -> bool:
         """Do what can be done. Return False if something is left."""
-        if self._claims.session is not None and (leftovers := self._claims.session.withdrawn.leftovers):
-            self._claims.session.withdrawn.leftovers = []
+        if leftovers := self._claims.take_leftovers():
             await for_each(leftovers, partial(self._record_leftover, await self._evidence.read_scene()))
-        claims, session = self._claims, self._claims.open_session
-        if self._term is not None and (session is None or session.gaps is not self._term.gaps):
+        claims, log = self._claims, self._claims.open_log
+        if self._term is not None and not self._term.log.has_same_term(log):
             for name in self._term.found:
                 self._checkpoints.release(name)
             self._term = None
-        if self._session is not None and claims.session is not self._session:
+        if self._led is not None and not claims.follows(self._led):
             # A reload has moved this node to another election.
-            self._session = None
+            self._led = None
             await self._last_leader.finish()
-        if session is None:
+        if log is None:
             if claims.has_lost_store:
                 await for_each(list(self._checkpoints.unwritten), self._save_unclaimed_start)
-            return claims.log is None or claims.log.term is None
+            return not claims.has_lease
         if self._term is None:
-            self._term, self._session = _Term(session.gaps), session
+            self._term, self._led = _Term(log), log
             self._last_leader.begin_term()
         term = self._term
         is_done = await self._last_leader.announce()
         is_done &= await self._adopt_checkpoints(term)
-        term.work = {gap: term.work.get(gap) or self._begin(session) for gap in claims.gaps}
+        term.work = {gap: term.work.get(gap) or self._begin(log) for gap in claims.gaps}
         for gap, work in term.work.items():
             is_done &= await self._settle_gap(term, gap, work)
         return is_done
 
     async def _record_leftover(self, scene: Scene, leftover: Leftover) -> None:
         """Give a fate to the undecided occurrences of a job that is not in force any more. None of them starts."""
-        job, unclaimed = leftover.job, self._claims.pending.list_unclaimed(leftover.job.name)
-        ranges = subtract((Gap(*each) for each in leftover.ranges), (Gap(*each) for each in unclaimed))
-        if not (ranges := [each for each in ranges if has_occurrence(job.schedule, each)]):
+        job = leftover.job
+        if not (ranges := [each for each in leftover.ranges if has_occurrence(job.schedule, each)]):
             return
         await self._missed.wait_for_room()
         past = await self._evidence.read(job, scene, span(ranges), is_tail_enough=False)
@@ -204,14 +198,14 @@ class LogGaps(RunObserver):
 
     async def _continue(self, job: Job, found: Checkpoint, scene: Scene) -> bool:
         """Move a catch-up from the checkpoint into the log. Return False if that has to wait."""
-        gaps: Sequence[Gap] = ()
+        gaps: Sequence[TimeRange] = ()
         if self._state.shared and found.is_for(job):
             left = found.list_unfinished()
             if (past := await self._evidence.read(job, scene, span(left), is_tail_enough=False)) is None:
                 return False
             # The sweep decides what is in the window.
-            others = [Gap(int(self._claims.wall - self._claims.window), span(left).until)]
-            others += map(Gap.of, self._claims.backlog.get(job.name, ()))
+            others = [TimeRange(int(self._claims.wall - self._claims.window), span(left).until)]
+            others += map(TimeRange.of, self._claims.backlog.get(job.name, ()))
             gaps = subtract((part for gap in left for part in past.find_open(gap, is_proven=True)), others)
             gaps = clip(gaps, self._rosters.find(job, found.through).absent_until)
         if not self._checkpoints.is_held(job.name) or (held := await self._checkpoints.read(job)) is None:
@@ -225,11 +219,11 @@ class LogGaps(RunObserver):
 
     # -- gaps ---------------------------------------------------------------------------------------------------------
 
-    def _begin(self, session: Session) -> _Work:
+    def _begin(self, log: OpenLog) -> _Work:
         boot = self._clock.now().boot
-        return _Work(list(session.jobs), boot + STORE_PATIENCE, boot)
+        return _Work(list(log.jobs), boot + STORE_PATIENCE, boot)
 
-    async def _settle_gap(self, term: _Term, gap: claim_gaps.Gap, work: _Work) -> bool:
+    async def _settle_gap(self, term: _Term, gap: Gap, work: _Work) -> bool:
         boot = self._clock.now().boot
         is_patient = boot < work.patient_until
         is_ready = (
@@ -254,11 +248,10 @@ class LogGaps(RunObserver):
             self._claims.close_gap(gap)
         return True
 
-    def _is_open(self, term: _Term, gap: claim_gaps.Gap) -> bool:
-        session = self._claims.open_session
-        return session is not None and session.gaps is term.gaps and gap in self._claims.gaps
+    def _is_open(self, term: _Term, gap: Gap) -> bool:
+        return term.log.has_same_term(self._claims.open_log) and gap in self._claims.gaps
 
-    async def _visit(self, term: _Term, gap: claim_gaps.Gap, work: _Work, scene: Scene, name: str) -> None:
+    async def _visit(self, term: _Term, gap: Gap, work: _Work, scene: Scene, name: str) -> None:
         job = self._gate.jobs.get(name)
         if job is None or not self._claims.needs_claim(job) or not (ranges := self._list_ranges(gap, job)):
             return
@@ -280,19 +273,18 @@ class LogGaps(RunObserver):
         if gap.kind is GapKind.UNKNOWN:
             proof = self._find_proof(job, past, through, gap.until)
             past = past or self._evidence.recall(job, scene)
-            is_done = self._settle_unknown(job, gap, ranges, past, presence, (through, proof), must_give_up)
+            is_done = self._settle_unknown(term.log, job, gap, ranges, past, presence, (through, proof), must_give_up)
         else:
             past = past or self._evidence.recall(job, scene)
-            is_done = self._settle_unclaimed(job, gap, ranges, past, presence, must_give_up)
+            is_done = self._settle_unclaimed(term.log, job, gap, ranges, past, presence, must_give_up)
         if not is_done:
             work.is_full = True
             work.left.append(name)
 
-    def _list_ranges(self, gap: claim_gaps.Gap, job: Job) -> list[Gap]:
-        ranges = (Gap(*each) for each in self._claims.list_ranges(gap, job.name))
-        return [each for each in ranges if has_occurrence(job.schedule, each)]
+    def _list_ranges(self, gap: Gap, job: Job) -> list[TimeRange]:
+        return [each for each in self._claims.list_ranges(gap, job.name) if has_occurrence(job.schedule, each)]
 
-    def _settle(self, job: Job, gaps: Sequence[Gap], window: Window | None, must_give_up: bool) -> bool:
+    def _settle(self, job: Job, gaps: Sequence[TimeRange], window: Window | None, must_give_up: bool) -> bool:
         if self._missed.settle(job, gaps, Reason.OUTSIDE_WINDOW, self._claims.wall, window):
             return True
         if must_give_up:
@@ -300,19 +292,26 @@ class LogGaps(RunObserver):
         return must_give_up
 
     def _settle_unclaimed(
-        self, job: Job, gap: claim_gaps.Gap, ranges: Sequence[Gap], past: Past, presence: Presence, must_give_up: bool
+        self,
+        log: OpenLog,
+        job: Job,
+        gap: Gap,
+        ranges: Sequence[TimeRange],
+        past: Past,
+        presence: Presence,
+        must_give_up: bool,
     ) -> bool:
         """Settle times that the log shows to be unclaimed."""
         parts = [part for each in ranges for part in past.find_open(each, is_proven=True)]
-        certain, known = parts, self._claims.session and self._claims.session.state.known
+        certain = parts
         if gap.kind is GapKind.UNLISTED:
             loaded_at = self._due.get_loaded_at(job.name)
             certain = clip(parts, loaded_at if presence.after is None else min(presence.after, loaded_at))
-            if known and job.name in known.added:
+            if log.is_new_job(job.name):
                 # The job is new, unless the state store shows that an earlier daemon had it.
-                if loaded_at < self._find_load(job) - REPLAY_LIMIT:
+                if loaded_at < self._find_load(log, job) - REPLAY_LIMIT:
                     return True  # A slow clock has dated the load, and so the roster too.
-                return self._settle(job, certain, self._get_window(job), must_give_up)
+                return self._settle(job, certain, self._get_window(log, job), must_give_up)
         if not self._settle(job, certain, None, must_give_up):
             return False
         self._missed.give_up(job, subtract(parts, certain), Reason.JOB_NOT_REMEMBERED, is_missed=True)
@@ -328,9 +327,10 @@ class LogGaps(RunObserver):
 
     def _settle_unknown(
         self,
+        log: OpenLog,
         job: Job,
-        gap: claim_gaps.Gap,
-        ranges: Sequence[Gap],
+        gap: Gap,
+        ranges: Sequence[TimeRange],
         past: Past,
         presence: Presence,
         stored: tuple[EpochSeconds | None, EpochSeconds | None],
@@ -339,35 +339,36 @@ class LogGaps(RunObserver):
         """Settle times of which the log knows nothing. ``stored`` has the checkpoint's time and the proof."""
         (through, proof), after = stored, gap.after or presence.after
         if after is None:
-            after = min([self._due.get_loaded_at(job.name), self._find_load(job), *(each.after for each in past.known)])
-        whole = Gap(after, gap.until)
+            after = min(
+                [self._due.get_loaded_at(job.name), self._find_load(log, job), *(each.after for each in past.known)]
+            )
+        whole = TimeRange(after, gap.until)
         is_proven = proof is not None
         decided = subtract([whole], ranges)
         holes, tail = (subtract(parts, decided) for parts in past.split(whole, through, is_proven=is_proven))
         certain = [] if proof is None else clip(tail, proof)
-        if not self._settle(job, certain, self._get_window(job), must_give_up):
+        if not self._settle(job, certain, self._get_window(log, job), must_give_up):
             return False
         if not (gap.after or self._state.shared):
             # Other nodes have the rows of the older times.
-            holes = clip(holes, max(self._find_load(job), int(gap.until - FIRST_SECONDS)))
+            holes = clip(holes, max(self._find_load(log, job), int(gap.until - FIRST_SECONDS)))
         self._missed.give_up(job, holes, Reason.FATE_UNKNOWN, is_missed=False)
         if unknown := subtract(tail, certain):
-            is_old = has_occurrence(job.schedule, Gap(unknown[0].after, int(gap.until - FIRST_SECONDS)))
+            is_old = has_occurrence(job.schedule, TimeRange(unknown[0].after, int(gap.until - FIRST_SECONDS)))
             others = subtract(past.on_time, self._due.list_handled(job.name))
             has_run = any(each.until <= gap.until for each in others)
             self._missed.give_up(job, unknown, Reason.FATE_UNKNOWN, is_missed=is_old or has_run or gap.after > 0)
         return True
 
-    def _find_load(self, job: Job) -> EpochSeconds:
-        """Return when the claim session loaded the job, by the present clock. A wrong one then does not matter."""
-        session = self._claims.session
-        if session is None or job.name not in session.jobs:
+    def _find_load(self, log: OpenLog, job: Job) -> EpochSeconds:
+        """Return when this node loaded the job. A clock that was wrong at the time does not affect the result."""
+        if job.name not in log.jobs:
             return self._due.get_loaded_at(job.name)
-        return to_wall(session.state.sets[0].loaded[job.name], session.correct(self._clock.now()))
+        return log.find_load_time(job.name, self._clock.now())
 
-    def _get_window(self, job: Job) -> Window:
+    def _get_window(self, log: OpenLog, job: Job) -> Window:
         """Return what the sweep would start late, if the log knew that it is unclaimed."""
-        mode = CatchUpMode.ALL if self._claims.session is None else self._claims.session.mode
+        mode = log.catch_up_mode
         limit = (
             0 if mode is CatchUpMode.NONE else 1 if mode is CatchUpMode.LAST or is_exclusive(job) else MAX_WINDOW_RUNS
         )

@@ -24,7 +24,7 @@ from cronstable.engine.missed.rules.missed import (
     plan_gap,
     read_missed_policy,
 )
-from cronstable.engine.occurrences.ranges import Gap
+from cronstable.engine.occurrences.ranges import TimeRange
 from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import RULE_MISSES, Reason
@@ -76,7 +76,9 @@ class MissedRuns(RunObserver):
         self._warnings = 0
         self._unnamed: dict[str, int] = {}  # missed occurrences without a warning, by job
 
-    def settle(self, job: Job, gaps: Sequence[Gap], reason: Reason, now: float, window: Window | None = None) -> bool:
+    def settle(
+        self, job: Job, gaps: Sequence[TimeRange], reason: Reason, now: float, window: Window | None = None
+    ) -> bool:
         """Settle occurrences that are known not to have started. Return False if the backlog has no room.
 
         Paused times get a row. The catch-up ``window`` and then ``onMissed`` pick what runs. The rest is missed.
@@ -94,14 +96,16 @@ class MissedRuns(RunObserver):
         self._record(job, plan, reason, self._tell)
         return True
 
-    def give_up(self, job: Job, gaps: Sequence[Gap], reason: Reason, *, is_missed: bool) -> None:
+    def give_up(self, job: Job, gaps: Sequence[TimeRange], reason: Reason, *, is_missed: bool) -> None:
         """Settle occurrences that must not start, because they may have run."""
         if gaps:
             plan = plan_gap(job.schedule, gaps, self._list_pauses(job), MissedPolicy(), 0.0, None)
             self._record(job, plan, reason, self._tell if is_missed else self._note)
 
-    def _list_pauses(self, job: Job) -> list[Gap]:
-        return [Gap(math.ceil(p.since) - 1, math.ceil(p.until) - 1) for p in self._pauses.list_intervals(job.name)]
+    def _list_pauses(self, job: Job) -> list[TimeRange]:
+        return [
+            TimeRange(math.ceil(p.since) - 1, math.ceil(p.until) - 1) for p in self._pauses.list_intervals(job.name)
+        ]
 
     def _record(self, job: Job, plan: GapPlan, reason: Reason, tell: Callable[[Job, RunRecord], None]) -> None:
         rows = [*((each, Reason.PAUSED) for each in plan.paused), *((each, reason) for each in plan.missed)]

@@ -9,7 +9,7 @@ from typing import Final
 from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.admission.rules.breaks import is_overtaken
 from cronstable.engine.claims.local import LocalClaims
-from cronstable.engine.claims.rules.sweep import SHORTEST_WINDOW
+from cronstable.engine.claims.values import SHORTEST_WINDOW
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.journal import Journal
@@ -18,7 +18,7 @@ from cronstable.engine.missed.history_reader import Evidence, for_each
 from cronstable.engine.missed.job_snapshots import Rosters
 from cronstable.engine.missed.rules.job_snapshot import WAIT_BYTES, SavedWait
 from cronstable.engine.occurrences.due import DueQueue
-from cronstable.engine.occurrences.ranges import Gap
+from cronstable.engine.occurrences.ranges import TimeRange
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
@@ -106,7 +106,7 @@ class SavedWaits:
             key = RunKey("", wait.job, wait.at)
             self._journal.add_row(RunRecord(key, Outcome.SKIPPED, None, None, now, None, None, Reason.DISABLED.value))
             return
-        self._due.mark(job.name, Gap.of(wait.at))
+        self._due.mark(job.name, TimeRange.of(wait.at))
         if not wait.attempt and is_overtaken(job, wait.at, self._rosters.saved_at, now - SHORTEST_WINDOW):
             self._journal.record(job, wait.at, Decision(Verdict.SKIP, Reason.OUTSIDE_WINDOW))
             return

@@ -10,7 +10,7 @@ from types import MappingProxyType
 
 from msgspec import Struct
 
-from cronstable.engine.occurrences.ranges import Gap, subtract
+from cronstable.engine.occurrences.ranges import TimeRange, subtract
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.job import ClusterPolicy, Job
 
@@ -50,7 +50,7 @@ class _Entry(Struct):
     next_at: EpochSeconds | None
     loaded_at: EpochSeconds
     is_original: bool  # in force since the first load
-    handled: tuple[Gap, ...] = ()  # in order
+    handled: tuple[TimeRange, ...] = ()  # in order
     set_back_to: EpochSeconds | None = None  # stands in for `loaded_at` while the clock is before it
 
     def find_next(self, after: EpochSeconds) -> EpochSeconds | None:
@@ -62,13 +62,13 @@ class _Entry(Struct):
                     at = self.job.schedule.next_after(each.until)
         return at
 
-    def mark(self, new: Gap) -> None:
+    def mark(self, new: TimeRange) -> None:
         """Add a handled range. Ranges that no occurrence separates are joined."""
         is_last = not self.handled or self.handled[-1].until <= new.after
         joined, rest = (list(self.handled), [new]) if is_last else ([], sorted([*self.handled, new]))
         for each in rest:
             if joined and (self.job.schedule.next_after(joined[-1].until) or 0) > each.after:
-                joined[-1] = Gap(joined[-1].after, max(joined[-1].until, each.until))
+                joined[-1] = TimeRange(joined[-1].after, max(joined[-1].until, each.until))
             else:
                 joined.append(each)
         self.handled = tuple(joined[-HANDLED_RANGES_KEPT:])
@@ -151,11 +151,11 @@ class DueQueue:
         """Return True if the job has had its present schedule since the first load."""
         return name in self._entries and self._entries[name].is_original
 
-    def list_handled(self, name: str) -> Sequence[Gap]:
+    def list_handled(self, name: str) -> Sequence[TimeRange]:
         """Return the last ranges of times whose occurrences have been handled, in order."""
         return entry.handled if (entry := self._entries.get(name)) else ()
 
-    def mark(self, name: str, times: Gap) -> bool:
+    def mark(self, name: str, times: TimeRange) -> bool:
         """Count ``times`` as handled. Return False if they already were, or the job is not scheduled."""
         entry = self._entries.get(name)
         if entry is None or times.until <= times.after:
@@ -172,7 +172,7 @@ class DueQueue:
     def unmark(self, name: str, at: EpochSeconds) -> None:
         """Take back that ``take`` counted an occurrence as handled, because its fate is decided elsewhere."""
         if (entry := self._entries.get(name)) is not None:
-            parts = subtract(entry.handled, [Gap.of(at)])
+            parts = subtract(entry.handled, [TimeRange.of(at)])
             cut = (each for each in parts if each.until != at - 1 or entry.job.schedule.next_after(each.after) != at)
             entry.handled = tuple(cut)
 
@@ -205,7 +205,7 @@ class DueQueue:
                 missed.append(lost)
             if times:
                 queues.append([Due(t, order, entry.job) for t in times])
-                entry.mark(Gap(times[0] - 1, times[-1]))
+                entry.mark(TimeRange(times[0] - 1, times[-1]))
             if entry.next_at is not None:
                 heapq.heappush(self._heap, (entry.next_at, order, name))
         return Batch(_split_into_rounds(queues), tuple(missed))

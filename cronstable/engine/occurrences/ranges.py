@@ -15,14 +15,14 @@ from cronstable.model.decision import Reason
 from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
 
 
-class Gap(Struct, frozen=True, order=True, gc=False):
+class TimeRange(Struct, frozen=True, order=True, gc=False):
     """The times later than ``after`` and not later than ``until``."""
 
     after: EpochSeconds
     until: EpochSeconds
 
     @classmethod
-    def of(cls, at: EpochSeconds) -> Gap:
+    def of(cls, at: EpochSeconds) -> TimeRange:
         """Return the range that holds only ``at``."""
         return cls(at - 1, at)
 
@@ -35,7 +35,7 @@ class Stretch(Struct, frozen=True):
     count: int
 
 
-def subtract(gaps: Iterable[Gap], others: Iterable[Gap]) -> list[Gap]:
+def subtract(gaps: Iterable[TimeRange], others: Iterable[TimeRange]) -> list[TimeRange]:
     """Return the parts of ``gaps`` that none of ``others`` covers, in order and without overlaps."""
     cuts, left, reached = sorted(others), [], None
     for gap in sorted(gaps):
@@ -44,31 +44,31 @@ def subtract(gaps: Iterable[Gap], others: Iterable[Gap]) -> list[Gap]:
             if cut.after >= gap.until:
                 break
             if cut.after > after:
-                left.append(Gap(after, cut.after))
+                left.append(TimeRange(after, cut.after))
             after = max(after, cut.until)
         if after < gap.until:
-            left.append(Gap(after, gap.until))
+            left.append(TimeRange(after, gap.until))
         reached = max(after, gap.until)
     return left
 
 
-def clip(gaps: Iterable[Gap], after: EpochSeconds) -> list[Gap]:
+def clip(gaps: Iterable[TimeRange], after: EpochSeconds) -> list[TimeRange]:
     """Return the parts of ``gaps`` that are later than ``after``."""
-    return [Gap(max(gap.after, after), gap.until) for gap in gaps if gap.until > max(gap.after, after)]
+    return [TimeRange(max(gap.after, after), gap.until) for gap in gaps if gap.until > max(gap.after, after)]
 
 
-def span(gaps: Sequence[Gap]) -> Gap:
+def span(gaps: Sequence[TimeRange]) -> TimeRange:
     """Return the shortest range that holds all ``gaps``."""
-    return Gap(min(gap.after for gap in gaps), max(gap.until for gap in gaps))
+    return TimeRange(min(gap.after for gap in gaps), max(gap.until for gap in gaps))
 
 
-def has_occurrence(schedule: Schedule, gap: Gap) -> bool:
+def has_occurrence(schedule: Schedule, gap: TimeRange) -> bool:
     """Return True if an occurrence falls into ``gap``."""
     first = schedule.next_after(gap.after) if gap.after < gap.until else None
     return first is not None and first <= gap.until
 
 
-def list_stretches(schedule: Schedule, gaps: Iterable[Gap]) -> list[Stretch]:
+def list_stretches(schedule: Schedule, gaps: Iterable[TimeRange]) -> list[Stretch]:
     """Return the occurrences in the ordered ``gaps``. Ranges that no occurrence separates become one stretch."""
     found: list[Stretch] = []
     for gap in gaps:
@@ -91,19 +91,19 @@ class Past(Struct, frozen=True):
     may have lost the rows of times up to ``complete_after``.
     """
 
-    known: tuple[Gap, ...] = ()
-    on_time: tuple[Gap, ...] = ()
+    known: tuple[TimeRange, ...] = ()
+    on_time: tuple[TimeRange, ...] = ()
     complete_after: float = -math.inf
 
-    def including(self, gaps: Iterable[Gap]) -> Past:
+    def including(self, gaps: Iterable[TimeRange]) -> Past:
         """Return this past with a fate for ``gaps``."""
         return Past((*self.known, *gaps), self.on_time, self.complete_after)
 
-    def find_frontier(self, gap: Gap) -> EpochSeconds:
+    def find_frontier(self, gap: TimeRange) -> EpochSeconds:
         """Return the latest time in ``gap`` at which a daemon is known to have scheduled the job, or its beginning."""
         return max([gap.after, *(min(each.until, gap.until) for each in self.on_time if each.after < gap.until)])
 
-    def find_open(self, gap: Gap, *, is_proven: bool) -> list[Gap]:
+    def find_open(self, gap: TimeRange, *, is_proven: bool) -> list[TimeRange]:
         """Return the parts of ``gap`` without a fate. Times whose rows may have been trimmed are left out.
 
         ``is_proven``: something else shows that the range was not handled. Only a row inside it can then raise doubt.
@@ -113,25 +113,31 @@ class Past(Struct, frozen=True):
             inside = [each.until for each in self.known if each.after < gap.until and each.until > after]
             if inside or not is_proven:
                 after = int(min(self.complete_after, max(inside, default=gap.until)))
-        return subtract([Gap(after, gap.until)], self.known)
+        return subtract([TimeRange(after, gap.until)], self.known)
 
-    def split(self, gap: Gap, checkpoint: EpochSeconds | None, *, is_proven: bool) -> tuple[list[Gap], list[Gap]]:
+    def split(
+        self, gap: TimeRange, checkpoint: EpochSeconds | None, *, is_proven: bool
+    ) -> tuple[list[TimeRange], list[TimeRange]]:
         """Return the parts of ``gap`` without a fate: those before the job was last scheduled, and those after."""
         frontier = self.find_frontier(gap)
         is_proven = is_proven or frontier > gap.after
         frontier = min(max(frontier, checkpoint or frontier), gap.until)
-        holes = self.find_open(Gap(gap.after, frontier), is_proven=False)
-        return holes, self.find_open(Gap(frontier, gap.until), is_proven=is_proven)
+        holes = self.find_open(TimeRange(gap.after, frontier), is_proven=False)
+        return holes, self.find_open(TimeRange(frontier, gap.until), is_proven=is_proven)
 
 
 def read_past(
-    rows: Sequence[RunRecord], running: Iterable[RunKey], handled: Sequence[Gap], complete_after: float, now: float
+    rows: Sequence[RunRecord],
+    running: Iterable[RunKey],
+    handled: Sequence[TimeRange],
+    complete_after: float,
+    now: float,
 ) -> Past:
     """Combine a job's history rows, its runs without a row, and the times that this daemon has handled."""
     known, on_time = list(handled), list(handled)
     for key in (*running, *(row.key for row in rows if row.outcome is not Outcome.SKIPPED)):
         if key.scheduled_at is not None:
-            known.append(Gap.of(key.scheduled_at))
+            known.append(TimeRange.of(key.scheduled_at))
             if key.trigger is Trigger.SCHEDULE:
                 on_time.append(known[-1])
     starts = sorted(each.after + 1 for each in on_time)
@@ -143,7 +149,7 @@ def read_past(
         if until and row.skip_reason != Reason.FATE_UNKNOWN and (index := bisect_right(starts, at)) < len(starts):
             until = min(until, starts[index] - 1)
         if until is None or until <= now + 1:
-            known.append(Gap(at - 1, until or at))
+            known.append(TimeRange(at - 1, until or at))
     return Past(tuple(known), tuple(on_time), complete_after)
 
 

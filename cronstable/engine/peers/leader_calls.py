@@ -79,7 +79,7 @@ class LeaderCalls:
         # An election that has not started yet may turn out to have a claim log.
         has_log = cluster.claims is not None or (cluster.elects and not cluster.is_running)
         is_elected = job.options.cluster_policy is not ClusterPolicy.EVERY_NODE
-        return has_log and is_elected and self._claims.open_session is None
+        return has_log and is_elected and self._claims.open_log is None
 
     def find_name(self) -> str | None:
         """Return the name of the leader, if that is another node."""
@@ -88,7 +88,7 @@ class LeaderCalls:
     async def ask(self, request: Struct, kind: type[T]) -> T:
         """Return the leader's answer. Raise ``OSError`` without one. The request may take effect even then."""
         key, answer = self._ids.token(6), None
-        if self._claims.open_session is None:
+        if self._claims.open_log is None:
             self.publish(key, request)
             try:
                 answer = await self.wait(key, kind)
@@ -114,7 +114,7 @@ class LeaderCalls:
             while self._clock.now().boot < deadline:
                 if self._current.stopping:
                     raise OSError("the daemon is stopping")
-                if self._claims.open_session is not None:
+                if self._claims.open_log is not None:
                     return None
                 answers = (each.answers[key] for each in self._board.list_heard() if key in each.answers)
                 if (answer := decode_as(kind, next(answers, None))) is not None:
@@ -138,8 +138,8 @@ class LeaderCalls:
                     yield request, is_new and key in bulletin.asks
 
     def _get_fence(self) -> int | None:
-        session = self._claims.open_session
-        return None if session is None or session.term is None else session.term.fence
+        log = self._claims.open_log
+        return None if log is None else log.lease_fence
 
     def _take_calls(self) -> None:
         heard, fence = self._board.list_valid(), self._get_fence()

@@ -14,7 +14,6 @@ from msgspec.structs import replace
 from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.claims.local import LocalClaims
-from cronstable.engine.claims.rules.pause_metadata import is_confirmed
 from cronstable.engine.gate.pauses import Pauses
 from cronstable.engine.gate.rules.pause_set import Book
 from cronstable.engine.peers.differences import Differences
@@ -164,11 +163,11 @@ class Board:
             await carrier.write(None if wanted is None else self._encode(wanted))
 
     def _is_read_due(self) -> bool:
-        boot, session = self._boot(), self._claims.session
+        boot = self._boot()
         if self._is_quick:
             return boot >= self._read_at + QUICK_INTERVAL / 2
         # A leader's claims driver reads the entries, which makes a second read unnecessary.
-        return (session is None or session.term is None) and boot >= self._read_at + POLL_INTERVAL / 2
+        return not self._claims.has_term and boot >= self._read_at + POLL_INTERVAL / 2
 
     @property
     def _is_quick(self) -> bool:
@@ -203,7 +202,7 @@ class Board:
                 self._pauses.merge(bulletin.book)
                 self._claims.wake()
             is_asked = not set(bulletin.asks).issubset(() if old is None else old.bulletin.asks)
-            if is_asked and self._claims.open_session is not None:
+            if is_asked and self._claims.open_log is not None:
                 self._quick_until = boot + QUICK_FOR
             self.wake()
         for read in self.readers:
@@ -219,11 +218,11 @@ class Board:
             self._news_until = boot + ANNOUNCE_FOR
         self._job_set, self._known_peers = job_set, peers
         asked = dict.fromkeys(key for other in others for key in other.asks)
-        session, confirmed = self._claims.open_session, list[str]()
-        if session is not None and asked:
-            confirmed = [each.id for each in book.changes if each.id in asked and is_confirmed(session.state, each)]
+        log, confirmed = self._claims.open_log, list[str]()
+        if log is not None and asked:
+            confirmed = [each.id for each in book.changes if each.id in asked and log.has_pause(each)]
         # Followers that have only learnt of a change leave its announcement to the leader.
-        announces = boot < self._book_until and (session is not None or self._claims.entry is None)
+        announces = boot < self._book_until and (log is not None or self._claims.entry is None)
         sketch, missing = self._differences.get_details()
         return Bulletin(
             self._current.node,

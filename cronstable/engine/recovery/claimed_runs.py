@@ -7,10 +7,8 @@ from typing import Final
 from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.claims.local import LocalClaims
-from cronstable.engine.claims.rules.pending import should_start_unclaimed
-from cronstable.engine.claims.rules.run_tracker import describe_claim
-from cronstable.engine.claims.rules.session import Session
-from cronstable.engine.claims.rules.types import Term
+from cronstable.engine.claims.open_log import OpenLog
+from cronstable.engine.claims.values import should_start_unclaimed
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.recovery.durable_runs import DurableRun, DurableRuns
@@ -63,46 +61,44 @@ class ClaimedRuns(RunObserver):
         if self._runners.is_durable(job) and self._claims.is_claimed(run.key.run_id):
             self._runs.register(run.key.run_id, self)
 
-    def sync(self, session: Session) -> frozenset[str]:
+    def sync(self) -> frozenset[str]:
         """Adopt or leave runs to match the leadership. Return the jobs whose occurrences have to wait."""
-        if session.term is None:
+        if not self._claims.has_term:
             for run in self._list_own():
                 if self._gate.has_moved(run.request.job):
                     self._runs.leave(run)
-        term = session.state.term
-        if term is None or self._claims.open_session is not session:
+        if (log := self._claims.open_log) is None:
             return frozenset()
-        if term.nonce != self._term:
-            self._begin_term(session, term)
-        return self._adopt_all(session)
+        if log.nonce != self._term:
+            self._begin_term(log)
+        return self._adopt_all(log)
 
     def _list_own(self) -> list[DurableRun]:
         return [run for run in self._runs.active.values() if run.registry is self]
 
-    def _begin_term(self, session: Session, term: Term) -> None:
+    def _begin_term(self, log: OpenLog) -> None:
         """Leave the runs that another leader has closed since this node's last term."""
-        self._term = term.nonce
+        self._term = log.nonce
         self._unlogged &= self._runs.active.keys()
         for run in self._list_own():
-            if run.id in session.state.ledger.open:
+            if self._claims.is_open(run.id):
                 continue
-            if term.raise_floor:
+            if log.may_lack_records:
                 self._unlogged.add(run.id)
             else:
                 self._runs.leave(run)
 
-    def _adopt_all(self, session: Session) -> frozenset[str]:
+    def _adopt_all(self, log: OpenLog) -> frozenset[str]:
         boot, jobs, active = self._clock.now().boot, self._current.jobs, self._runs.active
         held = []
-        for run_id, claim in session.find_adoptable().items():
-            if (job := jobs.get(claim.job)) is None:
+        for found, is_kept in log.list_adoptable():
+            if (job := jobs.get(found.key.job)) is None:
                 continue
-            if session.handover.is_kept(run_id):
+            if is_kept:
                 held.append(job)
             else:
-                session.runs.begin(run_id)
-                self._adopted_at[run_id] = boot
-                found = describe_claim(run_id, claim, started=True)
+                self._claims.adopt(found.key.run_id)
+                self._adopted_at[found.key.run_id] = boot
                 self._launcher.adopt(self._runs.prepare_adoption(job, found, self))
         recent = self._adopted_at.items()
         self._adopted_at = {run_id: at for run_id, at in recent if run_id in active and boot < at + HOLD_SECONDS}
@@ -121,8 +117,7 @@ class ClaimedRuns(RunObserver):
         return self._leads() and await self._probe.get() and self._leads()
 
     def _leads(self) -> bool:
-        session = self._claims.open_session
-        return session is not None and session.state.term is not None and session.state.term.nonce == self._term
+        return (log := self._claims.open_log) is not None and log.nonce == self._term
 
     async def _reach_store(self) -> bool:
         log = self._cluster.claims
@@ -132,7 +127,5 @@ class ClaimedRuns(RunObserver):
         self._claims.confirm(run_id)
 
     def give_up(self, job: Job, run: OpenRun, *, has_row: bool) -> None:
-        if (session := self._claims.open_session) is not None:
-            session.record_gone(
-                run.key.run_id, self._clock.now(), may_repeat=self._runners.is_idempotent(job) and not has_row
-            )
+        if (log := self._claims.open_log) is not None:
+            log.give_up(run.key.run_id, self._clock.now(), may_repeat=self._runners.is_idempotent(job) and not has_row)

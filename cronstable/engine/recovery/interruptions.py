@@ -10,13 +10,14 @@ from msgspec.structs import replace
 
 from cronstable.config.current import Current
 from cronstable.engine.claims.local import LocalClaims
-from cronstable.engine.claims.rules.metadata import DUTY
+from cronstable.engine.claims.outbox_store import OutboxStore
+from cronstable.engine.ending import RunEnding
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import Observers, RunObserver
-from cronstable.engine.recovery.once import OncePerCluster, mark_told
 from cronstable.engine.recovery.survivors import Survivors
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
+from cronstable.engine.state.once import OncePerCluster, mark_told
 from cronstable.engine.state.rules.duties import list_row_keys
 from cronstable.engine.state.rules.records import WriteKind, make_stream_name
 from cronstable.engine.state.run_lists import RunLists, StoredList
@@ -46,7 +47,9 @@ class Interruptions:
         survivors: Survivors,
         once: OncePerCluster,
         claims: LocalClaims,
+        outbox: OutboxStore,
         journal: Journal,
+        ending: RunEnding,
         observers: Observers,
         clock: Clock,
         log: logging.Logger,
@@ -58,7 +61,9 @@ class Interruptions:
         self._survivors = survivors
         self._once = once
         self._claims = claims
+        self._outbox = outbox
         self._journal = journal
+        self._ending = ending
         self._observers = observers
         self._clock = clock
         self._log = log
@@ -107,7 +112,7 @@ class Interruptions:
             if row is not None and not row.interrupted:
                 self._presumed.discard(run_id)
                 if job is not None and await self._may_be_untold(run, row, from_claim_log=from_claim_log):
-                    self._observers.notify(RunObserver.on_untold, job, row)
+                    self._ending.finish_for_lost_daemon(job, row)
                 return Fate.FINISHED
             if job is not None and self._follow(job, run):
                 return Fate.FOLLOWED
@@ -156,7 +161,7 @@ class Interruptions:
         if (row := self._history.find_row(run, stored)) is None:
             return stored is not None
         if not is_ended_by_stop(job, row, stopping=True) and await self._may_be_untold(run, row, from_claim_log=True):
-            self._observers.notify(RunObserver.on_untold, job, row)
+            self._ending.finish_for_lost_daemon(job, row)
         return True
 
     def inherit(self, stored: StoredList) -> None:
@@ -168,17 +173,13 @@ class Interruptions:
 
     def _is_row_owed(self, run_id: str) -> bool:
         """Return True if the claim log or a handover note has the run's result, which is on its way to the history."""
-        if (session := self._claims.open_session) is None:
-            return False
-        memos, offered, keys = session.state.ledger.memos, session.handover.duties, list_row_keys(run_id)
-        return any(offered.get(DUTY + key) or (DUTY + key in memos and memos[DUTY + key].value) for key in keys)
+        return any(map(self._outbox.is_offered, list_row_keys(run_id)))
 
     def _is_left_to_log(self, job: Job | None, run: OpenRun) -> bool:
         """Return True if the leader resolves a listed run through its claim. Only the log shows if it has ended."""
         if not (run.claimed and self._state.shared and job is not None and self._claims.needs_claim(job)):
             return False
-        session = self._claims.open_session
-        return session is None or run.key.run_id in session.state.ledger.open
+        return self._claims.open_log is None or self._claims.is_open(run.key.run_id)
 
     async def _may_be_untold(self, run: OpenRun, row: RunRecord, *, from_claim_log: bool) -> bool:
         """Return True if the run failed, and its daemon was lost before it had reported that or passed it on."""
@@ -213,7 +214,7 @@ class Interruptions:
         self._log.warning("job %s: run %s on %s: %s", key.job, key.run_id, record.node, record.fail_reason)
         if key.run_id in self._presumed:
             self._presumed.remove(key.run_id)
-            self._observers.notify(RunObserver.on_recorded, record)
+            self._journal.publish_row(record)
         else:
             self._journal.add_row(record)
         output = {name: text for name, text in (("stdout", record.stdout), ("stderr", record.stderr)) if text}

@@ -12,10 +12,10 @@ from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.recovery.durable_runs import DurableRun, DurableRuns
-from cronstable.engine.recovery.once import OncePerCluster
 from cronstable.engine.runs.launcher import Launcher
 from cronstable.engine.runs.runner_factories import RunnerFactories
 from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.once import OncePerCluster
 from cronstable.engine.state.run_lists import RunLists
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Reason, Verdict
@@ -104,8 +104,7 @@ class ListedRuns(RunObserver):
             return True
         if run.claimed and self._cluster.elects:
             # The leader finds the run in the claim log, and reads only its handle here.
-            session = self._claims.open_session
-            return not is_shared if session is None else run_id not in session.state.ledger.open
+            return not is_shared if self._claims.open_log is None else not self._claims.is_open(run_id)
         is_mine = not is_shared or (run.key.scheduled_at is None and self._lists.is_inherited(run))
         if (is_mine or self._is_owner(job)) and self._lists.get_own(run_id) is None:
             self._wanted[_make_key(run)] = (job, run)

@@ -18,8 +18,8 @@ from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.recovery.interruptions import Interruptions, needs_rerun
 from cronstable.engine.recovery.listed_runs import ListedRuns
-from cronstable.engine.recovery.once import OncePerCluster
 from cronstable.engine.state.client import MAX_RETRY_DELAY, StateClient
+from cronstable.engine.state.once import OncePerCluster
 from cronstable.engine.state.run_lists import DEAD_AFTER, REFRESH_INTERVAL, RunLists, StoredList
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick

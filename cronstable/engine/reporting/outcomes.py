@@ -15,15 +15,13 @@ from anyio.abc import TaskGroup
 
 from cronstable.config.current import Current
 from cronstable.engine.claims.local import LocalClaims
-from cronstable.engine.claims.rules.metadata import DUTY
 from cronstable.engine.journal.observer import Observers, RunObserver
-from cronstable.engine.recovery.once import OncePerCluster, mark_told
 from cronstable.engine.reporting.alerts import Alerts
-from cronstable.engine.reporting.debts import Debts
+from cronstable.engine.reporting.outbox import Outbox
 from cronstable.engine.reporting.reports import Reports
-from cronstable.engine.retry.retries import Retries
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
+from cronstable.engine.state.once import OncePerCluster, mark_told
 from cronstable.engine.state.rules import duties
 from cronstable.engine.state.rules.duties import ALERT, REPORT, Recipient
 from cronstable.model.clock import Clock, Seconds
@@ -50,19 +48,18 @@ GIVEN_UP: Final = "given-up/"
 
 
 class Outcomes(RunObserver):
-    """Passes each event to ``on_report`` of the observers. It must hear of a run after ``Retries`` has."""
+    """Passes each event to ``on_report`` of the observers. It also sends the reports of lost daemons."""
 
     def __init__(
         self,
         *,
         tasks: TaskGroup,
         current: Current,
-        retries: Retries,
         claims: LocalClaims,
         state: StateClient,
         history: RunHistory,
         once: OncePerCluster,
-        debts: Debts,
+        outbox: Outbox,
         reports: Reports,
         alerts: Alerts,
         observers: Observers,
@@ -71,13 +68,12 @@ class Outcomes(RunObserver):
     ) -> None:
         self._tasks = tasks
         self._current = current
-        self._retries = retries
         self._claims = claims
         self._state = state
         self._history = history
         self._once = once
         self._once_keys = SharedRead(once.read_keys)
-        self._debts = debts
+        self._outbox = outbox
         self._reports = reports
         self._alerts = alerts
         self._observers = observers
@@ -91,30 +87,33 @@ class Outcomes(RunObserver):
 
     # -- events -------------------------------------------------------------------------------------------------------
 
-    def on_finished(self, job: Job, record: RunRecord) -> None:
+    def report_result(self, job: Job, record: RunRecord, *, will_retry: bool) -> None:
+        """Report a run of this daemon that has just ended."""
         is_stopped = is_ended_by_stop(job, record, stopping=self._current.stopping)
-        events = select_hooks(record.outcome, will_retry=self._will_retry(job, record), stopping=is_stopped)
+        events = select_hooks(record.outcome, will_retry=will_retry, stopping=is_stopped)
         self._publish(job, record, events, has_just_ended=True)
+
+    def report_for_lost_daemon(self, job: Job, record: RunRecord, *, will_retry: bool) -> None:
+        """Report a failure that another daemon has stored, unless this daemon has reported it before."""
+        run_id = record.key.run_id
+        if self._take(run_id):
+            self._log.info("job %s: run %s failed on %s, which may not have said so", job.name, run_id, record.node)
+            is_final = not (will_retry or GIVEN_UP + run_id in self._taken)
+            self._publish(job, record, select_hooks(record.outcome, will_retry=not is_final))
+
+    def report_given_up(self, job: Job, record: RunRecord) -> None:
+        """Report a failure as permanent, because its planned retry will not happen."""
+        if not self._claims.owns_claim(record.key.run_id) and self._get_fence(record) is not None:
+            self._take(GIVEN_UP + record.key.run_id)
+        self._publish(job, record, ("onPermanentFailure",))
+
+    def report_error(self, job: Job, record: RunRecord) -> None:
+        """Report an internal error at the end of a run. This avoids the outbox, which may be what has failed."""
+        self._observers.notify(RunObserver.on_report, Report("onFailure", job, record, self._current.hostname))
 
     def on_interrupted(self, job: Job, record: RunRecord, will_rerun: bool) -> None:
         if self._take(record.key.run_id):
             self._publish(job, record, select_hooks(record.outcome, will_retry=will_rerun))
-
-    def on_untold(self, job: Job, record: RunRecord) -> None:
-        if self._take(record.key.run_id):
-            self._log.info(
-                "job %s: run %s failed on %s, which may not have said so", job.name, record.key.run_id, record.node
-            )
-            is_final = not (self._will_retry(job, record) or GIVEN_UP + record.key.run_id in self._taken)
-            self._publish(job, record, select_hooks(record.outcome, will_retry=not is_final))
-
-    def on_given_up(self, job: Job, record: RunRecord) -> None:
-        if not self._claims.runs.knows(record.key.run_id) and self._get_fence(record) is not None:
-            self._take(GIVEN_UP + record.key.run_id)
-        self._publish(job, record, ("onPermanentFailure",))
-
-    def _will_retry(self, job: Job, record: RunRecord) -> bool:
-        return self._retries.will_retry(job, record)
 
     def _take(self, name: str) -> bool:
         """Return True if this daemon has not taken on ``name`` before."""
@@ -130,8 +129,8 @@ class Outcomes(RunObserver):
         owed = {(report.event, name) for report in reports for name in self._list_recipients(report)}
         is_in_doubt = False
         if owed:
-            self._debts.add_reports(record, owed, has_just_ended=has_just_ended)
-            is_in_doubt = has_just_ended and self._claims.runs.knows(record.key.run_id) and self._may_be_shared
+            self._outbox.add_reports(record, owed)
+            is_in_doubt = has_just_ended and self._claims.owns_claim(record.key.run_id) and self._may_be_shared
         if is_in_doubt or (reports and job.name in self._turns):
             turn, before = anyio.Event(), self._turns.get(job.name)
             self._turns[job.name] = turn
@@ -159,10 +158,9 @@ class Outcomes(RunObserver):
 
     def _get_fence(self, record: RunRecord | None = None) -> int | None:
         """Return the fence of the term that this node leads, if that term has the run's claim open."""
-        session = self._claims.open_session
-        if session is None or session.term is None:
-            return None
-        return session.term.fence if record is None or record.key.run_id in session.state.ledger.open else None
+        log = self._claims.open_log
+        is_open = record is None or self._claims.is_open(record.key.run_id)
+        return log.lease_fence if log is not None and is_open else None
 
     async def _publish_later(
         self,
@@ -178,7 +176,7 @@ class Outcomes(RunObserver):
             await before.wait()
         if is_told:
             self._log.info("job %s: run %s was already reported as interrupted", job.name, record.key.run_id)
-            self._debts.pay(record, owed)
+            self._outbox.acknowledge(record, owed)
         else:
             self._notify(reports, owed)
         turn.set()
@@ -191,9 +189,9 @@ class Outcomes(RunObserver):
         while (now := self._clock.now().boot) < deadline:
             if self._current.stopping:
                 deadline = min(deadline, now + READ_TIMEOUT)
-            is_stored = self._debts.is_stored(record)
+            is_stored = self._outbox.is_stored(record)
             if fence is not None and fence == self._get_fence():
-                if is_stored or self._debts.is_handed_on(record):
+                if is_stored or self._outbox.is_handed_on(record):
                     return False
             elif is_stored and (keys := await self._read_once_keys()) is not None:
                 return record.key.run_id in keys
@@ -209,10 +207,10 @@ class Outcomes(RunObserver):
     # -- deliveries ---------------------------------------------------------------------------------------------------
 
     def on_told(self, report: Report, reporter: str) -> None:
-        self._pay(report.record, [(report.event, reporter)])
+        self._acknowledge(report.record, [(report.event, reporter)])
 
-    def _pay(self, record: RunRecord, recipients: Collection[Recipient]) -> None:
-        if self._debts.pay(record, recipients) and self._claims.session is not None and self._state.shared:
+    def _acknowledge(self, record: RunRecord, recipients: Collection[Recipient]) -> None:
+        if self._outbox.acknowledge(record, recipients) and self._claims.has_log and self._state.shared:
             self._told.add((record.key.run_id, duties.identify(record)))
             if not self._is_marking:
                 self._is_marking = True
@@ -226,15 +224,11 @@ class Outcomes(RunObserver):
 
     async def _mark_unlogged(self, told: set[tuple[str, str]]) -> None:
         """Note in the state store the deliveries that the claim log has not taken, so that no leader repeats them."""
-        if (session := self._claims.session) is not None:
-            ledger, prefixes = session.state.ledger, tuple(f"{DUTY}{REPORT}{name}/" for _, name in told)
-            whole = (run for run, _ in told if run in self._taken or GIVEN_UP + run not in self._taken)
-            keys = [mark_told(run_id) for run_id in whole if run_id in ledger.open]
-            # Another daemon may still owe other reports of the same row.
-            logged = (key.removeprefix(DUTY) for key in ledger.memos if key.startswith(prefixes))
-            keys += filter(self._claims.runs.duties.has_finished, logged)
-            if keys:
-                await self._once.win_all(keys)
+        whole = (run for run, _ in told if run in self._taken or GIVEN_UP + run not in self._taken)
+        keys = [mark_told(run_id) for run_id in whole if self._claims.is_open(run_id)]
+        keys += self._outbox.list_unlogged_deliveries(name for _, name in told)
+        if keys:
+            await self._once.win_all(keys)
         self._told -= told
 
     def _follow_alert(self, job: Job, record: RunRecord) -> None:
@@ -244,7 +238,7 @@ class Outcomes(RunObserver):
         waiting = self._uncounted.setdefault(job.name, deque())
         waiting.append(record)
         if len(waiting) > ALERTS_OWED:
-            self._pay_alert(waiting.popleft())
+            self._acknowledge_alert(waiting.popleft())
 
     async def _poll_alert(self, job: Job) -> None:
         pause = FIRST_POLL
@@ -259,16 +253,16 @@ class Outcomes(RunObserver):
         asked = [id(record) for record in waiting]
         is_kept = await self._alerts.is_kept(job)
         while is_kept and waiting and id(waiting[0]) in asked:
-            self._pay_alert(waiting.popleft())
+            self._acknowledge_alert(waiting.popleft())
         return is_kept
 
-    def _pay_alert(self, record: RunRecord) -> None:
-        self._pay(record, [(event, ALERT) for event in FAILURE_EVENTS])
+    def _acknowledge_alert(self, record: RunRecord) -> None:
+        self._acknowledge(record, [(event, ALERT) for event in FAILURE_EVENTS])
 
     # -- reports of other daemons -------------------------------------------------------------------------------------
 
     def on_inherited(self, key: str, duty: Mapping[str, Json]) -> None:
-        if key.startswith(REPORT) and (found := self._debts.inherit_reports(key, duty)) is not None:
+        if key.startswith(REPORT) and (found := self._outbox.inherit_reports(key, duty)) is not None:
             record, recipients = found
             self._take(record.key.run_id)
             turn, before = anyio.Event(), self._turns.get(record.key.job)
@@ -290,7 +284,7 @@ class Outcomes(RunObserver):
         if job is None and not is_told:
             self._log.warning("job %s: the failure of run %s is not reported: no such job", name, record.key.run_id)
         sent = set() if job is None or is_told else self._resend(job, record, recipients, rows or ())
-        self._debts.pay(record, recipients - sent)
+        self._outbox.acknowledge(record, recipients - sent)
         turn.set()
         if self._turns[name] is turn:
             del self._turns[name]

@@ -8,7 +8,7 @@ from types import MappingProxyType
 from typing import Final
 
 from cronstable.engine.journal.journal import Journal
-from cronstable.engine.journal.observer import Observers, RunObserver
+from cronstable.engine.reporting.outcomes import Outcomes
 from cronstable.engine.retry.rules.records import SettleReason
 from cronstable.model.clock import Clock, EpochSeconds
 from cronstable.model.job import Job
@@ -39,9 +39,9 @@ END_MESSAGES: Final[Mapping[SettleReason, str]] = MappingProxyType(
 class RetryEnds:
     """Logs, records and reports that a retry will not run."""
 
-    def __init__(self, *, journal: Journal, observers: Observers, clock: Clock, log: logging.Logger) -> None:
+    def __init__(self, *, journal: Journal, outcomes: Outcomes, clock: Clock, log: logging.Logger) -> None:
         self._journal = journal
-        self._observers = observers
+        self._outcomes = outcomes
         self._clock = clock
         self._log = log
         self._told: dict[str, None] = {}
@@ -61,7 +61,7 @@ class RetryEnds:
     def give_up(self, job: Job, failed: RunRecord) -> None:
         """Report a failure as permanent, unless this process has already done so."""
         if self.mark_told(failed.key.run_id):
-            self._observers.notify(RunObserver.on_given_up, job, failed)
+            self._outcomes.report_given_up(job, failed)
 
     def mark_told(self, run_id: str) -> bool:
         """Note that a run's failure is reported as permanent. Return False if it was before."""

@@ -13,6 +13,7 @@ import anyio
 from msgspec import Struct
 from msgspec.structs import replace
 
+from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.retry.duties import RetryDuties, make_duty_key
 from cronstable.engine.retry.earlier_starts import EarlierStarts, Trace
 from cronstable.engine.retry.record_log import RetryLog, list_revoked_tokens
@@ -87,6 +88,7 @@ class SavedRetries:
         self,
         *,
         retry_log: RetryLog,
+        claims: LocalClaims,
         duties: RetryDuties,
         earlier: EarlierStarts,
         background: BackgroundTasks,
@@ -94,6 +96,7 @@ class SavedRetries:
     ) -> None:
         self._retry_log = retry_log
         self._state = retry_log.state
+        self._claims = claims
         self._duties = duties
         self._earlier = earlier
         self._background = background
@@ -112,10 +115,6 @@ class SavedRetries:
     def can_move(self, job: Job) -> bool:
         """Return True if another node can continue the retries of ``job``."""
         return self._retry_log.is_movable(job)
-
-    def has_duties(self, job: Job) -> bool:
-        """Return True if the next leader hears of the job's waiting attempts through the claim log."""
-        return self._duties.covers(job)
 
     # -- a waiting attempt --------------------------------------------------------------------------------------------
 
@@ -160,7 +159,7 @@ class SavedRetries:
             before.over = True
             if make_duty_key(before.pending) != make_duty_key(pending):
                 self._finish_duty(before)
-        if self._duties.covers(job) and not (entry.landed and self.can_move(job)):
+        if self._claims.covers(job) and not (entry.landed and self.can_move(job)):
             self._duties.add(job.name, pending)
         if self.enabled:
             self._background.start(partial(self._write_pending, entry))
@@ -193,7 +192,7 @@ class SavedRetries:
                     entry.landed = await self._retry_log.append(name, entry.pending)
             if not (entry.landed or entry.taken or entry.over):
                 await self._clock.sleep(STORE_RETRY_DELAY)
-        if not (entry.landed and self._duties.covers(entry.job)):
+        if not (entry.landed and self._claims.covers(entry.job)):
             return
         if not self.can_move(entry.job):
             await self._mark_as_logged(entry)
@@ -299,7 +298,7 @@ class SavedRetries:
             entry.over = True
             self._finish_duty(entry)
             entry = _SavedRetry(entry.job, again)
-        if self._duties.covers(entry.job) and not (entry.landed and self.can_move(entry.job)):
+        if self._claims.covers(entry.job) and not (entry.landed and self.can_move(entry.job)):
             self._duties.release(name, entry.pending)
         if not entry.landed:
             self._unsaved[entry] = report
@@ -314,7 +313,7 @@ class SavedRetries:
         record = Handoff(entry.pending.place, retry_log.node, retry_log.make_token(), retry_log.read_time(), voids)
         self._ends.pop(record.place.identity, None)
         entry.over = True
-        if self._duties.covers(entry.job):
+        if self._claims.covers(entry.job):
             # The duty tells the leader at once. Its next scan may be a minute away.
             self._finish_duty(entry)
             self._duties.release(name, record)
@@ -350,7 +349,7 @@ class SavedRetries:
             await self._background.finish(LOCK_RETRY_DELAY)
         for entry, report in self._unsaved.items():
             entry.over = True
-            if not (entry.landed or self._duties.covers(entry.job)):
+            if not (entry.landed or self._claims.covers(entry.job)):
                 report()
                 closing = self._retry_log.make_closing_record(SettleReason.CANCELLED, entry.pending.place)
                 self._retry_log.write(entry.job.name, closing)
@@ -373,7 +372,7 @@ class SavedRetries:
             self._closing += 1
             self._background.start(partial(self._close_doubtful, entry, record, report))
             return
-        is_logged = self._duties.covers(job) and (entry.adopted or self._duties.find_fence(pending) is not None)
+        is_logged = self._claims.covers(job) and (entry.adopted or self._duties.find_fence(pending) is not None)
         if report is not None and not is_owner and is_logged and not self.can_move(job):
             # The leader may have inherited the duty already. Only the leader knows, so it reports.
             self._duties.release(name, pending)

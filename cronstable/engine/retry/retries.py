@@ -77,7 +77,6 @@ class Retries(RunObserver):
         *,
         current: Current,
         gate: Gate,
-        dispatcher: Dispatcher,
         claims: LocalClaims,
         saved: SavedRetries,
         reservations: Reservations,
@@ -90,7 +89,6 @@ class Retries(RunObserver):
     ) -> None:
         self._current = current
         self._gate = gate
-        self._dispatcher = dispatcher
         self._claims = claims
         self._saved = saved
         self._reservations = reservations
@@ -105,7 +103,6 @@ class Retries(RunObserver):
         self._failed: dict[str, RunRecord] = {}  # the last failed run of each sequence
         self._outlived: dict[str, Report] = {}  # by the run id of a retry that is still active after its sequence
         self._outsiders: set[str] = set()  # active manual runs that could not join their job's sequence
-        self._retried: str | None = None
         self._pending: dict[str, PendingRetry] = {}
         self._pending_view: Mapping[str, PendingRetry] | None = None
         self._sleep = anyio.CancelScope()
@@ -117,14 +114,31 @@ class Retries(RunObserver):
             self._pending_view = MappingProxyType(dict(self._pending))
         return self._pending_view
 
-    def will_retry(self, job: Job, record: RunRecord) -> bool:
-        """Return True if the run that has just finished will be retried. Another daemon may have run it."""
-        failed = self._failed.get(job.name) if job.name in self._pending else None
-        return record.key.run_id in (self._retried, failed and failed.key.run_id)
+    def plan(self, job: Job, record: RunRecord) -> bool:
+        """Plan the retry of a run that has just ended, or end its sequence. Return True if a retry will follow."""
+        name, key = job.name, record.key
+        if key.run_id in self._outsiders and name not in self._sequences:
+            self.on_admitted(job, key)
+        if not self._is_member(key):
+            return False
+        if record.outcome is Outcome.SUCCESS:
+            self._step(name, Succeeded(key))
+        elif record.outcome is not Outcome.FAILURE or self._is_outdated(key):
+            self._step(name, Dropped(key))
+        elif (change := self._detect_change(job)) is not None:
+            # This run's own report ends the sequence.
+            self._failed.pop(name, None)
+            self._end_sequence(name, change)
+        else:
+            self._failed[name] = fit_into_queue(record, self._failed.values())
+            self._step(name, Failed(key, record.retry_after or 0.0))
+            return name in self._pending and self._keep_new_attempt(job)
+        return False
 
-    def expect_retry(self, record: RunRecord) -> None:
-        """Note that the failed run of another daemon is about to get its retry."""
-        self._retried = record.key.run_id
+    def has_retry_of(self, key: RunKey) -> bool:
+        """Return True if a retry waits on this node because the run ``key`` has failed."""
+        failed = self._failed.get(key.job) if key.job in self._pending else None
+        return failed is not None and failed.key.run_id == key.run_id
 
     # -- run events ---------------------------------------------------------------------------------------------------
 
@@ -186,27 +200,6 @@ class Retries(RunObserver):
         else:
             self._postpone(job, key)
 
-    def on_finished(self, job: Job, record: RunRecord) -> None:
-        """Decide whether to retry the run."""
-        name, key, self._retried = job.name, record.key, None
-        if key.run_id in self._outsiders and name not in self._sequences:
-            self.on_admitted(job, key)
-        if not self._is_member(key):
-            return
-        if record.outcome is Outcome.SUCCESS:
-            self._step(name, Succeeded(key))
-        elif record.outcome is not Outcome.FAILURE or self._is_outdated(key):
-            self._step(name, Dropped(key))
-        elif (change := self._detect_change(job)) is not None:
-            # This run's own report ends the sequence.
-            self._failed.pop(name, None)
-            self._end_sequence(name, change)
-        else:
-            self._failed[name] = fit_into_queue(record, self._failed.values())
-            self._step(name, Failed(key, record.retry_after or 0.0))
-            if name in self._pending and self._keep_new_attempt(job, record):
-                self._retried = key.run_id
-
     def on_ended(self, job: Job, key: RunKey, record: RunRecord | None) -> None:
         """Report the last failure of a sequence whose retry a newer run has kept from having a result."""
         self._outsiders.discard(key.run_id)
@@ -227,7 +220,7 @@ class Retries(RunObserver):
         rows = self._journal.recent.get_history().get(key.job, ())
         return has_newer_occurrence((row.key for row in rows), key.scheduled_at, self._clock.now().wall)
 
-    def _keep_new_attempt(self, job: Job, record: RunRecord) -> bool:
+    def _keep_new_attempt(self, job: Job) -> bool:
         """Pass on a new attempt that this process will not start. Return False if nothing can keep it."""
         name, stopping = job.name, self._current.stopping
         if not (stopping or self._has_moved(job)):
@@ -271,7 +264,7 @@ class Retries(RunObserver):
             self._give_way_early(self._jobs[name])
 
     def _give_way_early(self, job: Job) -> None:
-        if self._saved.has_duties(job) and not self._saved.can_move(job) and self._has_moved(job):
+        if self._claims.covers(job) and not self._saved.can_move(job) and self._has_moved(job):
             self._give_way(job)
 
     def _leave(self, name: str) -> None:
@@ -280,7 +273,7 @@ class Retries(RunObserver):
         if self._saved.enabled:
             self._saved.leave(name, self._make_report(name))
             self._step(name, Settled())
-        elif self._saved.has_duties(self._jobs[name]):
+        elif self._claims.covers(self._jobs[name]):
             self._abandon(name, STOPPING)
         else:
             self._close(name, SettleReason.OWNER_MOVED)
@@ -389,8 +382,8 @@ class Retries(RunObserver):
 
     # -- the loop -----------------------------------------------------------------------------------------------------
 
-    async def run(self) -> None:
-        """Start due attempts until cancelled."""
+    async def run(self, dispatcher: Dispatcher) -> None:
+        """Pass due attempts to ``dispatcher`` until cancelled."""
         while True:
             now = self._clock.now().boot
             for name in tuple(self._sequences):
@@ -398,7 +391,7 @@ class Retries(RunObserver):
                     # Record deferred run ends first, because one of them may end the sequence.
                     self._active.ends.flush(name)
                     if self._is_due(name, now):
-                        self._start_attempt(name, self._sequences[name])
+                        self._start_attempt(name, self._sequences[name], dispatcher)
             with anyio.CancelScope() as self._sleep:
                 await self._clock.sleep(self._compute_delay())
 
@@ -420,7 +413,7 @@ class Retries(RunObserver):
         now = self._clock.now()
         return min(min(dues, default=float("inf")) - now.boot, time_until_next_tick(MAX_SLEEP, now))
 
-    def _start_attempt(self, name: str, sequence: RetrySequence) -> None:
+    def _start_attempt(self, name: str, sequence: RetrySequence, dispatcher: Dispatcher) -> None:
         job = self._gate.jobs.get(name)
         change = self._detect_change(self._jobs[name])
         if job is None or change is not None:
@@ -441,7 +434,7 @@ class Retries(RunObserver):
         ):
             return
         if isinstance(self._step(name, Due(answer)), Relaunch):
-            self._dispatcher.start(attempt)
+            dispatcher.start(attempt)
 
     def _make_attempt(self, job: Job, first: RunKey) -> Attempt:
         return Attempt(

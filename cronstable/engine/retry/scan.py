@@ -11,6 +11,7 @@ from typing import Final, assert_never
 import anyio
 
 from cronstable.election.manager import ClusterManager
+from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import RunObserver
@@ -78,6 +79,7 @@ class RetryScan(RunObserver):
         *,
         retry_log: RetryLog,
         saved: SavedRetries,
+        claims: LocalClaims,
         duties: RetryDuties,
         earlier: EarlierStarts,
         retries: Retries,
@@ -92,6 +94,7 @@ class RetryScan(RunObserver):
     ) -> None:
         self._retry_log = retry_log
         self._saved = saved
+        self._claims = claims
         self._duties = duties
         self._earlier = earlier
         self._retries = retries
@@ -137,16 +140,17 @@ class RetryScan(RunObserver):
             self._check_at[job.name] = 0.0
             self._wake.set()
 
-    def on_untold(self, job: Job, record: RunRecord) -> None:
-        """Plan the retry of a failed run whose daemon is gone. Without a shared store, its failure is permanent."""
+    def plan_for_lost_daemon(self, job: Job, record: RunRecord) -> bool:
+        """Plan the retry of a failed run whose daemon is gone. Return True if a retry will follow."""
         offer = plan_retry(record, hash_job(job), read_retry_policy(job.options.raw), self._retry_log.node)
         if offer is not None and self._retry_log.is_movable(job):
             self._duties.add(job.name, offer)
             self._inherited.setdefault(job.name, {})[make_duty_key(offer)] = offer
-            self._retries.expect_retry(record)
             self._wake.set()
-        elif not self._retries.will_retry(job, record):
+            return True
+        if not (will_retry := self._retries.has_retry_of(record.key)):
             self._ends.mark_told(record.key.run_id)
+        return will_retry
 
     async def run(self) -> None:
         """Resume this node's saved attempts, and then those that other processes leave, until cancelled."""
@@ -255,9 +259,9 @@ class RetryScan(RunObserver):
 
     def _was_abandoned(self, record: Pending) -> bool | None:
         """Return whether another leader has inherited the attempt's duty, or None if that is not known yet."""
-        if (fence := self._duties.fence) is not None:
+        if (log := self._claims.open_log) is not None:
             # A lower fence belongs to a new log, which never had the duty.
-            return self._duties.find_fence(record) is None and fence > (record.logged_in or 0)
+            return self._duties.find_fence(record) is None and log.fence > (record.logged_in or 0)
         view = self._cluster.view()
         return True if view is not None and view.quorate and view.leader not in (None, view.node_name) else None
 
@@ -274,7 +278,7 @@ class RetryScan(RunObserver):
             place = record.place
             if self._saved.holds(name, place):
                 continue
-            if not self._duties.has_started(name, place):
+            if not self._claims.find_attempt(name, place.scheduled_at, place.attempt).has_started:
                 closing = self._retry_log.make_closing_record(SettleReason.OWNER_MOVED, place)
                 self._saved.end_unchecked(name, place, closing, partial(self._tell, name, place, closing.reason, ()))
             self._duties.finish(key)
@@ -342,7 +346,7 @@ class RetryScan(RunObserver):
         action = decide_in_scan(seen, facts, grace=grace, now=now)
         if (end := self._saved.get_end(place)) is not None:
             action = Settle(end.reason)
-        elif is_offered and self._duties.has_started(name, place):
+        elif is_offered and self._claims.find_attempt(name, place.scheduled_at, place.attempt).has_started:
             action = Settle(SettleReason.LAUNCHED)
         match action:
             case Leave(until):
@@ -388,14 +392,14 @@ class RetryScan(RunObserver):
         if job is None or found is None or found[0].failed is None or self._is_known(name, found[0]):
             return None
         (place, launched), now = found, anyio.current_time()
-        if shared and not (self._duties.covers(job) and job.options.cluster_policy is ClusterPolicy.LEADER):
+        if shared and not (self._claims.covers(job) and job.options.cluster_policy is ClusterPolicy.LEADER):
             return None
-        if (shared and self._duties.fence is None) or (runs := await self._history.read_latest(name)) is None:
+        if (shared and self._claims.open_log is None) or (runs := await self._history.read_latest(name)) is None:
             return RETRY_DELAY
         keys = [run.key for run in self._active.list_runs(name)]
         is_active = any(key.scheduled_at == place.scheduled_at and key.attempt >= place.attempt for key in keys)
         has_trace = is_active or not has_no_row(place, self._collect_facts(name, runs).runs)
-        if has_trace or (shared and not self._duties.is_unclaimed(name, place)):
+        if has_trace or (shared and not self._earlier.is_unclaimed(name, place)):
             return None
         since = before[1] if before is not None and before[0] == launched.token else now
         self._traceless[name] = launched.token, since

@@ -25,6 +25,7 @@ from cronstable.engine.state.slots import Slots
 from cronstable.model.attempt import Attempt
 from cronstable.model.clock import Clock
 from cronstable.model.decision import Decision, Reason, Verdict
+from cronstable.model.job import Job
 from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, RunRecord
 from cronstable.plugin.contract.system import Ids
 
@@ -50,6 +51,12 @@ class HeldClaim(Protocol):
 
     def release(self, refusal: Decision | None) -> bool:
         """Handle the end of the launch. Return False if the attempt was deferred and is launched again."""
+
+
+class Ending(Protocol):
+    """The part of ``RunEnding`` in ``engine/ending.py`` that the launcher calls."""
+
+    def finish(self, job: Job, record: RunRecord, *, has_result: bool) -> None: ...
 
 
 class Adoption(Struct, frozen=True):
@@ -89,6 +96,7 @@ class Launcher:
         slots: Slots,
         execute: Execute,
         journal: Journal,
+        ending: Ending,
         observers: Observers,
         output: RecentOutput,
         clock: Clock,
@@ -102,6 +110,7 @@ class Launcher:
         self._slots = slots
         self._execute = execute
         self._journal = journal
+        self._ending = ending
         self._notify = observers.notify
         self._output = output
         self._clock = clock
@@ -177,7 +186,7 @@ class Launcher:
             self._active.ends.submit(job.name, finish)
 
     def _finish(self, active: ActiveRun, record: RunRecord | None, *, is_left: bool, has_result: bool) -> None:
-        """Record how a run ended. The observers then store, retry and report it."""
+        """Complete the record, pass it to ``RunEnding``, and then tell the observers."""
         job, key = active.job, active.key
         if record is not None:
             handle = None if active.run is None else active.run.handle
@@ -186,7 +195,7 @@ class Launcher:
             if record.outcome is Outcome.CANCELLED:
                 record = replace(record, cancelled_by=active.cancellation.by)
             self._log_result(record)
-            self._journal.add_row(record)
+            self._ending.finish(job, record, has_result=has_result)
             if has_result:
                 self._notify(RunObserver.on_finished, job, record)
         elif is_left and has_result:

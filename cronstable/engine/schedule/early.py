@@ -16,7 +16,7 @@ from cronstable.engine.missed.history_reader import Evidence, for_each
 from cronstable.engine.missed.job_snapshots import Rosters
 from cronstable.engine.missed.rules.job_snapshot import identify_job
 from cronstable.engine.occurrences.due import DueQueue
-from cronstable.engine.occurrences.ranges import Gap, list_early
+from cronstable.engine.occurrences.ranges import TimeRange, list_early
 from cronstable.engine.state.history import MAX_SEARCHED_ROWS
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import DecisionRecord, Verdict
@@ -51,7 +51,7 @@ class EarlyStarts(RunObserver):
 
     def on_decided(self, record: DecisionRecord) -> None:
         if record.scheduled_at is not None and record.decision.verdict is Verdict.RUN:
-            self._due.mark(record.job, Gap.of(record.scheduled_at))
+            self._due.mark(record.job, TimeRange.of(record.scheduled_at))
             if record.scheduled_at > record.decided_at:
                 # It has waited since before the clock was set back.
                 self._rosters.wake()
@@ -70,7 +70,7 @@ class EarlyStarts(RunObserver):
         """Mark the future times that have a row. Return True if one of them is news."""
         now = self._get_position()
         ahead = (row for row in rows if (row.key.scheduled_at or 0) > now and self._evidence.concerns(job, row.node))
-        is_news = sum(self._due.mark(job.name, Gap.of(at)) for at in list_early(ahead, now)) > 0
+        is_news = sum(self._due.mark(job.name, TimeRange.of(at)) for at in list_early(ahead, now)) > 0
         if is_news:
             self._rosters.wake()
         return is_news
@@ -137,5 +137,5 @@ class EarlyStarts(RunObserver):
             if limit == MAX_SEARCHED_ROWS and stored is not None and oldest > now:
                 # The older rows are trimmed. The last daemon has handled every time since it began to run.
                 since = stored.since.get(identify_job(job), oldest)
-                self._due.mark(name, Gap(max(now, stored.running_since, since), oldest))
+                self._due.mark(name, TimeRange(max(now, stored.running_since, since), oldest))
         self._suspects.pop(name, None)

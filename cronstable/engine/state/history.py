@@ -11,9 +11,8 @@ from typing import Final
 import anyio
 
 from cronstable.config.current import Current
-from cronstable.engine.journal.journal import Journal
-from cronstable.engine.journal.observer import RunObserver
-from cronstable.engine.journal.recent_runs import HISTORY_LENGTH
+from cronstable.engine.journal.observer import Observers, RunObserver
+from cronstable.engine.journal.recent_runs import HISTORY_LENGTH, RecentRuns
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.rules.records import (
     IN_ORDER,
@@ -29,7 +28,7 @@ from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job
 from cronstable.model.open_run import OpenRun
 from cronstable.model.printable import format_count
-from cronstable.model.runs import Outcome, RunKey, RunRecord, merge_rows
+from cronstable.model.runs import Outcome, RunRecord, merge_rows
 
 MAX_SEARCHED_ROWS: Final = 1000
 """The most rows that are searched for a job's last run when its newest rows are all skips."""
@@ -44,14 +43,22 @@ POLL_INTERVAL: Final[Seconds] = 5.0
 """How often missing history is requested from the store."""
 
 
-class RunHistory(RunObserver):
+class RunHistory:
     """Writes new history rows and reads stored ones, both in the background."""
 
     def __init__(
-        self, *, current: Current, state: StateClient, journal: Journal, clock: Clock, log: logging.Logger
+        self,
+        *,
+        current: Current,
+        state: StateClient,
+        recent: RecentRuns,
+        observers: Observers,
+        clock: Clock,
+        log: logging.Logger,
     ) -> None:
         self._state = state
-        self._journal = journal
+        self._recent = recent
+        self._observers = observers
         self._clock = clock
         self._current = current
         self._log = log
@@ -59,15 +66,6 @@ class RunHistory(RunObserver):
         self._read_at: dict[str, float] = {}
         self._restored = anyio.Event()
         self._writes: deque[Write] = deque()
-        self._latest: tuple[RunKey, Write] | None = None
-
-    def on_recorded(self, record: RunRecord) -> None:
-        write = self.store(record)
-        self._latest = None if write is None else (record.key, write)
-
-    def get_write(self, record: RunRecord) -> Write | None:
-        """Return the queued write of the row that the observers are hearing of."""
-        return self._latest[1] if self._latest is not None and self._latest[0] is record.key else None
 
     def store(self, record: RunRecord) -> Write | None:
         """Queue a row for the store. Return None without a store, or if the queue is full."""
@@ -75,7 +73,7 @@ class RunHistory(RunObserver):
         if policy is None:
             return None
         row = encode_run(record, self._current.node)
-        if self._journal.recent.follows_future_row(record):
+        if self._recent.follows_future_row(record):
             row = {**row, IN_ORDER: True}
         while self._writes and self._writes[0].over.is_set():
             self._writes.popleft()
@@ -95,18 +93,23 @@ class RunHistory(RunObserver):
     async def runs(self, job: str, limit: int) -> Sequence[RunRecord]:
         """Return a job's latest runs, newest first. Only rows in memory are returned if the store does not answer."""
         stored = await self._read(job, limit, gaps=True) if limit > 0 and self._state.configured else ()
-        return self._journal.recent.combine(job, stored or (), limit)[::-1]
+        return self._recent.combine(job, stored or (), limit)[::-1]
 
     async def read_latest(self, job: str) -> Sequence[RunRecord] | None:
         """Return a job's latest stored and local rows, oldest first, or None if the store did not answer."""
         stored = await self._read(job, HISTORY_LENGTH)
-        return None if stored is None else self._journal.recent.combine(job, stored, HISTORY_LENGTH)
+        return None if stored is None else self._recent.combine(job, stored, HISTORY_LENGTH)
 
     async def _read(self, job: str, limit: int, *, gaps: bool = False) -> Sequence[RunRecord] | None:
         rows = await self._state.read(make_stream_name("runs", job), limit=limit, gaps=gaps)
         return None if rows is None else decode_runs(job, rows, self._clock.now().wall)
 
     # -- runs of other daemons ----------------------------------------------------------------------------------------
+
+    def merge(self, job: str, rows: Sequence[RunRecord]) -> None:
+        """Add the rows of an earlier daemon or another node to the history in memory."""
+        self._recent.merge(job, rows)
+        self._observers.notify(RunObserver.on_restored, job, rows)
 
     async def read_since(self, run: OpenRun) -> Sequence[RunRecord] | None:
         """Return the stored rows among which the run's row would be, or None if the store did not answer."""
@@ -122,7 +125,7 @@ class RunHistory(RunObserver):
 
     def find_row(self, run: OpenRun, stored: Sequence[RunRecord] | None) -> RunRecord | None:
         """Return the run's row, if it is in memory or among the ``stored`` rows."""
-        known = (*self._journal.recent.get_history().get(run.key.job, ()), *(stored or ()))
+        known = (*self._recent.get_history().get(run.key.job, ()), *(stored or ()))
         return next(iter(merge_rows(1, (row for row in known if row.key.run_id == run.key.run_id))), None)
 
     # -- onlyIfLastSucceeded ------------------------------------------------------------------------------------------
@@ -137,7 +140,7 @@ class RunHistory(RunObserver):
             return None
         if self._state.fail_closed and (self._state.error is not None or not self._is_known(job.name)):
             return Decision(Verdict.SKIP, Reason.STORE_UNAVAILABLE, MappingProxyType({"key": "onlyIfLastSucceeded"}))
-        last = self._journal.recent.get_last_runs().get(job.name)
+        last = self._recent.get_last_runs().get(job.name)
         if last is None or last.run.outcome is Outcome.SUCCESS:
             return None
         evidence = MappingProxyType({"run": last.run.key.run_id, "outcome": last.run.outcome.value})
@@ -206,7 +209,7 @@ class RunHistory(RunObserver):
                 self._read_at[name] = self._clock.now().boot
                 if rows:
                     found += first
-                    self._journal.restore(name, rows)
+                    self.merge(name, rows)
 
         async with anyio.create_task_group() as tasks:
             for _ in range(readers):

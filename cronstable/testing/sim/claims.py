@@ -77,7 +77,7 @@ class SimClaims:
             # Pauses and durable runs are not simulated.
             is_paused=lambda job, at: False,
             sync_pauses=lambda session: {},
-            take_over=lambda session: frozenset(),
+            take_over=frozenset,
             check_abandoned=self._resolve_abandoned,
             reports=self,
             clock=clock,
@@ -110,7 +110,8 @@ class SimClaims:
         claims = self._claims
         for gap in claims.gaps:
             for job in self._world.jobs.values() if gap.kind is GapKind.MISSED else ():
-                for after, until in claims.list_ranges(gap, job.name):
+                for part in claims.list_ranges(gap, job.name):
+                    after, until = part.after, part.until
                     times = job.schedule.fires(max(after, int(self._world.setup.start)), until, until - after)
                     self._checker.record_gap(self._node, job.name, times)
             claims.close_gap(gap)

@@ -247,7 +247,7 @@ class SimScheduler:
         if refusal is None:
             self._checker.record_result(run.key)
             row = RunRecord(run.key, self._draw_outcome(run), None, None, self._process.now().wall, None)
-            self._claims.on_recorded(row)
+            self._claims.end_run(row)
             self._door.on_recorded(row)
             self._on_run_ended(row)
         else:

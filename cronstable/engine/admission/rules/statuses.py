@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from cronstable.engine.admission.rules.queue import Occurrence
-from cronstable.engine.claims.rules.results import Result, Results
+from cronstable.engine.claims.values import Result, Results
 from cronstable.model.admission import OccurrenceStatus
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.runs import Outcome, RunRecord

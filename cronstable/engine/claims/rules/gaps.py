@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from enum import Enum, auto
-from typing import Final, TypeAlias
+from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -15,15 +15,13 @@ from msgspec.structs import replace
 from cronstable.engine.claims.rules import clocks
 from cronstable.engine.claims.rules.metadata import BACKLOG, IDLE, UNKNOWN, list_owed, list_waits, measure, read_unknown
 from cronstable.engine.claims.rules.types import ClaimState, Ledger, Skip
+from cronstable.engine.occurrences.ranges import TimeRange, subtract
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Json
 
 BACKLOG_BYTES: Final = 24 * 1024
 """The room for the backlog in the log."""
 MAX_OWED_PER_JOB: Final = 300
-
-Range: TypeAlias = tuple[EpochSeconds, EpochSeconds]
-"""The times after the first, up to and including the second."""
 
 
 class GapKind(Enum):
@@ -122,7 +120,7 @@ class Gaps:
 
     # -- settling them
 
-    def list_ranges(self, gap: Gap, job: str, state: ClaimState, ran: Iterable[Range]) -> list[Range]:
+    def list_ranges(self, gap: Gap, job: str, state: ClaimState, ran: Iterable[TimeRange]) -> list[TimeRange]:
         """Return the parts of ``gap`` in which ``job`` was in force and has no decision. ``ran`` is left out too."""
         known, ledger = state.known, state.ledger
         if known is None:
@@ -133,14 +131,16 @@ class Gaps:
             until = min(until, since)
         elif gap.after and not (gap.kind is GapKind.UNKNOWN and job in known.unsure):
             after = max(after, since)
-        return self.list_undecided(gap, job, (after, until), ledger, ran) if after < until else []
+        return self.list_undecided(gap, job, TimeRange(after, until), ledger, ran) if after < until else []
 
-    def list_undecided(self, gap: Gap, job: str, part: Range, ledger: Ledger, ran: Iterable[Range]) -> list[Range]:
+    def list_undecided(
+        self, gap: Gap, job: str, part: TimeRange, ledger: Ledger, ran: Iterable[TimeRange]
+    ) -> list[TimeRange]:
         """Return the times in a ``part`` of ``gap`` at which ``job`` has no decision, no backlog and has not run."""
         times = (*self._index(gap, ledger).get(job, ()), *list_owed(ledger, job), *self._owed.get(job, ()))
         times += tuple(wait.at for wait in list_waits(ledger, job))
-        early = ((each.after, each.until) for each in ledger.early if each.job in (None, job))
-        return subtract(part, (*((at - 1, at) for at in times), *early, *ran))
+        early = (TimeRange(each.after, each.until) for each in ledger.early if each.job in (None, job))
+        return subtract([part], (*map(TimeRange.of, times), *early, *ran))
 
     def _index(self, gap: Gap, ledger: Ledger) -> Mapping[str, list[EpochSeconds]]:
         """Return the times in ``gap`` that the log lists, by job."""
@@ -231,12 +231,3 @@ def read_backlog(ledger: Ledger) -> dict[str, tuple[EpochSeconds, ...]]:
     """Return the logged backlog: the occurrences that are still to be caught up, by job, oldest first."""
     jobs = (key.removeprefix(BACKLOG) for key in ledger.memos if key.startswith(BACKLOG))
     return {job: list_owed(ledger, job) for job in jobs}
-
-
-def subtract(whole: Range, holes: Iterable[Range]) -> list[Range]:
-    """Return the parts of ``whole`` that are in none of the ``holes``, in order."""
-    (after, until), parts = whole, []
-    for start, end in sorted(holes):
-        parts.append((after, min(start, until)))
-        after = max(after, end)
-    return [part for part in (*parts, (after, until)) if part[0] < part[1]]

@@ -15,7 +15,6 @@ from msgspec import Struct, structs
 
 from cronstable.engine.claims.rules import log as claim_log
 from cronstable.engine.claims.rules import sweep
-from cronstable.engine.claims.rules.gaps import Range
 from cronstable.engine.claims.rules.handover_notes import RunResult
 from cronstable.engine.claims.rules.metadata import read_unknown
 from cronstable.engine.claims.rules.session import Session
@@ -34,6 +33,7 @@ from cronstable.engine.claims.rules.types import (
     SweepResult,
     WaitingInLauncher,
 )
+from cronstable.engine.occurrences.ranges import TimeRange
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import EpochSeconds, Instant, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
@@ -75,7 +75,7 @@ class PendingClaims:
     def __init__(self) -> None:
         # Dicts serve as ordered sets, so that results do not depend on string hashing.
         self._due: dict[tuple[str, EpochSeconds], None] = {}
-        self._unclaimed: dict[str, list[Range]] = {}
+        self._unclaimed: dict[str, list[TimeRange]] = {}
         self._requested: dict[ClaimKey, Attempt] = {}
         self._called_off: set[ClaimKey] = set()  # retries whose append was unanswered when their sequence ended
         self._launching: dict[str, None] = {}
@@ -384,14 +384,14 @@ class PendingClaims:
 
     def _remember_unclaimed(self, job: Job, at: EpochSeconds) -> None:
         ranges = self._unclaimed.setdefault(job.name, [])
-        follows = bool(ranges) and job.schedule.next_after(ranges[-1][1]) == at
-        ranges.append((ranges.pop()[0] if follows else at - 1, at))
+        follows = bool(ranges) and job.schedule.next_after(ranges[-1].until) == at
+        ranges.append(TimeRange(ranges.pop().after if follows else at - 1, at))
         del ranges[:-UNCLAIMED_RANGES_KEPT]
 
     def _has_run_unclaimed(self, job: str, at: EpochSeconds) -> bool:
-        return any(after < at <= until for after, until in self._unclaimed.get(job, ()))
+        return any(each.after < at <= each.until for each in self._unclaimed.get(job, ()))
 
-    def list_unclaimed(self, job: str) -> Sequence[Range]:
+    def list_unclaimed(self, job: str) -> Sequence[TimeRange]:
         """Return the last ranges of times for which this process has started ``job`` without a claim."""
         return self._unclaimed.get(job, ())
 

@@ -6,9 +6,10 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
-from cronstable.engine.claims.rules.gaps import Gap, GapKind, Gaps, Range
+from cronstable.engine.claims.rules.gaps import Gap, GapKind, Gaps
 from cronstable.engine.claims.rules.known_jobs import to_wall
 from cronstable.engine.claims.rules.types import JobSet, Ledger
+from cronstable.engine.occurrences.ranges import TimeRange
 from cronstable.model.clock import EpochSeconds, Instant
 from cronstable.model.job import Job
 
@@ -17,7 +18,7 @@ class Leftover(Struct, frozen=True):
     """The ``ranges`` in which the old definition of a job has no decision. It was in force ``until`` that time."""
 
     job: Job
-    ranges: list[Range]
+    ranges: list[TimeRange]
     until: EpochSeconds
 
 
@@ -54,5 +55,5 @@ class Withdrawn:
             for job, loaded in jobs:
                 after = max(gap.after, to_wall(loaded, now))
                 if after < (job.schedule.prev_before(gap.until + 1) or 0):
-                    ranges = gaps.list_undecided(gap, job.name, (after, gap.until), ledger, ())
+                    ranges = gaps.list_undecided(gap, job.name, TimeRange(after, gap.until), ledger, ())
                     self.leftovers.append(Leftover(job, ranges, gap.until))

@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec import Struct, to_builtins
 
-from cronstable.engine.occurrences.ranges import Gap
+from cronstable.engine.occurrences.ranges import TimeRange
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decoding import decode_as
 from cronstable.model.fingerprint import identify_schedule
@@ -56,8 +56,8 @@ class _Stored(Struct, rename="camel"):
     running_since: int
     jobs: list[tuple[int, bytes]]
     through: int | None = None
-    early: list[tuple[bytes, tuple[Gap, ...]]] = []
-    set_back: Gap | None = None
+    early: list[tuple[bytes, tuple[TimeRange, ...]]] = []
+    set_back: TimeRange | None = None
     waits: tuple[SavedWait, ...] = ()
 
 
@@ -79,8 +79,8 @@ class Roster(Struct, frozen=True):
     running_since: EpochSeconds
     since: Mapping[bytes, EpochSeconds]
     through: EpochSeconds | None
-    early: Mapping[bytes, tuple[Gap, ...]]
-    set_back: Gap | None = None
+    early: Mapping[bytes, tuple[TimeRange, ...]]
+    set_back: TimeRange | None = None
     waits: tuple[SavedWait, ...] = ()
 
     def encode(self) -> Mapping[str, Json]:

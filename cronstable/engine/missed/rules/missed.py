@@ -10,7 +10,7 @@ from typing import Final
 from msgspec import Struct
 
 from cronstable.cron.expression import Schedule
-from cronstable.engine.occurrences.ranges import Gap, Stretch, clip, list_stretches, subtract
+from cronstable.engine.occurrences.ranges import Stretch, TimeRange, clip, list_stretches, subtract
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decoding import decode_as
 from cronstable.model.fingerprint import identify_schedule
@@ -55,7 +55,7 @@ class Checkpoint(Struct, frozen=True):
 
     definition: str
     through: EpochSeconds
-    gap: Gap | None = None
+    gap: TimeRange | None = None
     owed: tuple[EpochSeconds, ...] = ()
 
     def is_for(self, job: Job) -> bool:
@@ -66,9 +66,9 @@ class Checkpoint(Struct, frozen=True):
         """Return ``through``, or None if it is about another schedule or lies in the future."""
         return self.through if self.is_for(job) and self.through <= now + MAX_CLOCK_SKEW else None
 
-    def list_unfinished(self) -> list[Gap]:
+    def list_unfinished(self) -> list[TimeRange]:
         """Return the times of the unfinished catch-up."""
-        return [*([] if self.gap is None else [self.gap]), *map(Gap.of, self.owed)]
+        return [*([] if self.gap is None else [self.gap]), *map(TimeRange.of, self.owed)]
 
     def encode(self, at: float) -> dict[str, Json]:
         """Return the record for the stream ``catchup/<job>``. Garbage collection uses the wall time ``at``."""
@@ -83,7 +83,7 @@ class Checkpoint(Struct, frozen=True):
     @classmethod
     def decode(cls, record: Mapping[str, Json]) -> Checkpoint | None:
         """Parse a stored checkpoint. Return None if it is damaged."""
-        return decode_as(cls, {**record, "gap": decode_as(Gap, record)})
+        return decode_as(cls, {**record, "gap": decode_as(TimeRange, record)})
 
 
 NO_CHECKPOINT: Final = Checkpoint("", 0)
@@ -111,8 +111,8 @@ class GapPlan(Struct, frozen=True):
 
 def plan_gap(
     schedule: Schedule,
-    gaps: Sequence[Gap],
-    pauses: Sequence[Gap],
+    gaps: Sequence[TimeRange],
+    pauses: Sequence[TimeRange],
     policy: MissedPolicy,
     now: float,
     window: Window | None,
@@ -124,7 +124,7 @@ def plan_gap(
     picked = _list_newest(schedule, subtract(in_time, recent), policy.limit)
     run = (*picked, *_list_newest(schedule, recent, 0 if window is None else window.limit))
     paused = list_stretches(schedule, subtract(gaps, unpaused)) if pauses else []
-    rest = subtract(unpaused, map(Gap.of, run))
+    rest = subtract(unpaused, map(TimeRange.of, run))
     if window is None or window.limit != 1:
         return GapPlan(run, len(picked), paused, list_stretches(schedule, rest))
     missed = subtract(rest, recent)
@@ -133,7 +133,7 @@ def plan_gap(
     )
 
 
-def _list_newest(schedule: Schedule, gaps: Sequence[Gap], limit: int) -> list[EpochSeconds]:
+def _list_newest(schedule: Schedule, gaps: Sequence[TimeRange], limit: int) -> list[EpochSeconds]:
     found: list[EpochSeconds] = []
     for gap in reversed(gaps):
         at: EpochSeconds | None = gap.until + 1

@@ -8,7 +8,7 @@ import pytest
 
 from cronstable.api import Pause
 from cronstable.engine.missed.rules.missed import Checkpoint
-from cronstable.engine.occurrences.ranges import Gap
+from cronstable.engine.occurrences.ranges import TimeRange
 from cronstable.engine.state import write_queue
 from cronstable.model.decision import Reason
 from cronstable.model.runs import Outcome
@@ -195,7 +195,9 @@ async def test_a_lost_row_is_found_although_the_next_clock_is_behind():
 @virtual
 async def test_the_unfinished_catch_up_of_an_older_version_is_continued(keys):
     async with World(job(TEN_MINUTES, onMissed="run-all"), **keys).after_first_life() as world:
-        world.add_record("catchup/job", Checkpoint(world.checkpoint.definition, DUE, Gap(DUE - 1800, DUE)).encode(DUE))
+        world.add_record(
+            "catchup/job", Checkpoint(world.checkpoint.definition, DUE, TimeRange(DUE - 1800, DUE)).encode(DUE)
+        )
         assert (await world.live(30, 30)).caught_up == [-1200, -600]
         assert (await world.live(70, 30)).caught_up == []
     assert world.checkpoint.list_unfinished() == []

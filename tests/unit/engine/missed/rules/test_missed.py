@@ -31,7 +31,7 @@ from cronstable.engine.missed.rules.missed import (
     plan_gap,
     read_missed_policy,
 )
-from cronstable.engine.occurrences.ranges import Gap, Past, Stretch, subtract
+from cronstable.engine.occurrences.ranges import Past, Stretch, TimeRange, subtract
 from cronstable.model.job import Job, JobOptions, Json
 
 NOON = 1_800_000_000 - 1_800_000_000 % 86_400 + 12 * 3600
@@ -51,41 +51,43 @@ def run(*args, **keys):
 
 
 def test_run_once_selects_only_the_newest_occurrence() -> None:
-    assert run("* * * * *", Gap(NOON - 36_000, NOON), ONCE) == [0]
-    assert run("* * * * *", Gap(NOON, NOON), ONCE) == []
-    assert run("* * * * *", Gap(NOON - 36_000, NOON), MissedPolicy()) == []
+    assert run("* * * * *", TimeRange(NOON - 36_000, NOON), ONCE) == [0]
+    assert run("* * * * *", TimeRange(NOON, NOON), ONCE) == []
+    assert run("* * * * *", TimeRange(NOON - 36_000, NOON), MissedPolicy()) == []
 
 
 def test_run_all_selects_at_most_100_oldest_first() -> None:
-    assert run("*/10 * * * *", Gap(NOON - 1800, NOON), ALL) == [-1200, -600, 0]
-    found = plan("* * * * *", Gap(NOON - 36_000, NOON), ALL)
+    assert run("*/10 * * * *", TimeRange(NOON - 1800, NOON), ALL) == [-1200, -600, 0]
+    found = plan("* * * * *", TimeRange(NOON - 36_000, NOON), ALL)
     assert (len(found.run), found.run[-1]) == (MAX_CATCH_UP_RUNS, NOON)
     assert found.missed == [Stretch(NOON - 35_940, NOON - 6000, 500)]
-    assert plan("* * * * *", Gap(NOON - 60 * MAX_CATCH_UP_RUNS, NOON), ALL).missed == []
+    assert plan("* * * * *", TimeRange(NOON - 60 * MAX_CATCH_UP_RUNS, NOON), ALL).missed == []
 
 
 def test_occurrences_past_the_deadline_are_excluded() -> None:
     late = MissedPolicy(OnMissed.RUN_ALL, deadline=600.0)
-    assert run("*/5 * * * *", Gap(NOON - 36_000, NOON), late, NOON + 10) == [-300, 0]
-    assert run("*/5 * * * *", Gap(NOON - 36_000, NOON), late) == [-600, -300, 0]
-    assert run("@daily", Gap(NOON - 864_000, NOON), MissedPolicy(OnMissed.RUN_ONCE, deadline=60.0)) == []
+    assert run("*/5 * * * *", TimeRange(NOON - 36_000, NOON), late, NOON + 10) == [-300, 0]
+    assert run("*/5 * * * *", TimeRange(NOON - 36_000, NOON), late) == [-600, -300, 0]
+    assert run("@daily", TimeRange(NOON - 864_000, NOON), MissedPolicy(OnMissed.RUN_ONCE, deadline=60.0)) == []
 
 
 def test_pause_is_skipped_in_one_step() -> None:
     year = 365 * 86_400
-    found = plan("* * * * * * *", Gap(NOON - year - 2, NOON), ALL, pauses=[Gap(NOON - year - 1, NOON - 6)])
+    found = plan("* * * * * * *", TimeRange(NOON - year - 2, NOON), ALL, pauses=[TimeRange(NOON - year - 1, NOON - 6)])
     assert [at - NOON for at in found.run] == [-year - 1, -5, -4, -3, -2, -1, 0]
     assert (found.paused, found.missed) == ([Stretch(NOON - year, NOON - 6, year - 5)], [])
-    assert run("* * * * *", Gap(NOON - 600, NOON), ONCE, pauses=[Gap(0, NOON)]) == []
+    assert run("* * * * *", TimeRange(NOON - 600, NOON), ONCE, pauses=[TimeRange(0, NOON)]) == []
 
 
 def test_the_window_decides_first_and_on_missed_what_is_older() -> None:
-    gap = Gap(NOON - 600, NOON)
+    gap = TimeRange(NOON - 600, NOON)
     assert run("* * * * *", gap, MissedPolicy(), window=Window(NOON - 120, 200)) == [-60, 0]
     assert run("* * * * *", gap, ONCE, window=Window(NOON - 120, 1)) == [-120, 0]
 
 
-GAPS = st.lists(st.builds(lambda at, length: Gap(NOON + at, NOON + at + length), *[st.integers(0, 40)] * 2), max_size=4)
+GAPS = st.lists(
+    st.builds(lambda at, length: TimeRange(NOON + at, NOON + at + length), *[st.integers(0, 40)] * 2), max_size=4
+)
 
 
 @given(GAPS, GAPS, st.sampled_from([MissedPolicy(), ONCE, ALL, MissedPolicy(OnMissed.RUN_ALL, 30.0)]))
@@ -98,21 +100,27 @@ def test_every_occurrence_of_a_gap_gets_exactly_one_fate(gaps, pauses, policy) -
         assert (times[0], times[-1], len(times)) == (stretch.first, stretch.last, stretch.count)
         fates += times
     assert sorted(fates) == sorted({at for gap in gaps for at in schedule.fires(gap.after, gap.until, 100)})
-    assert subtract(map(Gap.of, found.run), pauses) == [Gap.of(at) for at in found.run]
+    assert subtract(map(TimeRange.of, found.run), pauses) == [TimeRange.of(at) for at in found.run]
 
 
 def test_a_second_gap_pushes_out_what_exceeds_the_limit() -> None:
-    gap = Gap(NOON - 120, NOON)
+    gap = TimeRange(NOON - 120, NOON)
     assert list_superseded([NOON - 600], plan("* * * * *", gap, ONCE), ONCE) == [NOON - 600]
     assert list_superseded(range(99), plan("* * * * *", gap, ALL), ALL) == [0]
 
 
 def test_times_whose_rows_may_be_trimmed_are_not_open() -> None:
-    rows = (Gap.of(50), Gap.of(70))
-    assert Past(rows, rows).split(Gap(40, 90), None, is_proven=False) == ([Gap(40, 49), Gap(50, 69)], [Gap(70, 90)])
-    assert Past(rows, rows, 50.5).split(Gap(40, 90), None, is_proven=False) == ([Gap(50, 69)], [Gap(70, 90)])
-    assert Past(rows, rows, 50.5).find_open(Gap(10, 20), is_proven=False) == []
-    assert Past(rows, rows, 50.5).find_open(Gap(10, 20), is_proven=True) == [Gap(10, 20)]
+    rows = (TimeRange.of(50), TimeRange.of(70))
+    assert Past(rows, rows).split(TimeRange(40, 90), None, is_proven=False) == (
+        [TimeRange(40, 49), TimeRange(50, 69)],
+        [TimeRange(70, 90)],
+    )
+    assert Past(rows, rows, 50.5).split(TimeRange(40, 90), None, is_proven=False) == (
+        [TimeRange(50, 69)],
+        [TimeRange(70, 90)],
+    )
+    assert Past(rows, rows, 50.5).find_open(TimeRange(10, 20), is_proven=False) == []
+    assert Past(rows, rows, 50.5).find_open(TimeRange(10, 20), is_proven=True) == [TimeRange(10, 20)]
 
 
 def test_a_checkpoint_of_another_schedule_or_from_the_future_is_ignored() -> None:
@@ -124,7 +132,7 @@ def test_a_checkpoint_of_another_schedule_or_from_the_future_is_ignored() -> Non
 
 
 def test_an_unfinished_catch_up_is_stored_in_both_forms() -> None:
-    for open_ in (Checkpoint("a", NOON, Gap(NOON - 600, NOON)), Checkpoint("a", NOON, owed=(NOON - 60, NOON))):
+    for open_ in (Checkpoint("a", NOON, TimeRange(NOON - 600, NOON)), Checkpoint("a", NOON, owed=(NOON - 60, NOON))):
         assert Checkpoint.decode(open_.encode(1.5)) == open_
 
 

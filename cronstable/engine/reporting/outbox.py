@@ -1,13 +1,13 @@
-"""Keeps track of what this daemon owes for each result, so that another daemon can pay it. See docs/design/results.md.
+"""The outbox holds each row until it is stored, and each failure report until it is delivered.
 
-A result's *debt* is its row until that is stored, and each failure report until that is delivered.
+If that takes long, it saves them as entries, which another daemon can inherit. See docs/design/results.md.
 """
 
 from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 from functools import partial
 from typing import Final
@@ -18,14 +18,12 @@ from msgspec import Struct, field
 
 from cronstable.config.current import Current
 from cronstable.engine.claims.local import LocalClaims
-from cronstable.engine.claims.rules.metadata import DUTY, MEMO_BYTES_PER_NOTE, measure
-from cronstable.engine.journal.journal import Journal
+from cronstable.engine.claims.outbox_store import OutboxStore
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.rules import duties
 from cronstable.engine.state.rules.duties import REPORT, ROW, Recipient
-from cronstable.engine.state.run_lists import RunLists
 from cronstable.engine.state.write_queue import Write
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Json
@@ -40,10 +38,6 @@ MAX_BATCHING: Final[Seconds] = 5.0
 """How long the end of a stored success may wait for those of the other runs of its burst."""
 TICK: Final[Seconds] = 0.05
 IDLE_TICK: Final[Seconds] = 1.0
-ROOM: Final = 44 * 1024
-"""The bytes of duties for failures. The claim log has a little more room, which is left to retries."""
-ROOM_FOR_OTHERS: Final = 32 * 1024
-"""A success or a skip gets a duty only while all duties together have fewer bytes."""
 REWRITE_DELAYS: Final[tuple[Seconds, ...]] = (5.0, 15.0, 60.0, 300.0, 1800.0, 7200.0, 21_600.0, 57_600.0)
 """The delays after which a row that the store has refused is written again. They add up to about a day."""
 MAX_DEBTS: Final = 100_000
@@ -58,19 +52,15 @@ class _Debt(Struct, eq=False):
     rewrites: int = 0
     recipients: set[Recipient] = field(default_factory=set)
     holds_claim: bool = False
-    duties: dict[str, int] = field(default_factory=dict)  # bytes by key
+    duties: set[str] = field(default_factory=set)  # their keys
 
     @property
     def is_failure(self) -> bool:
         return bool(self.recipients) or self.record.outcome in (Outcome.FAILURE, Outcome.UNKNOWN)
 
 
-class Debts(RunObserver):
-    """Holds back the end of a claimed run until its debt is paid, or until duties stand for the rest.
-
-    Duties go into the claim log. Without one, those of a failure go into this daemon's run list. This observer must
-    hear of a row after ``LocalClaims`` and ``RunHistory`` have.
-    """
+class Outbox(RunObserver):
+    """Keeps the claim of an ended run open until its row and its reports are acknowledged or saved as entries."""
 
     def __init__(
         self,
@@ -80,8 +70,7 @@ class Debts(RunObserver):
         claims: LocalClaims,
         state: StateClient,
         history: RunHistory,
-        lists: RunLists,
-        journal: Journal,
+        store: OutboxStore,
         clock: Clock,
         log: logging.Logger,
     ) -> None:
@@ -90,25 +79,21 @@ class Debts(RunObserver):
         self._claims = claims
         self._state = state
         self._history = history
-        self._lists = lists
-        self._journal = journal
+        self._store = store
         self._clock = clock
         self._log = log
         self._debts: dict[str, _Debt] = {}  # by name
         self._recent: dict[_Debt, None] = {}  # not due yet
         self._uncovered: dict[_Debt, None] = {}  # due, but without room for their duties
         self._paid: list[_Debt] = []  # stored successes, whose ends are logged together
-        self._bytes = 0
         self._added = anyio.Event()
 
     # -- rows ---------------------------------------------------------------------------------------------------------
 
-    def on_recorded(self, record: RunRecord) -> None:
-        if (write := self._history.get_write(record)) is not None and (debt := self._open(record)) is not None:
+    def add_row(self, record: RunRecord) -> None:
+        """Queue a row for the state store, and keep it until the store has it."""
+        if (write := self._history.store(record)) is not None and (debt := self._open(record)) is not None:
             self._await_row(debt, write)
-            # Only a shared store shows the next leader that a run with an open claim has finished.
-            if self._state.shared or self._state.info is None or debt.is_failure:
-                self._hold(debt)
             self._update(debt)
 
     def _await_row(self, debt: _Debt, write: Write) -> None:
@@ -124,9 +109,9 @@ class Debts(RunObserver):
     async def _rewrite(self, debt: _Debt) -> None:
         await self._clock.sleep(REWRITE_DELAYS[debt.rewrites])
         debt.rewrites += 1
-        self._store(debt)
+        self._write_row(debt)
 
-    def _store(self, debt: _Debt) -> None:
+    def _write_row(self, debt: _Debt) -> None:
         if (write := self._history.store(debt.record)) is not None:
             self._await_row(debt, write)
         else:
@@ -140,15 +125,13 @@ class Debts(RunObserver):
 
     # -- reports ------------------------------------------------------------------------------------------------------
 
-    def add_reports(self, record: RunRecord, recipients: Collection[Recipient], *, has_just_ended: bool) -> None:
+    def add_reports(self, record: RunRecord, recipients: Collection[Recipient]) -> None:
         """Owe the reports of a failure."""
         if (debt := self._open(record)) is not None:
             debt.recipients.update(recipients)
-            if has_just_ended:
-                self._hold(debt)
             self._update(debt)
 
-    def pay(self, record: RunRecord, recipients: Collection[Recipient]) -> bool:
+    def acknowledge(self, record: RunRecord, recipients: Collection[Recipient]) -> bool:
         """Stop owing some reports. Return True if they were the last ones of this row."""
         debt = self._debts.get(duties.identify(record))
         if debt is None or debt.recipients.isdisjoint(recipients):
@@ -158,11 +141,35 @@ class Debts(RunObserver):
         return not debt.recipients
 
     def is_handed_on(self, record: RunRecord) -> bool:
-        """Return True if the next leader would learn the result from the claim log, or if the log has no room."""
-        debt, session = self._debts.get(duties.identify(record)), self._claims.session
-        if debt is None or session is None or debt in self._uncovered:
+        """Return True if the next leader would learn the result from the claim log, or if the log is full."""
+        debt = self._debts.get(duties.identify(record))
+        if debt is None or not self._claims.has_log or debt in self._uncovered:
             return True
-        return DUTY + ROW + debt.name in session.state.ledger.memos
+        return self._store.find_fence(ROW + debt.name) is not None
+
+    def list_unlogged_deliveries(self, names: Iterable[str]) -> list[str]:
+        """Return the keys of the delivered reports of the rows ``names`` that the claim log still lists as unsent."""
+        return self._store.list_unlogged_removals(tuple(f"{REPORT}{name}/" for name in names))
+
+    # -- claims -------------------------------------------------------------------------------------------------------
+
+    def close_claim(self, record: RunRecord) -> None:
+        """Have the end of a run logged as soon as the loss of this daemon would lose neither its row nor a report."""
+        self._claims.end_run(record)
+        debt = self._debts.get(duties.identify(record))
+        # Only a shared store shows the next leader that a run with an open claim has succeeded.
+        if debt is not None and (self._state.shared or self._state.info is None or debt.is_failure):
+            debt.holds_claim = self._claims.hold_end(record.key.run_id)
+            self._update(debt)
+
+    def _release(self, debt: _Debt) -> None:
+        if debt.holds_claim:
+            debt.holds_claim = False
+            self._claims.release_end(debt.record.key.run_id, is_urgent=debt.is_failure)
+
+    def _release_paid(self) -> None:
+        while self._paid:
+            self._release(self._paid.pop())
 
     # -- duties of other daemons --------------------------------------------------------------------------------------
 
@@ -170,9 +177,9 @@ class Debts(RunObserver):
         if key.startswith(ROW) and (found := self._take_over(key, duty)) is not None:
             debt, _ = found
             if debt.record.key.job in self._current.jobs:
-                self._journal.restore(debt.record.key.job, [debt.record])
+                self._history.merge(debt.record.key.job, [debt.record])
             if not debt.owes_row:
-                self._store(debt)
+                self._write_row(debt)
 
     def inherit_reports(self, key: str, duty: Mapping[str, Json]) -> tuple[RunRecord, set[Recipient]] | None:
         """Take on a duty for reports. Return its row, and the recipients that this daemon did not owe already."""
@@ -188,7 +195,7 @@ class Debts(RunObserver):
         found = duties.unpack(key, duty)
         if found is None or (debt := self._open(found[0])) is None:
             self._log.warning("state: %s was left by another daemon, and cannot be used", key)
-            self._claims.finish_duty(key)
+            self._store.remove(key)
             return None
         debt.due_at = -math.inf
         if key not in debt.duties:
@@ -208,17 +215,11 @@ class Debts(RunObserver):
             debt.due_at = -math.inf
         return debt
 
-    def _hold(self, debt: _Debt) -> None:
-        debt.holds_claim = self._claims.runs.hold(debt.record.key.run_id) or debt.holds_claim
-        if self._claims.runs.holds_all:
-            # The driver may be about to log the last starts on their own.
-            self._claims.wake()
-
     def _update(self, debt: _Debt) -> None:
         """Bring the duties and the claim in line with what is still owed."""
         is_owed = debt.owes_row or bool(debt.recipients)
         # Without an open claim, nothing else would make another daemon look at the run.
-        if (debt.recipients or debt.record.interrupted) and not debt.holds_claim:
+        if (debt.recipients or debt.record.interrupted) and not self._claims.is_claimed(debt.record.key.run_id):
             debt.due_at = -math.inf
         if is_owed and debt.due_at > -math.inf:
             self._recent[debt] = None
@@ -243,51 +244,27 @@ class Debts(RunObserver):
         if not self._recent:
             self._release_paid()
 
-    def _release(self, debt: _Debt) -> None:
-        if debt.holds_claim:
-            debt.holds_claim = False
-            self._claims.runs.release(debt.record.key.run_id, is_urgent=debt.is_failure)
-            self._claims.wake()
-
-    def _release_paid(self) -> None:
-        while self._paid:
-            self._release(self._paid.pop())
-
     def _replace_duties(self, debt: _Debt) -> bool:
         """Make the debt's duties match it. Return False if there is no room for one."""
-        has_log = self._claims.session is not None
+        has_log = self._claims.has_log
         wanted: dict[str, Collection[Recipient]] = {}
         if debt.recipients and (has_log or self._state.configured):
             wanted[duties.make_report_key(debt.name, debt.recipients)] = debt.recipients
         if debt.owes_row and (has_log or wanted or ROW + debt.name in debt.duties):
             wanted[ROW + debt.name] = ()
         had_reports = any(key.startswith(REPORT) for key in debt.duties)
-        for key in debt.duties.keys() - wanted.keys():
-            self._bytes -= debt.duties.pop(key)
-            self._claims.finish_duty(key)
-            self._lists.remove_duty(key)
+        for key in debt.duties - wanted.keys():
+            debt.duties.remove(key)
+            self._store.remove(key)
         for key in [key for key in wanted if key not in debt.duties]:
             value = duties.pack(debt.record, self._current.node, wanted[key])
-            if (had_reports and wanted[key]) or self._has_room(debt, measure(DUTY + key, value)):
+            if (had_reports and wanted[key]) or self._store.can_take(key, value, is_failure=debt.is_failure):
                 self._add_duty(debt, key, value)
         return len(debt.duties) == len(wanted)
 
-    def _has_room(self, debt: _Debt, size: int) -> bool:
-        session = self._claims.session
-        if size > MEMO_BYTES_PER_NOTE // 2 or self._bytes + size > (ROOM if debt.is_failure else ROOM_FOR_OTHERS):
-            return False
-        if session is None or (session.term is not None and not session.closing):
-            return True
-        # The log cannot be written, and a handover note has less room.
-        return self._claims.runs.duties.measure_unlogged(session.state.ledger) + size <= MEMO_BYTES_PER_NOTE
-
     def _add_duty(self, debt: _Debt, key: str, value: Mapping[str, Json]) -> None:
-        debt.duties[key] = measure(DUTY + key, dict(value))
-        self._bytes += debt.duties[key]
-        if self._claims.session is not None:
-            self._claims.add_duty(key, value)
-        else:
-            self._lists.add_duty(key, value)
+        debt.duties.add(key)
+        self._store.put(key, value)
 
     # -- time ---------------------------------------------------------------------------------------------------------
 

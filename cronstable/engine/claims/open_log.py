@@ -1,0 +1,194 @@
+"""What the other stages of a leader may ask of the claim log. ``LocalClaims`` hands out these views."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from msgspec import Struct
+
+from cronstable.engine.claims.rules.known_jobs import to_wall
+from cronstable.engine.claims.rules.metadata import WAIT, is_waiting
+from cronstable.engine.claims.rules.pause_metadata import is_confirmed
+from cronstable.engine.claims.rules.results import Result
+from cronstable.engine.claims.rules.run_tracker import describe_claim
+from cronstable.engine.claims.rules.session import Session
+from cronstable.engine.claims.rules.sweep import CatchUpMode
+from cronstable.engine.claims.rules.types import Ledger, OccurrenceState, Start
+from cronstable.engine.gate.rules.pauses import Change
+from cronstable.model.admission import ActiveAttempt
+from cronstable.model.clock import EpochSeconds, Instant
+from cronstable.model.decision import Reason
+from cronstable.model.job import Job
+from cronstable.model.open_run import OpenRun
+from cronstable.model.runs import Outcome
+
+
+class LoggedAttempt(Struct, frozen=True):
+    """What the log shows of an attempt. ``may_be_running`` leaves out claims that are known to be unused."""
+
+    has_started: bool = False
+    has_open_claim: bool = False
+    may_be_running: bool = False
+
+
+class TermView:
+    """A view of the log that belongs to one term of this node."""
+
+    def __init__(self, session: Session) -> None:
+        self.session = session
+        self.waits = session.waits
+        """The term's waiting occurrences. Each term has a new object."""
+
+    @property
+    def is_current(self) -> bool:
+        """False once the driver has seen the term end."""
+        return self.session.waits is self.waits
+
+    def has_same_term(self, other: TermView | None) -> bool:
+        """Return True if both views belong to one term."""
+        return other is not None and other.waits is self.waits
+
+    @property
+    def jobs(self) -> Mapping[str, Job]:
+        """The jobs whose occurrences are claimed."""
+        return self.session.jobs
+
+    @property
+    def _ledger(self) -> Ledger:
+        return self.session.state.ledger
+
+
+class OpenLog(TermView):
+    """The claims and decisions in the log."""
+
+    @property
+    def fence(self) -> int:
+        """The fence in this term's records."""
+        return self._ledger.fence
+
+    @property
+    def lease_fence(self) -> int | None:
+        """The fence of the lease, which other nodes see too."""
+        return None if self.session.term is None else self.session.term.fence
+
+    @property
+    def nonce(self) -> str:
+        """The random id of the term. Unlike ``waits``, it stays when the log is rewound after a clock error."""
+        return self._ledger.term
+
+    @property
+    def floor(self) -> EpochSeconds:
+        """The time up to which the log has forgotten its decisions."""
+        return self._ledger.floor
+
+    @property
+    def may_lack_records(self) -> bool:
+        """True if the term found the log new or damaged."""
+        return (term := self.session.state.term) is not None and bool(term.raise_floor)
+
+    @property
+    def catch_up_mode(self) -> CatchUpMode:
+        """Which occurrences in the catch-up window the sweep starts late."""
+        return self.session.mode
+
+    def has_pause(self, change: Change) -> bool:
+        """Return True if the log has a pause or a resume."""
+        return is_confirmed(self.session.state, change)
+
+    def is_new_job(self, job: str) -> bool:
+        """Return True if the log shows that the previous leader did not have the job."""
+        return (known := self.session.state.known) is not None and job in known.added
+
+    def find_load_time(self, job: str, now: Instant) -> EpochSeconds:
+        """Return when this node loaded one of the ``jobs``, by the present clock."""
+        return to_wall(self.session.state.sets[0].loaded[job], self.session.correct(now))
+
+    def is_running(self, job: str, at: EpochSeconds) -> bool:
+        """Return True if the occurrence has an open claim without a known result."""
+        runs = (run for run, claim in self._ledger.open.items() if (claim.job, claim.at) == (job, at))
+        return not all(_has_result(self.session, run) for run in runs)
+
+    def get_last_attempt(self, job: str, at: EpochSeconds) -> int:
+        """Return the highest number of a claimed, skipped or waiting attempt of the occurrence, or -1."""
+        return max(self._ledger.get_last_attempt(job, at), self.waits.get_attempt(job, at))
+
+    def find_skip(self, job: str, at: EpochSeconds) -> Result | None:
+        """Return the result of an occurrence whose last attempt is logged as skipped."""
+        logged = self._ledger.get_decision(job, at)
+        if logged is None or logged.state is not OccurrenceState.SKIPPED:
+            return None
+        return Result(Outcome.FAILURE if logged.reason == Reason.RETRY_SETTLED else Outcome.SKIPPED, logged.attempt)
+
+    def list_adoptable(self) -> list[tuple[OpenRun, bool]]:
+        """Return the durable runs that this leader does not follow, and whether a former leader still keeps each."""
+        found, notes = self.session.find_adoptable().items(), self.session.handover
+        return [(describe_claim(run, claim, started=True), notes.is_kept(run)) for run, claim in found]
+
+    def give_up(self, run_id: str, now: Instant, *, may_repeat: bool) -> None:
+        """Stop offering a durable run for adoption. With ``may_repeat``, its start may be sent again."""
+        self.session.record_gone(run_id, now, may_repeat=may_repeat)
+
+
+class AdmissionLog(TermView):
+    """What the admission queue needs of the log: waiting attempts, results, and the runs that fill pools."""
+
+    @property
+    def decided_until(self) -> EpochSeconds:
+        """The time up to which every occurrence is decided."""
+        return self._ledger.decided
+
+    @property
+    def is_full(self) -> bool:
+        """True while the store refuses records for lack of space."""
+        return bool(self.session.state.full)
+
+    @property
+    def first_kept(self) -> int:
+        """The number of the first record that is not trimmed."""
+        return max(self._ledger.low, self.session.forced_low)
+
+    @property
+    def has_outdated_notes(self) -> bool:
+        """True until the read that ``read_notes_again`` has asked for."""
+        return self.session.handover.is_outdated
+
+    def read_notes_again(self, boot: float) -> None:
+        """Have the handover notes read in the driver's next round."""
+        self.session.handover.read_again(boot)
+
+    def follow(self) -> list[tuple[str, EpochSeconds]]:
+        """Bring ``waits`` and ``LocalClaims.results`` up to date. Return the occurrences that have a new result."""
+        self.waits.follow(self._ledger)
+        return self.session.runs.outcomes.follow(self._ledger, self.session.handover.results)
+
+    def list_unclaimed(self) -> list[Start]:
+        """Return the admitted attempts whose claims are neither logged nor on their way to the store."""
+        if not self.is_current or self.session.state.pending_append is not None:
+            return []
+        self.waits.follow(self._ledger)
+        return list(self.waits.released)
+
+    def list_active(self, others: Mapping[str, ActiveAttempt], boot: float) -> dict[str, ActiveAttempt]:
+        """Return the runs without a known result, by run id: those in notes, the ``others`` and the open claims."""
+        listed, pooled = self.session.handover.find_remote_runs(boot), self.session.runs.announced
+        active = {run: ActiveAttempt(job) for job, runs in listed.items() if job in pooled for run in runs}
+        active |= others
+        active |= {run: ActiveAttempt(claim.job, claim.at, claim.attempt) for run, claim in self._ledger.open.items()}
+        return {run: each for run, each in active.items() if not _has_result(self.session, run)}
+
+    def is_trimmed(self, job: str, at: EpochSeconds) -> bool:
+        """Return True if only a trimmed record lists the occurrence as waiting."""
+        return is_waiting(self._ledger, job, at) and self._ledger.memos[WAIT + job].number < self.first_kept
+
+    def find_break(self, job: Job) -> EpochSeconds:
+        """Return the time after which no leader has taken up the job's occurrences."""
+        ledger, since = self._ledger, self.decided_until
+        while (at := job.schedule.next_after(since)) is not None and (
+            is_waiting(ledger, job.name, at) or ledger.get_decision(job.name, at) is not None
+        ):
+            since = at
+        return since
+
+
+def _has_result(session: Session, run_id: str) -> bool:
+    return run_id in session.handover.results or session.runs.has_ended(run_id)
