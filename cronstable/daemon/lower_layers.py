@@ -41,7 +41,6 @@ from cronstable.engine.reporting.metrics import MetricsCollector
 from cronstable.engine.reporting.outbox import Outbox
 from cronstable.engine.reporting.outcomes import Outcomes
 from cronstable.engine.reporting.reports import Reports
-from cronstable.engine.retry.duties import RetryDuties
 from cronstable.engine.retry.earlier_starts import EarlierStarts
 from cronstable.engine.retry.ends import RetryEnds
 from cronstable.engine.retry.lookup import RetryLookup
@@ -219,13 +218,13 @@ class Retrying:
     def __init__(self, base: Base, storage: Storage, admitting: Admitting, outcomes: Outcomes) -> None:
         current, cluster, clock, log = base.current, base.cluster, base.clock, base.log
         retry_log = RetryLog(current=current, state=base.state, cluster=cluster, clock=clock, ids=base.ids, log=log)
-        duties, gate = RetryDuties(storage.outbox_store), admitting.gate
+        outbox, gate = storage.outbox_store, admitting.gate
         ends = RetryEnds(journal=storage.journal, outcomes=outcomes, clock=clock, log=log)
         earlier = EarlierStarts(claims=base.claims, outbox=storage.outbox_store, history=storage.history, clock=clock)
         saved = self.saved = SavedRetries(
             retry_log=retry_log,
             claims=base.claims,
-            duties=duties,
+            outbox=outbox,
             earlier=earlier,
             background=base.background,
             clock=clock,
@@ -243,12 +242,12 @@ class Retrying:
             clock=clock,
             log=log,
         )
-        self.lookup = RetryLookup(retries=self.retries, duties=duties, retry_log=retry_log)
+        self.lookup = RetryLookup(retries=self.retries, outbox=outbox, retry_log=retry_log)
         self.scan = RetryScan(
             retry_log=retry_log,
             saved=saved,
             claims=base.claims,
-            duties=duties,
+            outbox=outbox,
             earlier=earlier,
             retries=self.retries,
             ends=ends,

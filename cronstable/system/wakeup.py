@@ -31,6 +31,6 @@ class EventWakeup:
     def clear(self) -> None:
         self._event = anyio.Event()
 
-    async def wait(self, timeout: Seconds) -> None:
+    async def wait(self, timeout: Seconds | None = None) -> None:
         with anyio.move_on_after(timeout):
             await self._event.wait()

@@ -6,7 +6,7 @@ import anyio
 import pytest
 
 from cronstable.api import NotDelivered, StartRun, StoreUnavailable
-from cronstable.engine.reporting import outbox as debts
+from cronstable.engine.claims import outbox_store
 from cronstable.testing.clock import until
 from tests.daemons import DUE, REPORT, Fleet, Node, virtual
 
@@ -141,7 +141,7 @@ async def test_a_failure_that_is_only_in_the_history_is_reported(setup):
 
 @virtual
 async def test_failures_beyond_the_room_for_duties_keep_their_claims_open(monkeypatch):
-    monkeypatch.setattr(debts, "ROOM", 600)
+    monkeypatch.setattr(outbox_store, "FAILURE_BYTES", 600)
     async with Cluster(*(JOB | {"name": f"job{n}"} for n in range(8))).running() as f:
         a, _ = await f.start_two()
         f.down = {"onFailure"}

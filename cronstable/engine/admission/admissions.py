@@ -6,7 +6,7 @@ import logging
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from types import MappingProxyType
-from typing import Protocol, TypeAlias
+from typing import TypeAlias
 
 from msgspec.structs import replace
 
@@ -14,6 +14,7 @@ from cronstable.engine.admission.logged import LoggedWaits
 from cronstable.engine.admission.rules.queue import REVIEW_INTERVAL, Line, Waiter
 from cronstable.engine.admission.rules.statuses import Statuses, is_repair, read_result
 from cronstable.engine.admission.surroundings import Surroundings, excuse_pause, get_detail
+from cronstable.engine.claims.launch import RunStarter
 from cronstable.engine.claims.local import NOT_NOW, LocalClaims
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.runs.launcher import HeldClaim
@@ -294,16 +295,10 @@ class Admissions(RunObserver):
         return self._shown[1:]
 
 
-class Launches(Protocol):
-    """The part of ``Launcher`` that starts attempts."""
-
-    def launch(self, attempt: Attempt, decision: Decision, claim: HeldClaim | None) -> Decision: ...
-
-
 class AdmittingLauncher:
     """Launches claims at once, because they were admitted before they were claimed. Other attempts pass the rules."""
 
-    def __init__(self, admissions: Admissions, launcher: Launches) -> None:
+    def __init__(self, admissions: Admissions, launcher: RunStarter) -> None:
         self._admissions = admissions
         self._launcher = launcher
 

@@ -19,6 +19,8 @@ from cronstable.engine.journal.journal import Journal
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.open_run import Fate, OpenRun
 from cronstable.plugin.contract.lease_store import Claims
+from cronstable.system.bounded_dict import BoundedDict
+from cronstable.system.wakeup import EventWakeup
 
 STARTUP_TIMEOUT: Final[Seconds] = 5.0
 ERROR_DELAY: Final[Seconds] = 10.0
@@ -57,10 +59,10 @@ class AbandonedClaims:
         self._journal = journal
         self._clock = clock
         self._log = log
-        self._found = anyio.Event()
+        self._found = EventWakeup()
         self._expects_reviews = False
         self._presumed: dict[str, OpenRun] = {}
-        self._interrupted: dict[str, OpenRun] = {}
+        self._interrupted: dict[str, OpenRun] = BoundedDict(RUNS_REMEMBERED)
         self._unstarted: set[tuple[str, EpochSeconds | None]] = set()
 
     async def adopt_survivors(self, claims: Claims) -> None:
@@ -99,9 +101,8 @@ class AbandonedClaims:
     async def run(self) -> None:
         """Resolve the claims that ``check`` finds, until cancelled."""
         while True:
-            with anyio.move_on_after(REVIEW_DELAY if self._presumed else None):
-                await self._found.wait()
-            self._found = anyio.Event()
+            await self._found.wait(REVIEW_DELAY if self._presumed else None)
+            self._found.clear()
             try:
                 if (session := self._claims.session) is not None:
                     await self._resolve_all(session)
@@ -129,8 +130,6 @@ class AbandonedClaims:
             session.runs.record_fate(run.key.run_id, fate)
             if fate in (Fate.INTERRUPTED, Fate.MAY_HAVE_STARTED):
                 self._interrupted[run.key.run_id] = run
-                if len(self._interrupted) > RUNS_REMEMBERED:
-                    del self._interrupted[next(iter(self._interrupted))]
             is_skipped = run.key.run_id in session.state.ledger.unstarted and run.key.job not in session.rerun
             if fate is Fate.MAY_HAVE_STARTED and is_skipped:
                 self._unstarted.add((run.key.job, run.key.scheduled_at))

@@ -61,8 +61,9 @@ class OutboxStore:
         if self._own.finish(key):
             self._claims.wake()
 
-    def release(self, key: str) -> None:
+    def release(self, key: str, value: Mapping[str, Json]) -> None:
         """Leave an entry to the next leader at once. A daemon that exits releases all its entries."""
+        self.put_in_log(key, value)
         self._own.release(key)
         self._claims.wake()
 

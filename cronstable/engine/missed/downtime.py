@@ -17,7 +17,7 @@ from cronstable.engine.gate.gate import Gate
 from cronstable.engine.gate.pauses import Pauses
 from cronstable.engine.missed.catch_up import CatchUp
 from cronstable.engine.missed.checkpoints import Checkpoints, has_checkpoint, is_elected
-from cronstable.engine.missed.history_reader import Evidence, Scene, for_each
+from cronstable.engine.missed.history_reader import Evidence, Scene
 from cronstable.engine.missed.job_snapshots import Presence, Rosters
 from cronstable.engine.missed.missed import MissedRuns
 from cronstable.engine.missed.rules.missed import Checkpoint
@@ -28,6 +28,7 @@ from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.decision import SILENT_SKIPS, Reason, Verdict
 from cronstable.model.job import Job
+from cronstable.system.concurrency import for_each
 from cronstable.system.wakeup import Wakeup
 
 POLL_INTERVAL: Final[Seconds] = 1.0

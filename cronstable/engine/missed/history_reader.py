@@ -3,11 +3,8 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from typing import Final, TypeVar
+from collections.abc import Mapping, Sequence
 
-import anyio
-import anyio.lowlevel
 from msgspec import Struct
 
 from cronstable.config.current import Current
@@ -19,17 +16,13 @@ from cronstable.engine.missed.checkpoints import is_elected
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.occurrences.ranges import Past, TimeRange, read_past
 from cronstable.engine.state.client import StateClient
-from cronstable.engine.state.history import MAX_SEARCHED_ROWS, READERS
+from cronstable.engine.state.history import MAX_SEARCHED_ROWS
 from cronstable.engine.state.rules.records import decode_run, make_stream_name
 from cronstable.engine.state.run_lists import RunLists
 from cronstable.model.clock import Clock
 from cronstable.model.job import Job
 from cronstable.model.open_run import OpenRun
 from cronstable.model.runs import RunRecord
-
-T = TypeVar("T")
-JOBS_PER_STEP: Final = 16
-"""The number of jobs after which each task of ``for_each`` yields to the event loop."""
 
 
 class Scene(Struct, frozen=True):
@@ -41,21 +34,6 @@ class Scene(Struct, frozen=True):
     listed: Mapping[str, Sequence[OpenRun]]
     rows: Mapping[str, Sequence[RunRecord]]
     has_lists: bool
-
-
-async def for_each(items: Iterable[T], visit: Callable[[T], Awaitable[None]]) -> None:
-    """Visit the items in a few concurrent tasks, without stalling the event loop."""
-    waiting = iter(items)
-
-    async def work() -> None:
-        for number, item in enumerate(waiting, start=1):
-            await visit(item)
-            if number % JOBS_PER_STEP == 0:
-                await anyio.lowlevel.checkpoint()
-
-    async with anyio.create_task_group() as tasks:
-        for _ in range(READERS):
-            tasks.start_soon(work)
 
 
 class Evidence:

@@ -32,6 +32,7 @@ from cronstable.engine.state.rules.records import WriteKind, make_stream_name
 from cronstable.engine.state.write_queue import Write
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.job import Job
+from cronstable.system.wakeup import EventWakeup
 
 COMMON_STREAM: Final = "roster/all"
 ROSTERS_KEPT: Final = 2
@@ -94,7 +95,7 @@ class Rosters:
         self._own: Roster | None = None
         self._written: object = None
         self._read = anyio.Event()
-        self._changed = anyio.Event()
+        self._changed = EventWakeup()
         self._writes: Sequence[Write | None] = ()  # of the last roster
         self.waits: list[SavedWait] = []
         """The waiting attempts that the next roster lists. At first they are those of the last daemon."""
@@ -214,7 +215,7 @@ class Rosters:
         while True:
             await self._changed.wait()
             await self._state.wait_open()
-            self._changed = anyio.Event()
+            self._changed.clear()
             if not self._current.stopping and not await self.write(None):
                 await self._clock.sleep(RETRY_DELAY)
                 self.wake()

@@ -18,7 +18,7 @@ from cronstable.engine.gate.gate import Gate
 from cronstable.engine.gate.pauses import Pauses
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.missed.checkpoints import Checkpoints, has_checkpoint
-from cronstable.engine.missed.history_reader import Evidence, Scene, for_each
+from cronstable.engine.missed.history_reader import Evidence, Scene
 from cronstable.engine.missed.job_snapshots import Presence, Rosters
 from cronstable.engine.missed.last_leader import LastLeader
 from cronstable.engine.missed.missed import MissedRuns
@@ -30,6 +30,7 @@ from cronstable.engine.state.history import RunHistory
 from cronstable.model.clock import Clock, EpochSeconds, Seconds, time_until_next_tick
 from cronstable.model.decision import Reason
 from cronstable.model.job import Job
+from cronstable.system.concurrency import for_each
 from cronstable.system.wakeup import Wakeup
 
 POLL_INTERVAL: Final[Seconds] = 1.0

@@ -14,7 +14,7 @@ from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.recent_runs import HISTORY_LENGTH
-from cronstable.engine.missed.history_reader import Evidence, for_each
+from cronstable.engine.missed.history_reader import Evidence
 from cronstable.engine.missed.job_snapshots import Rosters
 from cronstable.engine.missed.rules.job_snapshot import WAIT_BYTES, SavedWait
 from cronstable.engine.occurrences.due import DueQueue
@@ -23,6 +23,7 @@ from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.runs import Outcome, RunKey, RunRecord
+from cronstable.system.concurrency import for_each
 
 RETRY_DELAY: Final[Seconds] = 1.0
 

@@ -18,7 +18,7 @@ from cronstable.engine.recovery.survivors import Survivors
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.once import OncePerCluster, mark_told
-from cronstable.engine.state.rules.duties import list_row_keys
+from cronstable.engine.state.rules.outbox_entries import list_row_keys
 from cronstable.engine.state.rules.records import WriteKind, make_stream_name
 from cronstable.engine.state.run_lists import RunLists, StoredList
 from cronstable.model.clock import Clock

@@ -7,7 +7,6 @@ import math
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-import anyio
 from anyio.abc import TaskGroup
 
 from cronstable.config.current import Current
@@ -28,6 +27,7 @@ from cronstable.model.decision import SILENT_SKIPS, Reason, Verdict
 from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, Job
 from cronstable.model.open_run import Fate, OpenRun
 from cronstable.model.runs import LiveRun, RunKey
+from cronstable.system.wakeup import EventWakeup
 
 VIEW_INTERVAL: Final[Seconds] = 5.0
 """How often the cluster view, which is in memory, is checked for changes."""
@@ -71,7 +71,7 @@ class RunListWatch(RunObserver):
         self._active = active
         self._clock = clock
         self._log = log
-        self._wake = anyio.Event()
+        self._wake = EventWakeup()
         self._situation: object = None
         self._has_searched = False  # for surviving processes that are in no list
         self._scanned_at = -math.inf
@@ -124,15 +124,14 @@ class RunListWatch(RunObserver):
         """Watch until cancelled."""
         while True:
             generation = await self._state.wait_open()
-            self._wake = anyio.Event()
+            self._wake.clear()
             try:
                 await self._step(generation)
             except Exception:  # noqa: BLE001 - the view comes from a plugin
                 self._log.exception("state: the check for interrupted runs failed")
                 await self._clock.sleep(RESCAN_AFTER)
             idle = time_until_next_tick(VIEW_INTERVAL, self._clock.now())
-            with anyio.move_on_after(REFRESH_INTERVAL if self._watched else idle):
-                await self._wake.wait()
+            await self._wake.wait(REFRESH_INTERVAL if self._watched else idle)
 
     async def _step(self, generation: int) -> None:
         view = self._cluster.view()

@@ -12,7 +12,6 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-import anyio
 from anyio.abc import TaskGroup
 from msgspec import Struct, field
 
@@ -22,12 +21,13 @@ from cronstable.engine.claims.outbox_store import OutboxStore
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
-from cronstable.engine.state.rules import duties
-from cronstable.engine.state.rules.duties import REPORT, ROW, Recipient
+from cronstable.engine.state.rules import outbox_entries as duties
+from cronstable.engine.state.rules.outbox_entries import REPORT, ROW, Recipient
 from cronstable.engine.state.write_queue import Write
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Json
 from cronstable.model.runs import Outcome, RunRecord
+from cronstable.system.wakeup import EventWakeup
 
 PATIENCE: Final[Seconds] = 0.25
 """How long a debt may stay unpaid before duties stand for it. Most are paid sooner, and cost no write."""
@@ -86,7 +86,7 @@ class Outbox(RunObserver):
         self._recent: dict[_Debt, None] = {}  # not due yet
         self._uncovered: dict[_Debt, None] = {}  # due, but without room for their duties
         self._paid: list[_Debt] = []  # stored successes, whose ends are logged together
-        self._added = anyio.Event()
+        self._added = EventWakeup()
 
     # -- rows ---------------------------------------------------------------------------------------------------------
 
@@ -273,7 +273,7 @@ class Outbox(RunObserver):
         retry_at = -math.inf
         while True:
             if not (self._recent or self._uncovered):
-                self._added = anyio.Event()
+                self._added.clear()
                 await self._added.wait()
             await self._clock.sleep(TICK)
             now = self._clock.now().boot

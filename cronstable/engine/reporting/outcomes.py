@@ -22,13 +22,14 @@ from cronstable.engine.reporting.reports import Reports
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.once import OncePerCluster, mark_told
-from cronstable.engine.state.rules import duties
-from cronstable.engine.state.rules.duties import ALERT, REPORT, Recipient
+from cronstable.engine.state.rules import outbox_entries as duties
+from cronstable.engine.state.rules.outbox_entries import ALERT, REPORT, Recipient
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.hooks import FAILURE_EVENTS, JobEvent, is_ended_by_stop, select_hooks
 from cronstable.model.job import Job, Json
 from cronstable.model.runs import Outcome, RunRecord
 from cronstable.plugin.contract.notifier import Report
+from cronstable.system.bounded_dict import BoundedDict
 from cronstable.system.shared_read import SharedRead
 
 MAX_DOUBT: Final[Seconds] = 25.0
@@ -81,7 +82,7 @@ class Outcomes(RunObserver):
         self._log = log
         self._turns: dict[str, anyio.Event] = {}  # by job: set when its latest delayed events are published
         self._uncounted: dict[str, deque[RunRecord]] = {}  # by job: failures that its alert may not have kept
-        self._taken: dict[str, None] = {}  # ids of other daemons' runs that are reported here
+        self._taken: dict[str, None] = BoundedDict(NAMES_KEPT)  # ids of other daemons' runs that are reported here
         self._told: set[tuple[str, str]] = set()  # run id and row name of deliveries that the log may not have
         self._is_marking = False
 
@@ -118,8 +119,6 @@ class Outcomes(RunObserver):
     def _take(self, name: str) -> bool:
         """Return True if this daemon has not taken on ``name`` before."""
         is_new, self._taken[name] = name not in self._taken, None
-        if len(self._taken) > NAMES_KEPT:
-            del self._taken[next(iter(self._taken))]
         return is_new
 
     def _publish(

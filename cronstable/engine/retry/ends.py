@@ -13,6 +13,7 @@ from cronstable.engine.retry.rules.records import SettleReason
 from cronstable.model.clock import Clock, EpochSeconds
 from cronstable.model.job import Job
 from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
+from cronstable.system.bounded_dict import BoundedDict
 
 RUNS_KEPT: Final = 10_000
 STOPPING: Final = "the daemon is stopping"
@@ -44,7 +45,7 @@ class RetryEnds:
         self._outcomes = outcomes
         self._clock = clock
         self._log = log
-        self._told: dict[str, None] = {}
+        self._told: dict[str, None] = BoundedDict(RUNS_KEPT)
 
     def announce(self, name: str, attempt: int, why: str) -> None:
         """Log that an attempt will not be made."""
@@ -66,6 +67,4 @@ class RetryEnds:
     def mark_told(self, run_id: str) -> bool:
         """Note that a run's failure is reported as permanent. Return False if it was before."""
         is_new, self._told[run_id] = run_id not in self._told, None
-        if len(self._told) > RUNS_KEPT:
-            del self._told[next(iter(self._told))]
         return is_new

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from cronstable.engine.retry.duties import RetryDuties
+from cronstable.engine.claims.outbox_store import OutboxStore
 from cronstable.engine.retry.record_log import RetryLog
 from cronstable.engine.retry.retries import Retries
+from cronstable.engine.retry.rules.outbox_entries import PREFIX, decode_duty
 from cronstable.engine.retry.rules.policy import read_retry_policy
 from cronstable.engine.retry.rules.records import get_writer, list_open
 from cronstable.model.clock import EpochSeconds
@@ -14,16 +15,19 @@ from cronstable.model.job import Job
 class RetryLookup:
     """Implements ``Repeats`` of ``engine/admission/lookups.py``."""
 
-    def __init__(self, *, retries: Retries, duties: RetryDuties, retry_log: RetryLog) -> None:
+    def __init__(self, *, retries: Retries, outbox: OutboxStore, retry_log: RetryLog) -> None:
         self._retries = retries
-        self._duties = duties
+        self._outbox = outbox
         self._retry_log = retry_log
 
     def is_planned(self, job: Job, at: EpochSeconds) -> bool:
         first = self._retries.get_first_run(job.name)
         if first is not None and first.nominal_time == at:
             return True
-        return read_retry_policy(job.options.raw).allows(1) and self._duties.is_offered(job.name, at)
+        if not read_retry_policy(job.options.raw).allows(1):
+            return False
+        offers = filter(None, map(decode_duty, self._outbox.list_open(PREFIX)))
+        return any((name, offer.place.scheduled_at) == (job.name, at) for name, offer in offers)
 
     async def is_stored(self, job: Job, at: EpochSeconds, failed: int) -> bool:
         retry_log = self._retry_log

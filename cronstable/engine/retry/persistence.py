@@ -14,9 +14,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from cronstable.engine.claims.local import LocalClaims
-from cronstable.engine.retry.duties import RetryDuties, make_duty_key
+from cronstable.engine.claims.outbox_store import OutboxStore
 from cronstable.engine.retry.earlier_starts import EarlierStarts, Trace
 from cronstable.engine.retry.record_log import RetryLog, list_revoked_tokens
+from cronstable.engine.retry.rules.outbox_entries import encode_duty, make_duty_key
 from cronstable.engine.retry.rules.ownership import (
     LaunchVerdict,
     Result,
@@ -41,6 +42,7 @@ from cronstable.model.fingerprint import hash_job
 from cronstable.model.job import Job
 from cronstable.model.runs import RunRecord
 from cronstable.system.background_tasks import BackgroundTasks
+from cronstable.system.bounded_dict import BoundedDict
 
 STORE_RETRY_DELAY: Final[Seconds] = 5.0
 LOCK_RETRY_DELAY: Final[Seconds] = 1.0
@@ -89,7 +91,7 @@ class SavedRetries:
         *,
         retry_log: RetryLog,
         claims: LocalClaims,
-        duties: RetryDuties,
+        outbox: OutboxStore,
         earlier: EarlierStarts,
         background: BackgroundTasks,
         clock: Clock,
@@ -97,12 +99,12 @@ class SavedRetries:
         self._retry_log = retry_log
         self._state = retry_log.state
         self._claims = claims
-        self._duties = duties
+        self._outbox = outbox
         self._earlier = earlier
         self._background = background
         self._clock = clock
         self._entries: dict[str, _SavedRetry] = {}
-        self._ends: dict[tuple[str, int], Settled] = {}
+        self._ends: dict[tuple[str, int], Settled] = BoundedDict(ENDS_KEPT)
         self._unsaved: dict[_SavedRetry, Report] = {}
         self._closing = 0
         self.boot_id: str | None = None
@@ -160,7 +162,7 @@ class SavedRetries:
             if make_duty_key(before.pending) != make_duty_key(pending):
                 self._finish_duty(before)
         if self._claims.covers(job) and not (entry.landed and self.can_move(job)):
-            self._duties.add(job.name, pending)
+            self._outbox.put_in_log(make_duty_key(pending), encode_duty(job.name, pending))
         if self.enabled:
             self._background.start(partial(self._write_pending, entry))
 
@@ -205,13 +207,13 @@ class SavedRetries:
             await self._clock.sleep(pause)
             if self._entries.get(entry.job.name) is not entry or entry.taking or entry.taken:
                 return
-            if (fence := self._duties.find_fence(entry.pending)) is not None:
+            if (fence := self._outbox.find_fence(make_duty_key(entry.pending))) is not None:
                 entry.pending = replace(entry.pending, logged_in=fence)
                 self._retry_log.write(entry.job.name, entry.pending)
                 return
 
     def _finish_duty(self, entry: _SavedRetry) -> None:
-        self._duties.finish(make_duty_key(entry.pending))
+        self._outbox.remove(make_duty_key(entry.pending))
 
     # -- starting it --------------------------------------------------------------------------------------------------
 
@@ -240,7 +242,7 @@ class SavedRetries:
             del self._entries[name]
             self._finish_duty(entry)
             if entry.tries:
-                self._remember_end(entry.pending.place, entry.tries[-1])
+                self._ends[entry.pending.place.identity] = entry.tries[-1]
 
     async def _take(self, entry: _SavedRetry, on_answer: Callable[[LaunchVerdict], None]) -> None:
         name, place = entry.job.name, entry.pending.place
@@ -277,7 +279,7 @@ class SavedRetries:
             entry.taken = True
             if WriteResult.YES not in written:
                 # The attempt starts without confirmation. Queue its record for when the store returns.
-                self._remember_end(place, launched)
+                self._ends[place.identity] = launched
                 self._retry_log.write(name, launched)
         elif taken is LaunchVerdict.GONE:
             del self._entries[name]
@@ -299,7 +301,7 @@ class SavedRetries:
             self._finish_duty(entry)
             entry = _SavedRetry(entry.job, again)
         if self._claims.covers(entry.job) and not (entry.landed and self.can_move(entry.job)):
-            self._duties.release(name, entry.pending)
+            self._outbox.release(make_duty_key(entry.pending), encode_duty(name, entry.pending))
         if not entry.landed:
             self._unsaved[entry] = report
             if entry.pending.voids:
@@ -316,7 +318,7 @@ class SavedRetries:
         if self._claims.covers(entry.job):
             # The duty tells the leader at once. Its next scan may be a minute away.
             self._finish_duty(entry)
-            self._duties.release(name, record)
+            self._outbox.release(make_duty_key(record), encode_duty(name, record))
         offered = _SavedRetry(entry.job, entry.pending, landed=entry.landed and not entry.tries, tries=entry.tries)
         self._unsaved[offered] = report
         self._background.start(partial(self._hand_over, offered, record))
@@ -372,12 +374,14 @@ class SavedRetries:
             self._closing += 1
             self._background.start(partial(self._close_doubtful, entry, record, report))
             return
-        is_logged = self._claims.covers(job) and (entry.adopted or self._duties.find_fence(pending) is not None)
+        is_logged = self._claims.covers(job) and (
+            entry.adopted or self._outbox.find_fence(make_duty_key(pending)) is not None
+        )
         if report is not None and not is_owner and is_logged and not self.can_move(job):
             # The leader may have inherited the duty already. Only the leader knows, so it reports.
-            self._duties.release(name, pending)
+            self._outbox.release(make_duty_key(pending), encode_duty(name, pending))
         else:
-            self._remember_end(pending.place, record)
+            self._ends[pending.place.identity] = record
             if report is not None:
                 report()
             self._finish_duty(entry)
@@ -426,14 +430,9 @@ class SavedRetries:
 
     def _report_once(self, place: PlannedAttempt, record: Settled, report: Report | None) -> None:
         if place.identity not in self._ends:
-            self._remember_end(place, record)
+            self._ends[place.identity] = record
             if report is not None:
                 report()
-
-    def _remember_end(self, place: PlannedAttempt, record: Settled) -> None:
-        self._ends[place.identity] = record
-        if len(self._ends) > ENDS_KEPT:
-            del self._ends[next(iter(self._ends))]
 
     def get_end(self, place: PlannedAttempt) -> Settled | None:
         """Return the record with which this process has launched or ended an attempt. The store may have lost it."""

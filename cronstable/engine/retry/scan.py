@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from typing import Final, assert_never
 
@@ -12,11 +12,10 @@ import anyio
 
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.outbox_store import OutboxStore
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import RunObserver
-from cronstable.engine.retry.duties import PREFIX as DUTY_PREFIX
-from cronstable.engine.retry.duties import RetryDuties, decode_duty, make_duty_key
 from cronstable.engine.retry.earlier_starts import EarlierStarts
 from cronstable.engine.retry.ends import END_MESSAGES, NOT_STARTED, RetryEnds
 from cronstable.engine.retry.persistence import SavedRetries
@@ -37,6 +36,8 @@ from cronstable.engine.retry.rules.decisions import (
     is_failure,
     plan_retry,
 )
+from cronstable.engine.retry.rules.outbox_entries import PREFIX as DUTY_PREFIX
+from cronstable.engine.retry.rules.outbox_entries import decode_duty, encode_duty, make_duty_key
 from cronstable.engine.retry.rules.ownership import Result, take_over
 from cronstable.engine.retry.rules.policy import read_retry_policy
 from cronstable.engine.retry.rules.records import (
@@ -51,13 +52,15 @@ from cronstable.engine.retry.rules.records import (
     list_open,
 )
 from cronstable.engine.state.history import RunHistory
-from cronstable.engine.state.rules.duties import REPORT, unpack
+from cronstable.engine.state.rules.outbox_entries import REPORT, unpack
 from cronstable.model.clock import Seconds
 from cronstable.model.decision import Verdict
 from cronstable.model.fingerprint import hash_job
 from cronstable.model.job import ClusterPolicy, Job, Json
 from cronstable.model.runs import RunRecord
 from cronstable.plugin.contract.system import Rng
+from cronstable.system.concurrency import for_each
+from cronstable.system.wakeup import EventWakeup
 
 SCAN_INTERVAL: Final[Seconds] = 55.0
 JITTER: Final = 0.1
@@ -67,7 +70,6 @@ LEADER_POLL_INTERVAL: Final[Seconds] = 1.0
 """How often a restarted node checks who leads, while that determines the fate of an attempt in its local store."""
 LAUNCH_GRACE: Final[Seconds] = 10.0
 """How long a launched attempt may be without a trace, before it counts as lost."""
-READERS: Final = 8
 PREFIX: Final = "retries/"
 
 
@@ -80,7 +82,7 @@ class RetryScan(RunObserver):
         retry_log: RetryLog,
         saved: SavedRetries,
         claims: LocalClaims,
-        duties: RetryDuties,
+        outbox: OutboxStore,
         earlier: EarlierStarts,
         retries: Retries,
         ends: RetryEnds,
@@ -95,7 +97,7 @@ class RetryScan(RunObserver):
         self._retry_log = retry_log
         self._saved = saved
         self._claims = claims
-        self._duties = duties
+        self._outbox = outbox
         self._earlier = earlier
         self._retries = retries
         self._ends = ends
@@ -113,7 +115,7 @@ class RetryScan(RunObserver):
         self._traceless: dict[str, tuple[str, float]] = {}  # the token of a launch without a trace, and since when
         self._left_alone: set[str] = set()  # jobs with an open attempt that a newer run would end
         self._check_at: dict[str, float] = {}
-        self._wake = anyio.Event()
+        self._wake = EventWakeup()
         self._must_list = True
 
     def wake(self) -> None:
@@ -130,7 +132,7 @@ class RetryScan(RunObserver):
         if not key.startswith(DUTY_PREFIX):
             return
         if (found := decode_duty(duty)) is None:
-            self._duties.finish(key)
+            self._outbox.remove(key)
         else:
             self._inherited.setdefault(found[0], {})[key] = found[1]
             self._wake.set()
@@ -144,7 +146,7 @@ class RetryScan(RunObserver):
         """Plan the retry of a failed run whose daemon is gone. Return True if a retry will follow."""
         offer = plan_retry(record, hash_job(job), read_retry_policy(job.options.raw), self._retry_log.node)
         if offer is not None and self._retry_log.is_movable(job):
-            self._duties.add(job.name, offer)
+            self._outbox.put_in_log(make_duty_key(offer), encode_duty(job.name, offer))
             self._inherited.setdefault(job.name, {})[make_duty_key(offer)] = offer
             self._wake.set()
             return True
@@ -180,11 +182,10 @@ class RetryScan(RunObserver):
             due = {name for name, at in check_at.items() if at <= now} | self._undecided
             if is_restored or not state.configured or state.shared:
                 due |= self._inherited.keys()
-            await _run_concurrently(sorted(due), self._check)
+            await for_each(sorted(due), self._check)
             wake_at = math.inf if not state.configured else list_at if is_restored else now + RETRY_DELAY
-            with anyio.move_on_after(max(0.05, min([wake_at, *check_at.values()]) - anyio.current_time())):
-                await self._wake.wait()
-            self._wake = anyio.Event()
+            await self._wake.wait(max(0.05, min([wake_at, *check_at.values()]) - anyio.current_time()))
+            self._wake.clear()
 
     async def _list_own(self) -> bool:
         """Note the jobs for which this node may have saved an attempt. Return False if the store did not answer."""
@@ -261,7 +262,7 @@ class RetryScan(RunObserver):
         """Return whether another leader has inherited the attempt's duty, or None if that is not known yet."""
         if (log := self._claims.open_log) is not None:
             # A lower fence belongs to a new log, which never had the duty.
-            return self._duties.find_fence(record) is None and log.fence > (record.logged_in or 0)
+            return self._outbox.find_fence(make_duty_key(record)) is None and log.fence > (record.logged_in or 0)
         view = self._cluster.view()
         return True if view is not None and view.quorate and view.leader not in (None, view.node_name) else None
 
@@ -281,7 +282,7 @@ class RetryScan(RunObserver):
             if not self._claims.find_attempt(name, place.scheduled_at, place.attempt).has_started:
                 closing = self._retry_log.make_closing_record(SettleReason.OWNER_MOVED, place)
                 self._saved.end_unchecked(name, place, closing, partial(self._tell, name, place, closing.reason, ()))
-            self._duties.finish(key)
+            self._outbox.remove(key)
         return None
 
     async def _scan(self, name: str) -> Seconds | None:
@@ -321,11 +322,11 @@ class RetryScan(RunObserver):
         if not left:
             self._inherited.pop(name, None)
         if not self._saved.needs_duty(name, key):
-            self._duties.finish(key)
+            self._outbox.remove(key)
 
     def _release_inherited(self, name: str) -> None:
         for offer in self._inherited.pop(name, {}).values():
-            self._duties.release(name, offer)
+            self._outbox.release(make_duty_key(offer), encode_duty(name, offer))
 
     async def _decide(
         self, name: str, seen: OpenRecord, offers: Sequence[Handoff], *, is_stored: bool
@@ -469,15 +470,3 @@ class RetryScan(RunObserver):
             runs=runs,
             current=self._retries.get_first_run(name),
         )
-
-
-async def _run_concurrently(names: Iterable[str], call: Callable[[str], Awaitable[None]]) -> None:
-    waiting = iter(names)
-
-    async def work() -> None:
-        for name in waiting:
-            await call(name)
-
-    async with anyio.create_task_group() as tasks:
-        for _ in range(READERS):
-            tasks.start_soon(work)

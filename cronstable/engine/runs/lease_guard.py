@@ -16,6 +16,7 @@ from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.decision import Reason, Verdict
 from cronstable.model.job import ClusterPolicy, Job, OnLeaseLost
 from cronstable.model.runs import LiveRun, RunKey, RunRecord, Trigger
+from cronstable.system.wakeup import EventWakeup
 
 CHECK_INTERVAL: Seconds = 1.0
 """How often the lease deadline is checked while a guarded run is active."""
@@ -52,7 +53,7 @@ class LeaseGuard(RunObserver):
         self._term: Seconds = 0.0
         self._deadline: float | None = None
         self._sleep = anyio.CancelScope()
-        self._run_ended = anyio.Event()
+        self._run_ended = EventWakeup()
 
     def on_started(self, job: Job, run: LiveRun) -> None:
         """Guard the run if its job sets ``onLeaseLost``. Manual runs do not depend on the lease."""
@@ -104,7 +105,7 @@ class LeaseGuard(RunObserver):
             self._end(run_id, guarded, 0.0 if guarded.mode is OnLeaseLost.KILL else None)
         with anyio.move_on_after(KILL_WAIT_TIMEOUT, shield=True):
             while any(guarded.mode is OnLeaseLost.KILL for guarded in self._runs.values()):
-                self._run_ended = anyio.Event()
+                self._run_ended.clear()
                 await self._run_ended.wait()
 
     def _check_runs(self) -> Seconds:

@@ -12,7 +12,7 @@ from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.journal.recent_runs import HISTORY_LENGTH
-from cronstable.engine.missed.history_reader import Evidence, for_each
+from cronstable.engine.missed.history_reader import Evidence
 from cronstable.engine.missed.job_snapshots import Rosters
 from cronstable.engine.missed.rules.job_snapshot import identify_job
 from cronstable.engine.occurrences.due import DueQueue
@@ -22,6 +22,8 @@ from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import DecisionRecord, Verdict
 from cronstable.model.job import Job
 from cronstable.model.runs import RunRecord
+from cronstable.system.concurrency import for_each
+from cronstable.system.wakeup import EventWakeup
 
 SEARCH_TIMEOUT: Final[Seconds] = 2.0
 """How long the scheduler waits for the history after the clock was set back."""
@@ -47,7 +49,7 @@ class EarlyStarts(RunObserver):
         self._evidence = evidence
         self._journal = journal
         self._suspects: dict[str, None] = {}  # the jobs whose stored history may hold more early rows
-        self._wake = anyio.Event()
+        self._wake = EventWakeup()
 
     def on_decided(self, record: DecisionRecord) -> None:
         if record.scheduled_at is not None and record.decision.verdict is Verdict.RUN:
@@ -108,7 +110,7 @@ class EarlyStarts(RunObserver):
         while True:
             await self._search()
             await self._wake.wait()
-            self._wake = anyio.Event()
+            self._wake.clear()
 
     async def _apply_rosters(self) -> None:
         async def apply(job: Job) -> None:

@@ -21,6 +21,7 @@ from cronstable.model.clock import Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import ClusterPolicy, Job
 from cronstable.plugin.contract.election import RebootLedger
+from cronstable.system.wakeup import EventWakeup
 
 RECHECK_INTERVAL: Seconds = 1.0
 MARK_TIMEOUT: Seconds = 30.0
@@ -61,7 +62,7 @@ class RebootJobs:
         self._local: list[str] = []
         self._unmarked: dict[str, str] = {}  # the job-set id under which each job ran without a mark
         self._logged_errors: set[str] = set()
-        self._wake = anyio.Event()
+        self._wake = EventWakeup()
         self.ran: frozenset[str] = frozenset()
 
     @property
@@ -107,9 +108,8 @@ class RebootJobs:
             async with anyio.create_task_group() as tasks:
                 for name in tuple(self._unmarked):
                     tasks.start_soon(self._mark_late, name)
-            self._wake = anyio.Event()
-            with anyio.move_on_after(RECHECK_INTERVAL):
-                await self._wake.wait()
+            self._wake.clear()
+            await self._wake.wait(RECHECK_INTERVAL)
 
     # -- jobs of this host alone --------------------------------------------------------------------------------------
 

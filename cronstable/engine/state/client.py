@@ -38,6 +38,7 @@ from cronstable.plugin.contract.state_store import (
     Topology,
 )
 from cronstable.plugin.contract.system import Rng
+from cronstable.system.wakeup import EventWakeup
 
 CALL_TIMEOUT: Final[Seconds] = 10.0
 """The timeout of one store call."""
@@ -95,7 +96,7 @@ class StateClient:
         self._opened = anyio.Event()
         self._failed = anyio.Event()
         self._tried = anyio.Event()
-        self._reopen_now = anyio.Event()
+        self._reopen_now = EventWakeup()
         self._store: StateStore | None = None
         self._locking: HasLockCounts | None = None  # the store that is or was open, if it counts its locks
         self._has_batches = False
@@ -459,9 +460,8 @@ class StateClient:
                         fresh = False
                         await self._failed.wait()
                         pause = FIRST_RETRY_DELAY if self._healthy else pause
-                    self._reopen_now = anyio.Event()
-                    with anyio.move_on_after(pause * (0.75 + self._rng.random() / 2)):
-                        await self._reopen_now.wait()
+                    self._reopen_now.clear()
+                    await self._reopen_now.wait(pause * (0.75 + self._rng.random() / 2))
                     pause = min(2 * pause, MAX_RETRY_DELAY)
         finally:
             self._store = None

@@ -12,6 +12,7 @@ import anyio
 from cronstable.engine.state.write_queue import Write, WriteQueue
 from cronstable.model.clock import Clock, Seconds
 from cronstable.plugin.contract.state_store import BATCH_BYTES, BATCH_STREAMS, HasBatches, StateStore, StoredRecord
+from cronstable.system.wakeup import EventWakeup
 
 WORKERS: Final = 8
 WRITE_TRIES: Final = 3
@@ -52,7 +53,7 @@ class QueueWriter:
         self._clock = clock
         self._appends_since_trim: dict[str, int] = {}
         self._to_trim: dict[str, int] = {}  # the records to keep, by stream
-        self._has_grown = anyio.Event()
+        self._has_grown = EventWakeup()
 
     async def run(self) -> None:
         """Write and trim until cancelled."""
@@ -134,7 +135,7 @@ class QueueWriter:
     async def _trim_grown(self) -> None:
         while True:
             await self._has_grown.wait()
-            self._has_grown = anyio.Event()
+            self._has_grown.clear()
             while self._to_trim:
                 await self._connection.wait_writable(is_probe=False)
                 keep = {stream: self._to_trim.pop(stream) for stream in tuple(islice(self._to_trim, BATCH_STREAMS))}

@@ -23,6 +23,7 @@ from cronstable.model.open_run import DaemonId, OpenRun
 from cronstable.model.runs import LiveRun, RunRecord
 from cronstable.plugin.contract.state_store import Topology
 from cronstable.process.process_table import ProcessTable, is_alive
+from cronstable.system.wakeup import EventWakeup
 
 PREFIX: Final = "running/"
 REFRESH_INTERVAL: Final[Seconds] = 2.0
@@ -94,7 +95,7 @@ class RunLists(RunObserver):
         self._stored: frozenset[str] = frozenset()  # run ids of the last successful write
         self._may_exist = False
         self._writing = anyio.Lock()
-        self._changed = anyio.Event()
+        self._changed = EventWakeup()
         self._others: dict[str, OpenRun] = {}
         self._read_at = -math.inf
         self.scan_wanted = False
@@ -156,10 +157,9 @@ class RunLists(RunObserver):
     async def run(self) -> None:
         """Keep the stored list up to date, until cancelled."""
         while True:
-            with anyio.move_on_after(REFRESH_INTERVAL if not self._is_empty or self._may_exist else None):
-                await self._changed.wait()
+            await self._changed.wait(REFRESH_INTERVAL if not self._is_empty or self._may_exist else None)
             await self._state.wait_open()
-            self._changed = anyio.Event()
+            self._changed.clear()
             await self.write()
             await self._clock.sleep(WRITE_PAUSE)
             if not self._duties and all(run.claimed for run in self._runs.values()):

@@ -6,7 +6,15 @@ from dataclasses import replace
 import pytest
 
 from cronstable.engine.claims.rules.metadata import DUTY, measure
-from cronstable.engine.state.rules.duties import ALERT, ROW, identify, list_row_keys, make_report_key, pack, unpack
+from cronstable.engine.state.rules.outbox_entries import (
+    ALERT,
+    ROW,
+    identify,
+    list_row_keys,
+    make_report_key,
+    pack,
+    unpack,
+)
 from cronstable.model.open_run import OpenRun
 from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
 
