@@ -57,20 +57,21 @@ class CatchingUp:
         rosters = self.rosters = Rosters(
             current=current,
             state=state,
-            cluster=cluster,
+            scopes=base.scopes,
             gate=gate,
             admissions=admissions,
             due=due,
             clock=clock,
         )
         checkpoints = self.checkpoints = Checkpoints(
-            current=current, state=state, cluster=cluster, gate=gate, journal=journal, clock=clock
+            current=current, state=state, scopes=base.scopes, gate=gate, journal=journal, clock=clock
         )
         self.last_leader = LastLeader(state=state, history=storage.history, lists=storage.lists, clock=clock)
         evidence = self.evidence = Evidence(
             current=current,
             state=state,
-            cluster=cluster,
+            scopes=base.scopes,
+            rosters=rosters,
             lists=storage.lists,
             active=base.active,
             journal=journal,
@@ -115,6 +116,7 @@ class CatchingUp:
         self.downtime = Downtime(
             state=state,
             cluster=cluster,
+            scopes=base.scopes,
             claims=claims,
             gate=gate,
             pauses=pauses,
@@ -157,6 +159,7 @@ class Scheduling:
         self.scheduler = Scheduler(
             current=current,
             gate=gate,
+            scopes=base.scopes,
             dispatcher=dispatcher,
             claims=base.claims,
             cluster=cluster,
@@ -172,6 +175,7 @@ class Scheduling:
         self.reboot = RebootJobs(
             current=current,
             cluster=cluster,
+            scopes=base.scopes,
             gate=gate,
             pauses=storage.pauses,
             dispatcher=dispatcher,

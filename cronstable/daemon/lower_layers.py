@@ -57,6 +57,7 @@ from cronstable.engine.runs.output_sink import OutputSink
 from cronstable.engine.runs.remote_run import RemoteRuns
 from cronstable.engine.runs.runner_factories import RunnerFactories
 from cronstable.engine.schedule.boot_markers import BootMarkers
+from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.garbage_collection import GarbageCollector
 from cronstable.engine.state.history import RunHistory
@@ -88,6 +89,7 @@ class Base:
         self.cluster = ClusterManager(
             current=current, make=deps.make_election, host=self.host, bus=self.bus, clock=clock, log=log
         )
+        self.scopes = JobScopes(self.cluster, self.state)
         self.observers = Observers(log)
         self.active = ActiveRuns(self.observers, DeferredEnds(clock))
         self.recent = RecentRuns(clock, current)
@@ -194,6 +196,7 @@ class Reporting:
             host=host,
             state=state,
             gate=gate,
+            scopes=base.scopes,
             reports=self.reports,
         )
         self.outcomes = Outcomes(
@@ -217,13 +220,16 @@ class Retrying:
 
     def __init__(self, base: Base, storage: Storage, admitting: Admitting, outcomes: Outcomes) -> None:
         current, cluster, clock, log = base.current, base.cluster, base.clock, base.log
-        retry_log = RetryLog(current=current, state=base.state, cluster=cluster, clock=clock, ids=base.ids, log=log)
+        retry_log = RetryLog(
+            current=current, state=base.state, cluster=cluster, scopes=base.scopes, clock=clock, ids=base.ids, log=log
+        )
         outbox, gate = storage.outbox_store, admitting.gate
         ends = RetryEnds(journal=storage.journal, outcomes=outcomes, clock=clock, log=log)
         earlier = EarlierStarts(claims=base.claims, outbox=storage.outbox_store, history=storage.history, clock=clock)
         saved = self.saved = SavedRetries(
             retry_log=retry_log,
             claims=base.claims,
+            scopes=base.scopes,
             outbox=outbox,
             earlier=earlier,
             background=base.background,
@@ -232,6 +238,7 @@ class Retrying:
         self.retries = Retries(
             current=current,
             gate=gate,
+            scopes=base.scopes,
             claims=base.claims,
             saved=saved,
             reservations=Reservations(admitting.admissions, clock),
@@ -247,6 +254,7 @@ class Retrying:
             retry_log=retry_log,
             saved=saved,
             claims=base.claims,
+            scopes=base.scopes,
             outbox=outbox,
             earlier=earlier,
             retries=self.retries,
@@ -419,7 +427,7 @@ class Dispatching:
             tasks=base.tasks,
             current=base.current,
             state=base.state,
-            cluster=base.cluster,
+            scopes=base.scopes,
             lists=storage.lists,
             listed=recovery.listed,
             runners=launching.factories,
@@ -440,6 +448,7 @@ class Dispatching:
             current=base.current,
             state=base.state,
             cluster=base.cluster,
+            scopes=base.scopes,
             lists=storage.lists,
             listed=recovery.listed,
             interruptions=recovery.interruptions,

@@ -2,12 +2,15 @@
 
 import ast
 import inspect
+from functools import partial
 
 import pytest
 
-from cronstable.daemon import assembly, layers
+from cronstable.daemon import assembly, control, layers, lower_layers
 
-MODULES = pytest.mark.parametrize("module", [assembly, layers], ids=lambda module: module.__name__)
+MODULES = pytest.mark.parametrize(
+    "module", [assembly, control, layers, lower_layers], ids=lambda module: module.__name__
+)
 
 
 @MODULES
@@ -16,12 +19,13 @@ def test_every_constructor_argument_is_required(module):
     calls = [node for node in ast.walk(ast.parse(inspect.getsource(module))) if isinstance(node, ast.Call)]
     built = [(call, vars(module).get(getattr(call.func, "id", ""))) for call in calls]
     optional = []
-    for call, cls in [(call, cls) for call, cls in built if inspect.isclass(cls)]:
+    for call, cls in [(call, cls) for call, cls in built if inspect.isclass(cls) and cls is not partial]:
         signature = inspect.signature(cls)
         passed = signature.bind(*call.args, **{keyword.arg: None for keyword in call.keywords}).arguments
         optional += [f"{cls.__name__}({n})" for n in passed if signature.parameters[n].default is not signature.empty]
     assert len(built) > 5
-    assert optional == []
+    # Programs that were written for release 2.0 build a ClusterManager without it.
+    assert set(optional) <= {"ClusterManager(current)"}
 
 
 @MODULES

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import re
 import subprocess
 import sys
 import tomllib
@@ -93,3 +94,15 @@ def test_every_bundled_plugin_is_in_the_tool_configuration(repo: Path, plugin_so
 
 def test_every_module_has_a_docstring(host_sources: Sources, plugin_sources: Sources) -> None:
     assert [str(path) for path, tree in {**host_sources, **plugin_sources}.items() if not ast.get_docstring(tree)] == []
+
+
+def test_only_the_claims_package_and_the_simulator_reach_into_the_claim_log(host_sources: Sources) -> None:
+    private = re.compile(r"\.(session|open_session)$|\.state\.ledger$|claims\.(runs|pending|log)$")
+    found = [
+        f"{path}:{node.lineno}"
+        for path, tree in host_sources.items()
+        if path.parts[1] in ("engine", "daemon") and path.parts[2] != "claims"
+        for node in ast.walk(tree)
+        if isinstance(node, ast.Attribute) and private.search(ast.unparse(node))
+    ]
+    assert found == []

@@ -18,6 +18,7 @@ from cronstable.engine.claims.launch import RunStarter
 from cronstable.engine.claims.local import NOT_NOW, LocalClaims
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.runs.launcher import HeldClaim
+from cronstable.engine.scope import is_every_node
 from cronstable.model.admission import ActiveAttempt, AdmissionRequest, PoolUse, WaitingAttempt
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import EpochSeconds
@@ -53,9 +54,9 @@ class Admissions(RunObserver):
     def load(self) -> None:
         """Follow the rules of the current configuration."""
         rules, jobs = self._daemon.rules, self._daemon.jobs
-        claimed = {name for name in rules.parents if name in jobs and not _is_per_node(jobs[name])}
+        claimed = {name for name in rules.parents if name in jobs and not is_every_node(jobs[name])}
         self.statuses.results.load(rules.parents, claimed)
-        is_shared = (name for name in rules.by_job if name in jobs and not _is_per_node(jobs[name]))
+        is_shared = (name for name in rules.by_job if name in jobs and not is_every_node(jobs[name]))
         self._claims.set_admission_rules(rules.by_job, filter(rules.list_pools, is_shared))
         self.line.load(rules, jobs, {key.run_id: _describe_run(key) for key in self._daemon.list_runs()})
         self.logged.load()
@@ -208,7 +209,7 @@ class Admissions(RunObserver):
 
     def _is_local(self, attempt: Attempt) -> bool:
         is_unclaimed = attempt.job.options.cluster_policy is ClusterPolicy.PREFER_LEADER and self._claims.has_lost_store
-        return is_unclaimed or _is_per_node(attempt.job)
+        return is_unclaimed or is_every_node(attempt.job)
 
     def _answer(self, attempt: Attempt, decision: Decision, proceed: Proceed, waiter: Waiter, answer: Decision) -> None:
         attempt = replace(attempt, job=waiter.request.job)
@@ -306,10 +307,6 @@ class AdmittingLauncher:
         if claim is not None:
             return self._launcher.launch(attempt, decision, claim)
         return self._admissions.admit(attempt, decision, partial(self._launcher.launch, claim=None))
-
-
-def _is_per_node(job: Job) -> bool:
-    return job.options.cluster_policy is ClusterPolicy.EVERY_NODE
 
 
 def _identify(attempt: Attempt) -> ActiveAttempt:

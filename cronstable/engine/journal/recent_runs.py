@@ -9,9 +9,9 @@ from types import MappingProxyType
 
 from cronstable.config.current import Current
 from cronstable.engine.journal.rules.row_order import is_fresh, order_stored, set_back
+from cronstable.engine.scope import is_every_node
 from cronstable.model.clock import Clock
 from cronstable.model.daily_counts import Day
-from cronstable.model.job import ClusterPolicy
 from cronstable.model.last_run import LastRun, update_last_run
 from cronstable.model.output import discard_output, measure_output
 from cronstable.model.runs import Outcome, RunRecord, identify_row, merge_rows
@@ -147,7 +147,7 @@ class RecentRuns:
 
     def _get_own_node(self, job: str) -> str | None:
         found = self._current.jobs.get(job)
-        is_per_node = found is not None and found.options.cluster_policy is ClusterPolicy.EVERY_NODE
+        is_per_node = found is not None and is_every_node(found)
         return self._current.node if is_per_node else None
 
     def _set_last_run(self, job: str, last: LastRun | None) -> None:

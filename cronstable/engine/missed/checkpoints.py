@@ -10,27 +10,22 @@ from msgspec.structs import replace
 
 from cronstable.config.current import Current
 from cronstable.cron.expression import Schedule
-from cronstable.election.manager import ClusterManager
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.missed.rules.missed import NO_CHECKPOINT, Checkpoint
 from cronstable.engine.occurrences.ranges import TimeRange, has_occurrence
+from cronstable.engine.scope import JobScopes, Source
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
 from cronstable.model.clock import Clock, EpochSeconds
 from cronstable.model.decision import Decision, DecisionRecord, Reason, Verdict
 from cronstable.model.fingerprint import identify_schedule
-from cronstable.model.job import ClusterPolicy, Job, OnMissed
+from cronstable.model.job import Job, OnMissed
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 
 CHECKPOINTS_KEPT: Final = RECORDS_KEPT[WriteKind.CHECKPOINT]
 PREFIX: Final = "catchup/"
-
-
-def is_elected(cluster: ClusterManager, job: Job) -> bool:
-    """Return True if an election decides which node runs ``job``."""
-    return cluster.elects and job.options.cluster_policy is not ClusterPolicy.EVERY_NODE
 
 
 def has_checkpoint(job: Job) -> bool:
@@ -49,14 +44,14 @@ class Checkpoints(RunObserver):
         *,
         current: Current,
         state: StateClient,
-        cluster: ClusterManager,
+        scopes: JobScopes,
         gate: Gate,
         journal: Journal,
         clock: Clock,
     ) -> None:
         self._current = current
         self._state = state
-        self._cluster = cluster
+        self._scopes = scopes
         self._gate = gate
         self._journal = journal
         self._clock = clock
@@ -71,10 +66,6 @@ class Checkpoints(RunObserver):
         """Return True if this node maintains the job's checkpoint."""
         return name in self._held
 
-    def is_contested(self, job: Job) -> bool:
-        """Return True if other nodes write the same checkpoint when they own the job."""
-        return self._state.shared and is_elected(self._cluster, job)
-
     async def read(self, job: Job) -> Checkpoint | None:
         """Return the job's checkpoint or ``NO_CHECKPOINT``. Return None if the store did not answer."""
         if (held := self._held.get(job.name)) is not None:
@@ -82,9 +73,15 @@ class Checkpoints(RunObserver):
         return await self._read_stored(job) if self._state.configured and has_checkpoint(job) else NO_CHECKPOINT
 
     async def _read_stored(self, job: Job) -> Checkpoint | None:
-        if (newest := await self._state.newest(self._get_stream(job))) is None:
-            return None
-        return Checkpoint.decode(newest.record or {}) or NO_CHECKPOINT
+        for stream in (streams := self._list_streams(job)):
+            if (newest := await self._state.newest(stream)) is None:
+                return None
+            if newest.record is not None:
+                if stream != streams[0]:
+                    # Other daemons advance the common checkpoint, so this node needs its own from now on.
+                    self._state.write(WriteKind.CHECKPOINT, streams[0], newest.record, keep=CHECKPOINTS_KEPT)
+                return Checkpoint.decode(newest.record) or NO_CHECKPOINT
+        return NO_CHECKPOINT
 
     @contextmanager
     def adopt(self, job: Job, found: Checkpoint, through: EpochSeconds) -> Iterator[None]:
@@ -118,7 +115,12 @@ class Checkpoints(RunObserver):
         for name, (old, checkpoint) in list(self._held.items()):
             job = self._gate.jobs.get(name)
             is_same = job and job.schedule.is_written_like(old.schedule) and job.options.enabled == old.options.enabled
-            if job is not None and is_same and has_checkpoint(job) and self._get_stream(job) == self._get_stream(old):
+            if (
+                job is not None
+                and is_same
+                and has_checkpoint(job)
+                and self._list_streams(job) == self._list_streams(old)
+            ):
                 self._held[name] = (job, checkpoint)
                 if job.schedule.calendars != old.schedule.calendars and self._may_write(job):
                     self._pass_excluded(job, old.schedule, checkpoint)
@@ -130,7 +132,7 @@ class Checkpoints(RunObserver):
     def stop(self) -> None:
         """Before the handover, store what calendars have excluded. The next daemon may have other dates."""
         for job, checkpoint in list(self._held.values()):
-            if job.schedule.calendars and not (self.is_contested(job) and self._gate.has_moved(job)):
+            if job.schedule.calendars and not (self._scopes.is_cluster_wide(job) and self._gate.has_moved(job)):
                 self._pass_excluded(job, job.schedule, checkpoint)
 
     def _pass_excluded(self, job: Job, schedule: Schedule, checkpoint: Checkpoint) -> None:
@@ -142,7 +144,7 @@ class Checkpoints(RunObserver):
 
     def backdate(self, job: Job, added_at: EpochSeconds) -> None:
         """Move the checkpoint of a job that a fast clock has added back to the real time of its load."""
-        if (held := self._held.get(job.name)) is not None and not self.is_contested(job):
+        if (held := self._held.get(job.name)) is not None and not self._scopes.is_cluster_wide(job):
             self._set(job, replace(held[1], through=min(held[1].through, added_at)))
 
     def forget_early_load(self, job: Job, added_at: EpochSeconds) -> None:
@@ -158,8 +160,10 @@ class Checkpoints(RunObserver):
         """
         if (streams := await self._state.streams(PREFIX)) is None:
             return False
-        suffix = f"/{self._current.node}" if self._cluster.elects else ""
-        for stream in (each for each in streams if each.endswith(suffix)):
+        suffix = f"/{self._current.node}"
+        own = {each.removesuffix(suffix): each for each in streams if each.endswith(suffix)}
+        common = () if self._scopes.of_node.checkpoint is Source.OWN else streams
+        for stream in dict.fromkeys([*own.values(), *(each for each in common if each not in own)]):
             name = stream.removeprefix(PREFIX).removesuffix(suffix)
             if (job := self._gate.jobs.get(name)) is not None and has_checkpoint(job):
                 continue
@@ -198,7 +202,7 @@ class Checkpoints(RunObserver):
             self._set(job, replace(held[1], through=at))
 
     def _may_write(self, job: Job) -> bool:
-        return not self.is_contested(job) or self._gate.check_leadership(job).verdict is Verdict.RUN
+        return not self._scopes.is_cluster_wide(job) or self._gate.check_leadership(job).verdict is Verdict.RUN
 
     # -- the backlog --------------------------------------------------------------------------------------------------
 
@@ -211,7 +215,7 @@ class Checkpoints(RunObserver):
         """Remove an occurrence from the backlog before it starts. Return False unless that is stored."""
         if self._state.configured and not self._state.is_open:
             return False
-        if self.is_contested(job):
+        if self._scopes.is_cluster_wide(job):
             if (stored := await self._read_stored(job)) is None:
                 return False
             if stored.through >= at and stored.gap is None and at not in stored.owed:
@@ -237,9 +241,10 @@ class Checkpoints(RunObserver):
         """Replace a held checkpoint. Return True once it is durable, or if there is no state store."""
         self._remember(job, checkpoint)
         record = checkpoint.encode(self._clock.now().wall)
-        return not self._state.configured or await self._state.append(
-            WriteKind.CHECKPOINT, self._get_stream(job), record, keep=CHECKPOINTS_KEPT
-        )
+        for stream in self._list_streams(job) if self._state.configured else ():
+            if not await self._state.append(WriteKind.CHECKPOINT, stream, record, keep=CHECKPOINTS_KEPT):
+                return False
+        return True
 
     # -- writing ------------------------------------------------------------------------------------------------------
 
@@ -257,10 +262,11 @@ class Checkpoints(RunObserver):
 
     def _write(self, job: Job, checkpoint: Checkpoint) -> None:
         record = checkpoint.encode(self._clock.now().wall)
-        self._state.write(WriteKind.CHECKPOINT, self._get_stream(job), record, keep=CHECKPOINTS_KEPT)
+        for stream in self._list_streams(job):
+            self._state.write(WriteKind.CHECKPOINT, stream, record, keep=CHECKPOINTS_KEPT)
 
-    def _get_stream(self, job: Job) -> str:
-        """Return the name of the job's checkpoint stream. In a cluster, an EveryNode job has one stream per node."""
-        if self._cluster.elects and not is_elected(self._cluster, job):
-            return make_stream_name("catchup", job.name, self._current.node)
-        return make_stream_name("catchup", job.name)
+    def _list_streams(self, job: Job) -> tuple[str, ...]:
+        """Return the streams of the job's checkpoint. All are written, and the first that has a record is read."""
+        own, common = make_stream_name("catchup", job.name, self._current.node), make_stream_name("catchup", job.name)
+        streams = {Source.COMMON: (common,), Source.OWN: (own,), Source.OWN_ELSE_COMMON: (own, common)}
+        return streams[self._scopes.get(job).checkpoint]

@@ -16,7 +16,7 @@ from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.gate.pauses import Pauses
 from cronstable.engine.missed.catch_up import CatchUp
-from cronstable.engine.missed.checkpoints import Checkpoints, has_checkpoint, is_elected
+from cronstable.engine.missed.checkpoints import Checkpoints, has_checkpoint
 from cronstable.engine.missed.history_reader import Evidence, Scene
 from cronstable.engine.missed.job_snapshots import Presence, Rosters
 from cronstable.engine.missed.missed import MissedRuns
@@ -24,6 +24,7 @@ from cronstable.engine.missed.rules.missed import Checkpoint
 from cronstable.engine.missed.saved_waits import SavedWaits
 from cronstable.engine.occurrences.due import DueQueue, Missed
 from cronstable.engine.occurrences.ranges import Past, TimeRange, clip, has_occurrence, span, subtract
+from cronstable.engine.scope import JobScopes, Source
 from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.decision import SILENT_SKIPS, Reason, Verdict
@@ -47,6 +48,7 @@ class Downtime:
         *,
         state: StateClient,
         cluster: ClusterManager,
+        scopes: JobScopes,
         claims: LocalClaims,
         gate: Gate,
         pauses: Pauses,
@@ -63,6 +65,7 @@ class Downtime:
     ) -> None:
         self._state = state
         self._cluster = cluster
+        self._scopes = scopes
         self._claims = claims
         self._gate = gate
         self._pauses = pauses
@@ -88,7 +91,7 @@ class Downtime:
         earlier = self._late.get(job.name, [])[1 - LATE_GAPS_KEPT :]
         self._late[job.name] = [*earlier, TimeRange(missed.first - 1, missed.last)]
         self._waiting[job.name] = None
-        if self._checkpoints.is_contested(job):
+        if self._scopes.is_cluster_wide(job):
             self._checkpoints.release(job.name)
         self.wake()
 
@@ -118,7 +121,7 @@ class Downtime:
             if (added_at := self._rosters.find_added_ahead(job)) is not None:
                 self._checkpoints.forget_early_load(job, added_at)
         left = (jobs.get(name) for name in (*(jobs if self._down is None else self._down), *self._late))
-        is_settled = all(job is None or is_elected(self._cluster, job) for job in left)
+        is_settled = all(job is None or self._scopes.is_elected(job) for job in left)
         await self._rosters.write(self._due.through if is_settled else None)
 
     async def resume_waits(self) -> None:
@@ -211,12 +214,12 @@ class Downtime:
             self._finish_job(name)
             return True
         is_ready = self._rosters.is_read and self._pauses.is_restored and self._waits.is_restored
-        if is_elected(self._cluster, job) and not self._state.shared:
+        if self._scopes.get(job).snapshot is Source.NONE:
             if self._state.configured and self._state.info is None:
                 return False
             self._settle_blindly(job)
             return True
-        if not (is_ready or has_checkpoint(job) or is_elected(self._cluster, job)):
+        if not (is_ready or has_checkpoint(job) or self._scopes.is_elected(job)):
             self._settle_late(job, self._evidence.recall(job, scene), Presence(), None)
         if not is_ready:
             return False
@@ -225,7 +228,7 @@ class Downtime:
         await self._missed.wait_for_room()
         if (found := await self._checkpoints.read(job)) is None:
             return False
-        is_held, is_contested = self._checkpoints.is_held(name), self._checkpoints.is_contested(job)
+        is_held, is_contested = self._checkpoints.is_held(name), self._scopes.is_cluster_wide(job)
         through = None if is_held else found.get_through(job, self._clock.now().wall)
         presence = self._rosters.find(job, through) if name in self._due else Presence()
         down = TimeRange(presence.after, self._due.since) if is_down and presence.after is not None else None
@@ -283,7 +286,7 @@ class Downtime:
         for gap in subtract(late, clip(late, earlier.until)):
             self._missed.give_up(job, past.find_open(gap, is_proven=False), Reason.FATE_UNKNOWN, is_missed=False)
         for gap in clip(late, earlier.until):
-            if is_elected(self._cluster, job):
+            if self._scopes.is_elected(job):
                 holes, tail = past.split(gap, through, is_proven=through is not None)
             else:
                 holes, tail = [], past.find_open(gap, is_proven=True)
@@ -295,7 +298,7 @@ class Downtime:
         after, stored = presence.after or 0, self._rosters.get_stored(job)
         if stored is None or stored.at > self._clock.now().wall:
             return TimeRange(after, after)
-        is_exact = stored.through is not None and not is_elected(self._cluster, job)
+        is_exact = stored.through is not None and not self._scopes.is_elected(job)
         until = max(after, int(min(stored.at, stored.through or 0) if is_exact else stored.at))
         return TimeRange(after or until, until)
 

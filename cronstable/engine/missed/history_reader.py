@@ -8,13 +8,13 @@ from collections.abc import Mapping, Sequence
 from msgspec import Struct
 
 from cronstable.config.current import Current
-from cronstable.election.manager import ClusterManager
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.recent_runs import HISTORY_LENGTH
-from cronstable.engine.missed.checkpoints import is_elected
+from cronstable.engine.missed.job_snapshots import Rosters
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.occurrences.ranges import Past, TimeRange, read_past
+from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import MAX_SEARCHED_ROWS
 from cronstable.engine.state.rules.records import decode_run, make_stream_name
@@ -44,7 +44,8 @@ class Evidence:
         *,
         current: Current,
         state: StateClient,
-        cluster: ClusterManager,
+        scopes: JobScopes,
+        rosters: Rosters,
         lists: RunLists,
         active: ActiveRuns,
         journal: Journal,
@@ -53,7 +54,8 @@ class Evidence:
     ) -> None:
         self._current = current
         self._state = state
-        self._cluster = cluster
+        self._scopes = scopes
+        self._rosters = rosters
         self._lists = lists
         self._active = active
         self._journal = journal
@@ -107,14 +109,15 @@ class Evidence:
         kept = None if self._state.policy is None else self._state.policy.max_runs_per_job
         return len(rows) >= min(limit, kept or limit)
 
-    def concerns(self, job: Job, node: str | None) -> bool:
-        """Return False for the runs and rows of another node that runs the job on its own."""
-        is_per_node = self._cluster.elects and not is_elected(self._cluster, job)
-        return not is_per_node or not self._state.shared or node in (None, self._current.node)
+    def is_own(self, job: Job, run: RunRecord | OpenRun) -> bool:
+        """Return False for a row or a run of another node that runs the job for itself."""
+        if self._scopes.get(job).all_runs or run.node in (None, self._current.node):
+            return True
+        return self._rosters.may_be_renamed and (run.key.nominal_time or 0) <= self._due.since
 
     def _combine(self, job: Job, scene: Scene, stored: Sequence[RunRecord], complete_after: float) -> Past:
         name = job.name
-        rows = [row for row in (*scene.rows.get(name, ()), *stored) if self.concerns(job, row.node)]
-        running = [run.key for run in scene.listed.get(name, ()) if self.concerns(job, run.node)]
+        rows = [row for row in (*scene.rows.get(name, ()), *stored) if self.is_own(job, row)]
+        running = [run.key for run in scene.listed.get(name, ()) if self.is_own(job, run)]
         running += [run.key for run in self._active.list_runs(name)]
         return read_past(rows, running, self._due.list_handled(name), complete_after, self._clock.now().wall)

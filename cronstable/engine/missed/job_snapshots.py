@@ -12,10 +12,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from cronstable.config.current import Current
-from cronstable.election.manager import ClusterManager
 from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.gate.gate import Gate
-from cronstable.engine.missed.checkpoints import is_elected
 from cronstable.engine.missed.rules.job_snapshot import (
     MAX_EARLY_JOBS,
     MAX_EARLY_RANGES,
@@ -27,6 +25,7 @@ from cronstable.engine.missed.rules.job_snapshot import (
 )
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.occurrences.ranges import TimeRange, clip, subtract
+from cronstable.engine.scope import JobScopes, Source
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.rules.records import WriteKind, make_stream_name
 from cronstable.engine.state.write_queue import Write
@@ -77,7 +76,7 @@ class Rosters:
         *,
         current: Current,
         state: StateClient,
-        cluster: ClusterManager,
+        scopes: JobScopes,
         gate: Gate,
         admissions: Admissions,
         due: DueQueue,
@@ -85,7 +84,7 @@ class Rosters:
     ) -> None:
         self._current = current
         self._state = state
-        self._cluster = cluster
+        self._scopes = scopes
         self._gate = gate
         self._admissions = admissions
         self._due = due
@@ -142,10 +141,16 @@ class Rosters:
 
     def get_stored(self, job: Job) -> Roster | None:
         """Return the roster that an earlier daemon left for ``job``."""
-        if is_elected(self._cluster, job):
-            return self._common if self._state.shared else None
-        # A lone daemon may come back under another host name.
-        return self._own or (None if self._state.shared and self._cluster.elects else self._common)
+        return self._select(self._scopes.get(job).snapshot)
+
+    def _select(self, source: Source) -> Roster | None:
+        found = {Source.COMMON: self._common, Source.OWN: self._own, Source.OWN_ELSE_COMMON: self._own or self._common}
+        return found.get(source)
+
+    @property
+    def may_be_renamed(self) -> bool:
+        """True if this node has no snapshot under its name, and therefore continues the common one."""
+        return self._own is None and self._scopes.of_node.snapshot is Source.OWN_ELSE_COMMON
 
     def find(self, job: Job, checkpoint: EpochSeconds | None) -> Presence:
         """Return the time after which the job's occurrences can count as missed.
@@ -167,9 +172,12 @@ class Rosters:
         if stored.set_back is not None and now < since <= stored.set_back.until:
             after = min(stored.set_back.after, loaded_at)
         absent_until = after if stored.began < since <= now else 0
+        if stored is self._own and self._scopes.get(job).checkpoint is Source.OWN_ELSE_COMMON:
+            # Earlier runs may be stored under a former name. The last daemon has dealt with those times.
+            after = max(after, min(stored.running_since, loaded_at if checkpoint is None else checkpoint))
         if checkpoint is not None and not absent_until:
             after = min(after, checkpoint)
-        if stored.through is not None and stored.through <= now and not is_elected(self._cluster, job):
+        if stored.through is not None and stored.through <= now and not self._scopes.is_elected(job):
             return Presence(max(after, stored.through), absent_until, is_proven=True)
         return Presence(after, absent_until, checkpoint is not None)
 
@@ -179,10 +187,10 @@ class Rosters:
         return stored.early.get(identify_job(job), ()) if stored is not None and stored.early else ()
 
     def has_had(self, name: str, definition: str) -> bool:
-        """Return True if the last daemon of this node had a job with this schedule, and ran it on its own."""
-        stored = self._own or (None if self._state.shared else self._common)
-        kinds = (True,) if self._cluster.elects else (True, False)
-        return stored is not None and any(hash_definition(name, definition, each) in stored.since for each in kinds)
+        """Return True if the last daemon of this node had a job with this schedule."""
+        stored = None if self.may_be_renamed else self._select(self._scopes.of_node.snapshot)
+        keys = (hash_definition(name, definition, on_every_node) for on_every_node in (True, False))
+        return stored is not None and any(key in stored.since for key in keys)
 
     def may_be_added_at(self, job: Job, at: EpochSeconds) -> bool:
         """Return True if this daemon has added the job, and ``at`` is not before all that it or the store has seen."""
@@ -226,7 +234,7 @@ class Rosters:
         if len(rosters) < len(found):
             return False
         self._common, self._own = rosters[0], rosters[1] if len(rosters) > 1 else None
-        if (last := self._own or (None if self._state.shared and self._cluster.elects else self._common)) is not None:
+        if (last := self._select(self._scopes.of_node.snapshot)) is not None:
             self.waits, self.saved_at = list(last.waits), last.at
         return True
 

@@ -59,11 +59,11 @@ class OccurrenceLookup:
         if stored is None:
             return None
         rows = (*stored, *self._journal.recent.combine(job.name, (), HISTORY_LENGTH))
-        return [row for row in rows if self._evidence.concerns(job, row.node)]
+        return [row for row in rows if self._evidence.is_own(job, row)]
 
     async def is_listed(self, job: Job, at: EpochSeconds) -> bool:
         if self._claims.needs_claim(job) or not self._state.configured:
             return False
         scene = await self._evidence.read_scene()
-        runs = (run for run in scene.listed.get(job.name, ()) if self._evidence.concerns(job, run.node))
+        runs = (run for run in scene.listed.get(job.name, ()) if self._evidence.is_own(job, run))
         return not scene.has_lists or any(run.key.scheduled_at == at for run in runs)

@@ -89,7 +89,7 @@ class SavedWaits:
             job = self._gate.jobs.get(name)
             while job is not None and (found := await self._evidence.read_rows(job, HISTORY_LENGTH)) is None:
                 await self._clock.sleep(RETRY_DELAY)
-            rows[name] = () if job is None else [row for row in found or () if self._evidence.concerns(job, row.node)]
+            rows[name] = () if job is None else [row for row in found or () if self._evidence.is_own(job, row)]
 
         await for_each(dict.fromkeys(wait.job for wait in saved), read)
         self._is_resuming = True

@@ -11,8 +11,9 @@ from types import MappingProxyType
 from msgspec import Struct
 
 from cronstable.engine.occurrences.ranges import TimeRange, subtract
+from cronstable.engine.scope import is_every_node
 from cronstable.model.clock import EpochSeconds, Seconds
-from cronstable.model.job import ClusterPolicy, Job
+from cronstable.model.job import Job
 
 REPLAY_LIMIT: Seconds = 10.0
 """Seconds by which an occurrence may be late and still run."""
@@ -111,7 +112,7 @@ class DueQueue:
             if before.job.schedule.calendars != job.schedule.calendars:
                 # New dates apply from now on, and to an occurrence that is due and not yet taken.
                 entry.next_at = entry.find_next(now if before.next_at is None else min(now, before.next_at - 1))
-            if _is_every_node(job) == _is_every_node(before.job):
+            if is_every_node(job) == is_every_node(before.job):
                 entry.loaded_at, entry.is_original = before.loaded_at, before.is_original
                 entry.set_back_to = before.set_back_to
         self._rebuild()
@@ -226,10 +227,6 @@ class DueQueue:
         if wall - last <= REPLAY_LIMIT and last > first and entry.find_next(last - 1) == last:
             return [last], Missed(entry.job, first, schedule.prev_before(last) or first)
         return [], Missed(entry.job, first, last)
-
-
-def _is_every_node(job: Job) -> bool:
-    return job.options.cluster_policy is ClusterPolicy.EVERY_NODE
 
 
 def _split_into_rounds(queues: list[list[Due]]) -> tuple[tuple[Due, ...], ...]:

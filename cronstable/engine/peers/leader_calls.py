@@ -14,9 +14,9 @@ from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.peers.status_exchange import Board
+from cronstable.engine.scope import is_every_node
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decoding import decode_as
-from cronstable.model.job import ClusterPolicy
 from cronstable.plugin.contract.system import Ids
 
 T = TypeVar("T")
@@ -78,7 +78,7 @@ class LeaderCalls:
             return False
         # An election that has not started yet may turn out to have a claim log.
         has_log = cluster.claims is not None or (cluster.elects and not cluster.is_running)
-        is_elected = job.options.cluster_policy is not ClusterPolicy.EVERY_NODE
+        is_elected = not is_every_node(job)
         return has_log and is_elected and self._claims.open_log is None
 
     def find_name(self) -> str | None:

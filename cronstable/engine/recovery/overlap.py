@@ -9,17 +9,17 @@ from typing import Final
 from anyio.abc import TaskGroup
 
 from cronstable.config.current import Current
-from cronstable.election.manager import ClusterManager
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.recovery.listed_runs import ListedRuns
 from cronstable.engine.runs.runner_factories import RunnerFactories
+from cronstable.engine.scope import JobScopes
 from cronstable.engine.state import slots
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.run_lists import DEAD_AFTER, REFRESH_INTERVAL, RunLists
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds, Seconds, time_until_next_tick
 from cronstable.model.decision import Decision, Reason, Verdict
-from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, Job
+from cronstable.model.job import ConcurrencyPolicy, Job
 from cronstable.model.open_run import OpenRun
 from cronstable.system.shared_read import SharedRead
 
@@ -36,7 +36,7 @@ class ListedOverlap:
         tasks: TaskGroup,
         current: Current,
         state: StateClient,
-        cluster: ClusterManager,
+        scopes: JobScopes,
         lists: RunLists,
         listed: ListedRuns,
         runners: RunnerFactories,
@@ -46,7 +46,7 @@ class ListedOverlap:
         self._tasks = tasks
         self._current = current
         self._state = state
-        self._cluster = cluster
+        self._scopes = scopes
         self._lists = lists
         self._listed = listed
         self._runners = runners
@@ -67,9 +67,7 @@ class ListedOverlap:
         return (
             self._runners.is_durable(job)
             and job.options.concurrency_policy is not ConcurrencyPolicy.ALLOW
-            and job.options.cluster_policy is not ClusterPolicy.EVERY_NODE
-            and self._state.shared
-            and self._cluster.elects
+            and self._scopes.is_cluster_wide(job)
         )
 
     async def _read_scheduled_runs(self) -> dict[str, OpenRun] | None:

@@ -17,6 +17,7 @@ from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.recovery.interruptions import Interruptions, needs_rerun
 from cronstable.engine.recovery.listed_runs import ListedRuns
+from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.client import MAX_RETRY_DELAY, StateClient
 from cronstable.engine.state.once import OncePerCluster
 from cronstable.engine.state.run_lists import DEAD_AFTER, REFRESH_INTERVAL, RunLists, StoredList
@@ -24,7 +25,7 @@ from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.cluster_view import SPREAD
 from cronstable.model.decision import SILENT_SKIPS, Reason, Verdict
-from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, Job
+from cronstable.model.job import ConcurrencyPolicy, Job
 from cronstable.model.open_run import Fate, OpenRun
 from cronstable.model.runs import LiveRun, RunKey
 from cronstable.system.wakeup import EventWakeup
@@ -48,6 +49,7 @@ class RunListWatch(RunObserver):
         current: Current,
         state: StateClient,
         cluster: ClusterManager,
+        scopes: JobScopes,
         lists: RunLists,
         listed: ListedRuns,
         interruptions: Interruptions,
@@ -62,6 +64,7 @@ class RunListWatch(RunObserver):
         self._current = current
         self._state = state
         self._cluster = cluster
+        self._scopes = scopes
         self._lists = lists
         self._listed = listed
         self._interruptions = interruptions
@@ -184,9 +187,9 @@ class RunListWatch(RunObserver):
         if fate is not None:
             if fate is not Fate.INTERRUPTED or job is None or run.claimed or not needs_rerun(job, run):
                 return True
-            is_foreign = job.options.cluster_policy is ClusterPolicy.EVERY_NODE and run.node != self._current.node
+            is_foreign = not self._scopes.get(job).all_runs and run.node != self._current.node
             decision = self._gate.check_ownership(job)
-            if (is_foreign and self._state.shared) or decision.reason in SILENT_SKIPS:
+            if is_foreign or decision.reason in SILENT_SKIPS:
                 return False
             if decision.reason is Reason.PAUSED or (decision.verdict is Verdict.RUN and await self._rerun(job, run)):
                 return True

@@ -30,11 +30,12 @@ from cronstable.engine.reporting.rules.alerts import (
     parse_policy,
     send_if_due,
 )
+from cronstable.engine.scope import JobScopes, is_every_node
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.rules.records import decode_run, encode_run, make_stream_name
 from cronstable.model.clock import Seconds, time_until_next_tick
 from cronstable.model.hooks import Alert
-from cronstable.model.job import ClusterPolicy, Job
+from cronstable.model.job import Job
 from cronstable.model.output import shorten_output
 from cronstable.model.runs import Outcome, RunRecord
 from cronstable.plugin.contract.host import Host
@@ -64,6 +65,7 @@ class Alerts(RunObserver):
         host: Host,
         state: StateClient,
         gate: Gate,
+        scopes: JobScopes,
         reports: Reports,
     ) -> None:
         self._queue = DeliveryQueue("alert", tasks=tasks, log=host.log, deadline=UPDATE_TIMEOUT, limit=QUEUE_LIMIT)
@@ -71,6 +73,7 @@ class Alerts(RunObserver):
         self._host = host
         self._state = state
         self._gate = gate
+        self._scopes = scopes
         self._reports = reports
         self._current = current
         self._recent = recent
@@ -101,7 +104,7 @@ class Alerts(RunObserver):
         policy = _find_policy(job)
         if policy is None or event == "onLate":
             return
-        last = None if _is_per_node(job) else self._recent.get_last_runs().get(job.name)
+        last = None if is_every_node(job) else self._recent.get_last_runs().get(job.name)
         good = last.run.finished_at if last is not None and last.run.outcome is Outcome.SUCCESS else 0.0
         if event == "onPermanentFailure" and report.record.finished_at < good <= self._now():
             # The end of an old retry sequence can become known after a later run has succeeded.
@@ -189,7 +192,7 @@ class Alerts(RunObserver):
         for limit in SEARCHED_ROWS:
             rows = await self._host.runs(job.name, limit)
             for row in rows:
-                counts = not _is_per_node(job) or row.node in (None, self._current.node)
+                counts = self._scopes.get(job).all_runs or row.node in (None, self._current.node)
                 if counts and row.outcome is Outcome.SUCCESS and row.finished_at <= before:
                     return row.finished_at
             if len(rows) < limit:
@@ -197,7 +200,7 @@ class Alerts(RunObserver):
         return None
 
     def _name_incident(self, job: Job) -> str:
-        if _is_per_node(job):
+        if is_every_node(job):
             return make_stream_name(f"{PREFIX}/node", self._current.node, job.name)
         return make_stream_name(f"{PREFIX}/job", job.name)
 
@@ -207,10 +210,6 @@ class Alerts(RunObserver):
 
 def _find_policy(job: Job | None) -> AlertPolicy | None:
     return parse_policy(job.options.raw) if job is not None and job.options.has_alert else None
-
-
-def _is_per_node(job: Job) -> bool:
-    return job.options.cluster_policy is ClusterPolicy.EVERY_NODE
 
 
 def _if_present(rule: Callable[[Incident], Incident | None]) -> Change:

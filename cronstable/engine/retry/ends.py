@@ -18,6 +18,7 @@ from cronstable.system.bounded_dict import BoundedDict
 RUNS_KEPT: Final = 10_000
 STOPPING: Final = "the daemon is stopping"
 NOT_STARTED: Final = "its daemon was lost just before the start"
+NOT_LEFT: Final = "its daemon had another node name, and did not stop in order"
 MAY_HAVE_STARTED: Final = "no store can rule out an earlier start"
 END_MESSAGES: Final[Mapping[SettleReason, str]] = MappingProxyType(
     {

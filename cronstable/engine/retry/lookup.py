@@ -7,7 +7,7 @@ from cronstable.engine.retry.record_log import RetryLog
 from cronstable.engine.retry.retries import Retries
 from cronstable.engine.retry.rules.outbox_entries import PREFIX, decode_duty
 from cronstable.engine.retry.rules.policy import read_retry_policy
-from cronstable.engine.retry.rules.records import get_writer, list_open
+from cronstable.engine.retry.rules.records import list_open
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Job
 
@@ -35,5 +35,5 @@ class RetryLookup:
             return False
         if (tail := await retry_log.read_tail(job.name)) is None:
             return True
-        records = [each for each in tail.records if retry_log.is_movable(job) or get_writer(each) == retry_log.node]
+        records = retry_log.select_own(job, tail.records)
         return any(each.place.scheduled_at == at and each.place.attempt > failed for each in list_open(records))

@@ -37,6 +37,7 @@ from cronstable.engine.retry.rules.records import (
     SettleReason,
     round_to_microseconds,
 )
+from cronstable.engine.scope import JobScopes, OtherRetry
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.fingerprint import hash_job
 from cronstable.model.job import Job
@@ -91,6 +92,7 @@ class SavedRetries:
         *,
         retry_log: RetryLog,
         claims: LocalClaims,
+        scopes: JobScopes,
         outbox: OutboxStore,
         earlier: EarlierStarts,
         background: BackgroundTasks,
@@ -99,6 +101,7 @@ class SavedRetries:
         self._retry_log = retry_log
         self._state = retry_log.state
         self._claims = claims
+        self._scopes = scopes
         self._outbox = outbox
         self._earlier = earlier
         self._background = background
@@ -106,6 +109,7 @@ class SavedRetries:
         self._entries: dict[str, _SavedRetry] = {}
         self._ends: dict[tuple[str, int], Settled] = BoundedDict(ENDS_KEPT)
         self._unsaved: dict[_SavedRetry, Report] = {}
+        self._left: list[_SavedRetry] = []  # for a next daemon that may have another name
         self._closing = 0
         self.boot_id: str | None = None
 
@@ -113,10 +117,6 @@ class SavedRetries:
     def enabled(self) -> bool:
         """True if a state store is configured."""
         return self._state.configured
-
-    def can_move(self, job: Job) -> bool:
-        """Return True if another node can continue the retries of ``job``."""
-        return self._retry_log.is_movable(job)
 
     # -- a waiting attempt --------------------------------------------------------------------------------------------
 
@@ -161,7 +161,7 @@ class SavedRetries:
             before.over = True
             if make_duty_key(before.pending) != make_duty_key(pending):
                 self._finish_duty(before)
-        if self._claims.covers(job) and not (entry.landed and self.can_move(job)):
+        if self._claims.covers(job) and not (entry.landed and self._scopes.can_move_retry(job)):
             self._outbox.put_in_log(make_duty_key(pending), encode_duty(job.name, pending))
         if self.enabled:
             self._background.start(partial(self._write_pending, entry))
@@ -196,7 +196,7 @@ class SavedRetries:
                 await self._clock.sleep(STORE_RETRY_DELAY)
         if not (entry.landed and self._claims.covers(entry.job)):
             return
-        if not self.can_move(entry.job):
+        if not self._scopes.can_move_retry(entry.job):
             await self._mark_as_logged(entry)
         elif self._entries.get(name) is entry and not entry.doubtful:
             self._finish_duty(entry)
@@ -300,8 +300,10 @@ class SavedRetries:
             entry.over = True
             self._finish_duty(entry)
             entry = _SavedRetry(entry.job, again)
-        if self._claims.covers(entry.job) and not (entry.landed and self.can_move(entry.job)):
+        if self._claims.covers(entry.job) and not (entry.landed and self._scopes.can_move_retry(entry.job)):
             self._outbox.release(make_duty_key(entry.pending), encode_duty(name, entry.pending))
+        if self._scopes.get_retry_rule(entry.job) is OtherRetry.INHERIT and not entry.job.schedule.reboot:
+            self._left.append(entry)
         if not entry.landed:
             self._unsaved[entry] = report
             if entry.pending.voids:
@@ -339,7 +341,16 @@ class SavedRetries:
                     await self._state.wait_open()
 
     async def finish(self) -> None:
-        """Wait briefly for the store at shutdown. Report the attempts that neither the store nor the log has."""
+        """At shutdown, store that this daemon will not start its attempts, so that a daemon of any name may."""
+        await self._save_or_report()
+        retry_log = self._retry_log
+        for name, left in ((entry.job.name, entry.pending) for entry in self._left if entry.landed):
+            retry_log.write(
+                name, Handoff(left.place, left.host, retry_log.make_token(), retry_log.read_time(), left.voids)
+            )
+
+    async def _save_or_report(self) -> None:
+        """Wait briefly for the store. Report the attempts that neither the store nor the log has."""
         if not (self._unsaved or self._closing):
             return
         if not self._state.is_open:
@@ -370,14 +381,14 @@ class SavedRetries:
         record = self._retry_log.make_closing_record(why, pending.place)
         is_overdue = self._retry_log.read_time() > pending.place.not_before
         is_certain = entry.taken or (is_owner and not entry.doubtful and not (is_overdue and entry.landed))
-        if report is not None and self.can_move(job) and not is_certain:
+        if report is not None and self._scopes.can_move_retry(job) and not is_certain:
             self._closing += 1
             self._background.start(partial(self._close_doubtful, entry, record, report))
             return
         is_logged = self._claims.covers(job) and (
             entry.adopted or self._outbox.find_fence(make_duty_key(pending)) is not None
         )
-        if report is not None and not is_owner and is_logged and not self.can_move(job):
+        if report is not None and not is_owner and is_logged and not self._scopes.can_move_retry(job):
             # The leader may have inherited the duty already. Only the leader knows, so it reports.
             self._outbox.release(make_duty_key(pending), encode_duty(name, pending))
         else:
@@ -399,7 +410,7 @@ class SavedRetries:
         name, place = entry.job.name, entry.pending.place
         for _ in range(LOCK_TRIES):
             async with self._retry_log.get_lock(name):
-                if not self.can_move(entry.job):
+                if not self._scopes.can_move_retry(entry.job):
                     break
                 result = await self.settle(name, place, record, report, entry.tries, ())
             if result in (Result.DONE, Result.GONE):

@@ -31,13 +31,15 @@ from cronstable.engine.retry.rules.records import (
     SettleReason,
     decode,
     encode,
+    get_writer,
     round_to_microseconds,
 )
+from cronstable.engine.scope import JobScopes, OtherRetry
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.locks import Busy, Lock, StoreLeases
 from cronstable.engine.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
 from cronstable.model.clock import Clock
-from cronstable.model.job import ClusterPolicy, Job
+from cronstable.model.job import Job
 from cronstable.plugin.contract.system import Ids
 
 SHARED_RECORDS_KEPT: Final = 64
@@ -57,12 +59,14 @@ class RetryLog:
         current: Current,
         state: StateClient,
         cluster: ClusterManager,
+        scopes: JobScopes,
         clock: Clock,
         ids: Ids,
         log: logging.Logger,
     ) -> None:
         self.state = state
         self._cluster = cluster
+        self._scopes = scopes
         self._current = current
         self._clock = clock
         self._ids = ids
@@ -82,23 +86,14 @@ class RetryLog:
     def supports_takeover(self) -> bool:
         """True if retries can move between nodes, which needs a shared store and a running election."""
         try:
-            return self.state.shared and self._cluster.elects and self._cluster.view() is not None
+            return self._scopes.can_move_retry(None) and self._cluster.view() is not None
         except Exception:  # noqa: BLE001 - the view comes from a plugin; the gate logs its failure
             return False
-
-    def is_movable(self, job: Job) -> bool:
-        """Return True if the configuration lets another node take over the retries of ``job``."""
-        return (
-            self.state.shared
-            and self._cluster.elects
-            and job.options.cluster_policy is not ClusterPolicy.EVERY_NODE
-            and (job.schedule.timed or not job.schedule.reboot)
-        )
 
     def can_move(self, name: str) -> bool:
         """Return True if the job's retries can move to another node now."""
         job = self._current.jobs.get(name)
-        return job is not None and self.supports_takeover and self.is_movable(job)
+        return job is not None and self.supports_takeover and self._scopes.can_move_retry(job)
 
     # -- records ------------------------------------------------------------------------------------------------------
 
@@ -106,6 +101,11 @@ class RetryLog:
         """Return the latest records of a job, or None if the store did not answer."""
         rows = await self.state.read(get_retry_stream(name), limit=self._get_retention(name))
         return None if rows is None else Tail(tuple(r for row in rows if (r := decode(row)) is not None))
+
+    def select_own(self, job: Job | None, records: Sequence[RetryRecord]) -> list[RetryRecord]:
+        """Return the records that can affect this node's retries of ``job``."""
+        is_per_node = self._scopes.get_retry_rule(job) is OtherRetry.LEAVE
+        return [each for each in records if not is_per_node or get_writer(each) == self.node]
 
     async def read_newest(self, name: str) -> RetryRecord | None:
         """Return the newest record of a job, or None if it is missing or cannot be read."""
@@ -125,7 +125,7 @@ class RetryLog:
         job = self._current.jobs.get(name)
         if job is None or not self.state.shared:
             return RECORDS_KEPT[WriteKind.RETRY]
-        return MOVABLE_RECORDS_KEPT if self.is_movable(job) else SHARED_RECORDS_KEPT
+        return MOVABLE_RECORDS_KEPT if self._scopes.can_move_retry(job) else SHARED_RECORDS_KEPT
 
     def make_closing_record(self, reason: SettleReason, place: PlannedAttempt) -> Settled:
         """Build a record that closes an attempt."""

@@ -48,6 +48,7 @@ from cronstable.engine.retry.rules.policy import (
     step,
 )
 from cronstable.engine.retry.rules.records import Pending, SettleReason
+from cronstable.engine.scope import JobScopes
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.decision import Decision, Reason, Verdict
@@ -78,6 +79,7 @@ class Retries(RunObserver):
         current: Current,
         gate: Gate,
         claims: LocalClaims,
+        scopes: JobScopes,
         saved: SavedRetries,
         reservations: Reservations,
         active: ActiveRuns,
@@ -90,6 +92,7 @@ class Retries(RunObserver):
         self._current = current
         self._gate = gate
         self._claims = claims
+        self._scopes = scopes
         self._saved = saved
         self._reservations = reservations
         self._active = active
@@ -225,7 +228,7 @@ class Retries(RunObserver):
         name, stopping = job.name, self._current.stopping
         if not (stopping or self._has_moved(job)):
             return True
-        if self._saved.can_move(job):
+        if self._scopes.can_move_retry(job):
             self._hand_over(job)
             return True
         if stopping and self._saved.enabled:
@@ -264,7 +267,7 @@ class Retries(RunObserver):
             self._give_way_early(self._jobs[name])
 
     def _give_way_early(self, job: Job) -> None:
-        if self._claims.covers(job) and not self._saved.can_move(job) and self._has_moved(job):
+        if self._claims.covers(job) and not self._scopes.can_move_retry(job) and self._has_moved(job):
             self._give_way(job)
 
     def _leave(self, name: str) -> None:
@@ -280,7 +283,7 @@ class Retries(RunObserver):
 
     def _give_way(self, job: Job) -> None:
         """Hand the job's next attempt to its new owner, or abandon it if that node cannot continue it."""
-        if self._saved.can_move(job):
+        if self._scopes.can_move_retry(job):
             self._hand_over(job)
         else:
             self._abandon(job.name, END_MESSAGES[SettleReason.OWNER_MOVED])

@@ -9,6 +9,7 @@ from functools import partial
 from typing import Final, assert_never
 
 import anyio
+from msgspec.structs import replace
 
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.claims.local import LocalClaims
@@ -17,7 +18,7 @@ from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.retry.earlier_starts import EarlierStarts
-from cronstable.engine.retry.ends import END_MESSAGES, NOT_STARTED, RetryEnds
+from cronstable.engine.retry.ends import END_MESSAGES, NOT_LEFT, NOT_STARTED, RetryEnds
 from cronstable.engine.retry.persistence import SavedRetries
 from cronstable.engine.retry.record_log import RetryLog, get_retry_stream
 from cronstable.engine.retry.retries import Retries
@@ -50,7 +51,9 @@ from cronstable.engine.retry.rules.records import (
     find_last_launch,
     get_writer,
     list_open,
+    round_to_microseconds,
 )
+from cronstable.engine.scope import JobScopes, OtherRetry
 from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.rules.outbox_entries import REPORT, unpack
 from cronstable.model.clock import Seconds
@@ -70,6 +73,8 @@ LEADER_POLL_INTERVAL: Final[Seconds] = 1.0
 """How often a restarted node checks who leads, while that determines the fate of an attempt in its local store."""
 LAUNCH_GRACE: Final[Seconds] = 10.0
 """How long a launched attempt may be without a trace, before it counts as lost."""
+LONGEST_OVERLAP: Final[Seconds] = 3600.0
+"""How long after its start a lone daemon looks for new retries of the daemon that it replaces."""
 PREFIX: Final = "retries/"
 
 
@@ -88,6 +93,7 @@ class RetryScan(RunObserver):
         ends: RetryEnds,
         gate: Gate,
         cluster: ClusterManager,
+        scopes: JobScopes,
         history: RunHistory,
         active: ActiveRuns,
         read_boot_id: Callable[[], Awaitable[str | None]],
@@ -103,6 +109,7 @@ class RetryScan(RunObserver):
         self._ends = ends
         self._gate = gate
         self._cluster = cluster
+        self._scopes = scopes
         self._history = history
         self._active = active
         self._read_boot_id = read_boot_id
@@ -110,6 +117,8 @@ class RetryScan(RunObserver):
         self._log = log
         self._inherited: dict[str, dict[str, Handoff]] = {}  # by job and duty key
         self._undecided: set[str] = set()  # jobs with an attempt that this node saved before its restart
+        self._has_other_names: set[str] = set()  # jobs whose retries stay on a node, with one under another name
+        self._warned: set[str] = set()  # tokens of records
         self._unconfirmed: dict[str, Pending] = {}  # takeovers that the store may or may not have
         self._quiet: dict[str, RetryRecord] = {}  # the last record of each stream that had no open attempt
         self._traceless: dict[str, tuple[str, float]] = {}  # the token of a launch without a trace, and since when
@@ -145,7 +154,7 @@ class RetryScan(RunObserver):
     def plan_for_lost_daemon(self, job: Job, record: RunRecord) -> bool:
         """Plan the retry of a failed run whose daemon is gone. Return True if a retry will follow."""
         offer = plan_retry(record, hash_job(job), read_retry_policy(job.options.raw), self._retry_log.node)
-        if offer is not None and self._retry_log.is_movable(job):
+        if offer is not None and self._scopes.can_move_retry(job):
             self._outbox.put_in_log(make_duty_key(offer), encode_duty(job.name, offer))
             self._inherited.setdefault(job.name, {})[make_duty_key(offer)] = offer
             self._wake.set()
@@ -167,7 +176,7 @@ class RetryScan(RunObserver):
 
     async def _loop(self) -> None:
         state, is_restored = self._retry_log.state, False
-        list_at, check_at = 0.0, self._check_at
+        list_at, check_at, overlap_until = 0.0, self._check_at, anyio.current_time() + LONGEST_OVERLAP
         while True:
             if state.configured and not is_restored:
                 is_restored = await self._list_own()
@@ -178,6 +187,10 @@ class RetryScan(RunObserver):
                 list_at = now + (RETRY_DELAY if names is None else interval)
                 check_at |= dict.fromkeys(names or (), now)
             elif now >= list_at:
+                if list_at and now < overlap_until and self._scopes.get_retry_rule(None) is OtherRetry.INHERIT:
+                    names = await self._list_jobs() if state.configured else None
+                    self._has_other_names.update(names or ())
+                    check_at |= dict.fromkeys(names or (), now)
                 list_at = now + SCAN_INTERVAL
             due = {name for name, at in check_at.items() if at <= now} | self._undecided
             if is_restored or not state.configured or state.shared:
@@ -212,10 +225,10 @@ class RetryScan(RunObserver):
             pause = await self._restore(name) if name in self._undecided else None
             if pause is None:
                 self._undecided.discard(name)
-            if self._retry_log.supports_takeover and (job is None or self._retry_log.is_movable(job)):
+            if self._retry_log.supports_takeover and self._scopes.can_move_retry(job):
                 pause = await self._scan(name) or pause
             elif pause is None:
-                pause = self._abandon_inherited(name)
+                pause = self._abandon_inherited(name) or await self._check_other_names(name)
         if pause is not None and pause < SCAN_INTERVAL * (1 + JITTER):
             self._check_at.setdefault(name, anyio.current_time() + pause)
 
@@ -226,18 +239,19 @@ class RetryScan(RunObserver):
         retry_log, job = self._retry_log, self._gate.jobs.get(name)
         if (tail := await retry_log.read_tail(name)) is None:
             return RETRY_DELAY
-        shared = retry_log.state.shared and (job is None or retry_log.is_movable(job))
-        records = [each for each in tail.records if shared or get_writer(each) == retry_log.node]
+        shared, records = self._scopes.can_move_retry(job), retry_log.select_own(job, tail.records)
         for record in list_open(records):
-            place = record.place
-            is_left_over = isinstance(record, Pending) or not (shared and self._cluster.elects)
+            place, is_left_over = record.place, isinstance(record, Pending) or not shared
             if get_writer(record) != retry_log.node or not is_left_over or self._is_known(name, place):
                 continue
             if (runs := await self._history.read_latest(name)) is None:
                 return RETRY_DELAY
             if self._gate.jobs.get(name) is not job or not await self._restore_one(name, record, runs, shared=shared):
                 return LEADER_POLL_INTERVAL
-        return None if shared and self._cluster.elects else await self._check_launch(name, records, shared=False)
+        own = [each for each in records if get_writer(each) == retry_log.node]
+        if not shared and any(get_writer(each) != retry_log.node for each in list_open(tail.records)):
+            self._has_other_names.add(name)
+        return None if shared else await self._check_launch(name, own, shared=False)
 
     async def _restore_one(self, name: str, record: OpenRecord, runs: Sequence[RunRecord], *, shared: bool) -> bool:
         job, place, retry_log = self._gate.jobs.get(name), record.place, self._retry_log
@@ -253,6 +267,11 @@ class RetryScan(RunObserver):
         facts = self._collect_facts(name, runs)
         match decide_at_startup(pending, facts, boot_id=self._saved.boot_id, now=retry_log.read_time()):
             case Rearm(delay) if job is not None:
+                if isinstance(record, Handoff) and self._scopes.get_retry_rule(job) is OtherRetry.INHERIT:
+                    # A daemon of any name may take this attempt, so the store has to choose one.
+                    due = round_to_microseconds(min(place.not_before, retry_log.read_time() + delay))
+                    action = TakeOver(replace(place, not_before=due), record.from_host)
+                    return await self._take_over(job, record, action, facts, ()) is None
                 self._retries.resume(job, pending, delay, find_failed_run(name, place, runs), landed=True)
             case Settle(reason):
                 return await self._settle(name, place, reason, runs, check=shared)
@@ -268,12 +287,44 @@ class RetryScan(RunObserver):
 
     # -- the attempts of other processes ------------------------------------------------------------------------------
 
+    async def _check_other_names(self, name: str) -> Seconds | None:
+        """Apply ``OtherRetry.INHERIT`` or ``LEAVE`` to the job's attempts. Return the delay until the next check."""
+        job, node = self._gate.jobs.get(name), self._retry_log.node
+        # With a claim log, the leader has inherited such an attempt and reports it.
+        if name not in self._has_other_names or job is None or self._claims.covers(job):
+            return None
+        if (tail := await self._retry_log.read_tail(name)) is None:
+            return RETRY_DELAY
+        # A takeover whose answer was lost already has this node's name.
+        found = [e for e in list_open(tail.records) if get_writer(e) != node or e == self._unconfirmed.get(name)]
+        return min(filter(None, [await self._check_other_name(job, each) for each in found]), default=None)
+
+    async def _check_other_name(self, job: Job, record: OpenRecord) -> Seconds | None:
+        name, place, inherits = job.name, record.place, self._scopes.get_retry_rule(job) is OtherRetry.INHERIT
+        if inherits and (isinstance(record, Handoff) or record == self._unconfirmed.get(name)):
+            return await self._decide(name, record, (), is_stored=True)
+        if (left := place.not_before + TAKEOVER_GRACE - self._retry_log.read_time()) > 0:
+            # The other daemon may be alive. It then makes the attempt, or leaves it when it stops.
+            return min(left, RETRY_DELAY if inherits and left < 2 * SCAN_INTERVAL else SCAN_INTERVAL)
+        if not inherits:
+            if record.token not in self._warned:
+                self._warned.add(record.token)
+                text = "job %s: retry %d is overdue, and only a daemon with the node name %s can make it"
+                self._log.warning(text, name, place.attempt, get_writer(record))
+            return None
+        if (runs := await self._history.read_latest(name)) is None:
+            return RETRY_DELAY
+        # The attempt is never started here, because a frozen daemon would start it again.
+        action = decide_in_scan(record, self._collect_facts(name, runs), grace=None, now=self._retry_log.read_time())
+        reason = action.reason if isinstance(action, Settle) else SettleReason.OWNER_MOVED
+        return None if await self._settle(name, place, reason, runs, check=True) else RETRY_DELAY
+
     def _abandon_inherited(self, name: str) -> Seconds | None:
         """End the inherited attempts that this node cannot continue. Return a delay if that is not known yet."""
         job, state = self._gate.jobs.get(name), self._retry_log.state
         if name not in self._inherited:
             return None
-        if state.configured and (state.info is None or (job is not None and self._retry_log.is_movable(job))):
+        if state.configured and (state.info is None or (job is not None and self._scopes.can_move_retry(job))):
             return RETRY_DELAY
         for key, record in self._inherited.pop(name).items():
             place = record.place
@@ -430,7 +481,9 @@ class RetryScan(RunObserver):
 
     def _tell(self, name: str, place: PlannedAttempt, reason: SettleReason, runs: Sequence[RunRecord]) -> None:
         job = self._gate.jobs.get(name)
-        if is_failure(reason) and (job is None or reason is SettleReason.OWNER_MOVED):
+        if reason is SettleReason.OWNER_MOVED and self._scopes.get_retry_rule(job) is OtherRetry.INHERIT:
+            self._ends.abandon(name, place.scheduled_at, place.attempt, NOT_LEFT)
+        elif is_failure(reason) and (job is None or reason is SettleReason.OWNER_MOVED):
             self._ends.abandon(name, place.scheduled_at, place.attempt, END_MESSAGES[reason])
         else:
             self._ends.announce(name, place.attempt, END_MESSAGES[reason])
@@ -459,7 +512,7 @@ class RetryScan(RunObserver):
     def _collect_facts(self, name: str, runs: Sequence[RunRecord]) -> JobFacts:
         if (job := self._gate.jobs.get(name)) is None:
             return JobFacts(None, enabled=False, reboot=False, policy=read_retry_policy({}))
-        if not self._retry_log.is_movable(job):
+        if self._scopes.get_retry_rule(job) is OtherRetry.LEAVE:
             runs = [run for run in runs if run.node in (None, self._retry_log.node)]
         return JobFacts(
             hash_job(job),

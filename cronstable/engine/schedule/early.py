@@ -71,7 +71,7 @@ class EarlyStarts(RunObserver):
     def _mark(self, job: Job, rows: Iterable[RunRecord]) -> bool:
         """Mark the future times that have a row. Return True if one of them is news."""
         now = self._get_position()
-        ahead = (row for row in rows if (row.key.scheduled_at or 0) > now and self._evidence.concerns(job, row.node))
+        ahead = (row for row in rows if (row.key.scheduled_at or 0) > now and self._evidence.is_own(job, row))
         is_news = sum(self._due.mark(job.name, TimeRange.of(at)) for at in list_early(ahead, now)) > 0
         if is_news:
             self._rosters.wake()

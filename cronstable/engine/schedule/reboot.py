@@ -16,6 +16,7 @@ from cronstable.engine.gate.pauses import Pauses
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.schedule.boot_markers import BootMarkers
 from cronstable.engine.schedule.rules.reboot import RebootDecision, decide_after_marking
+from cronstable.engine.scope import JobScopes, is_every_node
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
@@ -43,6 +44,7 @@ class RebootJobs:
         *,
         current: Current,
         cluster: ClusterManager,
+        scopes: JobScopes,
         gate: Gate,
         pauses: Pauses,
         dispatcher: Dispatcher,
@@ -52,6 +54,7 @@ class RebootJobs:
     ) -> None:
         self._current = current
         self._cluster = cluster
+        self._scopes = scopes
         self._gate = gate
         self._pauses = pauses
         self._dispatcher = dispatcher
@@ -75,7 +78,7 @@ class RebootJobs:
         for job in self._gate.jobs.values():
             if not job.schedule.reboot or not job.options.enabled:
                 continue
-            if self._cluster.elects and job.options.cluster_policy is not ClusterPolicy.EVERY_NODE:
+            if self._scopes.is_elected(job):
                 self._pending.append(job.name)
                 self._journal.record(job, None, Decision(Verdict.DEFER, Reason.REBOOT_DEFERRED))
                 self._log.info("job %s: @reboot waits until the cluster has an owner for it", job.name)
@@ -117,7 +120,7 @@ class RebootJobs:
         job, markers = self._gate.jobs.get(name), self._markers
         if job is None or self._pauses.check(job) is not None:
             return
-        deferred = self._cluster.elects and job.options.cluster_policy is not ClusterPolicy.EVERY_NODE
+        deferred = self._scopes.is_elected(job)
         if not job.schedule.reboot or not job.options.enabled or deferred:
             # A reload changed the job or enabled an election.
             self._local.remove(name)
@@ -188,9 +191,7 @@ class RebootJobs:
 
     @staticmethod
     def _no_longer_deferrable(job: Job) -> bool:
-        return (
-            not job.schedule.reboot or not job.options.enabled or job.options.cluster_policy is ClusterPolicy.EVERY_NODE
-        )
+        return not job.schedule.reboot or not job.options.enabled or is_every_node(job)
 
     @staticmethod
     async def _mark(ledger: RebootLedger, name: str) -> bool:

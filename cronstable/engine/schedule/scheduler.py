@@ -16,11 +16,11 @@ from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.deferred_ends import DeferredEnds
 from cronstable.engine.journal.journal import Journal
-from cronstable.engine.missed.checkpoints import is_elected
 from cronstable.engine.missed.downtime import Downtime
 from cronstable.engine.missed.job_snapshots import Rosters
 from cronstable.engine.occurrences.due import BACKWARD_LIMIT, Due, DueQueue, Missed
 from cronstable.engine.schedule.early import EarlyStarts
+from cronstable.engine.scope import JobScopes
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds, Instant, Seconds, time_until_next_tick
 from cronstable.model.decision import SILENT_SKIPS, Decision, Reason, Verdict
@@ -44,6 +44,7 @@ class Scheduler:
         dispatcher: Dispatcher,
         claims: LocalClaims,
         cluster: ClusterManager,
+        scopes: JobScopes,
         due: DueQueue,
         downtime: Downtime,
         early: EarlyStarts,
@@ -58,6 +59,7 @@ class Scheduler:
         self._dispatcher = dispatcher
         self._claims = claims
         self._cluster = cluster
+        self._scopes = scopes
         self._journal = journal
         self._ends = ends
         self._clock = clock
@@ -143,7 +145,7 @@ class Scheduler:
             await self._clock.sleep(longest if due is None else min(due - now.wall, longest))
 
     def _skip_missed(self, missed: Missed, now: Instant) -> None:
-        if is_elected(self._cluster, missed.job):
+        if self._scopes.is_elected(missed.job):
             # Another node may have run them. With a claim log, the sweep and the log's gaps decide.
             evidence = {"first": missed.first, "last": missed.last, "late_by": now.wall - missed.last}
             decision = Decision(Verdict.SKIP, Reason.LATE_RESYNC, MappingProxyType(evidence))

@@ -14,9 +14,10 @@ from msgspec import Struct
 
 from cronstable.cron.expression import Schedule
 from cronstable.engine.claims.rules.types import KnownSince, Ledger, Skip, Start, SweepResult
+from cronstable.engine.scope import is_every_node
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import Reason
-from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, Job, OnMissed
+from cronstable.model.job import ConcurrencyPolicy, Job, OnMissed
 
 SHORTEST_WINDOW: Final = 60.0
 HANDOVERS_PER_WINDOW: Final = 3
@@ -51,7 +52,7 @@ class ClaimableJob(Struct, frozen=True):
 
 def is_claimable(job: Job) -> bool:
     """Return True if occurrences of ``job`` go through the claim log."""
-    return job.options.enabled and job.schedule.timed and job.options.cluster_policy is not ClusterPolicy.EVERY_NODE
+    return job.options.enabled and job.schedule.timed and not is_every_node(job)
 
 
 def is_exclusive(job: Job) -> bool:

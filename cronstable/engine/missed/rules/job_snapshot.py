@@ -10,10 +10,11 @@ from typing import Final
 from msgspec import Struct, to_builtins
 
 from cronstable.engine.occurrences.ranges import TimeRange
+from cronstable.engine.scope import is_every_node
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decoding import decode_as
 from cronstable.model.fingerprint import identify_schedule
-from cronstable.model.job import ClusterPolicy, Job, Json
+from cronstable.model.job import Job, Json
 
 ID_BYTES: Final = 5
 MAX_JOBS: Final = 120_000
@@ -26,12 +27,12 @@ WAIT_BYTES: Final = 128 * 1024
 
 def identify_job(job: Job) -> bytes:
     """Return a short hash of what determines a job's occurrences: its name, its schedule, and who runs it."""
-    return hash_definition(job.name, identify_schedule(job), job.options.cluster_policy is ClusterPolicy.EVERY_NODE)
+    return hash_definition(job.name, identify_schedule(job), is_every_node(job))
 
 
-def hash_definition(name: str, schedule: str, is_every_node: bool) -> bytes:
+def hash_definition(name: str, schedule: str, on_every_node: bool) -> bytes:
     """Like ``identify_job``, for a job that is not loaded. ``schedule`` comes from ``identify_schedule``."""
-    text = f"{name}|{schedule}|{is_every_node}"
+    text = f"{name}|{schedule}|{on_every_node}"
     return hashlib.blake2b(text.encode("utf-8", "surrogatepass"), digest_size=ID_BYTES).digest()
 
 

@@ -6,8 +6,9 @@ from typing import Final
 
 from msgspec import Struct
 
+from cronstable.engine.scope import is_every_node
 from cronstable.model.clock import Seconds
-from cronstable.model.job import ClusterPolicy, Job, OnLeaseLost
+from cronstable.model.job import Job, OnLeaseLost
 
 KILL_MARGIN: Final[Seconds] = 0.5
 """Seconds between SIGKILL and the lease deadline. This allows for kernel and event loop delays."""
@@ -24,7 +25,7 @@ class TerminationTimes(Struct, frozen=True):
 
 def read_on_lease_lost(job: Job) -> OnLeaseLost:
     """Return the job's ``onLeaseLost`` setting. EveryNode jobs need no lease and always continue."""
-    if job.options.cluster_policy is ClusterPolicy.EVERY_NODE:
+    if is_every_node(job):
         return OnLeaseLost.CONTINUE
     return job.options.on_lease_lost
 

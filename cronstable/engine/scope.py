@@ -1,0 +1,114 @@
+"""Says whose stored records a node continues, for each kind of election, store and job. See docs/design/scope.md."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import Enum, auto
+from typing import Final, Protocol
+
+from msgspec import Struct
+
+from cronstable.model.job import ClusterPolicy, Job
+
+
+class OtherRetry(Enum):
+    """What a node does with a waiting retry that is stored under another node name."""
+
+    TAKE_OVER = auto()
+    """The job's owner makes it."""
+    INHERIT = auto()
+    """It makes the retry if the other daemon has stopped in order. Otherwise it reports the failure as permanent."""
+    LEAVE = auto()
+    """It warns when the retry is overdue. Only a daemon with that name makes it."""
+
+
+class Source(Enum):
+    """Which stream a node reads: the one that all nodes write, or the one with its own name."""
+
+    NONE = auto()
+    COMMON = auto()
+    OWN = auto()
+    OWN_ELSE_COMMON = auto()
+    """The common one if the node has none of its own, as after a change of its name. It writes both."""
+
+
+class Scope(Struct, frozen=True):
+    """Whose records count for a job. With ``all_runs``, a run under any name stands for its occurrence."""
+
+    all_runs: bool
+    other_retry: OtherRetry
+    checkpoint: Source
+    snapshot: Source
+
+
+SCOPES: Final[Mapping[tuple[str, str, str], Scope]] = {
+    ("no election", "local", "one node"): Scope(True, OtherRetry.INHERIT, Source.COMMON, Source.COMMON),
+    ("no election", "local", "every node"): Scope(True, OtherRetry.INHERIT, Source.COMMON, Source.COMMON),
+    ("no election", "shared", "one node"): Scope(True, OtherRetry.LEAVE, Source.COMMON, Source.OWN_ELSE_COMMON),
+    ("no election", "shared", "every node"): Scope(
+        False, OtherRetry.LEAVE, Source.OWN_ELSE_COMMON, Source.OWN_ELSE_COMMON
+    ),
+    ("election", "local", "one node"): Scope(True, OtherRetry.LEAVE, Source.COMMON, Source.NONE),
+    ("election", "local", "every node"): Scope(True, OtherRetry.LEAVE, Source.OWN, Source.COMMON),
+    ("election", "shared", "one node"): Scope(True, OtherRetry.TAKE_OVER, Source.COMMON, Source.COMMON),
+    ("election", "shared", "every node"): Scope(False, OtherRetry.LEAVE, Source.OWN, Source.OWN),
+}
+"""The scope by election, state store and ``clusterPolicy``."""
+
+
+def is_every_node(job: Job) -> bool:
+    """Return True if the job's policy asks each node to run it."""
+    return job.options.cluster_policy is ClusterPolicy.EVERY_NODE
+
+
+class ElectionSetup(Protocol):
+    """The part of ``ClusterManager`` that selects a scope."""
+
+    @property
+    def elects(self) -> bool: ...
+
+
+class StoreSetup(Protocol):
+    """The part of ``StateClient`` that selects a scope."""
+
+    @property
+    def shared(self) -> bool: ...
+
+
+class JobScopes:
+    """Looks up ``SCOPES`` for this daemon. A store counts as local until it has been opened."""
+
+    def __init__(self, cluster: ElectionSetup, state: StoreSetup) -> None:
+        self._cluster = cluster
+        self._state = state
+
+    def get(self, job: Job | None) -> Scope:
+        """Return the scope of a job. None stands for a removed job, which counts as one for one node."""
+        return self._look_up("every node" if job is not None and is_every_node(job) else "one node")
+
+    @property
+    def of_node(self) -> Scope:
+        """The scope of what each node does for itself."""
+        return self._look_up("every node")
+
+    def _look_up(self, policy: str) -> Scope:
+        election = "election" if self._cluster.elects else "no election"
+        return SCOPES[election, "shared" if self._state.shared else "local", policy]
+
+    def is_elected(self, job: Job) -> bool:
+        """Return True if an election decides which node runs the job."""
+        return self._cluster.elects and not is_every_node(job)
+
+    def is_cluster_wide(self, job: Job) -> bool:
+        """Return True if the job's records pass to whichever node owns it."""
+        return self.get(job).other_retry is OtherRetry.TAKE_OVER
+
+    def get_retry_rule(self, job: Job | None) -> OtherRetry:
+        """Return what this node does with a retry under another name. That of an @reboot job never changes nodes."""
+        rule = self.get(job).other_retry
+        is_reboot = job is not None and job.schedule.reboot and not job.schedule.timed
+        return OtherRetry.LEAVE if is_reboot and rule is OtherRetry.TAKE_OVER else rule
+
+    def can_move_retry(self, job: Job | None) -> bool:
+        """Return True if the next owner of the job continues its retries."""
+        return self.get_retry_rule(job) is OtherRetry.TAKE_OVER
