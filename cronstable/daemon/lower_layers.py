@@ -345,9 +345,6 @@ class Recovery:
             clock=clock,
             log=base.log,
         )
-        self.old_streams = OldStreams(
-            tasks=base.tasks, current=current, state=state, lists=lists, interruptions=self.interruptions, clock=clock
-        )
         self.claimed = ClaimedRuns(
             current=current,
             runs=launching.durable,
@@ -458,4 +455,12 @@ class Dispatching:
             active=base.active,
             clock=clock,
             log=base.log,
+        )
+        self.old_streams = OldStreams(
+            current=base.current,
+            state=base.state,
+            lists=storage.lists,
+            watch=self.list_watch,
+            once=storage.once,
+            clock=clock,
         )

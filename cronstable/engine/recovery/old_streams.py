@@ -1,4 +1,4 @@
-"""Resolves the open runs in the streams ``inflight/<job>``, in which version 2.0 tracked its runs."""
+"""Imports the open runs of the streams ``inflight/<job>``, which versions 2.0 and 2.1 wrote, into run lists."""
 
 from __future__ import annotations
 
@@ -6,24 +6,27 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 import anyio
-from anyio.abc import TaskGroup
-from msgspec import Struct
+from msgspec import Struct, to_builtins
 
 from cronstable.config.current import Current
-from cronstable.engine.journal.observer import RunObserver
-from cronstable.engine.recovery.interruptions import Interruptions
-from cronstable.engine.state.client import StateClient
+from cronstable.engine.recovery.run_list_watch import RunListWatch, make_rerun_key
+from cronstable.engine.state.client import StateClient, Unavailable
+from cronstable.engine.state.once import OncePerCluster
 from cronstable.engine.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
-from cronstable.engine.state.run_lists import RunLists
+from cronstable.engine.state.run_lists import PREFIX, RunList, RunLists
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decoding import decode_as
-from cronstable.model.job import ConcurrencyPolicy, Job, Json
-from cronstable.model.open_run import DaemonId, Fate, OpenRun
+from cronstable.model.job import ConcurrencyPolicy, Json
+from cronstable.model.open_run import DaemonId, OpenRun
 from cronstable.model.runs import RunKey, Trigger
 
 RETRY_DELAY: Final[Seconds] = 1.0
 READERS: Final = 8
 KEPT_PER_JOB: Final = RECORDS_KEPT[WriteKind.INFLIGHT]
+
+
+def _name_stream(job: str) -> str:
+    return make_stream_name("inflight", job)
 
 
 def find_open_runs(job: str, records: Iterable[Mapping[str, Json]]) -> Sequence[OpenRun]:
@@ -64,102 +67,76 @@ def _decode_open_run(job: str, record: Mapping[str, Json]) -> OpenRun | None:
     return OpenRun(key, run.node, run.started_at, run.claimed, (run.pid, run.process_start), daemon=daemon)
 
 
-class OldStreams(RunObserver):
-    """Reads the streams once per store. It writes only to close the runs that it has resolved."""
+class OldStreams:
+    """Copies each open run into a run list and closes its record. ``RunListWatch`` resolves the runs."""
 
     def __init__(
         self,
         *,
-        tasks: TaskGroup,
         current: Current,
         state: StateClient,
         lists: RunLists,
-        interruptions: Interruptions,
+        watch: RunListWatch,
+        once: OncePerCluster,
         clock: Clock,
     ) -> None:
-        self._tasks = tasks
         self._current = current
         self._state = state
         self._lists = lists
-        self._interruptions = interruptions
+        self._watch = watch
+        self._once = once
         self._clock = clock
-        self._me = lists.me
         self._restored = anyio.Event()
 
     async def wait_restored(self) -> None:
-        """Wait until the open runs of this node have been adopted or closed."""
+        """Wait until the first store has been imported, and this node's surviving processes are adopted."""
         if self._state.configured:
             await self._restored.wait()
 
     async def run(self) -> None:
-        """Scan each newly opened store for open runs, until cancelled."""
+        """Import from each newly opened store, until cancelled."""
         generation = 0
         while True:
             generation = await self._state.wait_open(generation)
-            unread = await self._scan(None)
-            while unread is None or unread:
+            done: set[str] = set()
+            while not await self._import_streams(done):
                 await self._clock.sleep(RETRY_DELAY)
-                now = await self._state.wait_open()
-                unread = await self._scan(unread if now == generation else None)
-                generation = now
+                await self._state.wait_open()
             self._restored.set()
 
-    async def _scan(self, only: frozenset[str] | None) -> frozenset[str] | None:
-        """Resolve the open runs of all jobs, or of the jobs in ``only``. Jobs that must not overlap come first.
-
-        Return the jobs whose streams were unreadable, or None if the streams could not be listed.
-        """
-        if only is None:
-            known = await self._state.streams("inflight/")
-            if known is None:
-                return None
-            streams = frozenset(known)
-            jobs = [job for job in self._current.jobs.values() if make_stream_name("inflight", job.name) in streams]
-        else:
-            jobs = [job for job in self._current.jobs.values() if job.name in only]
+    async def _import_streams(self, done: set[str]) -> bool:
+        """Import the streams that are not in ``done``, and add them to it. Return True if none is left."""
+        if (streams := await self._state.streams("inflight/")) is None:
+            return False
+        unread = set(streams) - done
+        jobs = [job for job in self._current.jobs.values() if _name_stream(job.name) in unread]
+        # Jobs that must not overlap come first, because the daemon waits only a limited time for its state.
         jobs.sort(key=lambda job: job.options.concurrency_policy is ConcurrencyPolicy.ALLOW and not job.schedule.reboot)
-        waiting, unread = iter(jobs), {job.name for job in jobs}
+        waiting = iter(jobs)
 
         async def read() -> None:
             for job in waiting:
-                records = await self._state.read(make_stream_name("inflight", job.name), limit=KEPT_PER_JOB)
-                if records is None:
-                    if self._state.is_open:
-                        continue
-                    return
-                left = [run for run in find_open_runs(job.name, records) if await self._is_left_over(run)]
-                if all([await self._settle(run, "reconciled-crash") for run in left]):
-                    unread.discard(job.name)
+                records = await self._state.read(_name_stream(job.name), limit=KEPT_PER_JOB)
+                if records is not None and all([await self._import(run) for run in find_open_runs(job.name, records)]):
+                    done.add(_name_stream(job.name))
 
         async with anyio.create_task_group() as tasks:
             for _ in range(READERS):
                 tasks.start_soon(read)
-        return frozenset(unread)
+        return done.issuperset(_name_stream(job.name) for job in jobs)
 
-    async def _is_left_over(self, run: OpenRun) -> bool:
-        if self._state.shared or run.daemon is None or run.daemon.host == self._me.host:
-            return self._lists.is_inherited(run)
-        # This is another container with the same volume. If it is alive, its run list will show that.
-        return await self._lists.find(run.key.run_id) is None
-
-    def on_slot_taken(self, job: Job, holder: str) -> None:
-        """Close the open run of the node ``holder``, which may never return to close it."""
-        self._tasks.start_soon(self._take_over, job, holder)
-
-    async def _take_over(self, job: Job, holder: str) -> None:
-        records = await self._state.read(make_stream_name("inflight", job.name), limit=KEPT_PER_JOB)
-        for run in find_open_runs(job.name, records or ()):
-            if self._lists.was_left_by(run, holder):
-                await self._settle(run, "reconciled-takeover")
-
-    async def _settle(self, run: OpenRun, reason: str) -> bool:
-        """Resolve a run and close its record. Return False if the store did not answer."""
-        fate = await self._interruptions.resolve(run)
-        # An adopted run moves to this daemon's run list.
-        if fate is None or (fate is Fate.FOLLOWED and not await self._lists.write()):
-            return False
-        if run.daemon is not None:
-            closed: dict[str, Json] = {"kind": "closed", "reason": reason, "host": self._me.host}
-            closed |= {"proc": run.daemon.token, "runId": run.key.run_id, "at": self._clock.now().wall}
-            self._state.write(WriteKind.INFLIGHT, make_stream_name("inflight", run.key.job), closed, keep=KEPT_PER_JOB)
-        return True
+    async def _import(self, run: OpenRun) -> bool:
+        """List a run and then close its record. Return False if the store did not answer. Calls may be repeated."""
+        run_id, daemon = run.key.run_id, run.daemon
+        assert daemon is not None
+        if await self._lists.find(run_id) is None:
+            # The record may be months old, so the run is marked as already repeated.
+            if await self._once.win(make_rerun_key(run_id)) is None:
+                return False
+            name, content = f"{PREFIX}{daemon.token}-{run_id}", to_builtins(RunList(daemon, (run,)))
+            if isinstance(await self._state.put(name, content, None), Unavailable):
+                return False
+        await self._watch.add_imported(run)
+        closed: dict[str, Json] = {"kind": "closed", "reason": "reconciled-crash", "host": self._lists.me.host}
+        closed |= {"proc": daemon.token, "runId": run_id, "at": self._clock.now().wall}
+        return await self._state.append(WriteKind.INFLIGHT, _name_stream(run.key.job), closed, keep=KEPT_PER_JOB)

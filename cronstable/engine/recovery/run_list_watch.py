@@ -36,6 +36,11 @@ RESCAN_AFTER: Final[Seconds] = 30.0
 """The shortest time between two scans that are caused by this node's own runs."""
 
 
+def make_rerun_key(run_id: str) -> str:
+    """Return the key that a daemon must win before it repeats an interrupted run."""
+    return f"{run_id}/rerun"
+
+
 class RunListWatch(RunObserver):
     """Reads the run lists at startup, when the cluster changes and when this node starts runs.
 
@@ -76,6 +81,7 @@ class RunListWatch(RunObserver):
         self._log = log
         self._wake = EventWakeup()
         self._situation: object = None
+        self._imported = 0  # the number of imported runs
         self._has_searched = False  # for surviving processes that are in no list
         self._scanned_at = -math.inf
         self._failed_at = -math.inf
@@ -116,6 +122,13 @@ class RunListWatch(RunObserver):
                     await self._interruptions.resolve(run)
         self._has_searched = self._state.is_open and await self._interruptions.adopt_unlisted()
 
+    async def add_imported(self, run: OpenRun) -> None:
+        """Read the lists again, because ``run`` was imported. A run of this node is resolved at once."""
+        if self._lists.is_inherited(run):
+            await self._interruptions.resolve(run)
+        self._imported += 1
+        self.wake()
+
     async def _offer_orphans(self, lists: Sequence[StoredList], dead: Sequence[StoredList]) -> Mapping[str, bool]:
         orphans, followed, names = list[OpenRun](), list[OpenRun](), {stored.name for stored in dead}
         for stored in lists:
@@ -141,7 +154,7 @@ class RunListWatch(RunObserver):
         leads = view is None or not view.elect_leader or view.is_leader or view.distribution == SPREAD
         leads = leads or not self._state.shared
         members = (view.owners, [peer.status for peer in view.peers]) if view is not None and leads else None
-        situation = (generation, view is not None and view.is_leader, members)
+        situation = (generation, self._imported, view is not None and view.is_leader, members)
         is_new = situation != self._situation or (leads and self._lists.scan_wanted)
         if self._has_searched and not (is_new or self._watched or self._listed.gone):
             return
@@ -200,7 +213,7 @@ class RunListWatch(RunObserver):
         """Start the next attempt unless another node has. Return False if that has to wait."""
         if job.options.concurrency_policy is not ConcurrencyPolicy.ALLOW and self._active.is_active(job.name):
             return False
-        is_first = await self._once.win(f"{run.key.run_id}/rerun")
+        is_first = await self._once.win(make_rerun_key(run.key.run_id))
         if is_first:
             key = run.key
             self._dispatcher.start(

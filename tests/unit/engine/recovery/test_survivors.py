@@ -10,12 +10,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from cronstable.api import CancelRun, Done, RecordsUnreadable, Refused, StartRun
+from cronstable.api import CancelRun, Done, RecordsUnreadable, Refused, StartRun, StoreUnavailable
 from cronstable.process.process_table import ProcTable
 from cronstable.testing.clock import run_virtual, until
 from tests.daemons import REPORT, Fleet, Node
 
-SOURCES = pytest.mark.parametrize("source", ["run list", "2.0 stream"])
+SOURCES = pytest.mark.parametrize("source", ["run list", "2.0 stream", "2.1 list and stream"])
 RETRY = {"maximumRetries": 1, "initialDelay": 1, "maximumDelay": 1, "backoffMultiplier": 1}
 JOB = {
     "name": "job",
@@ -31,6 +31,8 @@ JOB = {
 
 class Machine(Node):
     async def reach_state(self, operation, *arguments):
+        if arguments and (fault := self.fleet.faults.pop((operation, arguments[0].partition("/")[0]), None)):
+            await fault(self)
         await super().reach_state(operation, *arguments)
         if operation == "read" and arguments[0] in self.fleet.unreadable:
             raise RecordsUnreadable("EIO")
@@ -53,6 +55,7 @@ class Crashes(Fleet):
     """Daemons whose runs last until they are ended. ``source`` is where a killed daemon leaves its open runs.
 
     ``children`` holds the process groups with a member that ignores SIGTERM. ``signals`` holds those sent to survivors.
+    ``faults`` holds a function to run once before a store call, by operation and first part of the name.
     """
 
     node_class = Machine
@@ -60,7 +63,7 @@ class Crashes(Fleet):
     def __init__(self, source="run list", *, state="local", election=None, cluster=(), **keys):
         sections = {"cluster": cluster} if cluster else {}
         super().__init__(JOB | keys, state=state, election=election, lasts=math.inf, **sections)
-        self.source, self.signals = source, []
+        self.source, self.signals, self.faults = source, [], {}
         self.unreadable, self.reused, self.children = set(), set(), set()
 
     def play(self, scenario):
@@ -88,6 +91,7 @@ class Crashes(Fleet):
         if self.source == "2.0 stream":
             contents.documents = {name: d for name, d in contents.documents.items() if not name.startswith("running/")}
             contents.streams = {name: s for name, s in contents.streams.items() if not name.startswith("roster/")}
+        if self.source != "run list":
             for process in self.starts:
                 self.add_record(f"inflight/{process.job}", make_open_record(process))
 
@@ -189,6 +193,88 @@ def test_a_run_that_version_2_0_closed_is_left_alone():
         closed = {key: opened[key] for key in ("host", "proc", "runId")}
         fleet.add_record("inflight/job", closed | {"kind": "closed", "reason": "finished", "at": opened["startedAt"]})
         assert list_outcomes(await fleet.start(wait=5)) == fleet.messages == []
+
+    Crashes("2.0 stream").play(scenario)
+
+
+async def hang(node):
+    await anyio.sleep_forever()
+
+
+async def fail(node):
+    raise StoreUnavailable("no answer")
+
+
+def expect_one_import(fleet):
+    """Check that the killed run has one row, one report for each failure hook, a closed record and no list."""
+    assert fleet.list_stored() == ["unknown"]
+    assert len(fleet.messages) == 2
+    assert fleet.read_stream("inflight/job")[-1]["kind"] == "closed"
+    assert [name for name in fleet.get_contents().documents if name.startswith("running/")] == []
+
+
+WRITES = pytest.mark.parametrize("write", [("put", "running"), ("append", "inflight")], ids=["list", "record"])
+
+
+@WRITES
+@pytest.mark.parametrize("host", ["a", "b"])
+def test_an_import_that_is_killed_before_a_write_is_completed_by_the_next_daemon(write, host):
+    async def scenario(fleet):
+        await fleet.crash(with_jobs=True)
+        fleet.faults[write] = hang
+        (await fleet.start(host, wait=1)).kill()
+        assert not fleet.faults
+        assert [record["kind"] for record in fleet.read_stream("inflight/job")] == ["open"]
+        await fleet.start(host, wait=30)
+        expect_one_import(fleet)
+
+    Crashes("2.0 stream", state="shared").play(scenario)
+
+
+@WRITES
+def test_an_import_repeats_a_failed_write(write):
+    async def scenario(fleet):
+        await fleet.crash(with_jobs=True)
+        fleet.faults[write] = fail
+        await fleet.start("b", wait=60)
+        assert not fleet.faults
+        expect_one_import(fleet)
+
+    Crashes("2.0 stream", state="shared").play(scenario)
+
+
+@pytest.mark.parametrize("source", ["2.0 stream", "2.1 list and stream"])
+def test_two_daemons_that_import_late_report_the_run_of_a_lost_host_once(source):
+    async def scenario(fleet):
+        await fleet.crash(with_jobs=True)
+        fleet.unreadable = {"inflight/job"}
+        await fleet.start("b", wait=0)
+        await fleet.start("c", wait=60)
+        fleet.unreadable = set()
+        await anyio.sleep(30)
+        expect_one_import(fleet)
+
+    Crashes(source, state="shared").play(scenario)
+
+
+@SOURCES
+def test_a_run_that_is_only_in_an_old_stream_is_not_repeated(source):
+    async def scenario(fleet):
+        await fleet.crash(with_jobs=True)
+        await fleet.start(wait=30)
+        assert [process.attempt for process in fleet.starts] == ([0] if source == "2.0 stream" else [0, 1])
+
+    Crashes(source, onUnfinishedClaim="rerun").play(scenario)
+
+
+def test_a_survivor_of_version_2_0_is_adopted_before_the_first_scheduling_decision():
+    async def scenario(fleet):
+        process = await fleet.crash()
+        fleet.jobs = [JOB | {"schedule": "@reboot"}]
+        fleet.faults["read", "inflight"] = fleet.faults["get", "running"] = lambda node: anyio.sleep(1)
+        node = await fleet.start(wait=10)
+        assert list_live(node) == [(process.key, process.pid)]
+        assert fleet.starts == [process]
 
     Crashes("2.0 stream").play(scenario)
 
@@ -416,9 +502,8 @@ def test_runs_of_another_host_are_closed_at_once_only_in_an_unshared_store(sourc
     Crashes(source, state=state, election="scripted", cluster={"nodeName": "node"}).play(scenario)
 
 
-@SOURCES
 @pytest.mark.parametrize(("host", "survives", "is_closed"), [("b", True, True), ("a", True, False), ("a", False, True)])
-def test_a_slot_takeover_closes_only_the_previous_holders_run(source, host, survives, is_closed):
+def test_a_slot_takeover_closes_only_the_previous_holders_run(host, survives, is_closed):
     async def scenario(fleet):
         # No daemon leads, so none watches the run lists. The run on c takes no slot.
         fleet.leader = "absent"
@@ -430,8 +515,6 @@ def test_a_slot_takeover_closes_only_the_previous_holders_run(source, host, surv
             await node.do(StartRun("job"))
             await anyio.sleep(1)
             node.kill(with_jobs=not survives)
-        if source == "2.0 stream":
-            fleet.leave_behind()
         await anyio.sleep(40)
         assert fleet.list_stored() == []
         await taker.do(StartRun("job"))
@@ -440,7 +523,7 @@ def test_a_slot_takeover_closes_only_the_previous_holders_run(source, host, surv
         rows = [(row["runId"], row["outcome"]) for row in fleet.read_stream("runs/job")]
         assert rows == ([(fleet.starts[1].run_id, "unknown")] if is_closed else [])
 
-    Crashes(source, state="shared", election="scripted").play(scenario)
+    Crashes(state="shared", election="scripted").play(scenario)
 
 
 def test_a_process_is_known_by_its_start_and_a_zombie_is_gone():
