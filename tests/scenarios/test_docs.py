@@ -253,9 +253,11 @@ def test_source_files_named_in_design_pages_exist() -> None:
     missing = []
     for path in pages:
         text = path.read_text(encoding="utf-8")
-        # A path is relative to the repository, the package, or a folder that the page names.
+        # A path is relative to the repository, the package, the engine, or a folder that the page names.
         folders = ["", *re.findall(r"`([a-z][a-z_0-9/-]*)`", text)]
-        bases = [root / folder for root in (REPO, REPO / "cronstable") for folder in folders]
+        bases = [
+            root / folder for root in (REPO, REPO / "cronstable", REPO / "cronstable/engine") for folder in folders
+        ]
         for name in re.findall(r"`([a-z_0-9/-]+/[a-z_0-9/-]+\.(?:py|yaml))`", text):
             if not any((base / name).exists() for base in bases):
                 missing.append(f"{path.name}: {name}")

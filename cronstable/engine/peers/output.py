@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
@@ -29,6 +28,7 @@ from cronstable.model.redaction import redact
 from cronstable.model.runs import Line, RunRecord
 from cronstable.plugin.contract.cluster_runs import OutputPage
 from cronstable.plugin.contract.host import Host
+from cronstable.system.bounded_dict import BoundedDict
 
 FOLLOW_INTERVAL: Final[Seconds] = 0.3
 REQUEST_TIMEOUT: Final[Seconds] = 2.0
@@ -69,15 +69,13 @@ class RunOutput:
         self._own = own
         self._searches = anyio.Lock()
         self._requests = anyio.Semaphore(MAX_REQUESTS)
-        self._definitions: OrderedDict[str, Job] = OrderedDict()  # by run id
+        self._definitions: dict[str, Job] = BoundedDict(DEFINITIONS_KEPT)  # by run id
 
     # -- this node's output -------------------------------------------------------------------------------------------
 
     def remember(self, job: Job, run_id: str) -> None:
         """Keep the definition of a finished run. Its secrets must be masked even after a reload has changed them."""
         self._definitions[run_id] = job
-        if len(self._definitions) > DEFINITIONS_KEPT:
-            self._definitions.popitem(last=False)
 
     async def read_own(self, ask: AskOutput) -> OutputPage:
         """Return a page for another node, with its secrets masked."""

@@ -3,38 +3,26 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Mapping
-from typing import Final, Protocol
+from collections.abc import Collection
+from typing import Final
 
 from cronstable.config.current import Current
 from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.peers.rules.messages import Work
+from cronstable.engine.retry.retries import Retries
+from cronstable.engine.scope import is_every_node
 from cronstable.model.cluster_runs import Cancelled
-from cronstable.model.job import ClusterPolicy, Job
-from cronstable.model.runs import PendingRetry, RunKey
+from cronstable.model.job import Job
 
 WAITING_UNTIL: Final = "waiting:"
 """Begins the id that stands for a job's waiting attempts up to a scheduled time."""
 
 
-class WaitingRetries(Protocol):
-    """The part of ``Retries`` that a cancellation needs."""
-
-    @property
-    def pending(self) -> Mapping[str, PendingRetry]: ...
-
-    def get_first_run(self, name: str) -> RunKey | None: ...
-
-    def cancel(self, name: str) -> bool: ...
-
-
 class OwnWork:
     """Lists and cancels what a job has on this node. The job need not be in the configuration."""
 
-    def __init__(
-        self, *, current: Current, active: ActiveRuns, retries: WaitingRetries, admissions: Admissions
-    ) -> None:
+    def __init__(self, *, current: Current, active: ActiveRuns, retries: Retries, admissions: Admissions) -> None:
         self._admissions = admissions
         self._current = current
         self._active = active
@@ -57,7 +45,7 @@ class OwnWork:
         job, cluster = self.find_job(name), self._current.config.cluster
         if cluster is None or not cluster.elect_leader:
             return True
-        return None if job is None else job.options.cluster_policy is ClusterPolicy.EVERY_NODE
+        return None if job is None else is_every_node(job)
 
     def describe(self, name: str) -> Work:
         """Name the job's active runs, waiting retry and waiting attempts. A retry has the id of its first attempt."""

@@ -13,10 +13,10 @@ from cronstable.engine.journal.rules.row_order import order_stored
 from cronstable.engine.peers.rules.messages import Cursor, Sender, Update, take_page
 from cronstable.engine.peers.rules.table import RETIRED_AFTER, RunTable, decode_change
 from cronstable.engine.peers.rules.waits import WaitCopy, WaitLog
+from cronstable.engine.scope import is_every_node
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.cluster_runs import Member
 from cronstable.model.daily_counts import Day, sum_days
-from cronstable.model.job import ClusterPolicy
 from cronstable.model.runs import LiveRun, RunRecord, identify_row
 
 KEPT_FROM_FUTURE: Final = 32
@@ -72,7 +72,7 @@ class Replica:
     ) -> None:
         """Add rows to the table, and count the new ones of another node."""
         now, found = self._clock.now(), self._current.jobs.get(job)
-        is_per_node = found is not None and found.options.cluster_policy is ClusterPolicy.EVERY_NODE
+        is_per_node = found is not None and is_every_node(found)
         if node == self.node:
             self.table.add(job, node, rows, now.wall, share=share, failures=failures)
             return

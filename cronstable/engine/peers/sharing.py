@@ -20,7 +20,7 @@ from cronstable.engine.peers.cancelling import Cancelling, Leader
 from cronstable.engine.peers.listening import AFTER_RUN, Listening
 from cronstable.engine.peers.messenger import Messenger
 from cronstable.engine.peers.output import RunOutput
-from cronstable.engine.peers.own_work import OwnWork, WaitingRetries
+from cronstable.engine.peers.own_work import OwnWork
 from cronstable.engine.peers.peer_feed import PeerFeed
 from cronstable.engine.peers.replica import Replica
 from cronstable.engine.peers.rules.merging import ROWS_KEPT
@@ -28,6 +28,8 @@ from cronstable.engine.peers.rules.messages import AskCancel, AskOutput, AskWork
 from cronstable.engine.peers.rules.waits import View, WaitLog
 from cronstable.engine.peers.store_feed import BUSY_INTERVAL, StoreFeed
 from cronstable.engine.peers.store_requests import StoreRequests
+from cronstable.engine.retry.retries import Retries
+from cronstable.engine.scope import is_every_node
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.output_archive import Archive
 from cronstable.model.clock import Seconds
@@ -35,7 +37,7 @@ from cronstable.model.cluster_runs import Coverage, JobRuns, Member
 from cronstable.model.daily_counts import Day
 from cronstable.model.decision import SILENT_SKIPS, DecisionRecord
 from cronstable.model.events import LeaderChanged
-from cronstable.model.job import ClusterPolicy, Job, Json
+from cronstable.model.job import Job, Json
 from cronstable.model.runs import LiveRun, RunKey, RunRecord
 from cronstable.plugin.contract.cluster_runs import OutputPage, PeerExchange
 from cronstable.plugin.contract.host import Host
@@ -60,7 +62,7 @@ class RunSharing(RunObserver):
         host: Host,
         state: StateClient,
         active: ActiveRuns,
-        retries: WaitingRetries,
+        retries: Retries,
         admissions: Admissions,
         leader: Leader,
         archive: Archive,
@@ -261,7 +263,7 @@ class RunSharing(RunObserver):
         table, cluster = self._replica.table, self._current.config.cluster
         if node is not None:
             return table.get_on_node(job.name, node)
-        if cluster is not None and cluster.elect_leader and job.options.cluster_policy is not ClusterPolicy.EVERY_NODE:
+        if cluster is not None and cluster.elect_leader and not is_every_node(job):
             return table.get(job.name)
         others = {name for name, member in self._replica.members.items() if member.status == "up"}
         if cluster is None and not others:

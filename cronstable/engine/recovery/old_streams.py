@@ -16,12 +16,12 @@ from cronstable.engine.state.rules.records import RECORDS_KEPT, WriteKind, make_
 from cronstable.engine.state.run_lists import PREFIX, RunList, RunLists
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decoding import decode_as
-from cronstable.model.job import ConcurrencyPolicy, Json
+from cronstable.model.job import ConcurrencyPolicy, Job, Json
 from cronstable.model.open_run import DaemonId, OpenRun
 from cronstable.model.runs import RunKey, Trigger
+from cronstable.system.concurrency import for_each
 
 RETRY_DELAY: Final[Seconds] = 1.0
-READERS: Final = 8
 KEPT_PER_JOB: Final = RECORDS_KEPT[WriteKind.INFLIGHT]
 
 
@@ -112,17 +112,13 @@ class OldStreams:
         jobs = [job for job in self._current.jobs.values() if _name_stream(job.name) in unread]
         # Jobs that must not overlap come first, because the daemon waits only a limited time for its state.
         jobs.sort(key=lambda job: job.options.concurrency_policy is ConcurrencyPolicy.ALLOW and not job.schedule.reboot)
-        waiting = iter(jobs)
 
-        async def read() -> None:
-            for job in waiting:
-                records = await self._state.read(_name_stream(job.name), limit=KEPT_PER_JOB)
-                if records is not None and all([await self._import(run) for run in find_open_runs(job.name, records)]):
-                    done.add(_name_stream(job.name))
+        async def read(job: Job) -> None:
+            records = await self._state.read(_name_stream(job.name), limit=KEPT_PER_JOB)
+            if records is not None and all([await self._import(run) for run in find_open_runs(job.name, records)]):
+                done.add(_name_stream(job.name))
 
-        async with anyio.create_task_group() as tasks:
-            for _ in range(READERS):
-                tasks.start_soon(read)
+        await for_each(jobs, read)
         return done.issuperset(_name_stream(job.name) for job in jobs)
 
     async def _import(self, run: OpenRun) -> bool:

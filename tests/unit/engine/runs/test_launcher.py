@@ -93,6 +93,10 @@ def test_a_failing_observer_affects_neither_the_daemon_nor_other_observers(monke
             outcomes = [[row.outcome for row in node.get_rows(name)] for name in ("bad", "good")]
             assert outcomes == [[Outcome.FAILURE], [Outcome.SUCCESS]]
             assert [url.partition("?")[0].rpartition("/")[2] for url in fleet.requests] == ["start", "fail"]
-            assert list_tracebacks(node) == [f"job {name}: a run observer failed" for name in ("bad", "good", "bad")]
+            assert list_tracebacks(node) == [
+                "job bad: a run observer failed",
+                "job good: a run observer failed",
+                f"job bad: cannot plan the retry of run {fleet.starts[0].run_id}",
+            ]
 
     run_virtual(scenario)
