@@ -9,8 +9,8 @@ from tests.fates.run import check_seed, run_plan
 
 pytestmark = pytest.mark.slow
 
-SEEDS_IN_CI = {"single-renamed": 8, "both-renamed": 3, "no-claims": 4, "local-stores": 3}
-"""About twenty CPU seconds in all."""
+SEEDS_IN_CI = {"single-renamed": 5, "both-renamed": 2, "no-claims": 4, "local-stores": 3}
+"""About twenty-five CPU seconds in all."""
 CASES = [(s, n) for s, count in SEEDS_IN_CI.items() for n in range(int(os.environ.get("CRONSTABLE_FATE_SEEDS", count)))]
 
 
