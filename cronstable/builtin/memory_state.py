@@ -30,7 +30,7 @@ from cronstable.api import (
 _ID_DIGITS: Final = 16
 
 
-class Lease(Struct):
+class LeaseSlot(Struct):
     """The state of one lease. ``fence`` is the last fence issued and is kept while the lease is vacant."""
 
     record: LeaseRecord | None = None
@@ -47,7 +47,7 @@ class Contents(Struct):
 
     streams: dict[str, dict[str, bytes]] = field(default_factory=dict)
     documents: dict[str, Document] = field(default_factory=dict)
-    leases: dict[str, Lease] = field(default_factory=dict)
+    leases: dict[str, LeaseSlot] = field(default_factory=dict)
     aside: dict[tuple[str, str], bytes] = field(default_factory=dict)
     written: int = 0
 
@@ -166,8 +166,8 @@ class _MemoryLease:
         if isinstance(current, Seen) and grant.owns(current.record):
             self._get_lease().record, self._get_lease().returned = None, tuple(returned)
 
-    def _get_lease(self) -> Lease:
-        return self._contents.leases.setdefault(self._name, Lease())
+    def _get_lease(self) -> LeaseSlot:
+        return self._contents.leases.setdefault(self._name, LeaseSlot())
 
     def _hold(self, grant: Grant) -> Held:
         expires = self._clock.now().wall + grant.ttl

@@ -15,7 +15,7 @@ import click
 from msgspec import Struct
 
 from cronstable.cli.registry import DEFAULT_CONFIG
-from cronstable.cli.remote.client import ApiError, Node, NodeError
+from cronstable.cli.remote.client import ErrorResponse, NodeClient, NodeError
 from cronstable.cli.remote.node_options import EPILOG, JOB, URL_VARIABLE, require_config, select_node
 from cronstable.cli.schedule_tools import (
     Fire,
@@ -49,7 +49,7 @@ class Preview(Struct, frozen=True):
     resolved: str
 
 
-class Query(Struct, frozen=True):
+class OccurrenceQuery(Struct, frozen=True):
     """A request for ``count`` occurrences. ``after`` defaults to now, and ``display_zone`` to the schedule's zone."""
 
     count: int
@@ -97,7 +97,9 @@ def next_command(
         raise click.UsageError("-c reads a configuration, --url and --socket ask a node: give one of them")
     check_quoting(what, "next")
     text = " ".join(what)
-    query = Query(count, None if start is None else parse_start(start), None if zone is None else parse_zone(zone))
+    query = OccurrenceQuery(
+        count, None if start is None else parse_start(start), None if zone is None else parse_zone(zone)
+    )
     try:
         schedule = parse_argument(text, "", query.display_zone or UTC)
     except ScheduleError as error:
@@ -118,7 +120,7 @@ def next_command(
     print_fires(preview.fires, preview.resolved)
 
 
-def _preview_schedule(context: click.Context, schedule: Schedule, name: str, query: Query) -> Preview:
+def _preview_schedule(context: click.Context, schedule: Schedule, name: str, query: OccurrenceQuery) -> Preview:
     after = int(read_clock(context)) if query.after is None else query.after
     fires = localize_times(
         schedule, query.display_zone or schedule.zone, islice(iterate_times(schedule, after), query.count)
@@ -126,7 +128,9 @@ def _preview_schedule(context: click.Context, schedule: Schedule, name: str, que
     return Preview(f"{name}: {describe(schedule)} ({get_zone_name(schedule)})", fires, schedule.resolved)
 
 
-def _preview_from_config(context: click.Context, path: str, name: str, query: Query, parse_error: str) -> Preview:
+def _preview_from_config(
+    context: click.Context, path: str, name: str, query: OccurrenceQuery, parse_error: str
+) -> Preview:
     config = require_config(path)
     schedule = next((job.schedule for job in config.jobs if job.name == name), None)
     if schedule is None:
@@ -136,7 +140,7 @@ def _preview_from_config(context: click.Context, path: str, name: str, query: Qu
     return Preview(preview.title + waits, preview.fires, preview.resolved)
 
 
-def _preview_from_node(node: Node, name: str, query: Query, parse_error: str) -> Preview:
+def _preview_from_node(node: NodeClient, name: str, query: OccurrenceQuery, parse_error: str) -> Preview:
     """Fetch the occurrences of a job from a node, page by page."""
     after, rows = query.after, list[Json]()
     while True:
@@ -145,7 +149,7 @@ def _preview_from_node(node: Node, name: str, query: Query, parse_error: str) ->
             document = node.get(
                 f"/schedule/preview?{urlencode(params | ({} if after is None else {'after': format_rfc3339(after)}))}"
             )
-        except ApiError as refused:
+        except ErrorResponse as refused:
             if refused.status != HTTPStatus.NOT_FOUND:
                 raise
             raise NodeError(f"{node.label} has no job {name!r}, and as an expression: {parse_error}") from None

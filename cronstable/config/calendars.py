@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec import Struct, field
 
-from cronstable.config.document import Document
+from cronstable.config.document import YamlDocument
 from cronstable.config.interpolate import resolve_path
 from cronstable.config.limits import MAX_EXCLUSIONS
 from cronstable.config.model import Findings, prefix_paths
@@ -33,7 +33,7 @@ _MAX_NAME_LENGTH: Final = 100
 _DAYS_TRIED: Final = 10
 
 
-class _Context(Struct, frozen=True):
+class _CalendarContext(Struct, frozen=True):
     """A ``CalendarContext``."""
 
     name: str
@@ -60,7 +60,7 @@ class Calendars(Struct):
     usable: dict[str, NamedCalendar] = field(default_factory=dict)
     _places: dict[str, str] = field(default_factory=dict)
 
-    def add_file(self, document: Document, section: Mapping[str, Json], invalid: Iterable[KeyPath]) -> None:
+    def add_file(self, document: YamlDocument, section: Mapping[str, Json], invalid: Iterable[KeyPath]) -> None:
         """Load the calendars of a file. ``invalid`` locates the errors that were already reported."""
         broken = {path[1] for path in invalid if len(path) > 1 and path[0] == SECTION}
         for name, keys in section.items():
@@ -95,8 +95,8 @@ class Calendars(Struct):
             return Problem((), f"a calendar's name must have 1 to {_MAX_NAME_LENGTH} printable characters")
         return None
 
-    def _load(self, document: Document, name: str, keys: Mapping[str, Json]) -> None:
-        context = _Context(name, self.now, os.path.dirname(document.file), self.watched)
+    def _load(self, document: YamlDocument, name: str, keys: Mapping[str, Json]) -> None:
+        context = _CalendarContext(name, self.now, os.path.dirname(document.file), self.watched)
         calendars = [self._ask_source(document, key, value, context) for key, value in keys.items()]
         found = [calendar for calendar in calendars if calendar is not None]
         if len(found) < len(calendars):
@@ -106,7 +106,9 @@ class Calendars(Struct):
             found = [NamedCalendar(name, tuple(entry for each in found for entry in each.exclusions), horizon)]
         self.usable[name] = found[0]
 
-    def _ask_source(self, document: Document, key: str, value: Json, context: _Context) -> NamedCalendar | None:
+    def _ask_source(
+        self, document: YamlDocument, key: str, value: Json, context: _CalendarContext
+    ) -> NamedCalendar | None:
         source = self.plugins.calendar_sources[key]
         calendar = None
         try:
@@ -128,7 +130,7 @@ class Calendars(Struct):
         self._report(document, (context.name, key), problems, source.plugin.distribution)
         return calendar
 
-    def _report(self, document: Document, prefix: KeyPath, problems: Iterable[Problem], owner: str) -> None:
+    def _report(self, document: YamlDocument, prefix: KeyPath, problems: Iterable[Problem], owner: str) -> None:
         for problem in prefix_paths((SECTION, *prefix), problems):
             line, column, _ = document.locate(problem.path)
             self.findings.add_problem(problem, document.file, line, column, owner)

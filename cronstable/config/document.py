@@ -35,7 +35,7 @@ _MAX_COLUMN: Final = (1 << _COLUMN_BITS) - 1
 
 
 class Map(dict[str, Json]):
-    """A YAML mapping. ``at`` is the index of its first entry in ``Document.positions``.
+    """A YAML mapping. ``at`` is the index of its first entry in ``YamlDocument.positions``.
 
     Never remove or reorder entries, because the n-th key has the n-th position.
     """
@@ -45,7 +45,7 @@ class Map(dict[str, Json]):
 
 
 class Seq(list[Json]):
-    """A YAML sequence. ``at`` is the index of its first item in ``Document.positions``."""
+    """A YAML sequence. ``at`` is the index of its first item in ``YamlDocument.positions``."""
 
     __slots__ = ("at",)
     at: int
@@ -54,7 +54,7 @@ class Seq(list[Json]):
 Node: TypeAlias = "str | Map | Seq"
 
 
-class Document(Struct):
+class YamlDocument(Struct):
     """A parsed YAML file. If parsing failed, ``root`` is None and ``findings`` has the reason."""
 
     file: str
@@ -95,7 +95,7 @@ def unpack(position: int) -> tuple[int, int]:
     return (place >> _COLUMN_BITS) + 1, (place & _MAX_COLUMN) + 1
 
 
-def parse(file: str, text: str) -> Document:
+def parse(file: str, text: str) -> YamlDocument:
     """Parse the contents of ``file``. Errors are recorded in the document's ``findings`` and never raised."""
     if is_damaged := has_bad_bytes(text):
         text = text.translate({0xDC00 + byte: _BAD_BYTE_BASE + byte for byte in range(0x80, 0x100)})
@@ -108,8 +108,8 @@ def parse(file: str, text: str) -> Document:
     return document
 
 
-def _parse_text(file: str, text: str) -> Document:
-    document = Document(file)
+def _parse_text(file: str, text: str) -> YamlDocument:
+    document = YamlDocument(file)
     try:
         # PyYAML lacks libyaml if pip had to build it, as for a Python that has no wheel of it.
         parser = yaml.CBaseLoader(text) if yaml.__with_libyaml__ else yaml.BaseLoader(text)
@@ -125,7 +125,7 @@ def _parse_text(file: str, text: str) -> Document:
     return document
 
 
-def _walk(document: Document, node: Json, path: KeyPath = ()) -> Iterator[tuple[KeyPath, str, int]]:
+def _walk(document: YamlDocument, node: Json, path: KeyPath = ()) -> Iterator[tuple[KeyPath, str, int]]:
     """Yield the path, text and position of everything below ``node``. Mappings and lists have no text."""
     if isinstance(node, Map | Seq):
         entries: Iterable[tuple[str | int, Json]] = node.items() if isinstance(node, Map) else enumerate(node)
@@ -134,7 +134,7 @@ def _walk(document: Document, node: Json, path: KeyPath = ()) -> Iterator[tuple[
             yield from _walk(document, value, (*path, key))
 
 
-def _has_broken_layout(document: Document) -> bool:
+def _has_broken_layout(document: YamlDocument) -> bool:
     """Return True if a space of another kind starts a key, or has turned a whole section into text."""
     return any(
         re.match(f"-?[{SPACES}]", str(path[-1])) or (len(path) == 1 and re.search(f"[{SPACES}]", value))
@@ -142,7 +142,7 @@ def _has_broken_layout(document: Document) -> bool:
     )
 
 
-def _repair_layout(document: Document, text: str) -> Document:
+def _repair_layout(document: YamlDocument, text: str) -> YamlDocument:
     """Parse again with plain spaces if other spaces broke the structure. A sound file is left as it is."""
     if document.root is not None and not _has_broken_layout(document):
         return document
@@ -157,7 +157,7 @@ def _repair_layout(document: Document, text: str) -> Document:
     return document
 
 
-def _report_pasted(document: Document) -> None:
+def _report_pasted(document: YamlDocument) -> None:
     for path, value, position in _walk(document, document.root):
         remark = None
         if path[-1] == "command":
@@ -168,7 +168,7 @@ def _report_pasted(document: Document) -> None:
             document.findings.append(Finding(document.file, *unpack(position), path, remark, Severity.ADVISORY))
 
 
-def _report_bad_bytes(document: Document) -> None:
+def _report_bad_bytes(document: YamlDocument) -> None:
     """Reject the file if a byte that is not UTF-8 is outside its comments."""
     for path, value, position in _walk(document, document.root):
         if found := re.search(f"[{chr(_BAD_BYTE_BASE + 0x80)}-{chr(_BAD_BYTE_BASE + 0xFF)}]", f"{path[-1]}{value}"):
@@ -182,7 +182,7 @@ def _get_line(text: str, index: int) -> str:
     return "".join(re.split(_LINE_END, text, maxsplit=index + 1)[index : index + 1])
 
 
-def _report_syntax_error(document: Document, text: str, error: yaml.MarkedYAMLError) -> None:
+def _report_syntax_error(document: YamlDocument, text: str, error: yaml.MarkedYAMLError) -> None:
     mark = error.problem_mark or error.context_mark
     line, column = (mark.line, mark.column) if mark else (0, 0)
     source_line = _get_line(text, line)
@@ -206,7 +206,7 @@ class _ParseAborted(Exception):
 class _Builder:
     """Builds nodes from the parser's events, without recursion."""
 
-    def __init__(self, document: Document, next_event: Callable[[], Any], text: str) -> None:
+    def __init__(self, document: YamlDocument, next_event: Callable[[], Any], text: str) -> None:
         self._text = text
         self._document = document
         self._positions = document.positions
@@ -370,7 +370,7 @@ class _MapFrame:
 
     __slots__ = ("_document", "_key_position", "_keys", "_merges", "anchor", "key", "node", "position", "positions")
 
-    def __init__(self, document: Document, keys: dict[str, str]) -> None:
+    def __init__(self, document: YamlDocument, keys: dict[str, str]) -> None:
         self.node = Map()
         self.positions: list[int] = []
         self.position = 0

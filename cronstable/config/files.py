@@ -10,7 +10,7 @@ from typing import Final
 from msgspec import Struct, field
 
 from cronstable.config.crontab import looks_like_crontab
-from cronstable.config.document import Document, Map, parse
+from cronstable.config.document import Map, YamlDocument, parse
 from cronstable.config.model import Findings
 from cronstable.model.finding import Finding, Severity
 from cronstable.plugin.text_files import MAX_CONFIG_BYTES, read_leniently
@@ -23,7 +23,7 @@ class Source(Struct):
     """One configuration file, either a YAML document or the text of a crontab."""
 
     path: str
-    document: Document
+    document: YamlDocument
     crontab: str | None = None
 
 
@@ -65,7 +65,7 @@ class Reader(Struct):
             self._report_unreadable(path, error)
             return None
         if is_crontab(path) or (not path.endswith(_YAML_SUFFIXES) and _looks_like_crontab(text)):
-            self._sources[key] = Source(path, Document(path), text)
+            self._sources[key] = Source(path, YamlDocument(path), text)
             return self._sources[key]
         source = self._sources[key] = Source(path, parse(path, text))
         for finding in source.document.findings:

@@ -10,7 +10,7 @@ from typing import Any, Final, overload
 from msgspec import Struct, field
 
 from cronstable.config.calendars import Calendars, FreeDays
-from cronstable.config.document import Document, Map, Seq
+from cronstable.config.document import Map, Seq, YamlDocument
 from cronstable.config.job_options import FileDefaults, JobSettings, OptionsBuilder
 from cronstable.config.merge import Layer, deep_merge, locate
 from cronstable.config.model import Findings, excuse_disabled
@@ -28,7 +28,7 @@ from cronstable.model.printable import is_printable
 _IDENTITY: Final = frozenset({"name", "command", "schedule"})
 
 
-class JobSet(Struct):
+class JobCollector(Struct):
     """Collects the jobs of all files. ``unscheduled`` names those that wait for a plugin to supply their schedule."""
 
     options: OptionsBuilder
@@ -37,7 +37,7 @@ class JobSet(Struct):
     now: int
     calendars: Calendars
     unscheduled: dict[str, None] = field(default_factory=dict)
-    _files: list[tuple[Document, FileDefaults]] = field(default_factory=list)
+    _files: list[tuple[YamlDocument, FileDefaults]] = field(default_factory=list)
     _origins: dict[str, tuple[Map, tuple[Layer, ...]]] | None = None
     _jobs: dict[str, Job] = field(default_factory=dict)
     _places: dict[str, tuple[str, int]] = field(default_factory=dict)
@@ -100,7 +100,7 @@ class JobSet(Struct):
                         self._origins.setdefault(job.name, (keys, (Layer(document, ("jobs", i)), *defaults.layers)))
         return self._origins.get(name)
 
-    def add_file(self, document: Document, checked: Validation, defaults: FileDefaults) -> None:
+    def add_file(self, document: YamlDocument, checked: Validation, defaults: FileDefaults) -> None:
         """Add the jobs of a YAML file and report their problems. A disabled job is added without its invalid keys."""
         self._files.append((document, defaults))
         for i, job in _enumerate_jobs(document):
@@ -166,7 +166,7 @@ class JobSet(Struct):
             self._jobs.setdefault(job.name, job)
 
     def _add(
-        self, document: Document, i: int, job: Mapping[str, Json], prepared: JobSettings, *, complete: bool
+        self, document: YamlDocument, i: int, job: Mapping[str, Json], prepared: JobSettings, *, complete: bool
     ) -> list[Problem]:
         """Add the job if it is usable. Return the problems of its schedule and command."""
         name, command, schedule = job.get("name"), job.get("command"), job.get("schedule")
@@ -206,7 +206,7 @@ class JobSet(Struct):
             self._jobs[name] = Job(name, argv, parsed, prepared.options, f"{document.file}:{line}")
         return problems
 
-    def _reserve_name(self, document: Document, i: int, name: str, line: int, *, enabled: bool) -> bool:
+    def _reserve_name(self, document: YamlDocument, i: int, name: str, line: int, *, enabled: bool) -> bool:
         """Reserve the name for this job. Report it and return False if it is invalid or taken."""
         if enabled:
             self._displace_disabled(name, (document.file, line))
@@ -236,7 +236,7 @@ class JobSet(Struct):
         self.findings.add_problem(replace(problem, path=path), layer.document.file, line, column, owner)
 
 
-def _enumerate_jobs(document: Document) -> Iterator[tuple[int, Map]]:
+def _enumerate_jobs(document: YamlDocument) -> Iterator[tuple[int, Map]]:
     jobs = document.root.get("jobs") if document.root is not None else None
     return ((i, job) for i, job in enumerate(jobs if isinstance(jobs, list) else ()) if isinstance(job, Map))
 

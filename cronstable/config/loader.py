@@ -13,11 +13,11 @@ from cronstable.config.backends import Selection
 from cronstable.config.calendars import SECTION as CALENDARS
 from cronstable.config.calendars import Calendars
 from cronstable.config.crontab_jobs import CrontabJobs
-from cronstable.config.document import Document, Map
+from cronstable.config.document import Map, YamlDocument
 from cronstable.config.files import Reader, Source, list_includes
 from cronstable.config.interpolate import Interpolator
 from cronstable.config.job_options import FileDefaults, OptionsBuilder, digest
-from cronstable.config.jobs import JobSet, MergedJobs
+from cronstable.config.jobs import JobCollector, MergedJobs
 from cronstable.config.limits import MAX_DEFAULTS, MAX_INCLUDE_DEPTH, MAX_JOBS, TOO_MANY_JOBS
 from cronstable.config.merge import Layer, deep_merge
 from cronstable.config.model import (
@@ -65,7 +65,7 @@ def load(path: str, *, plugins: Plugins, environ: Mapping[str, str], hostname: s
     validator = Validator(composed)
     options = OptionsBuilder(environ, validator.job_rule, reader.watched, plugins)
     calendars = Calendars(plugins, findings, reader.watched, now)
-    job_set = JobSet(options, composed, findings, int(now), calendars)
+    job_set = JobCollector(options, composed, findings, int(now), calendars)
     loader = _Loader(plugins, environ, hostname, findings, reader, validator, options, job_set, calendars)
     try:
         for entry in reader.list_files(path):
@@ -87,14 +87,14 @@ class _Loader(Struct):
     reader: Reader
     validator: Validator
     options: OptionsBuilder
-    job_set: JobSet
+    job_set: JobCollector
     calendars: Calendars
     cluster: ClusterConfig | None = None
     state: StateConfig | None = None
     sections: dict[str, Section] = field(default_factory=dict)
     settings: dict[str, object] = field(default_factory=dict)
     _section_places: dict[str, tuple[str, int]] = field(default_factory=dict)
-    _section_documents: dict[str, Document] = field(default_factory=dict)
+    _section_documents: dict[str, YamlDocument] = field(default_factory=dict)
     _done: dict[int, FileDefaults] = field(default_factory=dict)
     _job_count: int = 0
 

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
-from cronstable.config.document import Document
+from cronstable.config.document import YamlDocument
 from cronstable.model.finding import KeyPath
 from cronstable.model.job import Json
 
@@ -42,7 +42,7 @@ def _merge_environment(below: Sequence[Json], over: Sequence[Json]) -> list[Json
 class Layer(Struct, frozen=True):
     """One input of a merge, the mapping at the path ``prefix`` in ``document``."""
 
-    document: Document
+    document: YamlDocument
     prefix: KeyPath
 
 

@@ -8,7 +8,7 @@ from functools import lru_cache
 
 from cronstable.cron.calendar import Calendar
 from cronstable.cron.clock_changes import EARLIEST, LATEST, ClockChange, find_changes, get_offset
-from cronstable.cron.expression import Schedule, Term
+from cronstable.cron.expression import Schedule, SchedulePart
 
 _DAY = 86_400
 _BLOCK = 256 * _DAY
@@ -70,7 +70,7 @@ def _split(line: Schedule, after: int, until: int) -> Iterator[tuple[int, int, i
     yield after, until, get_offset(until, line.zone)
 
 
-def _mark_term(term: Term, start: int, until: int) -> int:
+def _mark_term(term: SchedulePart, start: int, until: int) -> int:
     """Return a mask with bit n set if ``start + n`` is an occurrence. It ends at ``until``, at most a day later."""
     times, until, mask = term.times, min(until, term.last), 0
     if (first := term.next_after(start - 1)) is None or first > until:

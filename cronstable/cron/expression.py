@@ -85,7 +85,7 @@ class Schedule:
     resolved: str = ""
     fixed: bool = True
     calendar: Calendar = NO_CALENDAR
-    terms: tuple[Term, ...] = ()
+    terms: tuple[SchedulePart, ...] = ()
     calendars: tuple[NamedCalendar, ...] = ()
 
     @staticmethod
@@ -279,7 +279,7 @@ class Schedule:
             yield Remark(f"every occurrence before {datetime.fromtimestamp(at, self.zone):%F} is excluded", hint)
 
 
-class Term(Struct, frozen=True):
+class SchedulePart(Struct, frozen=True):
     """A cron line or an interval: its ``times`` from ``first`` to ``last``, both included.
 
     ``words`` describes them in English. ``end`` is the ``at`` or ``until`` as written, such as ``until: 2027-02-28``.

@@ -11,10 +11,10 @@ from typing import Final
 from cronstable.cron.calendar import DayMatch
 from cronstable.cron.clock_changes import EARLIEST, LATEST, to_instant
 from cronstable.cron.describe import describe
-from cronstable.cron.expression import Schedule, ScheduleError, Term
+from cronstable.cron.expression import Schedule, ScheduleError, SchedulePart
 from cronstable.cron.fields import FieldError, shorten
 from cronstable.cron.interval import Interval
-from cronstable.cron.moments import DAY, Moment, parse_duration, parse_moment
+from cronstable.cron.moments import DAY, DateOrTime, parse_duration, parse_moment
 from cronstable.cron.phrases import WEEKDAYS
 
 MAX_ITEMS: Final = 100
@@ -82,7 +82,9 @@ def _parse_list(values: Sequence[object], job_name: str, zone: tzinfo) -> Schedu
         zone=zone,
         reboot=any(item.reboot for item in items),
         resolved="; ".join(item.resolved + note for item, note in zip(items, notes, strict=True)),
-        terms=tuple(term for item in items if item.timed for term in item.terms or (Term(item, describe(item)),)),
+        terms=tuple(
+            term for item in items if item.timed for term in item.terms or (SchedulePart(item, describe(item)),)
+        ),
     )
 
 
@@ -117,7 +119,7 @@ def _parse_mapping(keys: Mapping[str, object], job_name: str, zone: tzinfo) -> S
     if form == "at":
         at = parse_moment("at", str(keys["at"]), zone)
         times, words = Interval(DAY, at.first, zone, at.wall), f"once {at.describe('at', 'at the start of')}"
-        return _wrap(f"at {at.text}", zone, Term(times, words, at.first, at.first, f"at: {at.text}"))
+        return _wrap(f"at {at.text}", zone, SchedulePart(times, words, at.first, at.first, f"at: {at.text}"))
     start, end = (parse_moment(key, str(keys[key]), zone) if key in keys else None for key in ("from", "until"))
     if start is not None and end is not None and end.last < start.first:
         raise FieldError("until", f"`until: {end.text}` is before `from: {start.text}`", "swap them, or correct one")
@@ -140,11 +142,11 @@ def _parse_mapping(keys: Mapping[str, object], job_name: str, zone: tzinfo) -> S
     return replace(line, text=line.text + limits, resolved=line.resolved + limits, terms=terms)
 
 
-def _wrap(text: str, zone: tzinfo, term: Term) -> Schedule:
+def _wrap(text: str, zone: tzinfo, term: SchedulePart) -> Schedule:
     return Schedule(text, zone, resolved=text, terms=(term,))
 
 
-def _parse_interval(text: str, start: Moment | None, zone: tzinfo) -> tuple[str, str, Interval]:
+def _parse_interval(text: str, start: DateOrTime | None, zone: tzinfo) -> tuple[str, str, Interval]:
     """Return the interval's text without spaces, its description, and its times."""
     duration = parse_duration(text)
     words = f"every {duration.words}"
@@ -157,15 +159,15 @@ def _parse_interval(text: str, start: Moment | None, zone: tzinfo) -> tuple[str,
     return duration.text, words, Interval(duration.seconds, origin, zone, wall)
 
 
-def _limit(times: Schedule | Interval, words: str, start: Moment | None, end: Moment | None) -> Term:
+def _limit(times: Schedule | Interval, words: str, start: DateOrTime | None, end: DateOrTime | None) -> SchedulePart:
     if start is not None:
         words += f", {start.describe('from', 'from')}"
     if end is not None:
         words += f"{',' if start is None else ''} {end.describe('until', 'through')}"
     first = EARLIEST if start is None else start.first
     if end is None:
-        return Term(times, words, first)
-    return Term(times, words, first, min(end.last, LATEST), f"until: {end.text}")
+        return SchedulePart(times, words, first)
+    return SchedulePart(times, words, first, min(end.last, LATEST), f"until: {end.text}")
 
 
 def _join_columns(keys: Mapping[str, object]) -> str:

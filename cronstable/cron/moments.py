@@ -37,7 +37,7 @@ class Duration(Struct, frozen=True):
     is_local: bool
 
 
-class Moment(Struct, frozen=True):
+class DateOrTime(Struct, frozen=True):
     """A date or a time. ``first`` and ``last`` are its first and last instant, and ``wall`` its local beginning."""
 
     text: str
@@ -101,7 +101,7 @@ def _format_elapsed(seconds: int) -> str:
     return f"{seconds // _UNITS[unit][0]}{unit}"
 
 
-def parse_moment(key: str, text: str, zone: tzinfo) -> Moment:
+def parse_moment(key: str, text: str, zone: tzinfo) -> DateOrTime:
     """Parse the date or time of ``key``, which is in ``zone`` unless it has an offset. Raise FieldError if invalid."""
     shown = f"`{key}: {shorten(text)}`"
     hint = "write a date such as 2027-03-01, or a time such as 2027-03-01T10:00 or 2027-03-01T10:00:00Z"
@@ -121,6 +121,6 @@ def parse_moment(key: str, text: str, zone: tzinfo) -> Moment:
         raise FieldError(key, f"{shown} is too far away", f"write a year from {FIRST_YEAR} to 9000")
     if moment.tzinfo is not None:
         at = min(int(moment.timestamp()), LATEST)
-        return Moment(text, at + get_offset(at, zone), at, at)
+        return DateOrTime(text, at + get_offset(at, zone), at, at)
     first = to_instant(wall, zone)
-    return Moment(text, wall, first, first if time else to_instant(wall + DAY, zone) - 1)
+    return DateOrTime(text, wall, first, first if time else to_instant(wall + DAY, zone) - 1)

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from cronstable.daemon.lower_layers import Admitting, Base, Dispatching, Launching, Storage
-from cronstable.engine.admission.lookups import Lookups
+from cronstable.engine.admission.lookups import StatusLookups
 from cronstable.engine.commands.draining import Draining
 from cronstable.engine.commands.pausing import Pausing
-from cronstable.engine.commands.pool_permits import Rooms
+from cronstable.engine.commands.pool_permits import PoolPermits
 from cronstable.engine.commands.rerunning import Rerunning
 from cronstable.engine.peers.differences import Differences
 from cronstable.engine.peers.leader_calls import LeaderCalls
-from cronstable.engine.peers.status_exchange import Board
+from cronstable.engine.peers.status_exchange import StatusExchange
 
 
 class Control:
@@ -23,13 +23,13 @@ class Control:
         admitting: Admitting,
         launching: Launching,
         dispatching: Dispatching,
-        lookups: Lookups,
+        lookups: StatusLookups,
     ) -> None:
         current, host, cluster, claims, state = base.current, base.host, base.cluster, base.claims, base.state
         pauses, guard, driver, admissions = storage.pauses, launching.guard, dispatching.driver, admitting.admissions
         clock, ids, log = host.clock, host.ids, host.log
         self.differences = Differences(current=current, cluster=cluster, threads=host.threads, clock=clock, log=log)
-        board = self.board = Board(
+        status_exchange = self.status_exchange = StatusExchange(
             current=current,
             cluster=cluster,
             claims=claims,
@@ -47,24 +47,32 @@ class Control:
             claims=claims,
             state=state,
             pauses=pauses,
-            board=board,
+            status_exchange=status_exchange,
             clock=clock,
             ids=ids,
         )
         self.draining = Draining(
-            current=current, cluster=cluster, driver=driver, guard=guard, board=board, clock=clock, ids=ids
+            current=current,
+            cluster=cluster,
+            driver=driver,
+            guard=guard,
+            status_exchange=status_exchange,
+            clock=clock,
+            ids=ids,
         )
         calls = self.calls = LeaderCalls(
             tasks=base.tasks,
             current=current,
             cluster=cluster,
             claims=claims,
-            board=board,
+            status_exchange=status_exchange,
             clock=clock,
             ids=ids,
             log=log,
         )
-        self.rooms = Rooms(current=current, claims=claims, admissions=admissions, board=board, calls=calls)
+        self.permits = PoolPermits(
+            current=current, claims=claims, admissions=admissions, status_exchange=status_exchange, calls=calls
+        )
         self.rerunning = Rerunning(
             current=current,
             gate=admitting.gate,

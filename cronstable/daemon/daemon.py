@@ -365,7 +365,7 @@ class Daemon:
             different_jobs=layers.control.differences.lasting,
             certificates=self.host.expiries,
             undelivered=layers.reporting.reports.undelivered,
-            scopes=layers.admitting.admissions.line.rules.scopes,
+            scopes=layers.admitting.admissions.queue.rules.scopes,
             waiting=waiting,
             pools=pools,
         )

@@ -20,7 +20,7 @@ from cronstable.daemon.lower_layers import (
     Storage,
 )
 from cronstable.daemon.plugin_observers import DaemonContext, PluginObservers
-from cronstable.engine.admission.lookups import Lookups
+from cronstable.engine.admission.lookups import StatusLookups
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.ending import RunEnding
 from cronstable.engine.gate.gate import Gate
@@ -28,8 +28,8 @@ from cronstable.engine.journal.events import RunEvents
 from cronstable.engine.missed.catch_up import CatchUp
 from cronstable.engine.missed.checkpoints import Checkpoints
 from cronstable.engine.missed.downtime import Downtime
-from cronstable.engine.missed.history_reader import Evidence
-from cronstable.engine.missed.job_snapshots import Rosters
+from cronstable.engine.missed.history_reader import HistoryReader
+from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.missed.last_leader import LastLeader
 from cronstable.engine.missed.log_gaps import LogGaps
 from cronstable.engine.missed.lookup import OccurrenceLookup
@@ -54,7 +54,7 @@ class CatchingUp:
         current, state, cluster, claims = base.current, base.state, base.cluster, base.claims
         journal, pauses, clock, log = storage.journal, storage.pauses, base.clock, base.log
         due = self.due = DueQueue()
-        rosters = self.rosters = Rosters(
+        snapshots = self.snapshots = JobSetSnapshots(
             current=current,
             state=state,
             scopes=base.scopes,
@@ -67,18 +67,20 @@ class CatchingUp:
             current=current, state=state, scopes=base.scopes, gate=gate, journal=journal, clock=clock
         )
         self.last_leader = LastLeader(state=state, history=storage.history, lists=storage.lists, clock=clock)
-        evidence = self.evidence = Evidence(
+        history_reader = self.history_reader = HistoryReader(
             current=current,
             state=state,
             scopes=base.scopes,
-            rosters=rosters,
+            snapshots=snapshots,
             lists=storage.lists,
             active=base.active,
             journal=journal,
             due=due,
             clock=clock,
         )
-        self.early = EarlyStarts(gate=gate, claims=claims, due=due, rosters=rosters, evidence=evidence, journal=journal)
+        self.early = EarlyStarts(
+            gate=gate, claims=claims, due=due, snapshots=snapshots, history_reader=history_reader, journal=journal
+        )
         self.catch_up = CatchUp(
             gate=gate,
             claims=claims,
@@ -108,8 +110,8 @@ class CatchingUp:
             admissions=admissions,
             dispatcher=dispatcher,
             due=due,
-            rosters=rosters,
-            evidence=evidence,
+            snapshots=snapshots,
+            history_reader=history_reader,
             journal=journal,
             clock=clock,
         )
@@ -121,10 +123,10 @@ class CatchingUp:
             gate=gate,
             pauses=pauses,
             due=due,
-            rosters=rosters,
+            snapshots=snapshots,
             waits=self.waits,
             checkpoints=checkpoints,
-            evidence=evidence,
+            history_reader=history_reader,
             missed=self.runs,
             catch_up=self.catch_up,
             woken=EventWakeup(),
@@ -138,10 +140,10 @@ class CatchingUp:
             pauses=pauses,
             history=storage.history,
             due=due,
-            rosters=rosters,
+            snapshots=snapshots,
             checkpoints=checkpoints,
             last_leader=self.last_leader,
-            evidence=evidence,
+            history_reader=history_reader,
             missed=self.runs,
             woken=EventWakeup(),
             clock=clock,
@@ -166,7 +168,7 @@ class Scheduling:
             due=missed.due,
             downtime=missed.downtime,
             early=missed.early,
-            rosters=missed.rosters,
+            snapshots=missed.snapshots,
             journal=journal,
             ends=base.active.ends,
             clock=clock,
@@ -198,10 +200,10 @@ class Waiting:
             due=missed.due,
             downtime=missed.downtime,
             catch_up=missed.catch_up,
-            evidence=missed.evidence,
+            history_reader=missed.history_reader,
             journal=storage.journal,
         )
-        self.lookups = Lookups(
+        self.lookups = StatusLookups(
             admissions=admitting.admissions,
             claims=base.claims,
             gate=admitting.gate,
@@ -248,7 +250,7 @@ class Monitoring:
             leader=control.calls,
             archive=storage.archive,
             exchange=host.find_exchange,
-            answer_bulletin=control.board.answer,
+            answer_status=control.status_exchange.answer,
         )
         context = DaemonContext(host, deps.environ, tasks, base.active)
         self.plugins = PluginObservers(

@@ -11,7 +11,7 @@ from cronstable.daemon.host import DaemonHost
 from cronstable.daemon.runners import Runners
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.admission.admissions import Admissions, AdmittingLauncher
-from cronstable.engine.admission.surroundings import DaemonSurroundings
+from cronstable.engine.admission.surroundings import DaemonAdmissionContext
 from cronstable.engine.claims.abandoned import AbandonedClaims
 from cronstable.engine.claims.driver import ClaimsDriver
 from cronstable.engine.claims.launch import ClaimLauncher
@@ -167,7 +167,7 @@ class Admitting:
         self.gate = Gate(
             current=current, cluster=cluster, pauses=storage.pauses, history=storage.history, clock=clock, log=log
         )
-        daemon = DaemonSurroundings(
+        daemon = DaemonAdmissionContext(
             current=base.current, gate=self.gate, pauses=storage.pauses, active=base.active, journal=storage.journal
         )
         self.admissions = Admissions(

@@ -17,28 +17,28 @@ from cronstable.election.rules.lease_state import (
     Acquire,
     Answered,
     Command,
+    DriverIdle,
     Event,
-    Failed,
     Finished,
     Gained,
+    LeasePhase,
     LeaseState,
     LeaseTiming,
-    Level,
     Loss,
     Lost,
     Note,
+    NoteLevel,
     Observe,
-    Phase,
     Quorum,
-    Ready,
     Release,
     Renew,
     Request,
+    RequestFailed,
     Resign,
     SetDrained,
     Stop,
     Tick,
-    Wait,
+    WaitUntil,
     WatchCancelled,
     make_initial_state,
 )
@@ -248,7 +248,7 @@ class LeaseBackend:
 
     async def run(self, host: Host, *, task_status: Started) -> None:
         """Run the election until cancelled, then release the lease and close the store. Call this only once."""
-        if self._state.phase is not Phase.RUNNING:
+        if self._state.phase is not LeasePhase.RUNNING:
             raise RuntimeError("a LeaseBackend runs once: build a new one")
         try:
             async with anyio.create_task_group() as tasks:
@@ -265,7 +265,7 @@ class LeaseBackend:
                     await self._release()
                     shutdown.cancel_scope.cancel()
             if self._state.in_flight is not None:
-                self._step(Failed("there was no time left"))
+                self._step(RequestFailed("there was no time left"))
             await self._close_store()
 
     async def _close_store(self) -> None:
@@ -294,13 +294,13 @@ class LeaseBackend:
     async def _advance(self) -> bool:
         """Carry out the next request or wait. Return False once the state machine has finished."""
         ids = self._host.ids
-        wait: Wait | None = None
+        wait: WaitUntil | None = None
         # Take the lock first, so that waiting for it does not use up the request's deadline.
         async with self._store_free:
             nonce = make_nonce(ids.token(8), next(self._nonce_counts))
-            for command in self._step(Ready(nonce, ids.token(6), self._host.rng.random())):
+            for command in self._step(DriverIdle(nonce, ids.token(6), self._host.rng.random())):
                 match command:
-                    case Wait():
+                    case WaitUntil():
                         wait = command
                     case Acquire() | Renew() | Observe() | Release():
                         event = await self._send_with_timeout(command)
@@ -323,7 +323,7 @@ class LeaseBackend:
             before, boot = self._rollback_watch, self._host.clock.now().boot
             self._rollback_watch = before.apply(event.observation, boot, renewing=isinstance(request, Renew))
             if self._rollback_watch.found_at != before.found_at:
-                self._log.log_note(Note("rollback", Level.WARNING, WARNING))
+                self._log.log_note(Note("rollback", NoteLevel.WARNING, WARNING))
 
     async def _send_with_timeout(self, request: Request) -> Event:
         cut = request.cut if isinstance(request, Observe) else None
@@ -333,13 +333,13 @@ class LeaseBackend:
             try:
                 return Answered(await self._send(request))
             except StoreUnavailable as error:
-                return Failed(redact_urls(str(error)) or "the store is unavailable")
+                return RequestFailed(redact_urls(str(error)) or "the store is unavailable")
             except Exception as error:  # noqa: BLE001 - a bug in the store must not stop the daemon
                 self._log.log_bug(error)
-                return Failed(redact_urls(f"{type(error).__name__}: {error}"))
+                return RequestFailed(redact_urls(f"{type(error).__name__}: {error}"))
         if cut is not None and cut < request.by:
             return WatchCancelled()
-        return Failed(f"no answer within {min(timeout, self._timing.op_timeout):.3g} s")
+        return RequestFailed(f"no answer within {min(timeout, self._timing.op_timeout):.3g} s")
 
     def _send(self, request: Request) -> Awaitable[Observation | None]:
         store = self._store
@@ -366,7 +366,7 @@ class LeaseBackend:
         if failure is None:
             self._notify()
         else:
-            self._log.log_note(Note("marks", Level.WARNING, f"the @reboot marks could not be read: {failure}"))
+            self._log.log_note(Note("marks", NoteLevel.WARNING, f"the @reboot marks could not be read: {failure}"))
 
     async def _watch_deadlines(self) -> None:
         """Announce expired leadership or quorum on time, even while a store request hangs."""
@@ -443,7 +443,7 @@ class ElectionLog:
                     log.warning("cluster: no contact with the %s lease: Leader jobs stop here; %s", self._backend, why)
             case Note():
                 self.log_note(command)
-            case Acquire() | Renew() | Observe() | Release() | Wait() | Finished():
+            case Acquire() | Renew() | Observe() | Release() | WaitUntil() | Finished():
                 pass
             case _:
                 assert_never(command)

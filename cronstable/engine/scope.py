@@ -22,7 +22,7 @@ class OtherRetry(Enum):
     """It warns when the retry is overdue. Only a daemon with that name makes it."""
 
 
-class Source(Enum):
+class StreamChoice(Enum):
     """Which stream a node reads: the one that all nodes write, or the one with its own name."""
 
     NONE = auto()
@@ -37,21 +37,23 @@ class Scope(Struct, frozen=True):
 
     all_runs: bool
     other_retry: OtherRetry
-    checkpoint: Source
-    snapshot: Source
+    checkpoint: StreamChoice
+    snapshot: StreamChoice
 
 
 SCOPES: Final[Mapping[tuple[str, str, str], Scope]] = {
-    ("no election", "local", "one node"): Scope(True, OtherRetry.INHERIT, Source.COMMON, Source.COMMON),
-    ("no election", "local", "every node"): Scope(True, OtherRetry.INHERIT, Source.COMMON, Source.COMMON),
-    ("no election", "shared", "one node"): Scope(True, OtherRetry.LEAVE, Source.COMMON, Source.OWN_ELSE_COMMON),
-    ("no election", "shared", "every node"): Scope(
-        False, OtherRetry.LEAVE, Source.OWN_ELSE_COMMON, Source.OWN_ELSE_COMMON
+    ("no election", "local", "one node"): Scope(True, OtherRetry.INHERIT, StreamChoice.COMMON, StreamChoice.COMMON),
+    ("no election", "local", "every node"): Scope(True, OtherRetry.INHERIT, StreamChoice.COMMON, StreamChoice.COMMON),
+    ("no election", "shared", "one node"): Scope(
+        True, OtherRetry.LEAVE, StreamChoice.COMMON, StreamChoice.OWN_ELSE_COMMON
     ),
-    ("election", "local", "one node"): Scope(True, OtherRetry.LEAVE, Source.COMMON, Source.NONE),
-    ("election", "local", "every node"): Scope(True, OtherRetry.LEAVE, Source.OWN, Source.COMMON),
-    ("election", "shared", "one node"): Scope(True, OtherRetry.TAKE_OVER, Source.COMMON, Source.COMMON),
-    ("election", "shared", "every node"): Scope(False, OtherRetry.LEAVE, Source.OWN, Source.OWN),
+    ("no election", "shared", "every node"): Scope(
+        False, OtherRetry.LEAVE, StreamChoice.OWN_ELSE_COMMON, StreamChoice.OWN_ELSE_COMMON
+    ),
+    ("election", "local", "one node"): Scope(True, OtherRetry.LEAVE, StreamChoice.COMMON, StreamChoice.NONE),
+    ("election", "local", "every node"): Scope(True, OtherRetry.LEAVE, StreamChoice.OWN, StreamChoice.COMMON),
+    ("election", "shared", "one node"): Scope(True, OtherRetry.TAKE_OVER, StreamChoice.COMMON, StreamChoice.COMMON),
+    ("election", "shared", "every node"): Scope(False, OtherRetry.LEAVE, StreamChoice.OWN, StreamChoice.OWN),
 }
 """The scope by election, state store and ``clusterPolicy``."""
 

@@ -59,7 +59,7 @@ def discover(disabled: frozenset[str], timer: Callable[[], float] | None = None)
 
     If two distributions use the same plugin name, neither is imported.
     """
-    loader = _Loader(disabled, timer)
+    loader = _PluginLoader(disabled, timer)
     loaded = {id(extension.entry_point): extension.plugin for extension in loader.extensions}
     found = []
     for entry in loader.found:
@@ -84,7 +84,7 @@ def _read_metadata(distribution: Distribution | None, *keys: str) -> list[str]:
     return [headers.get(key, "unknown") for key in keys]
 
 
-class _Entry(EntryPoint):
+class _TrackedEntryPoint(EntryPoint):
     """An entry point that records its distribution, import time and import error."""
 
     plugin: PluginInfo
@@ -112,9 +112,9 @@ class _Entry(EntryPoint):
                 vars(self).update(took=timer() - begin)
 
 
-class _Loader(ExtensionManager[object]):
+class _PluginLoader(ExtensionManager[object]):
     def __init__(self, disabled: frozenset[str], timer: Callable[[], float] | None) -> None:
-        self.found: tuple[_Entry, ...] = ()
+        self.found: tuple[_TrackedEntryPoint, ...] = ()
         self.duplicates: dict[str, str] = {}
         self._disabled = disabled
         self._timer = timer
@@ -123,10 +123,10 @@ class _Loader(ExtensionManager[object]):
 
     def list_entry_points(self) -> list[EntryPoint]:
         """Return the entry points that are enabled and have a unique name."""
-        entries = [_Entry(entry, self._timer) for entry in entry_points(group=self.namespace)]
+        entries = [_TrackedEntryPoint(entry, self._timer) for entry in entry_points(group=self.namespace)]
         entries.sort(key=lambda entry: (entry.name, entry.plugin.distribution, entry.value))
         self.found = tuple(entries)
-        by_name: dict[str, list[_Entry]] = {}
+        by_name: dict[str, list[_TrackedEntryPoint]] = {}
         for entry in entries:
             by_name.setdefault(entry.name, []).append(entry)
         self.duplicates = {

@@ -2,7 +2,7 @@
 
 ``subprocess`` cannot switch users with vfork, and forking a large daemon is slow. This script costs about 10 ms.
 
-PLAN is a descriptor that holds a ``Plan`` as JSON. The job's environment is passed there, so that variables such as
+PLAN is a descriptor that holds a ``ExecPlan`` as JSON. The job's environment is passed there, so that variables such as
 LD_PRELOAD cannot affect this script while it is root. The script writes ``ok`` to the descriptor STATUS just before the
 exec, and an error message if any step fails.
 """
@@ -18,7 +18,7 @@ from typing import TypedDict
 LAUNCH_FAILED = 127
 
 
-class Plan(TypedDict):
+class ExecPlan(TypedDict):
     """The command to execute and the ids to switch to. A ``uid`` or ``cwd`` of None is left unchanged."""
 
     argv: list[str]
@@ -29,7 +29,7 @@ class Plan(TypedDict):
     groups: list[int]
 
 
-def switch(plan: Plan, step: list[str]) -> None:
+def switch(plan: ExecPlan, step: list[str]) -> None:
     """Set groups, gid, uid and directory, noting each step in ``step[0]``. Only root can set the first two."""
     step[0] = "set the groups of the job's user"
     try:
@@ -70,7 +70,7 @@ def main(plan_fd: int, status_fd: int) -> None:
     os.set_inheritable(status_fd, False)
     with os.fdopen(plan_fd, "rb") as file:
         file.seek(0)
-        plan: Plan = json.load(file)
+        plan: ExecPlan = json.load(file)
     # This call imports a module, which the job's user may not be allowed to read. Make it before the switch.
     directories = os.get_exec_path(plan["env"])
     step = [""]

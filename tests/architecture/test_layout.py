@@ -1,5 +1,6 @@
-"""Checks the size limits of the sources and the absence of import cycles."""
+"""Checks the size limits of the sources, their class names and the absence of import cycles."""
 
+import ast
 import graphlib
 from collections import Counter
 
@@ -27,3 +28,9 @@ def test_there_is_no_import_cycle_even_in_functions_or_type_checking_blocks(plug
     imports = {module: graph.find_modules_directly_imported_by(module) for module in graph.modules}
     order = list(graphlib.TopologicalSorter(imports).static_order())  # raises CycleError with the cycle
     assert order.index("cronstable.model.job") < order.index("cronstable.daemon.assembly")
+
+
+def test_each_class_name_is_used_once(host_sources):
+    names = Counter(node.name for tree in host_sources.values() for node in tree.body if isinstance(node, ast.ClassDef))
+    # These two are released names of both `cronstable.api` and `cronstable.testing`.
+    assert {name for name, count in names.items() if count > 1} == {"Member", "Refused"}

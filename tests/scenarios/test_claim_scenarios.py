@@ -39,21 +39,21 @@ from cronstable.engine.claims.rules.types import (
     Event,
     JobsLoaded,
     Logged,
-    Phase,
     Read,
     ReadSpan,
     Ready,
     RecordReceived,
-    Refused,
     Skip,
     SpanReceived,
     Spawn,
     Spawned,
     StandDown,
     Start,
+    StartsRefused,
     SweepResult,
     TermBegan,
     TermEnded,
+    TermPhase,
     Trim,
 )
 from cronstable.model.clock import Instant
@@ -123,7 +123,7 @@ class ScenarioRunner:
         for _ in range(400):
             self.send_ready(at, node, SweepResult(), words)
             term = self.get_state(node).term
-            if is_open(self.get_state(node)) or term is None or term.phase is Phase.OVER or words:
+            if is_open(self.get_state(node)) or term is None or term.phase is TermPhase.OVER or words:
                 return
         self.output.append("still not open")
 
@@ -241,7 +241,7 @@ class ScenarioRunner:
                     self.execute(at, node, after, "")
             case Spawn(claims):
                 self.output.append(f"spawn {' '.join(f'{format_start(c.start)} as {c.run_id[:4]}' for c in claims)}")
-            case Refused(starts, reason):
+            case StartsRefused(starts, reason):
                 self.output.append(f"refused {' '.join(map(format_start, starts)) or 'nothing'}: {reason}")
             case Logged(skips):
                 self.output.append(f"logged {' '.join(f'{s.job}@{s.at}:{s.reason}' for s in skips)}")
@@ -283,11 +283,11 @@ def format_record(data: bytes) -> str:
     words += [f"skip {skip.job}@{skip.at}:{skip.reason}" for skip in record.skips]
     words += [f"started {run_id[:4]}" for run_id in record.spawned]
     words += [f"gives back {run_id[:4]}" for run_id in record.returned]
-    memos = record.changes.memos
+    metadata = record.changes.metadata
     if record.changes.rewind:
-        words.append(f"rewinds, early {memos['early']}")
-    if head.is_opening and memos.get("unknown", [0])[0]:
-        words.append(f"unknown {memos['unknown']}")
+        words.append(f"rewinds, early {metadata['early']}")
+    if head.is_opening and metadata.get("unknown", [0])[0]:
+        words.append(f"unknown {metadata['unknown']}")
     return ", ".join(words)
 
 

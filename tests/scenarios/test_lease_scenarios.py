@@ -19,8 +19,8 @@ from cronstable.election.rules.lease_state import (
     Acquire,
     Answered,
     Command,
+    DriverIdle,
     Event,
-    Failed,
     Finished,
     Gained,
     LeaseState,
@@ -29,13 +29,13 @@ from cronstable.election.rules.lease_state import (
     Note,
     Observe,
     Quorum,
-    Ready,
     Release,
     Renew,
+    RequestFailed,
     Resign,
     Stop,
     Tick,
-    Wait,
+    WaitUntil,
     WatchCancelled,
     make_initial_state,
 )
@@ -67,9 +67,9 @@ class ScenarioRunner:
         options = dict(word.split("=", 1) for word in words if "=" in word)
         match name:
             case "ready":
-                return Ready(words[0], f"token{next(self.tokens)}", float(options.get("jitter", 0)))
+                return DriverIdle(words[0], f"token{next(self.tokens)}", float(options.get("jitter", 0)))
             case "fail":
-                return Failed(" ".join(words))
+                return RequestFailed(" ".join(words))
             case "cut":
                 return WatchCancelled()
             case "tick":
@@ -126,7 +126,7 @@ def format_command(command: Command) -> str:
             return f"observe by {by:.2f}{f' cut {cut:.2f}' if cut is not None else ''}"
         case Release(grant, by):
             return f"release fence={grant.fence} by {by:.2f}"
-        case Wait(until):
+        case WaitUntil(until):
             return f"wait until {until:.2f}"
         case Finished():
             return "finished"

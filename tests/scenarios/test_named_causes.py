@@ -7,7 +7,7 @@ from cronstable.api import NotDelivered, QuorumLoss, StoreUnavailable, template_
 from cronstable.builtin.web.documents.as_json import describe_run
 from cronstable.builtin.web.documents.conditions import describe_conditions
 from cronstable.election.quorum_loss import explain_quorum_loss
-from cronstable.engine.reporting.rules.undelivered import LIMIT, SHOWN_FOR, Route, Undelivered
+from cronstable.engine.reporting.rules.undelivered import LIMIT, SHOWN_FOR, ReportRoute, Undelivered
 from cronstable.model.cluster_view import ClusterView, PeerStatus, PeerView
 from cronstable.model.runs import explain_failure
 from tests.daemons import Fleet, Node, virtual
@@ -166,8 +166,8 @@ async def test_a_refused_report_shows_until_the_same_receiver_takes_another(comm
 def test_failures_are_bounded_and_forgotten_after_a_day():
     undelivered = Undelivered()
     for number in range(LIMIT + 1):
-        undelivered.add(Route(str(number), "onFailure", "mail"), "section", "refused", number, is_retrying=False)
+        undelivered.add(ReportRoute(str(number), "onFailure", "mail"), "section", "refused", number, is_retrying=False)
     assert len(undelivered.list_current(LIMIT)) == LIMIT
     assert [report.job for report in undelivered.list_current(SHOWN_FOR + LIMIT - 1)] == [str(LIMIT)]
-    undelivered.clear(Route(str(LIMIT), "onFailure", "mail"), "corrected section")
+    undelivered.clear(ReportRoute(str(LIMIT), "onFailure", "mail"), "corrected section")
     assert undelivered.list_current(SHOWN_FOR + LIMIT - 1) == ()

@@ -83,7 +83,7 @@ class NodeHistory(Struct, frozen=True):
     points: int = 720
 
 
-class Metrics(Struct, frozen=True, rename={"buckets": "durationBuckets"}):
+class MetricsSettings(Struct, frozen=True, rename={"buckets": "durationBuckets"}):
     """Settings of GET /metrics. ``buckets`` are the upper bounds of the run duration histogram, in seconds."""
 
     enabled: bool = True
@@ -102,7 +102,7 @@ class WebSettings(Struct, frozen=True):
     socket_mode: int | None = None
     tls: Tls | None = None
     ui: bool = True
-    metrics: Metrics = Metrics()
+    metrics: MetricsSettings = MetricsSettings()
     node_history: NodeHistory = NodeHistory()
     scheduled_at_header: str | None = None
 
@@ -131,7 +131,7 @@ def parse(section: Section) -> WebSettings:
         socket_mode=_parse_socket_mode(section, problems),
         tls=_parse_tls(section, listen, problems),
         ui=section.get("ui") is not False,
-        metrics=convert(_expand_switch(section.get("metrics")), Metrics),
+        metrics=convert(_expand_switch(section.get("metrics")), MetricsSettings),
         node_history=convert(_expand_switch(section.get("nodeHistory")), NodeHistory, strict=False),
         scheduled_at_header=convert(section.get("scheduledAtHeader"), str | None),
     )

@@ -12,9 +12,9 @@ from typing import Final
 import click
 
 from cronstable.cli.registry import FAILED, OK
-from cronstable.cli.remote.backfill_driver import MAX_ROWS, Backfill, Event, Plan, Step, fetch_rows
-from cronstable.cli.remote.backfill_rules import Evidence, Row, find_beginning, find_horizon
-from cronstable.cli.remote.client import ApiError, Node, NodeError, build_job_path, to_rows
+from cronstable.cli.remote.backfill_driver import MAX_ROWS, Backfill, BackfillPlan, Event, Step, fetch_rows
+from cronstable.cli.remote.backfill_rules import Row, SeenRuns, find_beginning, find_horizon
+from cronstable.cli.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_rows
 from cronstable.cli.remote.node_options import EPILOG, JOB, node_options
 from cronstable.cli.remote.start_options import check_params, list_occurrences, param_option, read_node_time
 from cronstable.cli.remote.time_of_day import get_job_zone, parse_day_or_moment
@@ -39,7 +39,7 @@ _ENDS: Final = (Step.SUCCEEDED, Step.FAILED, Step.FORGOTTEN)
 class NodeTimer:
     """Continues the node's time with this machine's monotonic clock."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: NodeClient) -> None:
         self._clock = SystemClock()
         self._offset = read_node_time(node) - self._clock.now().boot
 
@@ -62,7 +62,7 @@ class NodeTimer:
 @click.option("--force", is_flag=True, help="Also run times that are older than the kept history.")
 def backfill_command(
     job: str,
-    node: Node,
+    node: NodeClient,
     first: str,
     last: str,
     params: dict[str, str],
@@ -89,7 +89,7 @@ def backfill_command(
     definition = next(iter(to_rows(node.get(build_job_path(job, "/definition")).get("jobs"))), {}).get("keys")
     keys = definition if isinstance(definition, dict) else {}
     retries, policy = read_retry_policy(keys), keys.get("concurrencyPolicy", "Allow")
-    evidence = Evidence(values, retries)
+    evidence = SeenRuns(values, retries)
     evidence.add(entry, rows, timer.now())
     todo = [at for at in times if evidence.get_success(at) is None]
     horizon, beginning = find_horizon(rows, kept), find_beginning(rows)
@@ -114,11 +114,11 @@ def backfill_command(
         return OK
     if entry.get("enabled") is False:
         raise NodeError(f"{node.label}: the job is disabled")
-    plan = Plan(job, parallel, policy != "Allow", keep_going, horizon)
+    plan = BackfillPlan(job, parallel, policy != "Allow", keep_going, horizon)
     return _execute(job, Backfill(node, plan, evidence, timer), todo)
 
 
-def _list_times(node: Node, job: str, entry: Row, bounds: tuple[str, str], now: float) -> list[EpochSeconds]:
+def _list_times(node: NodeClient, job: str, entry: Row, bounds: tuple[str, str], now: float) -> list[EpochSeconds]:
     """Return the past occurrences of the range."""
     zone = get_job_zone(entry)
     first, last = _parse_span(bounds[0], now, zone)[0], _parse_span(bounds[1], now, zone)[1] - 1
@@ -139,11 +139,11 @@ def _parse_span(text: str, now: float, zone: tzinfo | None) -> tuple[int, int]:
     return spans[0][0], spans[-1][1]
 
 
-def _read_history(node: Node, job: str, entry: Row, *, force: bool) -> tuple[Sequence[Row], int | None]:
+def _read_history(node: NodeClient, job: str, entry: Row, *, force: bool) -> tuple[Sequence[Row], int | None]:
     """Return the job's stored rows, newest first, and the number that can be known. Refuse an unreliable history."""
     try:
         before = node.get("/state")
-    except ApiError as error:
+    except ErrorResponse as error:
         if error.status != HTTPStatus.NOT_FOUND:
             raise
         raise NodeError(
@@ -181,7 +181,7 @@ def _explain_too_old(unknown: Sequence[EpochSeconds], kept: int | None) -> str:
     )
 
 
-def _describe_state(evidence: Evidence, at: EpochSeconds, now: float) -> str:
+def _describe_state(evidence: SeenRuns, at: EpochSeconds, now: float) -> str:
     if evidence.get_running(at) is not None or evidence.expects_retry(at, now):
         return "would wait: already in progress"
     latest = evidence.get_latest(at)

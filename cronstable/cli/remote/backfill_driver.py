@@ -11,8 +11,8 @@ from typing import Final, Protocol, TypeVar
 
 from msgspec import Struct
 
-from cronstable.cli.remote.backfill_rules import SETTLE_TIME, Evidence, Row, Run
-from cronstable.cli.remote.client import ApiError, Node, NodeError, build_job_path, to_rows
+from cronstable.cli.remote.backfill_rules import SETTLE_TIME, Row, Run, SeenRuns
+from cronstable.cli.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_rows
 from cronstable.cli.schedule_tools import format_rfc3339
 from cronstable.cli.terminal import format_duration
 from cronstable.model.clock import EpochSeconds, Seconds
@@ -36,7 +36,7 @@ LOST_TIME: Final[Seconds] = 120.0
 """How long a run may be neither active nor in the history. The row of a lost node's run arrives within this time."""
 
 
-class Timer(Protocol):
+class BackfillClock(Protocol):
     """The node's time, and a way to wait."""
 
     def now(self) -> float: ...
@@ -63,7 +63,7 @@ class Event(Struct, frozen=True):
     text: str
 
 
-class Plan(Struct, frozen=True):
+class BackfillPlan(Struct, frozen=True):
     """How to run ``job``. ``exclusive``: start only while it is idle. ``horizon``: see ``find_horizon``."""
 
     job: str
@@ -82,7 +82,7 @@ class _Flight(Struct):
     may_be_forgotten: bool = False
 
 
-def fetch_rows(node: Node, job: str, limit: int) -> tuple[list[dict[str, Json]], bool]:
+def fetch_rows(node: NodeClient, job: str, limit: int) -> tuple[list[dict[str, Json]], bool]:
     """Return the newest rows of a job's history, and whether it has more."""
     document = node.get(build_job_path(job, f"/runs?limit={limit}"))
     return to_rows(document.get("runs")), bool(document.get("truncated"))
@@ -91,7 +91,7 @@ def fetch_rows(node: Node, job: str, limit: int) -> tuple[list[dict[str, Json]],
 class Backfill:
     """One invocation. It keeps nothing that the next one would need."""
 
-    def __init__(self, node: Node, plan: Plan, evidence: Evidence, timer: Timer) -> None:
+    def __init__(self, node: NodeClient, plan: BackfillPlan, evidence: SeenRuns, timer: BackfillClock) -> None:
         self._node = node
         self._plan = plan
         self._evidence = evidence
@@ -159,7 +159,7 @@ class Backfill:
         path = build_job_path(self._plan.job, "/start?onOverlap=refuse")
         try:
             answer, is_repeated = self._insist(partial(self._node.post, path, body, self._evidence.make_key(at)))
-        except ApiError as error:
+        except ErrorResponse as error:
             if error.status != HTTPStatus.CONFLICT:
                 raise
             if error.document.get("admission") == "wait":
@@ -215,7 +215,7 @@ class Backfill:
             try:
                 return request(), is_repeated
             except NodeError as error:
-                is_final = isinstance(error, ApiError) and error.status < HTTPStatus.INTERNAL_SERVER_ERROR
+                is_final = isinstance(error, ErrorResponse) and error.status < HTTPStatus.INTERNAL_SERVER_ERROR
                 if is_final or self._timer.now() >= deadline:
                     raise
             is_repeated = True

@@ -57,7 +57,7 @@ def find_beginning(rows: Sequence[Row]) -> float:
     return min(times) if times and is_scheduled else -math.inf
 
 
-class Evidence:
+class SeenRuns:
     """What a backfill has seen of a job's runs with its parameters. It remembers rows that the history has dropped."""
 
     def __init__(self, params: Params, policy: RetryPolicy) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 import click
 
-from cronstable.cli.remote.client import Node, build_job_path, to_rows
+from cronstable.cli.remote.client import NodeClient, build_job_path, to_rows
 from cronstable.cli.remote.node_options import EPILOG, JOB, node_options
 from cronstable.cli.terminal import sanitize, show_json
 from cronstable.model.job import Json
@@ -18,7 +18,7 @@ from cronstable.model.printable import format_count
 @node_options
 @click.option("--all-nodes", is_flag=True, help="Cancel an EveryNode job on all nodes, not only on the given one.")
 @click.option("--json", "as_json", is_flag=True, help="Print the response as JSON.")
-def cancel_command(job: str, node: Node, all_nodes: bool, as_json: bool) -> None:
+def cancel_command(job: str, node: NodeClient, all_nodes: bool, as_json: bool) -> None:
     """Cancel the active runs, the waiting retry and the waiting attempts of JOB, on whichever node has them.
 
     A command gets SIGTERM, and SIGKILL after killTimeout. A runner is asked to end its run. Cancelled runs are neither

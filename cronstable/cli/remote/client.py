@@ -42,7 +42,7 @@ class NodeError(click.ClickException):
     """A failed request to a node. The command prints the message and exits with 1."""
 
 
-class ApiError(NodeError):
+class ErrorResponse(NodeError):
     """An error response from the node. ``status`` is its HTTP status, and ``document`` its body."""
 
     def __init__(self, message: str, status: int, document: dict[str, Json]) -> None:
@@ -75,7 +75,7 @@ class _UnixConnection(http.client.HTTPConnection):
 
 
 @dataclass(frozen=True, slots=True)
-class Node:
+class NodeClient:
     """A client for one node. ``label`` names the node in messages. ``prefix`` is prepended to each path."""
 
     label: str
@@ -109,7 +109,7 @@ class Node:
         return body
 
     def post(self, path: str, body: dict[str, Json] | None = None, key: str | None = None) -> dict[str, Json]:
-        """Post an action with the idempotency ``key``. Return the JSON response, or raise ``ApiError`` if it fails."""
+        """Post an action with the idempotency ``key``. Return the JSON response, or raise ``ErrorResponse`` if it fails."""
         content = b"" if body is None else json.dumps(body).encode("ascii")
         return self._parse_object(*self._exchange("POST", path, content, ACTION_TIMEOUT, key=key))
 
@@ -185,7 +185,7 @@ class Node:
             raise NodeError(self._describe_bad_response(status))
         if status != http.HTTPStatus.OK:
             hint = "; --token-file names a file with a token" if status == http.HTTPStatus.UNAUTHORIZED else ""
-            raise ApiError(f"{self.label}: {document.get('error', f'status {status}')}{hint}", status, document)
+            raise ErrorResponse(f"{self.label}: {document.get('error', f'status {status}')}{hint}", status, document)
         return document
 
     def _describe_bad_response(self, status: int) -> str:
@@ -236,7 +236,7 @@ def _parse_events(response: http.client.HTTPResponse) -> Generator[Message, None
             event, data = "message", ""
 
 
-def create_client(address: str, token: str | None = None) -> Node:
+def create_client(address: str, token: str | None = None) -> NodeClient:
     """Create a client for an ``http://``, ``https://`` or ``unix://`` address, or raise ``ValueError``."""
     url = urlsplit(address)
     if url.scheme == "unix" and url.path:
@@ -254,12 +254,12 @@ def create_client(address: str, token: str | None = None) -> Node:
         return http.client.HTTPSConnection(host, port, timeout=timeout, context=context)
 
     login = unquote_to_bytes(f"{url.username}:{url.password or ''}") if url.username else b""
-    return Node(f"{url.scheme}://{url.netloc.rpartition('@')[2]}", connect, url.path.rstrip("/"), token, login)
+    return NodeClient(f"{url.scheme}://{url.netloc.rpartition('@')[2]}", connect, url.path.rstrip("/"), token, login)
 
 
-def create_socket_client(path: str, token: str | None = None) -> Node:
+def create_socket_client(path: str, token: str | None = None) -> NodeClient:
     """Create a client for the node on the Unix socket ``path``."""
-    return Node(path, lambda timeout: _UnixConnection(path, timeout), token=token)
+    return NodeClient(path, lambda timeout: _UnixConnection(path, timeout), token=token)
 
 
 def read_token(path: str) -> str:

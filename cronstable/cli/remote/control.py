@@ -11,7 +11,7 @@ from typing import Final
 
 import click
 
-from cronstable.cli.remote.client import ApiError, Node, NodeError, build_job_path
+from cronstable.cli.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path
 from cronstable.cli.remote.node_options import EPILOG, JOB, node_options
 from cronstable.cli.remote.time_of_day import find_next, get_job_zone, parse_time_of_day
 from cronstable.cli.schedule_tools import read_clock
@@ -43,7 +43,7 @@ _json_option = click.option("--json", "as_json", is_flag=True, help="Print the r
 @_json_option
 def pause_command(
     jobs: tuple[str, ...],
-    node: Node,
+    node: NodeClient,
     is_all: bool,
     length: str | None,
     until: str | None,
@@ -95,7 +95,7 @@ def pause_command(
 @_all_option
 @_strict_option
 @_json_option
-def resume_command(jobs: tuple[str, ...], node: Node, is_all: bool, strict: bool, as_json: bool) -> int:
+def resume_command(jobs: tuple[str, ...], node: NodeClient, is_all: bool, strict: bool, as_json: bool) -> int:
     """Resume each JOB, in the whole cluster. JOB is a name, or a pattern with * and ?.
 
     \b
@@ -110,7 +110,7 @@ def resume_command(jobs: tuple[str, ...], node: Node, is_all: bool, strict: bool
     return int(strict and response.get("confirmed") is False)
 
 
-def _select(node: Node, jobs: Sequence[str], is_all: bool) -> dict[str, Json]:
+def _select(node: NodeClient, jobs: Sequence[str], is_all: bool) -> dict[str, Json]:
     """Return the keys that select the jobs in a request, or nothing for a single job."""
     if is_all == bool(jobs):
         raise click.UsageError("give either JOB or --all" if is_all else "Missing argument 'JOB', or --all.")
@@ -122,13 +122,13 @@ def _select(node: Node, jobs: Sequence[str], is_all: bool) -> dict[str, Json]:
     return {"jobs": [job for job in jobs if job not in patterns], "patterns": [*patterns]}
 
 
-def _is_pattern(node: Node, text: str) -> bool:
+def _is_pattern(node: NodeClient, text: str) -> bool:
     """Return True if ``text`` has a wildcard, and no job has exactly that name."""
     if set(text).isdisjoint("*?["):
         return False
     try:
         node.get(build_job_path(text))
-    except ApiError as error:
+    except ErrorResponse as error:
         # A token may be allowed to pause jobs, but not to view them.
         return error.status == HTTPStatus.NOT_FOUND or "*" in text
     return False
@@ -144,7 +144,7 @@ def _name_jobs(jobs: Sequence[str], response: dict[str, Json]) -> str:
 @click.option("--wait", is_flag=True, help="Return only when the node has no active run.")
 @click.option("--force", is_flag=True, help="Drain the node even if no other node can lead.")
 @_json_option
-def drain_command(node: Node, wait: bool, force: bool, as_json: bool) -> None:
+def drain_command(node: NodeClient, wait: bool, force: bool, as_json: bool) -> None:
     """Make the given node hand leadership over and stop competing for it.
 
     Its runs finish, and its API stays up. It still starts EveryNode jobs and manual runs. The drain lasts until
@@ -165,7 +165,7 @@ def drain_command(node: Node, wait: bool, force: bool, as_json: bool) -> None:
     _print(response, as_json, f"drained {name}, which {'is ' if response.get('idle') else ''}{activity}")
 
 
-def _wait_until_idle(node: Node, name: Json) -> dict[str, Json]:
+def _wait_until_idle(node: NodeClient, name: Json) -> dict[str, Json]:
     others = 0
     while others < MAX_OTHER_ANSWERS:
         threading.Event().wait(POLL_INTERVAL)
@@ -185,7 +185,7 @@ def _count_runs(response: dict[str, Json]) -> str:
 @click.command("undrain", epilog=EPILOG)
 @node_options
 @_json_option
-def undrain_command(node: Node, as_json: bool) -> None:
+def undrain_command(node: NodeClient, as_json: bool) -> None:
     """Let the given node compete for leadership again.
 
     \b

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 import click
 from msgspec import Struct
 
-from cronstable.cli.remote.client import Node, to_rows
+from cronstable.cli.remote.client import NodeClient, to_rows
 from cronstable.cli.remote.node_options import EPILOG, node_options, require_config
 from cronstable.cli.terminal import is_terminal, sanitize, show_json
 from cronstable.cron.exclusions import NamedCalendar
@@ -29,7 +29,7 @@ MAX_DATES_SHOWN: Final = 10
 _Path = tuple[str, ...]
 
 
-class Change(Struct, frozen=True):
+class KeyChange(Struct, frozen=True):
     """A changed key with its old and new value. If ``hidden`` is set, both values are masked."""
 
     path: _Path
@@ -55,7 +55,7 @@ class Difference(Struct, frozen=True):
 
     added: tuple[Job, ...]
     removed: tuple[str, ...]
-    changed: tuple[tuple[Job, tuple[Change, ...]], ...]
+    changed: tuple[tuple[Job, tuple[KeyChange, ...]], ...]
     not_compared: Mapping[str, tuple[str, ...]]
     other: bool
     calendars: Mapping[str, CalendarChange]
@@ -68,7 +68,7 @@ class Difference(Struct, frozen=True):
 @click.argument("path", metavar="CONFIG")
 @node_options
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
-def diff_command(path: str, node: Node, as_json: bool) -> int:
+def diff_command(path: str, node: NodeClient, as_json: bool) -> int:
     """Show how the jobs of a running node would change if it loaded CONFIG.
 
     + marks an added job, - a removed job and ~ a changed job. Each changed key is shown with its old value, new value
@@ -106,7 +106,7 @@ def compare(
     nonce, rows = running.get("nonce"), running.get("jobs")
     key = sealing_key(token.encode(), nonce) if token is not None and isinstance(nonce, str) else None
     before = {str(row.get("name")): row for row in to_rows(rows)}
-    changed: list[tuple[Job, tuple[Change, ...]]] = []
+    changed: list[tuple[Job, tuple[KeyChange, ...]]] = []
     not_compared: dict[str, tuple[str, ...]] = {}
     for job, definition in definitions(job for job in wanted if job.name in before):
         old = _to_mapping(before[job.name].get("keys"))
@@ -118,7 +118,7 @@ def compare(
             if previous is None or key is None or _find_masked(old, name) != _find_masked(definition.keys, name):
                 unknown.append(name)
             elif previous != seal(key, job.name, name, definition.hidden[name]):
-                changes.append(Change((name,), REDACTED, REDACTED, hidden=True))
+                changes.append(KeyChange((name,), REDACTED, REDACTED, hidden=True))
         if changes:
             changed.append((job, tuple(changes)))
         if unknown:
@@ -145,16 +145,16 @@ def _compare_calendars(old: Mapping[str, Json], new: Mapping[str, Json]) -> Iter
             yield name, CalendarChange(sign, sorted(after - before), sorted(before - after))
 
 
-def _find_changes(old: Mapping[str, Json], new: Mapping[str, Json]) -> Iterator[Change]:
+def _find_changes(old: Mapping[str, Json], new: Mapping[str, Json]) -> Iterator[KeyChange]:
     """Yield the values that differ, in the key order of ``new`` and then of ``old``."""
     previous, current = dict(_flatten(old)), dict(_flatten(new))
     for path in dict.fromkeys([*current, *previous]):
         before, after = previous.get(path, get_default(path)), current.get(path, get_default(path))
         if before != after:
-            yield Change(path, before, after)
+            yield KeyChange(path, before, after)
 
 
-def _is_copied(change: Change, old_source: str, new_source: str) -> bool:
+def _is_copied(change: KeyChange, old_source: str, new_source: str) -> bool:
     """Return True if a relative path differs only because the job's file is in another directory."""
     if change.path[-1] not in ("fromFile", "env_file"):
         return False

@@ -8,7 +8,7 @@ from typing import Final
 
 import click
 
-from cronstable.cli.remote.client import Node, NodeError
+from cronstable.cli.remote.client import NodeClient, NodeError
 from cronstable.cli.remote.node_options import EPILOG, node_options
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
@@ -22,7 +22,7 @@ POLL_INTERVAL: Final[Seconds] = 0.2
 @click.option("--wait", type=click.IntRange(0, 86_400), default=0, metavar="SECONDS", help="Keep trying for this long.")
 @click.option("--json", "as_json", is_flag=True, help="Print the API's response.")
 @node_options
-def health_command(node: Node, live: bool, wait: int, as_json: bool) -> None:
+def health_command(node: NodeClient, live: bool, wait: int, as_json: bool) -> None:
     """Exit with 0 if the node is ready to run jobs, and with 1 if not. Followers are ready too. Needs no token."""
     path, healthy = ("/healthz", "ok") if live else ("/readyz", "ready")
     answer = _poll(node, path, wait)
@@ -31,7 +31,7 @@ def health_command(node: Node, live: bool, wait: int, as_json: bool) -> None:
     click.echo(json.dumps(answer) if as_json else healthy)
 
 
-def _poll(node: Node, path: str, wait: Seconds) -> dict[str, Json]:
+def _poll(node: NodeClient, path: str, wait: Seconds) -> dict[str, Json]:
     clock = SystemClock()
     deadline = clock.now().boot + wait
     while True:

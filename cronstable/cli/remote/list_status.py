@@ -11,7 +11,7 @@ from typing import Final
 
 import click
 
-from cronstable.cli.remote.client import Node, build_job_path, to_rows
+from cronstable.cli.remote.client import NodeClient, build_job_path, to_rows
 from cronstable.cli.remote.node_options import EPILOG, JOB, build_query, node_options, ran_on_option
 from cronstable.cli.remote.waiting import explain_reason, format_pools, format_waiting
 from cronstable.cli.schedule_tools import read_clock
@@ -57,7 +57,7 @@ _STATUS_STACK: Final = ("NOTE", "TOOK", "EXIT")
 @node_options
 @ran_on_option
 @click.option("--json", "as_json", is_flag=True, help="Print the entries of GET /jobs as JSON.")
-def list_command(patterns: tuple[str, ...], node: Node, ran_on: str | None, as_json: bool) -> None:
+def list_command(patterns: tuple[str, ...], node: NodeClient, ran_on: str | None, as_json: bool) -> None:
     """List the jobs of a running node with their schedules and next runs.
 
     Each PATTERN selects jobs by name and may contain * and ?.
@@ -101,7 +101,7 @@ def list_command(patterns: tuple[str, ...], node: Node, ran_on: str | None, as_j
 def status_command(
     context: click.Context,
     patterns: tuple[str, ...],
-    node: Node,
+    node: NodeClient,
     ran_on: str | None,
     watch: bool,
     interval: float,
@@ -131,7 +131,9 @@ def status_command(
         threading.Event().wait(interval)
 
 
-def _watch(context: click.Context, node: Node, ran_on: str | None, patterns: Sequence[str], interval: float) -> None:
+def _watch(
+    context: click.Context, node: NodeClient, ran_on: str | None, patterns: Sequence[str], interval: float
+) -> None:
     """Refresh a full-screen status display that shows as many jobs as fit."""
     from rich.console import Console, Group
     from rich.live import Live
@@ -162,7 +164,7 @@ def _watch(context: click.Context, node: Node, ran_on: str | None, patterns: Seq
 @ran_on_option
 @click.option("-n", "count", type=click.IntRange(1, 100_000), default=20, show_default=True, help="Runs to show.")
 @click.option("--json", "as_json", is_flag=True, help="Print the response of GET /jobs/JOB/runs as JSON.")
-def runs_command(job: str, node: Node, ran_on: str | None, count: int, as_json: bool) -> None:
+def runs_command(job: str, node: NodeClient, ran_on: str | None, count: int, as_json: bool) -> None:
     """List the last runs and skips of JOB on a running node, newest first.
 
     \b
@@ -294,7 +296,7 @@ def _get_state(entry: Row) -> str:
     return "missed" if str(last.get("skip_reason")) in RULE_MISSES else _OUTCOME_STATES.get(outcome, outcome)
 
 
-def _fetch_jobs(node: Node, ran_on: str | None, patterns: Sequence[str]) -> list[dict[str, Json]]:
+def _fetch_jobs(node: NodeClient, ran_on: str | None, patterns: Sequence[str]) -> list[dict[str, Json]]:
     entries = node.get_rows(f"/jobs{build_query(words='true', node=ran_on)}")
     if not patterns:
         return entries

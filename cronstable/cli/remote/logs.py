@@ -16,10 +16,10 @@ import click
 from cronstable.cli.remote.client import (
     MAX_RECONNECTS,
     RECONNECT_INTERVAL,
-    ApiError,
     ConnectionLost,
+    ErrorResponse,
     Message,
-    Node,
+    NodeClient,
     NodeError,
     build_job_path,
     to_rows,
@@ -49,7 +49,7 @@ class _JobRemoved(Exception):
 @click.option("-t", "--times", is_flag=True, help="Prefix each line with its time in UTC.")
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object for each line of output.")
 def logs_command(
-    job: str, node: Node, ran_on: str | None, follow: bool, run_id: str | None, times: bool, as_json: bool
+    job: str, node: NodeClient, ran_on: str | None, follow: bool, run_id: str | None, times: bool, as_json: bool
 ) -> None:
     """Show the output of the active or most recent run of JOB, on whichever node it ran.
 
@@ -130,7 +130,7 @@ def _print_notice(text: str) -> None:
 
 
 def _stream_log(
-    node: Node, job: str, run_id: str | None, ran_on: str | None, follow: bool
+    node: NodeClient, job: str, run_id: str | None, ran_on: str | None, follow: bool
 ) -> Generator[Message, None, None]:
     """Yield the events of a run's log. Without ``follow``, stop once an active run has no more output.
 
@@ -170,7 +170,7 @@ def _stream_log(
         _pause(RECONNECT_INTERVAL)
 
 
-def _is_over(node: Node, job: str, run_id: str | None) -> bool:
+def _is_over(node: NodeClient, job: str, run_id: str | None) -> bool:
     """Return True if the run is in the history, or if its job is neither running nor queued."""
     if any(row.get("run_id") == run_id for row in node.get_runs(job)):
         return True
@@ -181,16 +181,16 @@ def _is_over(node: Node, job: str, run_id: str | None) -> bool:
     return not any(entry.get(key) for key in ("running", "running_on", "queued"))
 
 
-def _fetch_job(node: Node, job: str, ran_on: str | None) -> dict[str, Json]:
+def _fetch_job(node: NodeClient, job: str, ran_on: str | None) -> dict[str, Json]:
     try:
         return node.get(build_job_path(job, build_query(node=ran_on, removed="true")))
-    except ApiError as error:
+    except ErrorResponse as error:
         if error.status == HTTPStatus.NOT_FOUND and str(error.document.get("error")).startswith("there is no job"):
             raise _JobRemoved from None
         raise
 
 
-def _wait_for_next(node: Node, job: str, shown: Collection[str], ran_on: str | None, in_cluster: bool) -> str:
+def _wait_for_next(node: NodeClient, job: str, shown: Collection[str], ran_on: str | None, in_cluster: bool) -> str:
     """Wait until a run that is not in ``shown`` has begun, and return its id."""
     failures, kinds = 0, "started,remote" if in_cluster else "started"
     while True:
@@ -212,7 +212,7 @@ def _wait_for_next(node: Node, job: str, shown: Collection[str], ran_on: str | N
         _pause(RECONNECT_INTERVAL)
 
 
-def _fetch_newest_run_id(node: Node, job: str, ran_on: str | None, in_cluster: bool) -> str:
+def _fetch_newest_run_id(node: NodeClient, job: str, ran_on: str | None, in_cluster: bool) -> str:
     entry = _fetch_job(node, job, ran_on)
     rows = to_rows(entry.get("running_on") if in_cluster else None)[-1:] or node.get_runs(
         job, build_query(limit=5, node=ran_on)

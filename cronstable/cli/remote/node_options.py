@@ -12,7 +12,7 @@ import click
 from click.shell_completion import CompletionItem
 
 from cronstable.cli.registry import DEFAULT_CONFIG
-from cronstable.cli.remote.client import Node, NodeError, create_client, create_socket_client, read_token
+from cronstable.cli.remote.client import NodeClient, NodeError, create_client, create_socket_client, read_token
 
 if TYPE_CHECKING:
     from cronstable.config import Config
@@ -62,7 +62,7 @@ def build_query(**values: str | int | None) -> str:
     return query and f"?{query}"
 
 
-def select_node(*, url: str | None, socket: str | None, config: str | None, token_file: str | None) -> Node:
+def select_node(*, url: str | None, socket: str | None, config: str | None, token_file: str | None) -> NodeClient:
     """Create a client from the options or the environment. Raises ``click.ClickException``."""
     if sum(given is not None for given in (url, socket, config)) > 1:
         raise click.UsageError("--url, --socket and -c each name the node: give one of them")

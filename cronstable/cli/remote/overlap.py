@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import click
 
-from cronstable.cli.remote.client import ApiError
+from cronstable.cli.remote.client import ErrorResponse
 from cronstable.cli.terminal import sanitize
 from cronstable.model.job import Json
 
@@ -20,7 +20,7 @@ def start_with_consent(post: Callable[[str], dict[str, Json]], *, yes: bool) -> 
     if not yes and can_ask():
         try:
             return post("?onOverlap=refuse")
-        except ApiError as error:
+        except ErrorResponse as error:
             if not error.document.get("overlaps"):
                 raise
             if not click.confirm(f"{sanitize(error.document.get('error'))}. Start another run?", err=True):

@@ -7,7 +7,7 @@ from urllib.parse import urlencode
 
 import click
 
-from cronstable.cli.remote.client import Node, build_job_path, to_rows
+from cronstable.cli.remote.client import NodeClient, build_job_path, to_rows
 from cronstable.cli.remote.node_options import EPILOG, JOB, node_options
 from cronstable.cli.terminal import BUSY, DIM, WARNING, Cell, format_time, sanitize, show_json, show_table
 from cronstable.model.job import Json
@@ -18,7 +18,7 @@ from cronstable.model.printable import format_count
 @node_options
 @click.option("-n", "count", type=click.IntRange(1, 1000), default=10, show_default=True, help="Minutes to show.")
 @click.option("--json", "as_json", is_flag=True, help="Print the response of GET /schedule/pressure as JSON.")
-def pressure_command(node: Node, count: int, as_json: bool) -> None:
+def pressure_command(node: NodeClient, count: int, as_json: bool) -> None:
     """Show the minutes of the next day in which most jobs start.
 
     \b
@@ -46,7 +46,7 @@ def pressure_command(node: Node, count: int, as_json: bool) -> None:
 @click.command("duplicates", epilog=EPILOG)
 @node_options
 @click.option("--json", "as_json", is_flag=True, help="Print the response of GET /schedule/duplicates as JSON.")
-def duplicates_command(node: Node, as_json: bool) -> None:
+def duplicates_command(node: NodeClient, as_json: bool) -> None:
     """List the commands that more than one enabled job runs.
 
     \b
@@ -82,7 +82,7 @@ def duplicates_command(node: Node, as_json: bool) -> None:
 @click.option("--tz", "zone", metavar="ZONE", default="UTC", show_default=True, help="The zone of the new job.")
 @click.option("-n", "count", type=click.IntRange(1, 60), default=5, show_default=True, help="Schedules to suggest.")
 @click.option("--json", "as_json", is_flag=True, help="Print the response of GET /schedule/suggest as JSON.")
-def suggest_command(node: Node, every: str, zone: str, count: int, as_json: bool) -> None:
+def suggest_command(node: NodeClient, every: str, zone: str, count: int, as_json: bool) -> None:
     """Suggest schedules for a new job at the least busy times of the next day.
 
     \b
@@ -110,7 +110,7 @@ def suggest_command(node: Node, every: str, zone: str, count: int, as_json: bool
 @click.option(
     "--limit", type=click.IntRange(1, 5000), default=100, show_default=True, help="Maximum number of events per job."
 )
-def calendar_command(job: str | None, node: Node, days: int, limit: int) -> None:
+def calendar_command(job: str | None, node: NodeClient, days: int, limit: int) -> None:
     """Print the next runs of JOB, or of all jobs, in iCalendar format.
 
     \b

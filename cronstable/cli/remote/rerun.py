@@ -10,7 +10,7 @@ from typing import Final
 import click
 
 from cronstable.cli.registry import FAILED, OK
-from cronstable.cli.remote.client import ApiError, ConnectionLost, Node, NodeError, build_job_path, to_rows
+from cronstable.cli.remote.client import ConnectionLost, ErrorResponse, NodeClient, NodeError, build_job_path, to_rows
 from cronstable.cli.remote.node_options import EPILOG, JOB, node_options
 from cronstable.cli.remote.overlap import can_ask
 from cronstable.cli.remote.start_options import read_node_time, read_time, resolve_moment
@@ -37,7 +37,7 @@ MAX_FAILURES: Final = 20
 @click.option("-y", "--yes", is_flag=True, help="Do not ask first.")
 @click.option("--json", "as_json", is_flag=True, help="Print the response as JSON, or with --wait the last statuses.")
 def rerun_command(
-    job: str, node: Node, when: str | None, dry_run: bool, force: bool, wait: bool, yes: bool, as_json: bool
+    job: str, node: NodeClient, when: str | None, dry_run: bool, force: bool, wait: bool, yes: bool, as_json: bool
 ) -> int:
     """Repeat the newest occurrence of JOB, and then the jobs that come after it.
 
@@ -83,7 +83,7 @@ def rerun_command(
     return OK if first == "success" and all(status in ("success", "skipped") for status in later) else FAILED
 
 
-def _wait_for_ends(node: Node, path: str, response: Mapping[str, Json]) -> dict[str, Json]:
+def _wait_for_ends(node: NodeClient, path: str, response: Mapping[str, Json]) -> dict[str, Json]:
     """Return the statuses of the repeated occurrences once none is pending. Only the leader is sure to know them."""
     body: dict[str, Json] = {"scheduledAt": _get_time(response), "dryRun": True}
     names, pause, failures = {_name(row) for row in _list_rows(response)}, MIN_POLL, 0
@@ -92,9 +92,9 @@ def _wait_for_ends(node: Node, path: str, response: Mapping[str, Json]) -> dict[
         pause = min(MAX_POLL, pause * 1.5)
         try:
             plan = node.post(path, body)
-        except (ApiError, ConnectionLost) as error:
+        except (ErrorResponse, ConnectionLost) as error:
             failures += 1
-            is_final = isinstance(error, ApiError) and error.status < HTTPStatus.INTERNAL_SERVER_ERROR
+            is_final = isinstance(error, ErrorResponse) and error.status < HTTPStatus.INTERNAL_SERVER_ERROR
             if is_final or failures > MAX_FAILURES:
                 raise NodeError(f"{error.message}; the repeated occurrences go on") from None
             continue

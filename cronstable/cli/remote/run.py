@@ -11,16 +11,16 @@ import click
 from cronstable.cli.remote.client import (
     MAX_RECONNECTS,
     RECONNECT_INTERVAL,
-    ApiError,
     ConnectionLost,
-    Node,
+    ErrorResponse,
+    NodeClient,
     NodeError,
     build_job_path,
 )
 from cronstable.cli.remote.node_options import EPILOG, JOB, node_options
 from cronstable.cli.remote.overlap import can_ask, start_with_consent
 from cronstable.cli.remote.start_options import check_params, param_option, read_node_time, resolve_moment
-from cronstable.cli.remote.time_of_day import Moment, parse_moment
+from cronstable.cli.remote.time_of_day import TimeArgument, parse_moment
 from cronstable.cli.remote.why_not_due import fetch_not_due_reason, format_not_due
 from cronstable.cli.schedule_tools import format_rfc3339
 from cronstable.cli.terminal import format_duration, sanitize, show_json
@@ -39,7 +39,14 @@ from cronstable.system.clock import SystemIds
 @click.option("-y", "--yes", is_flag=True, help="Do not ask before the start.")
 @click.option("--json", "as_json", is_flag=True, help="Print the response as JSON, or with --wait the run's record.")
 def run_command(
-    job: str, node: Node, params: dict[str, str], when: str | None, force: bool, wait: bool, yes: bool, as_json: bool
+    job: str,
+    node: NodeClient,
+    params: dict[str, str],
+    when: str | None,
+    force: bool,
+    wait: bool,
+    yes: bool,
+    as_json: bool,
 ) -> int:
     """Start JOB now on the given node, even if that node is not the leader.
 
@@ -75,7 +82,7 @@ def run_command(
         forced = f"{query}{'&' if query else '?'}force=true" if force else query
         try:
             return post(build_job_path(job, f"/start{forced}"))
-        except ApiError as error:
+        except ErrorResponse as error:
             if error.document.get("admission"):
                 raise NodeError(f"{sanitize(error.message)} (--force)") from None
             raise
@@ -97,7 +104,9 @@ def run_command(
     return 0 if outcome == "success" else 1
 
 
-def _choose_time(node: Node, job: str, entry: dict[str, Json], moment: Moment, *, force: bool, ask: bool) -> int:
+def _choose_time(
+    node: NodeClient, job: str, entry: dict[str, Json], moment: TimeArgument, *, force: bool, ask: bool
+) -> int:
     """Return the Unix time that ``moment`` stands for, and warn or refuse if the job was not due then."""
     now = read_node_time(node)
     at, is_due = resolve_moment(node, job, entry, moment, now)
@@ -116,7 +125,7 @@ def _choose_time(node: Node, job: str, entry: dict[str, Json], moment: Moment, *
     return at
 
 
-def _wait_for_run(node: Node, job: str, run_id: str) -> dict[str, Json]:
+def _wait_for_run(node: NodeClient, job: str, run_id: str) -> dict[str, Json]:
     """Wait for a run to finish and return its record. Raise ``NodeError`` if a restart of the node lost it."""
     failures, has_started, instance, restarted = 0, False, "", False
     while True:
@@ -143,7 +152,7 @@ def _wait_for_run(node: Node, job: str, run_id: str) -> dict[str, Json]:
         threading.Event().wait(RECONNECT_INTERVAL)
 
 
-def _find_after_restart(node: Node, job: str, run_id: str) -> dict[str, Json] | None:
+def _find_after_restart(node: NodeClient, job: str, run_id: str) -> dict[str, Json] | None:
     """Return a run's record after a restart of the node, or None while the job is still active.
 
     Raises ``NodeError`` if the run is lost, which happens when the node has no state store.
@@ -157,7 +166,7 @@ def _find_after_restart(node: Node, job: str, run_id: str) -> dict[str, Json] | 
     return found
 
 
-def _find_run(node: Node, job: str, run_id: str) -> dict[str, Json] | None:
+def _find_run(node: NodeClient, job: str, run_id: str) -> dict[str, Json] | None:
     return next((row for row in node.get_runs(job) if row.get("run_id") == run_id), None)
 
 

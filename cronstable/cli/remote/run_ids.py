@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cronstable.cli.remote.client import Node, NodeError, build_job_path, to_rows
+from cronstable.cli.remote.client import NodeClient, NodeError, build_job_path, to_rows
 from cronstable.cli.terminal import sanitize
 
 FULL_LENGTH: Final = 16
@@ -12,7 +12,7 @@ MAX_SHOWN: Final = 10
 _ALL: Final = "?limit=10000"
 
 
-def expand_run_id(node: Node, job: str, prefix: str) -> str:
+def expand_run_id(node: NodeClient, job: str, prefix: str) -> str:
     """Return the ID that starts with ``prefix``, or ``prefix`` if there is none. Raise ``NodeError`` for several."""
     if len(prefix) >= FULL_LENGTH:
         return prefix
@@ -23,13 +23,13 @@ def expand_run_id(node: Node, job: str, prefix: str) -> str:
     return matches[0] if matches else prefix
 
 
-def require_run(node: Node, job: str, run_id: str) -> None:
+def require_run(node: NodeClient, job: str, run_id: str) -> None:
     """Raise ``NodeError`` unless the node knows the run."""
     if run_id not in _fetch_run_ids(node, job):
         raise NodeError(f"unknown run {run_id!r} of {job!r} on {node.label}; 'cronstable runs' lists a job's runs")
 
 
-def _fetch_run_ids(node: Node, job: str) -> set[str]:
+def _fetch_run_ids(node: NodeClient, job: str) -> set[str]:
     # Read the history last, so that a run that ends in between is found. A 2.0 node has active runs only in decisions.
     rows = to_rows(node.get(build_job_path(job, "?removed=true")).get("running_on"))
     rows += to_rows(node.get(build_job_path(job, f"/decisions{_ALL}")).get("decisions"))

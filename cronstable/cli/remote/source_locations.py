@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator, Mapping
 
-from cronstable.config.document import Document, Map, Seq, parse
+from cronstable.config.document import Map, Seq, YamlDocument, parse
 from cronstable.config.files import list_includes
 from cronstable.config.merge import Layer
 from cronstable.model.finding import KeyPath
@@ -21,7 +21,7 @@ class KeyLocator:
 
     def __init__(self, section_files: Mapping[str, str]) -> None:
         self._section_files = section_files
-        self._documents: dict[str, Document] = {}
+        self._documents: dict[str, YamlDocument] = {}
         self._jobs: dict[str, dict[int, int]] = {}
 
     def locate(self, job: Job, path: tuple[str, ...]) -> tuple[str, int]:
@@ -49,7 +49,7 @@ class KeyLocator:
             yield Layer(document, ("jobs", number))
             yield from self._list_defaults(document, {file})
 
-    def _list_defaults(self, document: Document, seen: set[str]) -> Iterator[Layer]:
+    def _list_defaults(self, document: YamlDocument, seen: set[str]) -> Iterator[Layer]:
         if document.root is None:
             return
         yield Layer(document, ("defaults",))
@@ -58,12 +58,12 @@ class KeyLocator:
             if included not in seen:
                 yield from self._list_defaults(self._load_document(included), seen | {included})
 
-    def _load_document(self, file: str) -> Document:
+    def _load_document(self, file: str) -> YamlDocument:
         if file not in self._documents:
             try:
                 self._documents[file] = parse(file, read_leniently(file, MAX_CONFIG_BYTES))
             except OSError:  # The file has just disappeared. Fall back to the job's own line.
-                self._documents[file] = Document(file)
+                self._documents[file] = YamlDocument(file)
         return self._documents[file]
 
 

@@ -7,9 +7,9 @@ from typing import Final
 
 import click
 
-from cronstable.cli.remote.client import Node, NodeError, to_rows
+from cronstable.cli.remote.client import NodeClient, NodeError, to_rows
 from cronstable.cli.remote.node_options import build_query
-from cronstable.cli.remote.time_of_day import Moment, get_job_zone
+from cronstable.cli.remote.time_of_day import TimeArgument, get_job_zone
 from cronstable.cli.schedule_tools import format_rfc3339
 from cronstable.cli.terminal import parse_time, sanitize
 from cronstable.config.validation.params import InvalidParams, accept_values
@@ -44,7 +44,7 @@ param_option: Final = click.option(
 )
 
 
-def check_params(node: Node, entry: Mapping[str, Json], given: Mapping[str, str]) -> Params:
+def check_params(node: NodeClient, entry: Mapping[str, Json], given: Mapping[str, str]) -> Params:
     """Return the values that differ from the defaults in the job's ``entry``, or raise ``NodeError``.
 
     The node cannot be left to check them, because a job without parameters ignores them.
@@ -62,14 +62,14 @@ def read_time(text: Json) -> float | None:
     return None if moment is None else moment.timestamp()
 
 
-def read_node_time(node: Node) -> float:
+def read_node_time(node: NodeClient) -> float:
     """Return the Unix time on the node. Its clock, and not this machine's, says which occurrences are past."""
     if (now := read_time(node.get("/summary").get("generated_at"))) is None:
         raise NodeError(f"{node.label} does not tell its time")
     return now
 
 
-def list_occurrences(node: Node, job: str, first: int, last: int, limit: int) -> list[int]:
+def list_occurrences(node: NodeClient, job: str, first: int, last: int, limit: int) -> list[int]:
     """Return up to ``limit`` occurrences of ``job`` from the Unix time ``first`` to ``last``, both included."""
     if not (0 < first <= LAST_TIME and last <= LAST_TIME):
         raise click.UsageError("a time must be after 1970-01-01T00:00:00Z and before 2100")
@@ -85,7 +85,9 @@ def list_occurrences(node: Node, job: str, first: int, last: int, limit: int) ->
     return times
 
 
-def resolve_moment(node: Node, job: str, entry: Mapping[str, Json], moment: Moment, now: float) -> tuple[int, bool]:
+def resolve_moment(
+    node: NodeClient, job: str, entry: Mapping[str, Json], moment: TimeArgument, now: float
+) -> tuple[int, bool]:
     """Return the Unix time that ``moment`` stands for, and whether the job is due then.
 
     A time of day means the latest past occurrence within it.

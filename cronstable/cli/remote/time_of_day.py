@@ -16,7 +16,7 @@ from cronstable.cli.remote.why_not_due import is_in_dst_gap
 from cronstable.model.job import Json
 
 
-class Moment(Struct, frozen=True):
+class TimeArgument(Struct, frozen=True):
     """The argument T: an instant, a whole ``day``, or a time of day that covers ``length`` seconds."""
 
     text: str
@@ -56,30 +56,30 @@ class Moment(Struct, frozen=True):
         return datetime(today.year, today.month, today.day, self.hour, self.minute, self.second, tzinfo=zone)
 
 
-def parse_moment(text: str) -> Moment:
+def parse_moment(text: str) -> TimeArgument:
     """Parse a time with an offset, or a time of day. Raise ``click.UsageError`` for any other text."""
     parts = text.split(":")
     if len(parts) in (2, 3) and all(len(part) == 2 and part.isascii() and part.isdigit() for part in parts):
         hour, minute, second = (*map(int, parts), 0)[:3]
         if hour > 23 or minute > 59 or second > 59:
             raise click.UsageError(f"{text!r} is not a time of day (hint: 02:30)")
-        return Moment(text, None, hour, minute, second, 60 if len(parts) == 2 else 1)
+        return TimeArgument(text, None, hour, minute, second, 60 if len(parts) == 2 else 1)
     try:
         moment = datetime.fromisoformat(text)
     except ValueError:
         raise click.UsageError(f"{text!r} is not a time (hint: 2026-01-01T02:30:00Z, or 02:30 for today)") from None
     if moment.tzinfo is None:
         raise click.UsageError(f"{text!r} has no offset (hint: {text}Z is UTC)")
-    return Moment(text, moment)
+    return TimeArgument(text, moment)
 
 
-def parse_day_or_moment(text: str) -> Moment:
+def parse_day_or_moment(text: str) -> TimeArgument:
     """Parse a date, or what ``parse_moment`` accepts."""
     if not re.fullmatch(r"\d{4}-\d\d-\d\d", text):
         return parse_moment(text)
     with suppress(ValueError):
         if date.min < (day := date.fromisoformat(text)) < date.max - timedelta(2):
-            return Moment(text, day=day)
+            return TimeArgument(text, day=day)
     raise click.UsageError(f"{text!r} is not a date (hint: 2026-01-31)")
 
 

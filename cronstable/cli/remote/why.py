@@ -10,9 +10,9 @@ from typing import Final, TypeAlias
 import click
 from msgspec import Struct, structs
 
-from cronstable.cli.remote.client import Node, NodeError, build_job_path, to_rows
+from cronstable.cli.remote.client import NodeClient, NodeError, build_job_path, to_rows
 from cronstable.cli.remote.node_options import JOB, node_options
-from cronstable.cli.remote.time_of_day import Moment, get_job_zone, parse_day_or_moment
+from cronstable.cli.remote.time_of_day import TimeArgument, get_job_zone, parse_day_or_moment
 from cronstable.cli.remote.waiting import explain_reason
 from cronstable.cli.remote.why_history import HISTORY, add_history, add_waiting, find_latest, is_detail
 from cronstable.cli.remote.why_not_due import (
@@ -70,7 +70,7 @@ class Decisions(Struct, frozen=True):
 @node_options
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
 @click.pass_context
-def why_command(context: click.Context, job: str, when: str | None, node: Node, as_json: bool) -> None:
+def why_command(context: click.Context, job: str, when: str | None, node: NodeClient, as_json: bool) -> None:
     """Explain why JOB ran at T, was skipped or is waiting.
 
     T is a scheduled time, such as 2026-11-30T02:30:00Z, 02:30 for today in the job's time zone, or a whole day such as
@@ -188,7 +188,7 @@ def _format_also_waiting(waiting: Sequence[Row]) -> str:
     return f"waiting now: the attempt{due}{more}: {sanitize(first.get('detail'))}"
 
 
-def _fetch_conditions(node: Node) -> list[dict[str, Json]]:
+def _fetch_conditions(node: NodeClient) -> list[dict[str, Json]]:
     """Fetch the node's current conditions, such as a full store. The decisions are worth showing without them."""
     try:
         return to_rows(node.get("/cluster").get("conditions", []))
@@ -201,14 +201,14 @@ def _print_lines(lines: Iterable[str]) -> None:
         click.echo(line)
 
 
-def _fetch_decisions(node: Node, job: str) -> Decisions:
+def _fetch_decisions(node: NodeClient, job: str) -> Decisions:
     """Fetch the decisions of a node and its peers. A node that cannot query peers returns only its own."""
     document = node.get(build_job_path(job, f"/decisions?limit={FULL_LIMIT}&fleet=true"))
     nodes = _require_rows(document, "nodes", NODE_KEYS) if "nodes" in document else []
     return Decisions(_require_rows(document, "decisions", DECISION_KEYS), document.get("channel"), nodes)
 
 
-def _fetch_history(node: Node, job: str, matches: Sequence[Row], at: float = math.inf) -> list[Row]:
+def _fetch_history(node: NodeClient, job: str, matches: Sequence[Row], at: float = math.inf) -> list[Row]:
     """Fetch the job's runs, newest first. Fetch all only if the first page does not cover ``matches`` and ``at``."""
     rows = _require_rows(node.get(build_job_path(job, f"/runs?limit={FIRST_LIMIT}")), "runs", RUN_KEYS)
     ids = {row["run_id"] for row in rows}
@@ -223,7 +223,7 @@ def _fetch_history(node: Node, job: str, matches: Sequence[Row], at: float = mat
 
 
 def _check_not_due(
-    node: Node, job: str, moment: Moment, now: float, zone: tzinfo | None, *, has_calendars: bool
+    node: NodeClient, job: str, moment: TimeArgument, now: float, zone: tzinfo | None, *, has_calendars: bool
 ) -> Mapping[str, Json] | None:
     """Fetch the reason why the job was not due at ``moment``.
 
@@ -299,7 +299,7 @@ def _find_runs(row: Row, history: list[Row], answer: Decisions) -> list[Row]:
 
 
 def _explain_no_match(
-    node: Node, job: str, moment: Moment | None, answer: Decisions, entry: Mapping[str, Json], now: float
+    node: NodeClient, job: str, moment: TimeArgument | None, answer: Decisions, entry: Mapping[str, Json], now: float
 ) -> str:
     """Return the error message for a query that matched no decision."""
     rows = answer.filter_local(answer.rows)

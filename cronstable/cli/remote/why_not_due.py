@@ -8,7 +8,7 @@ from http import HTTPStatus
 from typing import Final
 from urllib.parse import quote
 
-from cronstable.cli.remote.client import ApiError, Node, NodeError, to_rows
+from cronstable.cli.remote.client import ErrorResponse, NodeClient, NodeError, to_rows
 from cronstable.cli.schedule_tools import format_rfc3339
 from cronstable.cli.terminal import sanitize
 from cronstable.model.job import Json
@@ -23,14 +23,14 @@ MARKS: Final = {
 }
 
 
-def fetch_not_due_reason(node: Node, job: str, start: int, end: int) -> Mapping[str, Json] | None:
+def fetch_not_due_reason(node: NodeClient, job: str, start: int, end: int) -> Mapping[str, Json] | None:
     """Fetch the node's explanation of why ``job`` is not due at the Unix time ``start``.
 
     Return None if the job is due in the range [start, end), or if the node lacks this endpoint.
     """
     try:
         response = node.get(f"/schedule/why?job={quote(job, safe='')}&at={format_rfc3339(start)}")
-    except ApiError as refusal:
+    except ErrorResponse as refusal:
         if refusal.status == HTTPStatus.NOT_FOUND:
             return None
         raise
@@ -41,7 +41,7 @@ def fetch_not_due_reason(node: Node, job: str, start: int, end: int) -> Mapping[
     return None if due else response
 
 
-def fetch_latest_exclusion(node: Node, job: str, after: int, now: int) -> dict[str, Json]:
+def fetch_latest_exclusion(node: NodeClient, job: str, after: int, now: int) -> dict[str, Json]:
     """Return ``{"excluded": ...}`` if the job's last time so far is later than ``after`` and excluded, or else {}."""
     found = node.get(f"/schedule/why?job={quote(job, safe='')}&at={format_rfc3339(now + 1)}").get("previous_excluded")
     return {"excluded": found} if (_parse_time(found) or 0) > after else {}

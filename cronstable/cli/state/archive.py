@@ -69,7 +69,7 @@ class Item(Struct, frozen=True):
         )
 
 
-class Contents(Struct):
+class BackupDigests(Struct):
     """The digests of a backup's items. ``size`` counts its intact bytes. ``complete`` means it has a trailer."""
 
     digests: dict[Key, str] = field(default_factory=dict)
@@ -91,9 +91,9 @@ class Contents(Struct):
             self.digests.pop(item.key, None)
 
 
-def scan(path: str) -> Contents:
+def scan(path: str) -> BackupDigests:
     """Read a partial backup up to its first damaged line. Raise ``BadArchive`` if the header is wrong."""
-    contents = Contents()
+    contents = BackupDigests()
     with open(path, "rb") as file:
         first = file.readline()
         if not first:
@@ -123,9 +123,9 @@ def read(path: str) -> Iterator[Item]:
                 yield item
 
 
-def verify(path: str) -> Contents:
+def verify(path: str) -> BackupDigests:
     """Read a whole backup and return its digests. Raise ``BadArchive`` if it is damaged or incomplete."""
-    contents = Contents()
+    contents = BackupDigests()
     with open(path, "rb") as file:
         if file.readline() != _encode_line(HEADER):
             raise BadArchive("line 1: the header is not that of a supported backup version")
@@ -154,7 +154,7 @@ class Writer:
         self._path = path
         self._partial = f"{path}.partial"
         self._file: BinaryIO | None = None
-        self.contents = Contents()
+        self.contents = BackupDigests()
 
     def open(self) -> None:
         """Create or resume the partial file. Raise ``BadArchive`` if an existing file is not a backup."""
@@ -179,7 +179,7 @@ class Writer:
         for kind, name in set(self.contents.digests) - set(keys):
             self.put(Item(kind, name, ()))
 
-    def finish(self) -> Contents:
+    def finish(self) -> BackupDigests:
         """Write the trailer, then sync, verify and rename the file. Raises ``BadArchive`` or ``OSError``."""
         assert self._file is not None, "call open() first"
         self._file.write(_encode_line(_build_trailer(self.contents)))
@@ -204,7 +204,7 @@ class Writer:
             self._file = None
 
 
-def _build_trailer(contents: Contents) -> Mapping[str, Json]:
+def _build_trailer(contents: BackupDigests) -> Mapping[str, Json]:
     kinds = [kind for kind, _ in contents.digests]
     return {
         "end": True,

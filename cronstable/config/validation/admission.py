@@ -10,9 +10,9 @@ from typing import Any
 
 from msgspec import Struct, field
 
-from cronstable.config.document import Document
+from cronstable.config.document import YamlDocument
 from cronstable.config.job_options import digest
-from cronstable.config.jobs import JobSet
+from cronstable.config.jobs import JobCollector
 from cronstable.config.model import LoadAborted
 from cronstable.config.validation.crowds import check_crowds
 from cronstable.config.validation.validate import NO_SCHEDULE
@@ -33,10 +33,10 @@ class RuleBuilder(Struct):
     ``refused`` names the jobs for which a rule has reported an error.
     """
 
-    job_set: JobSet
+    job_set: JobCollector
     path: str
     sections: Mapping[str, Section]
-    documents: Mapping[str, Document]
+    documents: Mapping[str, YamlDocument]
     election: frozenset[Capability] | None
     has_state: bool
     refused: set[str] = field(default_factory=set)
@@ -46,7 +46,7 @@ class RuleBuilder(Struct):
         """Return the rules by job. The jobs of ``job_set`` get their schedules and definitions."""
         applied: dict[str, list[AppliedRule]] = {}
         for provided in providers:
-            context = _Context(self, provided)
+            context = _RuleContext(self, provided)
             try:
                 context.apply(load_factory(provided.descriptor.factory, provided)(context), applied)
             except LoadAborted:
@@ -77,7 +77,7 @@ class RuleBuilder(Struct):
         return self._options[key][1]
 
 
-class _Context:
+class _RuleContext:
     """The ``RuleContext`` of one provider."""
 
     def __init__(self, builder: RuleBuilder, provided: Provided[RuleProvider]) -> None:

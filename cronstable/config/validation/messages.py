@@ -68,7 +68,7 @@ _SYNONYMS: Final = {
 """Replacements for the keys of other schedulers, which are listed in lower case and without separators."""
 
 
-class _Failure(Struct, frozen=True):
+class _SchemaFailure(Struct, frozen=True):
     """The parts of a jsonschema error that messages use. ``limit`` is the value of the failed keyword."""
 
     path: KeyPath
@@ -91,7 +91,7 @@ def explain_error(error: ValidationError) -> Iterator[Problem]:
         # Of several alternatives, the user probably meant the one that matched deepest.
         error = max(error.context, key=lambda inner: (len(inner.absolute_path), inner.validator != "type"))
     schema = error.schema if isinstance(error.schema, Mapping) else {}
-    failure = _Failure(
+    failure = _SchemaFailure(
         tuple(error.absolute_path), str(error.validator), error.validator_value, error.instance, schema, error.message
     )
     explain = _EXPLAIN.get(failure.keyword)
@@ -122,7 +122,7 @@ def quote(value: object) -> str:
     return f"`{text}`" if len(text) <= _MAX_QUOTE_LENGTH else f"`{text[:_MAX_QUOTE_LENGTH]}...`"
 
 
-def _describe_value(error: _Failure) -> str:
+def _describe_value(error: _SchemaFailure) -> str:
     """Return a suffix such as ", not `x`" that shows the invalid value, or "" if the value may be secret."""
     if isinstance(error.instance, dict):
         return ", not a mapping"
@@ -139,7 +139,7 @@ def _describe_value(error: _Failure) -> str:
     return f", not {quote(error.instance)}"
 
 
-def _explain_type(error: _Failure) -> Iterator[Problem]:
+def _explain_type(error: _SchemaFailure) -> Iterator[Problem]:
     declared = error.limit
     types = [declared] if isinstance(declared, str) else list(declared)
     words = [_TYPE_WORDS[kind] for kind in types if kind != "null" or len(types) == 1]
@@ -154,7 +154,7 @@ def _explain_type(error: _Failure) -> Iterator[Problem]:
     yield Problem(error.path, f"must be {wanted}{actual}", hint=hint)
 
 
-def _suggest_list(error: _Failure, types: list[str]) -> str | None:
+def _suggest_list(error: _SchemaFailure, types: list[str]) -> str | None:
     items = error.schema.get("items")
     if types != ["array"] or not isinstance(items, Mapping):
         return None
@@ -167,7 +167,7 @@ def _suggest_list(error: _Failure, types: list[str]) -> str | None:
     return "begin the line with `- `" if not isinstance(error.instance, dict) else None
 
 
-def _explain_required(error: _Failure) -> Iterator[Problem]:
+def _explain_required(error: _SchemaFailure) -> Iterator[Problem]:
     missing = [key for key in error.limit if key not in error.instance]
     named = re.match(r"'(.*?)' is a required property", error.message)
     # jsonschema reports each missing key on its own.
@@ -176,7 +176,7 @@ def _explain_required(error: _Failure) -> Iterator[Problem]:
         yield Problem(error.path, f"`{key}` is missing")
 
 
-def _explain_unknown_keys(error: _Failure) -> Iterator[Problem]:
+def _explain_unknown_keys(error: _SchemaFailure) -> Iterator[Problem]:
     known: dict[str, Any] = error.schema.get("properties", {})
     for key in error.instance:
         if key in known:
@@ -196,7 +196,7 @@ def _find_synonym(key: str, known: Mapping[str, Any]) -> str | None:
     return next((meant for meant in fitting if re.split("[.:]", meant)[0] in known), None)
 
 
-def _explain_enum(error: _Failure) -> Iterator[Problem]:
+def _explain_enum(error: _SchemaFailure) -> Iterator[Problem]:
     allowed = tuple(str(value) for value in error.limit)
     meant = find_close_match(error.instance, list(allowed)) if isinstance(error.instance, str) else None
     shown = _describe_value(error).removeprefix(", not ") or "this"
@@ -208,7 +208,7 @@ def _explain_enum(error: _Failure) -> Iterator[Problem]:
     )
 
 
-def _explain_pattern(error: _Failure) -> Iterator[Problem]:
+def _explain_pattern(error: _SchemaFailure) -> Iterator[Problem]:
     if error.instance.strip() == "":
         yield Problem(error.path, "must not be empty", hint=error.description)
         return
@@ -217,7 +217,7 @@ def _explain_pattern(error: _Failure) -> Iterator[Problem]:
     )
 
 
-_EXPLAIN: Final[Mapping[str, Callable[[_Failure], Iterator[Problem]]]] = {
+_EXPLAIN: Final[Mapping[str, Callable[[_SchemaFailure], Iterator[Problem]]]] = {
     "type": _explain_type,
     "required": _explain_required,
     "additionalProperties": _explain_unknown_keys,

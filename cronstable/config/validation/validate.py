@@ -13,7 +13,7 @@ from jsonschema import Draft202012Validator
 from jsonschema.exceptions import ValidationError
 from msgspec import Struct, field
 
-from cronstable.config.document import Document, Map, Seq
+from cronstable.config.document import Map, Seq, YamlDocument
 from cronstable.config.limits import MAX_FINDINGS
 from cronstable.config.model import prefix_paths
 from cronstable.config.schema import JOB_REQUIRED, ComposedSchema, Schema
@@ -61,7 +61,7 @@ class Validator:
         self._bounded_lists = (*((key, MAX_ITEMS) for key in own), *(each for each in limits.items() if each[1]))
         self._valid_shapes: set[JobShape] = set()
 
-    def check(self, document: Document, overrides: Mapping[str, Mapping[str, Json]]) -> Validation:
+    def check(self, document: YamlDocument, overrides: Mapping[str, Mapping[str, Json]]) -> Validation:
         """Convert the document's values in place and validate them.
 
         For each section in ``overrides``, only the keys listed there are validated.

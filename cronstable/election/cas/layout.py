@@ -19,7 +19,7 @@ MARKS: Final = tuple(f"marks/{shard:x}" for shard in range(16))
 """The @reboot marks are spread over several keys, which keeps each value small."""
 
 
-class Counters(Struct, frozen=True):
+class LogCounters(Struct, frozen=True):
     """The last fence and the range of the claim log. This copy survives a deletion of the lease."""
 
     v: Literal[1]
@@ -28,7 +28,7 @@ class Counters(Struct, frozen=True):
     last: int
 
 
-class Lease(Counters, frozen=True):
+class Lease(LogCounters, frozen=True):
     """The lease. ``holder`` is None after a release. ``serial`` counts writes, so that no value ever repeats."""
 
     holder: str | None
@@ -42,7 +42,7 @@ class Lease(Counters, frozen=True):
         return (self.holder, self.fence) == (str(grant.holder), grant.fence)
 
 
-class Entries(Struct, frozen=True):
+class StoredEntries(Struct, frozen=True):
     """The write count and the entry of each process, by its token."""
 
     v: Literal[1]

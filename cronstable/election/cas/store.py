@@ -15,10 +15,10 @@ from cronstable.election.cas.layout import (
     ENTRIES,
     LEASE,
     MARKS,
-    Counters,
-    Entries,
     Lease,
+    LogCounters,
     Marks,
+    StoredEntries,
     decode,
     decode_lease,
     locate_mark,
@@ -261,7 +261,7 @@ class CasStore(ABC):
             next(tries)
             dead_before = self.host.clock.now().boot - self.timing.ttl
             value = (await self.__get(ENTRIES)).get(ENTRIES)
-            stored = {} if value is None else decode(ENTRIES, value, Entries).entries
+            stored = {} if value is None else decode(ENTRIES, value, StoredEntries).entries
             versions = [(token, count) for token, (count, _) in stored.items() if token != self.__token]
             boot = self.host.clock.now().boot
             seen = self.__entries_seen = {version: self.__entries_seen.get(version, boot) for version in versions}
@@ -271,7 +271,7 @@ class CasStore(ABC):
                 if entry and seen.get((token, count), boot) > dead_before
             }
             try:
-                if kept != stored and not await self.__swap(ENTRIES, value, encode(Entries(1, kept)), {}):
+                if kept != stored and not await self.__swap(ENTRIES, value, encode(StoredEntries(1, kept)), {}):
                     continue
             except StoreFull:
                 # A leader must read the entries before it can trim. The dead ones can be removed later.
@@ -372,9 +372,9 @@ def _count_tries(key: str) -> Iterator[int]:
     raise StoreUnavailable(f"the key {key!r} keeps being changed by another writer")
 
 
-def _decode_counters(found: Mapping[str, bytes]) -> Counters:
-    return decode(COUNTERS, found[COUNTERS], Counters) if COUNTERS in found else Counters(1, 0, 0, 0)
+def _decode_counters(found: Mapping[str, bytes]) -> LogCounters:
+    return decode(COUNTERS, found[COUNTERS], LogCounters) if COUNTERS in found else LogCounters(1, 0, 0, 0)
 
 
 def _copy_counters(lease: Lease) -> dict[str, bytes]:
-    return {COUNTERS: encode(Counters(1, lease.fence, lease.first, lease.last))}
+    return {COUNTERS: encode(LogCounters(1, lease.fence, lease.first, lease.last))}

@@ -1,6 +1,6 @@
 """The lease state machine of one process: ``step(state, event, now) -> (state, commands)``.
 
-The driver sends ``Ready``, carries out the resulting store request and feeds the answer back. Times are seconds on the
+The driver sends ``DriverIdle``, carries out the resulting store request and feeds the answer back. Times are seconds on the
 boot clock, which counts suspend, unless they are called wall times. docs/design/election.md explains the rules that
 prevent two leaders.
 """
@@ -17,30 +17,30 @@ from cronstable.election.rules.lease_state import (
     Acquire,
     Answered,
     Command,
+    DriverIdle,
     Event,
-    Failed,
     Finished,
     Gained,
     InFlight,
+    LeasePhase,
     LeaseState,
     LeaseTiming,
-    Level,
     Loss,
     Lost,
     Note,
+    NoteLevel,
     Observe,
     ObservedRecord,
-    Phase,
     Quorum,
-    Ready,
     Release,
     Renew,
     Request,
+    RequestFailed,
     Resign,
     SetDrained,
     Stop,
     Tick,
-    Wait,
+    WaitUntil,
     WatchCancelled,
 )
 from cronstable.election.rules.rollback import Version
@@ -71,7 +71,7 @@ def is_quorate(state: LeaseState, boot: float) -> bool:
 def is_leader(state: LeaseState, boot: float) -> bool:
     """Return True if this process may act as leader at boot time ``boot``."""
     return (
-        state.phase is Phase.RUNNING
+        state.phase is LeasePhase.RUNNING
         and not state.resigning
         and state.grant is not None
         and state.deadline is not None
@@ -140,13 +140,13 @@ Result: TypeAlias = tuple[LeaseState, tuple[Command, ...]]
 
 
 def step(state: LeaseState, event: Event, now: Instant) -> Result:
-    """Apply one event. Only ``Ready`` produces a ``Request``, ``Wait`` or ``Finished``, and at most one."""
+    """Apply one event. Only ``DriverIdle`` produces a ``Request``, ``WaitUntil`` or ``Finished``, and at most one."""
     match event:
-        case Ready():
+        case DriverIdle():
             after, commands = _handle_ready(state, event, now)
         case Answered(observation):
             after, commands = _handle_answer(state, observation, now)
-        case Failed(detail):
+        case RequestFailed(detail):
             after, commands = _handle_failure(state, detail, now)
         case WatchCancelled():
             after, commands = structs.replace(state, in_flight=None, next_at=now.boot), ()
@@ -184,10 +184,10 @@ def _announce(state: LeaseState, commands: tuple[Command, ...], now: Instant) ->
     return structs.replace(state, leading=leading, quorate=quorate, loss=None), (*notices, *commands)
 
 
-def _handle_ready(state: LeaseState, event: Ready, now: Instant) -> Result:
+def _handle_ready(state: LeaseState, event: DriverIdle, now: Instant) -> Result:
     if state.in_flight is not None:
         raise ValueError("Ready while a request is in flight: the driver must send one request at a time")
-    if state.phase is not Phase.RUNNING:
+    if state.phase is not LeasePhase.RUNNING:
         return _wind_down(state, now)
     if state.needs_new_token:
         state = structs.replace(state, me=Holder(state.me.name, event.token), needs_new_token=False, unsettled=())
@@ -195,7 +195,7 @@ def _handle_ready(state: LeaseState, event: Ready, now: Instant) -> Result:
         # The delay is computed here, once per failure, because only `Ready` carries jitter.
         state = structs.replace(state, retry_due=False, next_at=now.boot + _compute_retry_delay(state, event.jitter))
     request = _choose_request(state, event.nonce, now)
-    if isinstance(request, Wait):
+    if isinstance(request, WaitUntil):
         return state, (request,)
     return structs.replace(state, in_flight=InFlight(request, now.boot)), (request,)
 
@@ -206,7 +206,7 @@ def _compute_retry_delay(state: LeaseState, jitter: float) -> Seconds:
     return base * (1 + jitter / 2)
 
 
-def _choose_request(state: LeaseState, nonce: str, now: Instant) -> Request | Wait:
+def _choose_request(state: LeaseState, nonce: str, now: Instant) -> Request | WaitUntil:
     by = now.boot + state.timing.op_timeout
     if state.resigning and state.grant is not None:
         return Release(state.grant, by)
@@ -215,7 +215,7 @@ def _choose_request(state: LeaseState, nonce: str, now: Instant) -> Request | Wa
         over = Seen(state.observed.record) if state.vacant is None and state.observed is not None else None
         return Acquire(state.me, state.timing.ttl, nonce, over, by)
     if now.boot < state.next_at:
-        return Wait(min(state.next_at, acquire_at or state.next_at))
+        return WaitUntil(min(state.next_at, acquire_at or state.next_at))
     if state.grant is not None:
         return Renew(state.grant, nonce, by)
     # After a failure the watch has no cut-off. One in the past would cancel every watch before the store could answer.
@@ -252,7 +252,7 @@ def _handle_answer(state: LeaseState, observation: Observation | None, now: Inst
     if late:
         # A late answer can end this node's leadership, but it does not extend quorum.
         after = structs.replace(after, quorum_until=state.quorum_until, failures=state.failures + 1, retry_due=True)
-        notes = (*notes, Note("round", Level.WARNING, LATE_ANSWER_MESSAGE))
+        notes = (*notes, Note("round", NoteLevel.WARNING, LATE_ANSWER_MESSAGE))
     return after, notes
 
 
@@ -269,7 +269,7 @@ def _handle_held(state: LeaseState, in_flight: InFlight, grant: Grant, late: boo
         return _handle_failure(state, "the store changed the fence of a term at its renewal", now)
     notes: list[Command] = []
     if isinstance(request, Acquire) and state.fence is not None and grant.fence <= state.fence:
-        notes.append(Note("fence", Level.ERROR, f"the fence went back from {state.fence} to {grant.fence}"))
+        notes.append(Note("fence", NoteLevel.ERROR, f"the fence went back from {state.fence} to {grant.fence}"))
     holding = structs.replace(
         state,
         grant=replace(grant, tried=()) if grant.tried else grant,
@@ -289,10 +289,12 @@ def _handle_held(state: LeaseState, in_flight: InFlight, grant: Grant, late: boo
     usable = granted >= state.timing.floor
     if not usable and not state.short_ttl:
         notes.append(
-            Note("ttl", Level.WARNING, f"the store grants {granted:g} s, below {state.timing.floor:g} s: not leading")
+            Note(
+                "ttl", NoteLevel.WARNING, f"the store grants {granted:g} s, below {state.timing.floor:g} s: not leading"
+            )
         )
     if usable and state.short_ttl:
-        notes.append(Note("ttl", Level.INFO, f"the store grants {granted:g} s again"))
+        notes.append(Note("ttl", NoteLevel.INFO, f"the store grants {granted:g} s again"))
     cadence = min(state.timing.renew_every, max(1.0, granted / 3)) if usable else state.timing.renew_every
     after = structs.replace(
         _record_contact(holding, now),
@@ -353,8 +355,10 @@ def _handle_own_token(state: LeaseState, in_flight: InFlight, record: LeaseRecor
     if record.nonce in tried:
         grant = Grant(record.holder, record.fence, record.nonce, record.ttl, record.expires_at)
         adopted = structs.replace(state, grant=grant, deadline=None, observed=None, vacant=None, next_at=now.boot)
-        return adopted, (Note("adopt", Level.INFO, "an unanswered acquisition succeeded: renewing the lease"),)
-    notes = () if _is_past_write(state, record) else (Note("clone", Level.ERROR, f"{Loss.CLONED}: taking a new token"),)
+        return adopted, (Note("adopt", NoteLevel.INFO, "an unanswered acquisition succeeded: renewing the lease"),)
+    notes = (
+        () if _is_past_write(state, record) else (Note("clone", NoteLevel.ERROR, f"{Loss.CLONED}: taking a new token"),)
+    )
     return structs.replace(_watch_record(state, in_flight, record, now), needs_new_token=True), notes
 
 
@@ -425,7 +429,7 @@ def _find_vacancy_time(state: LeaseState, answer: Vacant, raced: bool, now: Inst
 
 def _handle_unreadable(state: LeaseState, detail: str, now: Instant) -> Result:
     after, _ = _handle_failure(state, detail, now)
-    note = Note("unreadable", Level.ERROR, f"the lease cannot be read, and is left alone: {detail}")
+    note = Note("unreadable", NoteLevel.ERROR, f"the lease cannot be read, and is left alone: {detail}")
     observed = None if state.observed is None else ObservedRecord(state.observed.record, now.boot)
     return structs.replace(after, observed=observed, vacant=None, unreadable_at=now.boot), (note,)
 
@@ -436,14 +440,14 @@ def _handle_failure(state: LeaseState, detail: str, now: Instant) -> Result:
         return state, ()
     after = _remember_nonce(state, in_flight.request)
     if isinstance(in_flight.request, Release):
-        note = Note("release", Level.WARNING, f"the lease was not released and runs out by itself: {detail}")
+        note = Note("release", NoteLevel.WARNING, f"the lease was not released and runs out by itself: {detail}")
         return _finish_release(after, now), (note,)
     return _schedule_retry(after, detail)
 
 
 def _schedule_retry(state: LeaseState, detail: str) -> Result:
     after = structs.replace(state, in_flight=None, failures=state.failures + 1, retry_due=True)
-    return after, (Note("round", Level.WARNING, detail),)
+    return after, (Note("round", NoteLevel.WARNING, detail),)
 
 
 def _remember_nonce(state: LeaseState, request: Request) -> LeaseState:
@@ -462,7 +466,7 @@ def _add_tried_nonce(grant: Grant, nonce: str) -> Grant:
 
 
 def _resign(state: LeaseState, seconds: Seconds, now: Instant) -> LeaseState:
-    if state.phase is not Phase.RUNNING:
+    if state.phase is not LeasePhase.RUNNING:
         return state
     if state.grant is None:
         return structs.replace(state, abstain_until=min(state.abstain_until, now.boot + seconds))
@@ -479,29 +483,29 @@ def _resign(state: LeaseState, seconds: Seconds, now: Instant) -> LeaseState:
 
 def _finish_release(state: LeaseState, now: Instant) -> LeaseState:
     """Forget the grant after a release, whether or not the release succeeded."""
-    phase = state.phase if state.phase is Phase.RUNNING else Phase.STOPPED
+    phase = state.phase if state.phase is LeasePhase.RUNNING else LeasePhase.STOPPED
     return structs.replace(
         state, in_flight=None, grant=None, released=state.grant, resigning=False, next_at=now.boot, phase=phase
     )
 
 
 def _stop(state: LeaseState, now: Instant) -> Result:
-    if state.phase is not Phase.RUNNING:
+    if state.phase is not LeasePhase.RUNNING:
         return state, ()
     if state.in_flight is not None:
         state = structs.replace(_remember_nonce(state, state.in_flight.request), in_flight=None)
     stop_by = now.boot + min(2 * state.timing.op_timeout, RELEASE_WITHIN)
-    return structs.replace(state, phase=Phase.STOPPING, deadline=None, loss=Loss.STOPPED, stop_by=stop_by), ()
+    return structs.replace(state, phase=LeasePhase.STOPPING, deadline=None, loss=Loss.STOPPED, stop_by=stop_by), ()
 
 
 def _wind_down(state: LeaseState, now: Instant) -> Result:
     """Release the lease after ``Stop``. If an acquisition went unanswered, first read the lease once to check."""
     by = min(now.boot + state.timing.op_timeout, state.stop_by)
     request: Request
-    if state.phase is not Phase.STOPPED and state.grant is not None:
+    if state.phase is not LeasePhase.STOPPED and state.grant is not None:
         request = Release(state.grant, by)
-    elif state.phase is Phase.STOPPING and state.unsettled:
-        state, request = structs.replace(state, phase=Phase.FINAL_READ), Observe(by)
+    elif state.phase is LeasePhase.STOPPING and state.unsettled:
+        state, request = structs.replace(state, phase=LeasePhase.FINAL_READ), Observe(by)
     else:
-        return structs.replace(state, phase=Phase.STOPPED), (Finished(),)
+        return structs.replace(state, phase=LeasePhase.STOPPED), (Finished(),)
     return structs.replace(state, in_flight=InFlight(request, now.boot)), (request,)

@@ -58,7 +58,7 @@ class LeaseTiming:
 # -- events -----------------------------------------------------------------------------------------------------------
 
 
-class Ready(Struct, frozen=True):
+class DriverIdle(Struct, frozen=True):
     """Event: the driver is idle. ``nonce`` and ``token`` are new and unguessable, and ``jitter`` is in [0, 1)."""
 
     nonce: str
@@ -72,7 +72,7 @@ class Answered(Struct, frozen=True):
     observation: Observation | None
 
 
-class Failed(Struct, frozen=True):
+class RequestFailed(Struct, frozen=True):
     """Event: the request in flight got no usable answer. A write may still have taken effect."""
 
     detail: str
@@ -102,7 +102,7 @@ class SetDrained(Struct, frozen=True):
     is_drained: bool
 
 
-Event: TypeAlias = Ready | Answered | Failed | WatchCancelled | Tick | Stop | Resign | SetDrained
+Event: TypeAlias = DriverIdle | Answered | RequestFailed | WatchCancelled | Tick | Stop | Resign | SetDrained
 
 
 # -- commands ---------------------------------------------------------------------------------------------------------
@@ -140,8 +140,8 @@ class Release(Struct, frozen=True):
     by: float
 
 
-class Wait(Struct, frozen=True):
-    """Command: send the next ``Ready`` at boot time ``until``."""
+class WaitUntil(Struct, frozen=True):
+    """Command: send the next ``DriverIdle`` at boot time ``until``."""
 
     until: float
 
@@ -183,7 +183,7 @@ class Quorum(Struct, frozen=True):
     quorate: bool
 
 
-class Level(StrEnum):
+class NoteLevel(StrEnum):
     """The log level of a ``Note``."""
 
     INFO = "info"
@@ -195,18 +195,18 @@ class Note(Struct, frozen=True):
     """A log message for the operator. Messages of the same ``kind`` share a rate limit."""
 
     kind: str
-    level: Level
+    level: NoteLevel
     text: str
 
 
 Request: TypeAlias = Acquire | Renew | Observe | Release
-Command: TypeAlias = Request | Wait | Finished | Gained | Lost | Quorum | Note
+Command: TypeAlias = Request | WaitUntil | Finished | Gained | Lost | Quorum | Note
 
 
 # -- state ------------------------------------------------------------------------------------------------------------
 
 
-class Phase(StrEnum):
+class LeasePhase(StrEnum):
     """The lifecycle stage of the lease state machine."""
 
     RUNNING = "running"
@@ -235,7 +235,7 @@ class LeaseState(Struct, frozen=True):
     me: Holder
     timing: LeaseTiming
     expires_itself: bool = False
-    phase: Phase = Phase.RUNNING
+    phase: LeasePhase = LeasePhase.RUNNING
     grant: Grant | None = None  # the term held; it can be renewed even after `deadline`
     released: Grant | None = None  # the last term that this process tried to release
     deadline: float | None = None  # when this process must stop acting as leader

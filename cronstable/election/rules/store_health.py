@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from cronstable.election.rules.lease_state import Acquire, Answered, Event, Failed, LeaseState, Renew
+from cronstable.election.rules.lease_state import Acquire, Answered, Event, LeaseState, Renew, RequestFailed
 from cronstable.model.lease import Held, Seen, Unreadable
 
 
@@ -22,9 +22,9 @@ class StoreHealth(Struct, frozen=True):
     def apply(self, event: Event, before: LeaseState, after: LeaseState) -> StoreHealth:
         """Return the health after ``event``. A write error lasts until any node writes the lease."""
         match event:
-            case Failed(detail) if before.in_flight and isinstance(before.in_flight.request, Acquire | Renew):
+            case RequestFailed(detail) if before.in_flight and isinstance(before.in_flight.request, Acquire | Renew):
                 return StoreHealth(write_error=detail)
-            case Failed(detail) | Answered(Unreadable(detail)):
+            case RequestFailed(detail) | Answered(Unreadable(detail)):
                 return StoreHealth(detail, self.write_error)
             case Answered(Held()):
                 return StoreHealth()

@@ -11,9 +11,9 @@ from typing import TypeAlias
 from msgspec.structs import replace
 
 from cronstable.engine.admission.logged import LoggedWaits
-from cronstable.engine.admission.rules.queue import REVIEW_INTERVAL, Line, Waiter
+from cronstable.engine.admission.rules.queue import REVIEW_INTERVAL, AdmissionQueue, Waiter
 from cronstable.engine.admission.rules.statuses import Statuses, is_repair, read_result
-from cronstable.engine.admission.surroundings import Surroundings, excuse_pause, get_detail
+from cronstable.engine.admission.surroundings import AdmissionContext, excuse_pause, get_detail
 from cronstable.engine.claims.launch import RunStarter
 from cronstable.engine.claims.local import NOT_NOW, LocalClaims
 from cronstable.engine.journal.observer import RunObserver
@@ -38,7 +38,13 @@ class Admissions(RunObserver):
     """
 
     def __init__(
-        self, *, daemon: Surroundings, claims: LocalClaims, woken: Wakeup, lookup_wakeup: Wakeup, log: logging.Logger
+        self,
+        *,
+        daemon: AdmissionContext,
+        claims: LocalClaims,
+        woken: Wakeup,
+        lookup_wakeup: Wakeup,
+        log: logging.Logger,
     ) -> None:
         self._daemon = daemon
         self._claims = claims
@@ -46,8 +52,8 @@ class Admissions(RunObserver):
         self.lookup_wakeup = lookup_wakeup
         self._log = log
         self.statuses = Statuses(claims.results)
-        self.line = Line(self.statuses.find, self._report_error)
-        self.logged = LoggedWaits(line=self.line, statuses=self.statuses, claims=claims, daemon=daemon)
+        self.queue = AdmissionQueue(self.statuses.find, self._report_error)
+        self.logged = LoggedWaits(queue=self.queue, statuses=self.statuses, claims=claims, daemon=daemon)
         self._unlogged: dict[Waiter, Attempt] = {}  # the waiting attempts that only this process knows
         self._shown: tuple[int, Mapping[str, tuple[WaitingAttempt, ...]], Mapping[str, PoolUse]] = (-1, {}, {})
 
@@ -58,17 +64,17 @@ class Admissions(RunObserver):
         self.statuses.results.load(rules.parents, claimed)
         is_shared = (name for name in rules.by_job if name in jobs and not is_every_node(jobs[name]))
         self._claims.set_admission_rules(rules.by_job, filter(rules.list_pools, is_shared))
-        self.line.load(rules, jobs, {key.run_id: _describe_run(key) for key in self._daemon.list_runs()})
+        self.queue.load(rules, jobs, {key.run_id: _describe_run(key) for key in self._daemon.list_runs()})
         self.logged.load()
         self._woken.set()
 
     def covers(self, job: str) -> bool:
         """Return True if a rule applies to the job."""
-        return job in self.line.rules.by_job
+        return job in self.queue.rules.by_job
 
-    def has_room(self, job: str, planned: Sequence[str]) -> bool:
+    def has_capacity(self, job: str, planned: Sequence[str]) -> bool:
         """Return True if the rerun of an interrupted run fits. Its claim has held no room against local attempts."""
-        return self.line.has_room_here(job, planned)
+        return self.queue.has_capacity_here(job, planned)
 
     def _report_error(self, rule: str, job: Job, error: BaseException) -> None:
         self._log.error(
@@ -81,7 +87,7 @@ class Admissions(RunObserver):
         """Catch up with the claim log, and decide on the attempts for which something has changed."""
         wanted = len(self.statuses.wanted)
         self.logged.follow()
-        self.line.decide(self._claims.wall)
+        self.queue.decide(self._claims.wall)
         if len(self.statuses.wanted) > wanted:
             self.lookup_wakeup.set()
 
@@ -90,7 +96,7 @@ class Admissions(RunObserver):
         while True:
             try:
                 self.update()
-                delay = self.line.compute_delay(self._claims.wall)
+                delay = self.queue.compute_delay(self._claims.wall)
             except Exception:  # noqa: BLE001 - a bug may delay waiting attempts, but must not stop the daemon
                 self._log.exception("internal error in the waiting line")
                 delay = REVIEW_INTERVAL
@@ -99,7 +105,7 @@ class Admissions(RunObserver):
 
     def touch(self, job: str, at: EpochSeconds | None) -> None:
         """Ask the rules again that have read the job's runs or the status of this occurrence."""
-        self.line.touch(job, at)
+        self.queue.touch(job, at)
         self._woken.set()
 
     # -- attempts -----------------------------------------------------------------------------------------------------
@@ -112,12 +118,12 @@ class Admissions(RunObserver):
             refusal = self.ask(attempt, is_elsewhere=False)
             return proceed(attempt, decision) if refusal is None else self._refuse(attempt, refusal)
         key = _identify(attempt)
-        if attempt.cause is Cause.RETRY and self.line.occupancy.is_admitted(key):
+        if attempt.cause is Cause.RETRY and self.queue.occupancy.is_admitted(key):
             return proceed(attempt, decision)
         if attempt.cause is Cause.DUE:
             self.logged.follow()
             self.logged.give_up(key)
-        if self.line.has(key):
+        if self.queue.has(key):
             attempt.finish(Decision(Verdict.SKIP, Reason.CLAIM_TAKEN))
         elif (
             attempt.cause is Cause.RETRY
@@ -136,7 +142,7 @@ class Admissions(RunObserver):
         held, request, now = self.logged.held, _describe_request(attempt), self._claims.wall
         self.hold({run: each for run, each in held.items() if run != attempt.run_id})
         is_local = self._is_local(attempt) and not is_elsewhere
-        refusal = self.line.ask_now(request, is_local=is_local, is_elsewhere=is_elsewhere, now=now)
+        refusal = self.queue.ask_now(request, is_local=is_local, is_elsewhere=is_elsewhere, now=now)
         self.hold(held)
         return refusal
 
@@ -149,7 +155,9 @@ class Admissions(RunObserver):
 
     def list_waiting(self, job: str) -> list[Waiter]:
         """Return the job's attempts in the line. A retry is left out, because it belongs to its sequence."""
-        return [each for each in self.line.waiters if each.key.job == job and each.request.trigger is not Trigger.RETRY]
+        return [
+            each for each in self.queue.waiters if each.key.job == job and each.request.trigger is not Trigger.RETRY
+        ]
 
     def cancel(self, job: str, until: float, by: str) -> int:
         """Skip the job's waiting attempts up to a scheduled time. Return their number."""
@@ -157,7 +165,7 @@ class Admissions(RunObserver):
         skip = Decision(Verdict.SKIP, Reason.CANCELLED, MappingProxyType({"detail": f"cancelled by {by[:MAX_LABEL]}"}))
         dropped = [each for each in self.list_waiting(job) if (each.key.scheduled_at or 0) <= until]
         for waiter in dropped:
-            self.line.dismiss(waiter, skip)
+            self.queue.dismiss(waiter, skip)
         self._woken.set()
         return len(dropped)
 
@@ -172,21 +180,21 @@ class Admissions(RunObserver):
         The caller frees the room with ``withdraw`` if the retry does not start.
         """
         key = _identify(attempt)
-        if not self.covers(key.job) or self.line.occupancy.is_admitted(key):
+        if not self.covers(key.job) or self.queue.occupancy.is_admitted(key):
             return True
 
         def answer(_: Waiter, decision: Decision) -> None:
             if decision.reason is not Reason.WAITING or decision.verdict is Verdict.RUN:
                 on_answer(decision)
 
-        if not self.line.has(key) and self._enter(attempt, answer) is None:
+        if not self.queue.has(key) and self._enter(attempt, answer) is None:
             on_answer(NOT_NOW)
         return False
 
     def withdraw(self, attempt: Attempt) -> None:
         """Take an attempt out of the line, or free the room that it was given."""
-        if self.line.has(key := _identify(attempt)):
-            self.line.withdraw(key)
+        if self.queue.has(key := _identify(attempt)):
+            self.queue.withdraw(key)
             self._woken.set()
 
     def _enter(self, attempt: Attempt, on_answer: Callable[[Waiter, Decision], None]) -> Waiter | None:
@@ -201,7 +209,7 @@ class Admissions(RunObserver):
         waiter.is_backlog = attempt.cause is Cause.MISSED
         if key.scheduled_at is not None:
             self.statuses.reopen(key.job, key.scheduled_at)
-        self.line.enter(waiter)
+        self.queue.enter(waiter)
         if needs_log:
             self.logged.bind(waiter)
         self._woken.set()
@@ -223,7 +231,7 @@ class Admissions(RunObserver):
             attempt.finish(answer)
         elif is_logged and attempt.scheduled_at is not None:
             answer = excuse_pause(self._daemon, attempt.job, answer)
-            self._claims.skip_owed(attempt.job.name, attempt.scheduled_at, answer.reason, get_detail(answer))
+            self._claims.skip_in_backlog(attempt.job.name, attempt.scheduled_at, answer.reason, get_detail(answer))
             attempt.finish(answer)
         else:
             self._refuse(attempt, excuse_pause(self._daemon, attempt.job, answer))
@@ -244,18 +252,18 @@ class Admissions(RunObserver):
             for waiter, attempt in self._unlogged.items()
         ]
         while self._unlogged:
-            self.line.withdraw(self._unlogged.popitem()[0].key)
+            self.queue.withdraw(self._unlogged.popitem()[0].key)
         return taken
 
     # -- runs ---------------------------------------------------------------------------------------------------------
 
     def on_admitted(self, job: Job, key: RunKey) -> None:
-        if self.line.occupancy.counts(key.job):
-            self.line.occupancy.add_run(key.run_id, _describe_run(key))
-            if self.line.occupancy.is_admitted(own := ActiveAttempt(key.job, key.scheduled_at, key.attempt)):
-                self.line.withdraw(own)
-            if not self.line.occupancy.counts_admitted:
-                self.logged.recall(self.line.rules.list_pools(key.job))
+        if self.queue.occupancy.counts(key.job):
+            self.queue.occupancy.add_run(key.run_id, _describe_run(key))
+            if self.queue.occupancy.is_admitted(own := ActiveAttempt(key.job, key.scheduled_at, key.attempt)):
+                self.queue.withdraw(own)
+            if not self.queue.occupancy.counts_admitted:
+                self.logged.recall(self.queue.rules.list_pools(key.job))
             if key.nominal_time is not None:
                 self.statuses.reopen(key.job, key.nominal_time)
             self.touch(key.job, key.nominal_time)
@@ -264,22 +272,22 @@ class Admissions(RunObserver):
         self.on_admitted(job, run.key)
 
     def on_ended(self, job: Job, key: RunKey, record: RunRecord | None) -> None:
-        if self.line.occupancy.counts(key.job):
-            self.line.occupancy.remove_run(key.job, key.run_id)
+        if self.queue.occupancy.counts(key.job):
+            self.queue.occupancy.remove_run(key.job, key.run_id)
             self.touch(key.job, key.nominal_time)
 
     def on_recorded(self, record: RunRecord) -> None:
         job, at = record.key.job, record.key.nominal_time
         if record.outcome is Outcome.SKIPPED and self.covers(job):
             self.logged.send_back(ActiveAttempt(job, at, record.key.attempt))
-        if at is None or job not in self.line.rules.parents:
+        if at is None or job not in self.queue.rules.parents:
             return
         statuses, result = self.statuses, read_result(record, at)
         if is_repair(record, at) or (result is not None and statuses.results.add(job, at, result)):
             statuses.reopen(job, at)
-            if result is not None and record.node is None and self.line.is_read(job, at):
+            if result is not None and record.node is None and self.queue.is_read(job, at):
                 statuses.witnessed.add((job, at))
-            statuses.results.prune(job, self.logged.find_horizon(job), self.line.is_read)
+            statuses.results.prune(job, self.logged.find_horizon(job), self.queue.is_read)
         self.touch(job, at)
         self.lookup_wakeup.set()
 
@@ -287,12 +295,12 @@ class Admissions(RunObserver):
 
     def describe(self) -> tuple[Mapping[str, tuple[WaitingAttempt, ...]], Mapping[str, PoolUse]]:
         """Return the waiting attempts by job, and the use of each pool. Both stay the same objects until a change."""
-        if self._shown[0] != self.line.version:
+        if self._shown[0] != self.queue.version:
             by_job: dict[str, list[WaitingAttempt]] = {}
-            for waiting in self.line.list_waiting():
+            for waiting in self.queue.list_waiting():
                 by_job.setdefault(waiting.job, []).append(waiting)
             shown = MappingProxyType({job: tuple(attempts) for job, attempts in by_job.items()})
-            self._shown = (self.line.version, shown, MappingProxyType(self.line.describe_pools()))
+            self._shown = (self.queue.version, shown, MappingProxyType(self.queue.describe_pools()))
         return self._shown[1:]
 
 

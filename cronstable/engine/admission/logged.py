@@ -8,12 +8,12 @@ from functools import partial
 from typing import Final
 
 from cronstable.engine.admission.rules.breaks import is_overtaken
-from cronstable.engine.admission.rules.queue import Line, Waiter, explain_overflow
+from cronstable.engine.admission.rules.queue import AdmissionQueue, Waiter, explain_overflow
 from cronstable.engine.admission.rules.statuses import Statuses
-from cronstable.engine.admission.surroundings import Surroundings, excuse_pause, get_detail
+from cronstable.engine.admission.surroundings import AdmissionContext, excuse_pause, get_detail
 from cronstable.engine.claims.local import NOT_NOW, LocalClaims
 from cronstable.engine.claims.open_log import AdmissionLog
-from cronstable.engine.claims.values import Result, Skip, Start, Wait
+from cronstable.engine.claims.values import OccurrenceResult, Skip, Start, Wait
 from cronstable.model.admission import WAIT_BYTES, ActiveAttempt, AdmissionRequest
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import EpochSeconds, Seconds
@@ -28,8 +28,10 @@ RECENT: Final[Seconds] = 60.0
 class LoggedWaits:
     """Puts the waiting occurrences of the current term into the line, and the line's answers into the log."""
 
-    def __init__(self, *, line: Line, statuses: Statuses, claims: LocalClaims, daemon: Surroundings) -> None:
-        self._line = line
+    def __init__(
+        self, *, queue: AdmissionQueue, statuses: Statuses, claims: LocalClaims, daemon: AdmissionContext
+    ) -> None:
+        self._queue = queue
         self._statuses = statuses
         self._claims = claims
         self._daemon = daemon
@@ -58,20 +60,20 @@ class LoggedWaits:
     def bind(self, waiter: Waiter) -> None:
         """Send an attempt back when the term ends, because another leader may then fill its room."""
         if len(self._bound) >= self._tidy_at:
-            self._bound = {key: each for key, each in self._bound.items() if self._line.has(key)}
+            self._bound = {key: each for key, each in self._bound.items() if self._queue.has(key)}
             self._tidy_at = 2 * len(self._bound)
         self._bound[waiter.key] = waiter
 
     def send_back(self, key: ActiveAttempt) -> None:
         """Take a missed occurrence out of the line, because a newer one has replaced it in the backlog."""
         if (waiter := self._bound.get(key)) is not None and waiter.is_backlog:
-            self._line.dismiss(waiter, NOT_NOW)
+            self._queue.dismiss(waiter, NOT_NOW)
 
     def give_up(self, key: ActiveAttempt) -> None:
         """Take an occurrence from the log's waits, because it is to start without a claim."""
         if key in self._own:
             del self._own[key]
-            self._line.withdraw(key)
+            self._queue.withdraw(key)
             self._skip(Start(key.job, key.scheduled_at or 0), Decision(Verdict.SKIP, Reason.STARTED_UNCLAIMED))
 
     def recall(self, pools: Collection[str]) -> None:
@@ -80,11 +82,11 @@ class LoggedWaits:
             return
         for start in log.list_unclaimed():
             key = ActiveAttempt(start.job, start.at, start.attempt)
-            if self._line.occupancy.is_admitted(key) and any(
-                p in pools for p in self._line.rules.list_pools(start.job)
+            if self._queue.occupancy.is_admitted(key) and any(
+                p in pools for p in self._queue.rules.list_pools(start.job)
             ):
                 self._own.pop(key, None)
-                self._line.withdraw(key)
+                self._queue.withdraw(key)
                 log.waits.recall(start.job, start.at)
 
     def find_horizon(self, job: str) -> EpochSeconds:
@@ -98,7 +100,7 @@ class LoggedWaits:
         for key in tuple(self._own) if self._log is not None else ():
             job = self._daemon.jobs.get(key.job)
             if job is None or not self._claims.needs_claim(job):
-                self._line.withdraw(key)
+                self._queue.withdraw(key)
                 self._skip(Start(key.job, key.scheduled_at or 0), Decision(Verdict.SKIP, Reason.DISABLED))
 
     def keep_counting(self, runs: Mapping[str, ActiveAttempt]) -> None:
@@ -119,21 +121,21 @@ class LoggedWaits:
             return
         for job, at in log.follow():
             self._statuses.reopen(job, at)
-            self._line.touch(job, at)
-        if not self._line.rules.by_job and log.waits.is_idle:
+            self._queue.touch(job, at)
+        if not self._queue.rules.by_job and log.waits.is_idle:
             return
         self._leaving = self._leaving if log.has_outdated_notes else {}
         self._set_logged(log.list_active({**self._leaving, **self.held}, self._claims.boot))
         for start in log.waits.take_done():
             if (key := ActiveAttempt(start.job, start.at, start.attempt)) in self._own:
                 del self._own[key]
-                self._line.withdraw(key)
+                self._queue.withdraw(key)
         for wait in log.waits.take_new():
             self._enter(log, wait)
         self._miss_trimmed(log)
         if log.is_full:
             self._miss_stuck(log)
-        self._line.occupancy.counts_admitted = not self._claims.has_lost_store and self._claims.blocked is None
+        self._queue.occupancy.counts_admitted = not self._claims.has_lost_store and self._claims.blocked is None
 
     def _miss_trimmed(self, log: AdmissionLog) -> None:
         """Record as missed the waits that a full log has lost by trimming. The next leader would not find them."""
@@ -143,7 +145,7 @@ class LoggedWaits:
         for key in tuple(self._own):
             job, at = log.jobs.get(key.job), key.scheduled_at or 0
             if job is not None and log.is_trimmed(key.job, at):
-                self._line.withdraw(key)
+                self._queue.withdraw(key)
                 skip = excuse_pause(self._daemon, job, explain_overflow("the claim log is full"))
                 # The skip may never be logged, so it gets its row now.
                 self._daemon.record(job, at, skip, key.attempt)
@@ -155,33 +157,33 @@ class LoggedWaits:
         for start in log.waits.list_stuck(oldest):
             job = log.jobs.get(start.job)
             if job and (job.options.on_missed == OnMissed.SKIP or is_overtaken(job, start.at, start.at, oldest)):
-                self._line.withdraw(ActiveAttempt(start.job, start.at))
+                self._queue.withdraw(ActiveAttempt(start.job, start.at))
                 self._skip(start, excuse_pause(self._daemon, job, Decision(Verdict.SKIP, Reason.OUTSIDE_WINDOW)))
 
     def _switch(self, log: AdmissionLog | None) -> None:
         self._log, own, bound = log, self._own, self._bound
         self._own, self._bound = {}, {}
         for key in own:
-            self._line.withdraw(key)
+            self._queue.withdraw(key)
         for key, waiter in bound.items():
-            self._line.dismiss(waiter, NOT_NOW)
-            self._line.withdraw(key)
+            self._queue.dismiss(waiter, NOT_NOW)
+            self._queue.withdraw(key)
         self._set_logged({})
-        self._line.occupancy.counts_admitted = True
+        self._queue.occupancy.counts_admitted = True
         for job, at in self._statuses.list_known():
             self._statuses.forget(job, at)
-            self._line.touch(job, at)
+            self._queue.touch(job, at)
 
     def _set_logged(self, runs: dict[str, ActiveAttempt]) -> None:
-        for attempt in self._line.occupancy.set_logged(runs):
-            self._line.touch(attempt.job, attempt.scheduled_at)
+        for attempt in self._queue.occupancy.set_logged(runs):
+            self._queue.touch(attempt.job, attempt.scheduled_at)
 
     def _enter(self, log: AdmissionLog, wait: Wait) -> None:
         start, oldest = wait.start, self._claims.wall - self._claims.window
         key, job = ActiveAttempt(start.job, start.at, start.attempt), log.jobs.get(start.job)
         if job is None:
             self._skip(start, Decision(Verdict.SKIP, Reason.DISABLED))
-        elif self._line.has(key) or (start.attempt == 0 and self._daemon.has_started(start.job, start.at)):
+        elif self._queue.has(key) or (start.attempt == 0 and self._daemon.has_started(start.job, start.at)):
             # It started while the store was away, or the store has forgotten its claim.
             self._skip(start, Decision(Verdict.SKIP, Reason.STARTED_UNCLAIMED))
         elif wait.is_kept and not start.attempt and is_overtaken(job, start.at, log.find_break(job), oldest):
@@ -195,9 +197,9 @@ class LoggedWaits:
             self._own[key] = None
             if start.attempt:
                 # Any result of the rerun outranks this one. An earlier success must not count in the meantime.
-                self._statuses.results.add(start.job, start.at, Result(Outcome.SKIPPED, start.attempt))
+                self._statuses.results.add(start.job, start.at, OccurrenceResult(Outcome.SKIPPED, start.attempt))
             self._statuses.reopen(start.job, start.at)
-            self._line.enter(Waiter(key, request, answer, False, since, wait.deadline, not_before=start.at))
+            self._queue.enter(Waiter(key, request, answer, False, since, wait.deadline, not_before=start.at))
 
     # -- into the log -------------------------------------------------------------------------------------------------
 
@@ -219,7 +221,7 @@ class LoggedWaits:
             if log.waits.keep(start.job, start.at, None if waiter.deadline is None else math.ceil(waiter.deadline)):
                 self._daemon.record(job, start.at, answer, start.attempt)
             else:
-                self._line.dismiss(
+                self._queue.dismiss(
                     waiter, explain_overflow(f"waiting attempts fill their {WAIT_BYTES >> 10} KiB in the log")
                 )
         else:

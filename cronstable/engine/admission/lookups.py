@@ -29,7 +29,7 @@ MAX_PAUSE: Final[Seconds] = 15.0
 READERS: Final = 8
 
 
-class Past(Protocol):
+class OccurrenceReader(Protocol):
     """What the scheduler knows of an occurrence."""
 
     @property
@@ -46,7 +46,7 @@ class Past(Protocol):
         """Return True if another daemon's run list may have a run of the occurrence that nobody has resolved."""
 
 
-class Repeats(Protocol):
+class RetryReader(Protocol):
     """What is known of the retries of an occurrence."""
 
     def is_planned(self, job: Job, at: EpochSeconds) -> bool:
@@ -56,7 +56,7 @@ class Repeats(Protocol):
         """Return True if the state store may have a retry after the attempt ``failed``."""
 
 
-class Lookups:
+class StatusLookups:
     """Gives each wanted occurrence its final status."""
 
     def __init__(
@@ -67,13 +67,13 @@ class Lookups:
         gate: Gate,
         active: ActiveRuns,
         journal: Journal,
-        past: Past,
-        repeats: Repeats,
+        past: OccurrenceReader,
+        repeats: RetryReader,
         clock: Clock,
         log: logging.Logger,
     ) -> None:
         self._admissions = admissions
-        self._line = admissions.line
+        self._queue = admissions.queue
         self._statuses = admissions.statuses
         self._claims = claims
         self._gate = gate
@@ -102,7 +102,7 @@ class Lookups:
         """Conclude what this node's memory can tell, and return the occurrences for which a store must be asked."""
         statuses, boot, selected = self._statuses, self._clock.now().boot, []
         for name, at in statuses.list_known():
-            if not self._line.is_read(name, at):
+            if not self._queue.is_read(name, at):
                 statuses.forget(name, at)
         self._next_read = {key: due for key, due in self._next_read.items() if key in statuses.wanted}
         for key in [key for key in statuses.wanted if key not in self._reading]:
@@ -123,7 +123,7 @@ class Lookups:
             and not self._claims.is_settled(job.name, at)
         ):
             return True
-        if self._line.has_attempt(job.name, at) or self._repeats.is_planned(job, at):
+        if self._queue.has_attempt(job.name, at) or self._repeats.is_planned(job, at):
             return True
         return self._statuses.results.get(job.name, at) is None and self._past.may_still_start(job, at)
 

@@ -17,7 +17,7 @@ from cronstable.model.job import Job
 from cronstable.model.runs import RunKey
 
 
-class Surroundings(Protocol):
+class AdmissionContext(Protocol):
     """The jobs, runs and decisions of one daemon."""
 
     @property
@@ -30,8 +30,8 @@ class Surroundings(Protocol):
     def record(self, job: Job, at: EpochSeconds | None, decision: Decision, rerun: int) -> None: ...
 
 
-class DaemonSurroundings:
-    """Implements ``Surroundings`` in a daemon."""
+class DaemonAdmissionContext:
+    """Implements ``AdmissionContext`` in a daemon."""
 
     def __init__(self, *, current: Current, gate: Gate, pauses: Pauses, active: ActiveRuns, journal: Journal) -> None:
         self._current = current
@@ -62,7 +62,7 @@ class DaemonSurroundings:
         self._journal.record(job, at, decision, rerun=rerun)
 
 
-def excuse_pause(daemon: Surroundings, job: Job, skip: Decision) -> Decision:
+def excuse_pause(daemon: AdmissionContext, job: Job, skip: Decision) -> Decision:
     """Return the skip to record. The occurrence of a paused job is never missed."""
     is_missed = skip.reason in RULE_MISSES or skip.reason in (Reason.STARTING_DEADLINE, Reason.OUTSIDE_WINDOW)
     return Decision(Verdict.SKIP, Reason.PAUSED) if is_missed and daemon.is_paused(job) else skip

@@ -17,11 +17,11 @@ from cronstable.engine.claims.entry import SharedEntry
 from cronstable.engine.claims.launch import ClaimLauncher
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.claims.reports import ClaimReports
-from cronstable.engine.claims.rules import pause_metadata as pause_memos
+from cronstable.engine.claims.rules import pause_metadata
 from cronstable.engine.claims.rules.handover import Handover
 from cronstable.engine.claims.rules.session import SWEEP_INTERVAL, Session
 from cronstable.engine.claims.rules.sweep import CatchUpMode, compute_auto_window
-from cronstable.engine.claims.rules.types import Phase, Spawned
+from cronstable.engine.claims.rules.types import Spawned, TermPhase
 from cronstable.engine.claims.writer import Admitter, LogWriter
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.gate.pauses import Pauses
@@ -182,7 +182,7 @@ class ClaimsDriver:
         )
         self._tokens.append(token)
         self._claims.log, self._claims.session = claims, session
-        entry = self._claims.entry = SharedEntry(claims, self._pass_on_bulletins)
+        entry = self._claims.entry = SharedEntry(claims, self._pass_on_statuses)
         return LogWriter(
             log=claims,
             entries=entry,
@@ -200,28 +200,28 @@ class ClaimsDriver:
             ids=self._ids,
         )
 
-    def _pass_on_bulletins(self, bulletins: Sequence[Json]) -> None:
-        for read in self._claims.bulletin_readers:
-            read(bulletins)
+    def _pass_on_statuses(self, statuses: Sequence[Json]) -> None:
+        for read in self._claims.status_readers:
+            read(statuses)
 
     def _sync_pauses(self, session: Session) -> Mapping[str, Json]:
         term, ledger = session.state.term, session.state.ledger
-        if term is None or term.phase not in (Phase.OPENING, Phase.OPEN):
+        if term is None or term.phase not in (TermPhase.OPENING, TermPhase.OPEN):
             return {}
-        if self._synced[0] is ledger.memos and self._synced[1] is self._pauses.book:
+        if self._synced[0] is ledger.metadata and self._synced[1] is self._pauses.pause_set:
             return {}
-        self._pauses.merge(pause_memos.read_book(ledger))
-        changes = pause_memos.plan_changes(ledger, self._pauses.book)
+        self._pauses.merge(pause_metadata.read_pause_set(ledger))
+        changes = pause_metadata.plan_changes(ledger, self._pauses.pause_set)
         if not changes:
-            self._synced = (ledger.memos, self._pauses.book)
+            self._synced = (ledger.metadata, self._pauses.pause_set)
         # A full log needs small records to make room.
         return {} if session.state.full else changes
 
     def _check_abandoned(self, session: Session) -> None:
         self._abandoned.check(session)
-        for key, duty in session.runs.duties.inherit(session.state.ledger, session.handover).items():
-            if isinstance(duty, dict):
-                self._observers.notify(RunObserver.on_inherited, key, duty)
+        for key, entry in session.runs.outbox.inherit(session.state.ledger, session.handover).items():
+            if isinstance(entry, dict):
+                self._observers.notify(RunObserver.on_inherited, key, entry)
 
     def _end_session(self) -> None:
         if self._writer is not None:
@@ -278,6 +278,6 @@ class ClaimsDriver:
 
     async def leave(self) -> None:
         """Leave the unfinished duties to the next leader, in the final handover note."""
-        self._claims.runs.duties.release_all()
-        if not self._claims.runs.duties.is_idle:
+        self._claims.runs.outbox.release_all()
+        if not self._claims.runs.outbox.is_idle:
             await self.publish()

@@ -11,7 +11,7 @@ import anyio
 from cronstable.model.job import Json
 from cronstable.plugin.contract.lease_store import Claims
 
-BULLETIN_KEY: Final = "bulletin"
+STATUS_KEY: Final = "bulletin"
 
 
 class SharedEntry:
@@ -24,7 +24,7 @@ class SharedEntry:
         self._log = log
         self._on_read = on_read
         self._note = b""
-        self._bulletin: Json = None
+        self._status: Json = None
         self._writing = anyio.Lock(fast_acquire=True)
         self._is_closed = False
         self.ttl = log.ttl
@@ -34,24 +34,24 @@ class SharedEntry:
         self._note = entry
         await self._write()
 
-    async def put_bulletin(self, bulletin: Json) -> None:
+    async def put_status(self, status: Json) -> None:
         """Replace the bulletin. None removes it."""
-        if not self._is_closed and (bulletin is not None or self._bulletin is not None):
-            self._bulletin = bulletin
+        if not self._is_closed and (status is not None or self._status is not None):
+            self._status = status
             await self._write()
 
     async def close(self) -> None:
         """Remove the bulletin for good, because the election ends."""
         self._is_closed = True
-        if self._bulletin is not None:
-            self._bulletin = None
+        if self._status is not None:
+            self._status = None
             await self._write()
 
     async def _write(self) -> None:
         async with self._writing:
             entry = self._note
-            if self._bulletin is not None:
-                document = {**json.loads(entry or b"{}"), BULLETIN_KEY: self._bulletin}
+            if self._status is not None:
+                document = {**json.loads(entry or b"{}"), STATUS_KEY: self._status}
                 entry = json.dumps(document, separators=(",", ":")).encode()
             await self._log.put_entry(entry)
 
@@ -59,13 +59,13 @@ class SharedEntry:
         """Return the entries of all processes, or None if the store did not answer."""
         entries = await self._log.entries()
         if entries is not None:
-            self._on_read([found for entry in entries if (found := _find_bulletin(entry)) is not None])
+            self._on_read([found for entry in entries if (found := _find_status(entry)) is not None])
         return entries
 
 
-def _find_bulletin(entry: bytes) -> Json:
+def _find_status(entry: bytes) -> Json:
     try:
         document = json.loads(entry, parse_constant=int)  # int() rejects NaN and Infinity.
     except (ValueError, RecursionError):
         return None
-    return document.get(BULLETIN_KEY) if isinstance(document, dict) else None
+    return document.get(STATUS_KEY) if isinstance(document, dict) else None

@@ -26,7 +26,7 @@ class LocalRuns(Protocol):
     def end(self, job: str, run_id: str, reason: str) -> None: ...
 
 
-class Entries(Protocol):
+class NoteStore(Protocol):
     """The part of ``Claims`` that holds the handover notes."""
 
     async def put_entry(self, entry: bytes) -> None: ...
@@ -38,7 +38,7 @@ class HandoverNotes:
 
     def __init__(
         self,
-        claims: Entries,
+        claims: NoteStore,
         session: Session,
         active: LocalRuns,
         is_unread: Callable[[], bool],

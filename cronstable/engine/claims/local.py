@@ -70,7 +70,7 @@ class LocalClaims(RunObserver):
         """The session on ``log``. The driver replaces both when a reload restarts the election."""
         self.entry: SharedEntry | None = None
         """This process's entry beside ``log``."""
-        self.bulletin_readers: list[Callable[[Sequence[Json]], None]] = []
+        self.status_readers: list[Callable[[Sequence[Json]], None]] = []
         """The functions that receive the bulletins after each read of the entries."""
         self.woken = woken
         """Set when the driver has work. The driver clears it before each round."""
@@ -295,11 +295,12 @@ class LocalClaims(RunObserver):
             return {}
         wall = self.wall
         due = (
-            (job, tuple(at for at in owed if at <= wall)) for job, owed in read_backlog(session.state.ledger).items()
+            (job, tuple(at for at in backlog if at <= wall))
+            for job, backlog in read_backlog(session.state.ledger).items()
         )
         return {job: times for job, times in due if times}
 
-    def owe(self, job: str, times: Iterable[EpochSeconds]) -> bool:
+    def add_to_backlog(self, job: str, times: Iterable[EpochSeconds]) -> bool:
         """Add occurrences of an open gap to the backlog. Return False if it has no room, or the term has ended.
 
         The caller vouches that they have never started.
@@ -307,9 +308,9 @@ class LocalClaims(RunObserver):
         if (session := self.open_session) is None:
             return False
         self.wake()
-        return session.gaps.owe(job, times, session.state.ledger)
+        return session.gaps.add_to_backlog(job, times, session.state.ledger)
 
-    def skip_owed(self, job: str, at: EpochSeconds, reason: Reason, detail: str = "") -> None:
+    def skip_in_backlog(self, job: str, at: EpochSeconds, reason: Reason, detail: str = "") -> None:
         """Take an occurrence out of the backlog by logging a skip. It stays in ``backlog`` until that is written."""
         if (session := self.open_session) is not None:
             session.gaps.skip(job, at, reason, detail)

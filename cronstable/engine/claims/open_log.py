@@ -9,12 +9,12 @@ from msgspec import Struct
 from cronstable.engine.claims.rules.known_jobs import to_wall
 from cronstable.engine.claims.rules.metadata import WAIT, is_waiting
 from cronstable.engine.claims.rules.pause_metadata import is_confirmed
-from cronstable.engine.claims.rules.results import Result
+from cronstable.engine.claims.rules.results import OccurrenceResult
 from cronstable.engine.claims.rules.run_tracker import describe_claim
 from cronstable.engine.claims.rules.session import Session
 from cronstable.engine.claims.rules.sweep import CatchUpMode
 from cronstable.engine.claims.rules.types import Ledger, OccurrenceState, Start
-from cronstable.engine.gate.rules.pauses import Change
+from cronstable.engine.gate.rules.pauses import PauseChange
 from cronstable.model.admission import ActiveAttempt
 from cronstable.model.clock import EpochSeconds, Instant
 from cronstable.model.decision import Reason
@@ -91,7 +91,7 @@ class OpenLog(TermView):
         """Which occurrences in the catch-up window the sweep starts late."""
         return self.session.mode
 
-    def has_pause(self, change: Change) -> bool:
+    def has_pause(self, change: PauseChange) -> bool:
         """Return True if the log has a pause or a resume."""
         return is_confirmed(self.session.state, change)
 
@@ -112,12 +112,14 @@ class OpenLog(TermView):
         """Return the highest number of a claimed, skipped or waiting attempt of the occurrence, or -1."""
         return max(self._ledger.get_last_attempt(job, at), self.waits.get_attempt(job, at))
 
-    def find_skip(self, job: str, at: EpochSeconds) -> Result | None:
+    def find_skip(self, job: str, at: EpochSeconds) -> OccurrenceResult | None:
         """Return the result of an occurrence whose last attempt is logged as skipped."""
         logged = self._ledger.get_decision(job, at)
         if logged is None or logged.state is not OccurrenceState.SKIPPED:
             return None
-        return Result(Outcome.FAILURE if logged.reason == Reason.RETRY_SETTLED else Outcome.SKIPPED, logged.attempt)
+        return OccurrenceResult(
+            Outcome.FAILURE if logged.reason == Reason.RETRY_SETTLED else Outcome.SKIPPED, logged.attempt
+        )
 
     def list_adoptable(self) -> list[tuple[OpenRun, bool]]:
         """Return the durable runs that this leader does not follow, and whether a former leader still keeps each."""
@@ -178,7 +180,7 @@ class AdmissionLog(TermView):
 
     def is_trimmed(self, job: str, at: EpochSeconds) -> bool:
         """Return True if only a trimmed record lists the occurrence as waiting."""
-        return is_waiting(self._ledger, job, at) and self._ledger.memos[WAIT + job].number < self.first_kept
+        return is_waiting(self._ledger, job, at) and self._ledger.metadata[WAIT + job].number < self.first_kept
 
     def find_break(self, job: Job) -> EpochSeconds:
         """Return the time after which no leader has taken up the job's occurrences."""

@@ -6,7 +6,13 @@ from collections.abc import Mapping
 from typing import Final
 
 from cronstable.engine.claims.local import LocalClaims
-from cronstable.engine.claims.rules.metadata import DONE, DUTY, MEMO_BYTES_PER_NOTE, is_short_of_room, measure
+from cronstable.engine.claims.rules.metadata import (
+    DONE,
+    METADATA_BYTES_PER_NOTE,
+    OUTBOX,
+    is_outbox_nearly_full,
+    measure,
+)
 from cronstable.engine.claims.rules.types import Ledger
 from cronstable.engine.state.run_lists import RunLists
 from cronstable.model.job import Json
@@ -26,27 +32,27 @@ class OutboxStore:
     def __init__(self, claims: LocalClaims, lists: RunLists) -> None:
         self._claims = claims
         self._lists = lists
-        self._own = claims.runs.duties
+        self._own = claims.runs.outbox
         self._sizes: dict[str, int] = {}  # of the rows and reports, by key
 
     def can_take(self, key: str, value: Mapping[str, Json], *, is_failure: bool) -> bool:
         """Return True if there is capacity for the entry of a row or a report."""
-        size, session = measure(DUTY + key, dict(value)), self._claims.session
+        size, session = measure(OUTBOX + key, dict(value)), self._claims.session
         capacity = FAILURE_BYTES if is_failure else SUCCESS_BYTES
-        if size > MEMO_BYTES_PER_NOTE // 2 or sum(self._sizes.values()) + size > capacity:
+        if size > METADATA_BYTES_PER_NOTE // 2 or sum(self._sizes.values()) + size > capacity:
             return False
         if session is None or (session.term is not None and not session.closing):
             return True
         # The log cannot be written, and a handover note holds less.
-        return self._own.measure_unlogged(session.state.ledger) + size <= MEMO_BYTES_PER_NOTE
+        return self._own.measure_unlogged(session.state.ledger) + size <= METADATA_BYTES_PER_NOTE
 
     def put(self, key: str, value: Mapping[str, Json]) -> None:
         """Add the entry of a row or a report. It reaches the log no later than the end of its run."""
-        self._sizes[key] = measure(DUTY + key, dict(value))
+        self._sizes[key] = measure(OUTBOX + key, dict(value))
         if self._claims.has_log:
             self.put_in_log(key, value)
         else:
-            self._lists.add_duty(key, value)
+            self._lists.add_outbox_entry(key, value)
 
     def put_in_log(self, key: str, value: Mapping[str, Json]) -> None:
         """Add an entry that only a leader can inherit, such as a retry. Without a claim log, nothing happens."""
@@ -57,7 +63,7 @@ class OutboxStore:
     def remove(self, key: str) -> None:
         """Remove an entry that this daemon has added or inherited. Other keys are ignored."""
         self._sizes.pop(key, None)
-        self._lists.remove_duty(key)
+        self._lists.remove_outbox_entry(key)
         if self._own.finish(key):
             self._claims.wake()
 
@@ -71,19 +77,19 @@ class OutboxStore:
 
     def find_fence(self, key: str) -> int | None:
         """Return the log's fence if the log has the entry, or else None."""
-        memo = self._ledger.memos.get(DUTY + key)
-        return None if memo is None or memo.value is DONE else self._ledger.fence
+        item = self._ledger.metadata.get(OUTBOX + key)
+        return None if item is None or item.value is DONE else self._ledger.fence
 
     def is_offered(self, key: str) -> bool:
         """Return True if this node leads, and the log or a handover note has the entry."""
         if (session := self._claims.open_session) is None:
             return False
-        return bool(session.handover.duties.get(DUTY + key)) or self.find_fence(key) is not None
+        return bool(session.handover.outbox.get(OUTBOX + key)) or self.find_fence(key) is not None
 
     def list_logged(self, prefix: str) -> dict[str, Mapping[str, Json]]:
         """Return the entries in the log whose keys begin with ``prefix``."""
-        found = ((key, memo.value) for key, memo in self._ledger.memos.items() if key.startswith(DUTY + prefix))
-        return {key.removeprefix(DUTY): value for key, value in found if isinstance(value, dict)}
+        found = ((key, item.value) for key, item in self._ledger.metadata.items() if key.startswith(OUTBOX + prefix))
+        return {key.removeprefix(OUTBOX): value for key, value in found if isinstance(value, dict)}
 
     def list_open(self, prefix: str) -> list[Mapping[str, Json]]:
         """Return the values of all daemons' entries with this ``prefix``, also of those that are not logged yet."""
@@ -93,13 +99,13 @@ class OutboxStore:
 
     def list_unlogged_removals(self, prefixes: tuple[str, ...]) -> list[str]:
         """Return the keys with one of the ``prefixes`` that this daemon has removed, and that the log still has."""
-        keys = (key.removeprefix(DUTY) for key in self._ledger.memos)
+        keys = (key.removeprefix(OUTBOX) for key in self._ledger.metadata)
         return [key for key in keys if key.startswith(prefixes) and self._own.has_finished(key)]
 
     @property
     def is_nearly_full(self) -> bool:
         """True if a further entry might not fit into the log."""
-        return is_short_of_room(self._ledger)
+        return is_outbox_nearly_full(self._ledger)
 
     @property
     def _ledger(self) -> Ledger:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from cronstable.engine.claims.rules.gaps import Gap, GapKind
 from cronstable.engine.claims.rules.pending import should_start_unclaimed
-from cronstable.engine.claims.rules.results import Result, Results
+from cronstable.engine.claims.rules.results import OccurrenceResult, Results
 from cronstable.engine.claims.rules.sweep import SHORTEST_WINDOW, CatchUpMode, is_exclusive
 from cronstable.engine.claims.rules.types import Skip, Start
 from cronstable.engine.claims.rules.waits import Wait
@@ -16,7 +16,7 @@ __all__ = [
     "Gap",
     "GapKind",
     "Leftover",
-    "Result",
+    "OccurrenceResult",
     "Results",
     "Skip",
     "Start",

@@ -11,7 +11,7 @@ from typing import Final, Protocol, assert_never
 
 from msgspec.structs import replace
 
-from cronstable.engine.claims.handover import Entries, HandoverNotes, LocalRuns
+from cronstable.engine.claims.handover import HandoverNotes, LocalRuns, NoteStore
 from cronstable.engine.claims.launch import ClaimLauncher
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.claims.rules import clocks
@@ -29,12 +29,12 @@ from cronstable.engine.claims.rules.types import (
     ReadSpan,
     Ready,
     RecordReceived,
-    Refused,
     Skip,
     SpanReceived,
     Spawn,
     StandDown,
     Start,
+    StartsRefused,
     Trim,
 )
 from cronstable.model.clock import Clock, EpochSeconds, Instant, Seconds
@@ -49,7 +49,7 @@ CLOCK_CHECK_INTERVAL: Final[Seconds] = 5.0
 """How often the store's clock is read while this node's seems far off."""
 
 
-class Reports(Protocol):
+class LogListener(Protocol):
     """Receives what happens in the claim log."""
 
     def record(self, name: str, at: EpochSeconds, decision: Decision) -> None:
@@ -70,7 +70,7 @@ class Admitter(Protocol):
 
     def covers(self, job: str) -> bool: ...
     def update(self) -> None: ...
-    def has_room(self, job: str, planned: Sequence[str]) -> bool: ...
+    def has_capacity(self, job: str, planned: Sequence[str]) -> bool: ...
 
 
 class LogWriter:
@@ -85,7 +85,7 @@ class LogWriter:
         self,
         *,
         log: Claims,
-        entries: Entries,
+        entries: NoteStore,
         session: Session,
         claims: LocalClaims,
         launch: ClaimLauncher,
@@ -95,7 +95,7 @@ class LogWriter:
         sync_pauses: Callable[[Session], Mapping[str, Json]],
         take_over: Callable[[], frozenset[str]],
         check_abandoned: Callable[[Session], None],
-        reports: Reports,
+        reports: LogListener,
         clock: Clock,
         ids: Ids,
     ) -> None:
@@ -122,7 +122,7 @@ class LogWriter:
             lambda job: job in self._held,
             admissions.covers,
             admissions.update,
-            admissions.has_room,
+            admissions.has_capacity,
         )
 
     # -- a round ------------------------------------------------------------------------------------------------------
@@ -178,7 +178,7 @@ class LogWriter:
         pauses = self._sync_pauses(session)
         wants = self._pending.plan_append(session, self._local_facts, now)
         if pauses:
-            wants = replace(wants, memos={**wants.memos, **pauses})
+            wants = replace(wants, metadata={**wants.metadata, **pauses})
         commands = session.feed(Ready(self._ids.token(8), wants), now)
         if session.is_open and not commands:
             session.health.record_success()
@@ -269,7 +269,7 @@ class LogWriter:
                 # Claims from an earlier term wait for the next round, which first adopts the runs ahead of them.
                 if session.handover.has_read_notes or not session.durable:
                     await self._launch.launch_all(session, won)
-            case Refused(starts, reason):
+            case StartsRefused(starts, reason):
                 for start in starts:
                     self._handle_refusal(start, Reason(reason))
             case Logged(skips):
@@ -339,7 +339,7 @@ class LogWriter:
         """Resolve the pending append, log the started runs, and write the handover note. The caller sets a timeout."""
         session = self.session
         session.closing = True
-        session.stopped_with_room = session.takes_room(self._runs.get_jobs())
+        session.stopped_with_capacity = session.needs_permit(self._runs.get_jobs())
         # A run that is logged as draining counts as finished unless a note lists it, so the note comes first.
         if is_published := session.is_open and bool(session.runs.running):
             await self.notes.publish()

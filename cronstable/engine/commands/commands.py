@@ -14,7 +14,7 @@ from cronstable.config.validation.params import InvalidParams, accept_values
 from cronstable.engine.commands.draining import Draining
 from cronstable.engine.commands.idempotent_starts import IdempotentStarts
 from cronstable.engine.commands.pausing import Pausing
-from cronstable.engine.commands.pool_permits import Rooms
+from cronstable.engine.commands.pool_permits import PoolPermits
 from cronstable.engine.commands.rerunning import Rerunning
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
@@ -60,7 +60,7 @@ class Commands(RunObserver):
         current: Current,
         gate: Gate,
         dispatcher: Dispatcher,
-        rooms: Rooms,
+        permits: PoolPermits,
         rerunning: Rerunning,
         pausing: Pausing,
         draining: Draining,
@@ -74,7 +74,7 @@ class Commands(RunObserver):
         self._current = current
         self._gate = gate
         self._dispatcher = dispatcher
-        self._rooms = rooms
+        self._permits = permits
         self._rerunning = rerunning
         self._pausing = pausing
         self._draining = draining
@@ -155,7 +155,7 @@ class Commands(RunObserver):
             return Refused("the daemon is stopping")
 
         def finish(refusal: Decision | None) -> None:
-            self._rooms.release(run_id)
+            self._permits.release(run_id)
             if on_over is not None:
                 on_over(refusal)
 
@@ -171,13 +171,13 @@ class Commands(RunObserver):
         )
         decision = None
         try:
-            admitted = await self._rooms.take(attempt, run_id)
+            admitted = await self._permits.take(attempt, run_id)
             if isinstance(admitted, Refused):
                 return admitted
             decision = self._dispatcher.start(admitted)
         finally:
             if decision is None:
-                self._rooms.release(run_id)
+                self._permits.release(run_id)
         return Done(run_id) if decision.verdict is Verdict.RUN else _describe_refusal(decision)
 
 

@@ -10,7 +10,7 @@ import anyio
 from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.claims.driver import ClaimsDriver
-from cronstable.engine.peers.status_exchange import Board
+from cronstable.engine.peers.status_exchange import StatusExchange
 from cronstable.engine.runs.lease_guard import LeaseGuard
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.cluster_view import ClusterView
@@ -34,7 +34,7 @@ class Draining:
         cluster: ClusterManager,
         driver: ClaimsDriver,
         guard: LeaseGuard,
-        board: Board,
+        status_exchange: StatusExchange,
         clock: Clock,
         ids: Ids,
     ) -> None:
@@ -42,7 +42,7 @@ class Draining:
         self._cluster = cluster
         self._driver = driver
         self._guard = guard
-        self._board = board
+        self._status_exchange = status_exchange
         self._clock = clock
         self._ids = ids
         self._turn = anyio.Lock()
@@ -101,7 +101,7 @@ class Draining:
         if (before := self._cluster.view()) is None or not before.quorate:
             text = f"the election's store does not answer, so it is unknown whether another node can lead; {_FORCE}"
             return Refused(text, temporary=True)
-        if self._board.find_carrier() is None:
+        if self._status_exchange.find_transport() is None:
             return None
         key, expiries = self._ids.token(6), {_get_expiry(before)}
 
@@ -110,9 +110,9 @@ class Draining:
             # A leader that renews its lease is alive. The first renewal that this node sees may be an old one.
             if self._has_other_leader() and len(expiries) > 2:
                 return True
-            return any(other.is_candidate and key in other.heard for other in self._board.list_heard())
+            return any(other.is_candidate and key in other.heard for other in self._status_exchange.list_heard())
 
-        with self._board.ask(key):
+        with self._status_exchange.ask(key):
             await self._wait(is_answered, ASK_TIMEOUT)
         if is_answered() or (self._has_other_leader() and _get_expiry(before) is None):
             return None

@@ -12,8 +12,8 @@ from cronstable.election.manager import ClusterManager
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.gate.pauses import POLL_INTERVAL, Pauses
 from cronstable.engine.gate.rules.pause_set import CHANGE_BYTES, is_overtaken, measure
-from cronstable.engine.gate.rules.pauses import Change, Interval
-from cronstable.engine.peers.status_exchange import Board
+from cronstable.engine.gate.rules.pauses import PauseChange, PauseInterval
+from cronstable.engine.peers.status_exchange import StatusExchange
 from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Clock, Seconds
 from cronstable.plugin.contract.commands import (
@@ -48,7 +48,7 @@ class Pausing:
         claims: LocalClaims,
         state: StateClient,
         pauses: Pauses,
-        board: Board,
+        status_exchange: StatusExchange,
         clock: Clock,
         ids: Ids,
     ) -> None:
@@ -57,7 +57,7 @@ class Pausing:
         self._claims = claims
         self._state = state
         self._pauses = pauses
-        self._board = board
+        self._status_exchange = status_exchange
         self._clock = clock
         self._ids = ids
 
@@ -81,18 +81,18 @@ class Pausing:
         confirmed, message = await self._share(change)
         return Done(count, confirmed=confirmed, message=message)
 
-    async def _share(self, change: Change) -> tuple[bool, str]:
+    async def _share(self, change: PauseChange) -> tuple[bool, str]:
         """Return whether the leader has confirmed the change, and a sentence that says what holds."""
         # An election that has not started yet may turn out to have a claim log.
         has_log = self._cluster.claims is not None or not self._cluster.is_running
-        has_peers = not has_log and self._board.find_carrier() is self._board.peers
+        has_peers = not has_log and self._status_exchange.find_transport() is self._status_exchange.peers
         for _ in range(2):
             change = self._pauses.stamp(change, self._ids.token(6))
             if not self._pauses.add(change, share=has_log or has_peers):
                 return False, self._describe_unshared(is_full=has_log or has_peers)
             is_answered = await (self._wait_for_leader(change) if has_log else self._wait_for_peers(change))
             # This node may not have known the latest change, whose clock may be ahead. It does after an answer.
-            if not is_overtaken(self._pauses.book, change) or (has_log and not is_answered):
+            if not is_overtaken(self._pauses.pause_set, change) or (has_log and not is_answered):
                 break
         else:
             return False, "not confirmed: another pause or resume of these jobs came at the same time; check the status"
@@ -112,25 +112,25 @@ class Pausing:
             return f"best effort, because no leader can confirm it without a claim log: {THROUGH_STORE}"
         return NOT_CONNECTED
 
-    async def _wait_for_leader(self, change: Change) -> bool:
+    async def _wait_for_leader(self, change: PauseChange) -> bool:
         def is_answered() -> bool:
-            if not self._pauses.book.has(change):
+            if not self._pauses.pause_set.has(change):
                 return True  # It was overtaken.
             if (log := self._claims.open_log) is not None:
                 return log.has_pause(change)
-            return any(change.id in other.confirmed for other in self._board.list_heard())
+            return any(change.id in other.confirmed for other in self._status_exchange.list_heard())
 
         self._claims.wake()
-        with self._board.ask(change.id):
+        with self._status_exchange.ask(change.id):
             return await self._wait(is_answered, CONFIRM_TIMEOUT)
 
-    async def _wait_for_peers(self, change: Change) -> bool:
-        with self._board.ask(change.id):
-            peers = set(self._board.peers.list_peers())
+    async def _wait_for_peers(self, change: PauseChange) -> bool:
+        with self._status_exchange.ask(change.id):
+            peers = set(self._status_exchange.peers.list_peers())
             return await self._wait(lambda: peers.issubset(self._list_informed(change)), PEER_TIMEOUT)
 
-    def _list_informed(self, change: Change) -> list[str]:
-        return [other.node for other in self._board.list_heard() if change.id in other.heard]
+    def _list_informed(self, change: PauseChange) -> list[str]:
+        return [other.node for other in self._status_exchange.list_heard() if change.id in other.heard]
 
     async def _wait(self, is_done: Callable[[], bool], timeout: Seconds) -> bool:
         with anyio.move_on_after(timeout):
@@ -139,11 +139,11 @@ class Pausing:
         return is_done()
 
 
-def _make_change(command: Pause | Resume | PauseJobs | ResumeJobs, now: float) -> Change:
+def _make_change(command: Pause | Resume | PauseJobs | ResumeJobs, now: float) -> PauseChange:
     pause = None
     if isinstance(command, Pause | PauseJobs):
         since = now if command.since is None else command.since
-        pause = Interval(since, command.until, command.note, command.by, command.channel)
+        pause = PauseInterval(since, command.until, command.note, command.by, command.channel)
     if isinstance(command, Pause | Resume):
-        return Change("", now, now, pause, (command.job,))
-    return Change("", now, now, pause, tuple(dict.fromkeys(command.jobs)), tuple(dict.fromkeys(command.patterns)))
+        return PauseChange("", now, now, pause, (command.job,))
+    return PauseChange("", now, now, pause, tuple(dict.fromkeys(command.jobs)), tuple(dict.fromkeys(command.patterns)))

@@ -10,7 +10,7 @@ from cronstable.config.current import Current
 from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.peers.leader_calls import LeaderCalls
-from cronstable.engine.peers.status_exchange import Board
+from cronstable.engine.peers.status_exchange import StatusExchange
 from cronstable.model.admission import ActiveAttempt
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import EpochSeconds
@@ -20,7 +20,7 @@ from cronstable.plugin.contract.commands import Refused
 _FORCE: Final = "force the start to run it anyway"
 
 
-class AskRoom(Struct, frozen=True, tag="room"):
+class AskPermit(Struct, frozen=True, tag="room"):
     """A request for the room of a manual run. It stays in the bulletin until the run ends, and so holds that room."""
 
     job: str
@@ -28,26 +28,32 @@ class AskRoom(Struct, frozen=True, tag="room"):
     requested_for: EpochSeconds | None
 
 
-class Room(Struct, frozen=True, omit_defaults=True):
-    """The answer to ``AskRoom``. ``refusal`` has a rule's words, and ``may_pass`` is set if that rule would wait."""
+class PoolPermit(Struct, frozen=True, omit_defaults=True):
+    """The answer to ``AskPermit``. ``refusal`` has a rule's words, and ``may_pass`` is set if that rule would wait."""
 
     refusal: str | None = None
     may_pass: bool = False
 
 
-class Rooms:
+class PoolPermits:
     """Asks the admission rules about manual starts, here or on the leader. The run stays on the node that was asked."""
 
     def __init__(
-        self, *, current: Current, claims: LocalClaims, admissions: Admissions, board: Board, calls: LeaderCalls
+        self,
+        *,
+        current: Current,
+        claims: LocalClaims,
+        admissions: Admissions,
+        status_exchange: StatusExchange,
+        calls: LeaderCalls,
     ) -> None:
         self._current = current
         self._claims = claims
         self._admissions = admissions
         self._calls = calls
         self._granted: set[str] = set()  # run ids
-        calls.serve(AskRoom, self._answer, acts=False)
-        board.readers.append(self._count)
+        calls.serve(AskPermit, self._answer, acts=False)
+        status_exchange.readers.append(self._count)
 
     # -- on the node that starts the run
 
@@ -63,49 +69,51 @@ class Rooms:
 
         A refusal leaves no row, because a caller may repeat its request until the pool has room.
         """
-        room = None
+        permit = None
         if self._needs_leader(attempt):
-            self._calls.publish(run_id, AskRoom(attempt.job.name, run_id, attempt.requested_for))
+            self._calls.publish(run_id, AskPermit(attempt.job.name, run_id, attempt.requested_for))
             try:
-                room = None if attempt.is_forced else await self._calls.wait(run_id, Room)
+                permit = None if attempt.is_forced else await self._calls.wait(run_id, PoolPermit)
             except OSError as error:
                 text = f"not started: only the leader knows whether the job's pool has room, and {error}; {_FORCE}"
                 return Refused(text, temporary=True, admission="wait")
         if attempt.is_forced:
             return attempt
-        if room is None or room.refusal is None:
+        if permit is None or permit.refusal is None:
             # The leader does not see this node's runs of EveryNode jobs.
-            room = self._ask(attempt, is_elsewhere=False)
-        if room.refusal is None:
+            permit = self._ask(attempt, is_elsewhere=False)
+        if permit.refusal is None:
             return attempt
-        remedy = f"try again later, or {_FORCE}" if room.may_pass else _FORCE
-        return Refused(f"not started: {room.refusal}; {remedy}", admission="wait" if room.may_pass else "skip")
+        remedy = f"try again later, or {_FORCE}" if permit.may_pass else _FORCE
+        return Refused(f"not started: {permit.refusal}; {remedy}", admission="wait" if permit.may_pass else "skip")
 
     def release(self, run_id: str) -> None:
         """Give back the room of a run that has ended or will not start."""
         self._calls.withdraw(run_id)
 
-    def _ask(self, attempt: Attempt, *, is_elsewhere: bool) -> Room:
+    def _ask(self, attempt: Attempt, *, is_elsewhere: bool) -> PoolPermit:
         refusal = self._admissions.ask(attempt, is_elsewhere=is_elsewhere)
         if refusal is None:
-            return Room()
-        return Room(str(refusal.evidence.get("detail") or refusal.reason.clause), bool(refusal.evidence.get("waits")))
+            return PoolPermit()
+        return PoolPermit(
+            str(refusal.evidence.get("detail") or refusal.reason.clause), bool(refusal.evidence.get("waits"))
+        )
 
     # -- on the leader
 
-    async def _answer(self, request: AskRoom) -> Room:
+    async def _answer(self, request: AskPermit) -> PoolPermit:
         if (job := self._current.jobs.get(request.job)) is None:
-            return Room("the leader does not know the job")
+            return PoolPermit("the leader does not know the job")
         attempt = Attempt(job, Cause.MANUAL, requested_for=request.requested_for, run_id=request.run_id)
-        room = self._ask(attempt, is_elsewhere=True)
-        if room.refusal is None:
+        permit = self._ask(attempt, is_elsewhere=True)
+        if permit.refusal is None:
             self._granted.add(request.run_id)
             self._count()
-        return room
+        return permit
 
     def _count(self) -> None:
         """Count each run that may start. An earlier leader may have granted a request that is older than this term."""
-        found = list(self._calls.list_published(AskRoom))
+        found = list(self._calls.list_published(AskPermit))
         self._granted &= {each.run_id for each, _ in found}
         held = (each for each, is_new in found if not is_new or each.run_id in self._granted)
         runs, logged = (

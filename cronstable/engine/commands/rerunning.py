@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from cronstable.config.current import Current
 from cronstable.engine.admission.admissions import Admissions
-from cronstable.engine.admission.lookups import Lookups
+from cronstable.engine.admission.lookups import StatusLookups
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.claims.values import Start
 from cronstable.engine.commands.rules.reruns import MAX_RERUNS, explain_pending, explain_refusal, list_occurrences
@@ -42,13 +42,13 @@ class AskPlan(Struct, frozen=True, tag="plan"):
 
 
 class AskRerun(Struct, frozen=True, tag="rerun"):
-    """A request to add the attempts of a ``Plan``, for the caller with the label ``by``."""
+    """A request to add the attempts of a ``RerunPlan``, for the caller with the label ``by``."""
 
     reruns: tuple[Rerun, ...]
     by: str
 
 
-class Plan(Struct, frozen=True, omit_defaults=True):
+class RerunPlan(Struct, frozen=True, omit_defaults=True):
     """The answer to both requests. ``reruns`` has parents before their children."""
 
     reruns: tuple[Rerun, ...] = ()
@@ -66,7 +66,7 @@ class Rerunning:
         gate: Gate,
         claims: LocalClaims,
         admissions: Admissions,
-        lookups: Lookups,
+        lookups: StatusLookups,
         dispatcher: Dispatcher,
         calls: LeaderCalls,
         clock: Clock,
@@ -90,7 +90,7 @@ class Rerunning:
             return NoSuchJob(command.job)
         is_claimed, question = self._claims.needs_claim(job), AskPlan(job.name, command.scheduled_at, command.force)
         try:
-            plan = await (self._calls.ask(question, Plan) if is_claimed else self._plan(question))
+            plan = await (self._calls.ask(question, RerunPlan) if is_claimed else self._plan(question))
         except OSError as error:
             return Refused(f"nothing is repeated, because {error}", temporary=True)
         if command.dry_run and plan.reruns:
@@ -98,34 +98,36 @@ class Rerunning:
         if plan.refusal is None:
             request = AskRerun(plan.reruns, by)
             try:
-                plan = await (self._calls.ask(request, Plan) if is_claimed else self._add(request))
+                plan = await (self._calls.ask(request, RerunPlan) if is_claimed else self._add(request))
             except OSError as error:
                 return Refused(f"the rerun is not confirmed, because {error}; it may still take effect", temporary=True)
         return Done(reruns=plan.reruns) if plan.refusal is None else Refused(plan.refusal, temporary=plan.is_temporary)
 
     # -- on the node that starts the attempts -------------------------------------------------------------------------
 
-    async def _plan(self, request: AskPlan) -> Plan:
+    async def _plan(self, request: AskPlan) -> RerunPlan:
         jobs, now = self._gate.jobs, int(self._claims.wall)
         if (job := jobs.get(request.job)) is None:
-            return Plan(refusal="the leader does not know the job")
+            return RerunPlan(refusal="the leader does not know the job")
         at = _find_newest(job, now if request.scheduled_at is None else min(now, request.scheduled_at))
         if at is None:
-            return Plan(refusal="the job has no such past occurrence; start it as a manual run")
+            return RerunPlan(refusal="the job has no such past occurrence; start it as a manual run")
         if request.scheduled_at not in (None, at):
             newest = format_scheduled_at(at)
-            return Plan(refusal=f"that time is no past occurrence of the job; the last one before it is {newest}")
+            return RerunPlan(refusal=f"that time is no past occurrence of the job; the last one before it is {newest}")
         found = list_occurrences(jobs, self._current.config.rules, job.name, at, now)
         if len(found) > MAX_RERUNS:
             remedy = "start a manual run for that time, and backfill the later jobs"
-            return Plan(refusal=f"it would repeat more than {MAX_RERUNS} occurrences; {remedy}")
+            return RerunPlan(refusal=f"it would repeat more than {MAX_RERUNS} occurrences; {remedy}")
         is_claimed, by_job = self._claims.needs_claim(job), dict[str, list[EpochSeconds]]()
         for name, time in (each for each in found if self._claims.needs_claim(jobs[each[0]]) == is_claimed):
             by_job.setdefault(name, []).append(time)
         reruns: dict[tuple[str, EpochSeconds], Rerun] = {}
         for name, times in by_job.items():
             if (endings := await self._lookups.read_endings(jobs[name], times)) is None:
-                return Plan(refusal="nothing is repeated, because the state store does not answer", is_temporary=True)
+                return RerunPlan(
+                    refusal="nothing is repeated, because the state store does not answer", is_temporary=True
+                )
             policy = read_retry_policy(jobs[name].options.raw)
             for time, (status, last) in zip(times, endings, strict=True):
                 reruns[name, time] = Rerun(name, time, policy.begin_round(last), status)
@@ -133,24 +135,24 @@ class Rerunning:
             raise OSError("the leader has changed")
         ordered = tuple(reruns[each] for each in found if each in reruns)
         statuses = [(each.job, each.scheduled_at, each.status) for each in ordered]
-        return Plan(ordered, explain_refusal(statuses, force=request.force) or self._check_gate(job))
+        return RerunPlan(ordered, explain_refusal(statuses, force=request.force) or self._check_gate(job))
 
     def _check_gate(self, job: Job) -> str | None:
         decision = self._gate.check_ownership(job)
         return None if decision.verdict is Verdict.RUN else f"nothing is repeated, because {decision.reason.clause}"
 
-    async def _add(self, request: AskRerun) -> Plan:
+    async def _add(self, request: AskRerun) -> RerunPlan:
         jobs = self._gate.jobs
         if not request.reruns or any(each.job not in jobs for each in request.reruns):
-            return Plan(refusal="nothing is repeated, because the jobs have just changed", is_temporary=True)
+            return RerunPlan(refusal="nothing is repeated, because the jobs have just changed", is_temporary=True)
         is_claimed = self._claims.needs_claim(jobs[request.reruns[0].job])
         new = [e for e in request.reruns if self._lookups.find_last_attempt(e.job, e.scheduled_at) < e.attempt]
         for each in new:
             if self._lookups.is_in_progress(jobs[each.job], each.scheduled_at):
-                return Plan(refusal=explain_pending(each.job, each.scheduled_at))
+                return RerunPlan(refusal=explain_pending(each.job, each.scheduled_at))
         starts = [Start(each.job, each.scheduled_at, each.attempt, late=True) for each in new]
         if is_claimed and not self._admissions.logged.add_reruns(starts):
-            return Plan(refusal="nothing is repeated, because too many attempts wait", is_temporary=True)
+            return RerunPlan(refusal="nothing is repeated, because too many attempts wait", is_temporary=True)
         for start in starts:
             due = format_scheduled_at(start.at)
             self._log.info("job %s: %a repeats %s as attempt %d", start.job, request.by, due, start.attempt)
@@ -158,7 +160,7 @@ class Rerunning:
                 self._dispatcher.start(Attempt(jobs[start.job], Cause.RERUN, start.at, start.attempt), is_last_try=True)
         if is_claimed:
             await self._wait_until_logged(request.reruns)
-        return Plan(request.reruns)
+        return RerunPlan(request.reruns)
 
     async def _wait_until_logged(self, reruns: Sequence[Rerun]) -> None:
         deadline, log = self._clock.now().boot + LOG_TIMEOUT, self._claims.open_log

@@ -14,11 +14,11 @@ from msgspec import to_builtins
 from msgspec.structs import replace
 
 from cronstable.config.current import Current
-from cronstable.engine.gate.rules import pause_set as pause_book
-from cronstable.engine.gate.rules.pause_set import Book
+from cronstable.engine.gate.rules import pause_set as pause_rules
+from cronstable.engine.gate.rules.pause_set import PauseSet
 from cronstable.engine.gate.rules.pauses import (
-    Change,
-    Interval,
+    PauseChange,
+    PauseInterval,
     add_up,
     decode_changes,
     drop_ended,
@@ -55,16 +55,16 @@ class Pauses:
         self._state = state
         self._current = current
         self._clock = clock
-        self._intervals: dict[str, tuple[Interval, ...]] = {}
-        self._stored: dict[str, tuple[Change, ...]] = {}  # the changes in each job's stream
+        self._intervals: dict[str, tuple[PauseInterval, ...]] = {}
+        self._stored: dict[str, tuple[PauseChange, ...]] = {}  # the changes in each job's stream
         self._written: dict[str, Mapping[str, Json]] = {}
-        self._groups: dict[str, Change] = {}  # the changes in GROUP_STREAM, by id
-        self._shared: dict[str, Change] = {}  # those and the changes in the book
+        self._groups: dict[str, PauseChange] = {}  # the changes in GROUP_STREAM, by id
+        self._shared: dict[str, PauseChange] = {}  # those and the changes in the book
         self._matches: dict[str, list[str]] = {}  # the jobs of each pattern
         self._matched_jobs = current.jobs
         self._highest = 0.0
         self._restored = anyio.Event()
-        self.book = Book()
+        self.pause_set = PauseSet()
         """The changes that this node exchanges with the other nodes of its cluster."""
         self.active: Mapping[str, Pause] = MappingProxyType({})
         """The latest pause of each job that has not been resumed. It may have expired."""
@@ -84,17 +84,19 @@ class Pauses:
 
     # -- changes ------------------------------------------------------------------------------------------------------
 
-    def stamp(self, change: Change, key: str) -> Change:
+    def stamp(self, change: PauseChange, key: str) -> PauseChange:
         """Return ``change`` with the id ``key``, and an order above that of every change known here."""
         return replace(change, id=key, order=max(change.at, self._highest + ORDER_STEP))
 
-    def add(self, change: Change, *, share: bool) -> bool:
+    def add(self, change: PauseChange, *, share: bool) -> bool:
         """Apply and store a stamped change. Return True if it is in the book, which needs ``share`` and room."""
-        book = pause_book.merge(self.book, Book((change,)), self._clock.now().wall) if share else self.book
-        is_shared = share and book.has(change) and pause_book.has_room(book, change)
+        pause_set = (
+            pause_rules.merge(self.pause_set, PauseSet((change,)), self._clock.now().wall) if share else self.pause_set
+        )
+        is_shared = share and pause_set.has(change) and pause_rules.has_capacity(pause_set, change)
         jobs = self.select(change)
         if is_shared:
-            self.book = book
+            self.pause_set = pause_set
         if change.patterns or len(change.names) > 1:
             self._add_groups([change])
             self._state.write(WriteKind.PAUSE, GROUP_STREAM, to_builtins(change), keep=CHANGES_KEPT)
@@ -110,18 +112,18 @@ class Pauses:
         self._update(written)
         return is_shared
 
-    def merge(self, book: Book) -> None:
+    def merge(self, pause_set: PauseSet) -> None:
         """Apply the changes that another node or the claim log knows."""
-        merged = pause_book.merge(self.book, book, self._clock.now().wall)
-        if merged != self.book:
-            self.book = merged
+        merged = pause_rules.merge(self.pause_set, pause_set, self._clock.now().wall)
+        if merged != self.pause_set:
+            self.pause_set = merged
             self._update(())
 
     def load(self) -> None:
         """Apply the patterns to the jobs of the current configuration."""
         self._update(())
 
-    def select(self, change: Change) -> list[str]:
+    def select(self, change: PauseChange) -> list[str]:
         """Return the jobs that ``change`` names, and the loaded jobs that it matches."""
         return list(dict.fromkeys(chain(change.names, *map(self.match, change.patterns))))
 
@@ -131,19 +133,19 @@ class Pauses:
             return self._matches[pattern]
         return list(filter(re.compile(translate(pattern)).match, self._current.jobs))
 
-    def _add_groups(self, changes: Iterable[Change]) -> None:
+    def _add_groups(self, changes: Iterable[PauseChange]) -> None:
         known = self._groups | {change.id: change for change in changes}
-        kept = pause_book.drop_old(known.values(), self._clock.now().wall)[-CHANGES_KEPT:]
+        kept = pause_rules.drop_old(known.values(), self._clock.now().wall)[-CHANGES_KEPT:]
         self._groups = {change.id: change for change in kept}
 
     def _update(self, jobs: Iterable[str]) -> None:
         """Work out the pauses of ``jobs`` again, and of the jobs whose shared changes are different."""
-        before, self._shared = self._shared, self._groups | {change.id: change for change in self.book.changes}
-        self._highest = max([self._highest, self.book.floor, *(change.order for change in self._shared.values())])
+        before, self._shared = self._shared, self._groups | {change.id: change for change in self.pause_set.changes}
+        self._highest = max([self._highest, self.pause_set.floor, *(change.order for change in self._shared.values())])
         changed = [(self._shared.get(key) or before[key]) for key in before.keys() ^ self._shared.keys()]
         patterns = {pattern for change in changed for pattern in change.patterns}
-        by_name: dict[str, list[Change]] = {}
-        by_pattern: dict[str, list[Change]] = {}
+        by_name: dict[str, list[PauseChange]] = {}
+        by_pattern: dict[str, list[PauseChange]] = {}
         for change in self._shared.values():
             for name in change.names:
                 by_name.setdefault(name, []).append(change)
@@ -160,14 +162,14 @@ class Pauses:
             self._replay(outdated, by_name, by_pattern)
 
     def _replay(
-        self, jobs: set[str], by_name: Mapping[str, list[Change]], by_pattern: Mapping[str, list[Change]]
+        self, jobs: set[str], by_name: Mapping[str, list[PauseChange]], by_pattern: Mapping[str, list[PauseChange]]
     ) -> None:
         patterns: dict[str, tuple[str, ...]] = {}
         for pattern, matches in self._matches.items():
             for job in jobs.intersection(matches):
                 patterns[job] = (*patterns.get(job, ()), pattern)
         # The jobs that only patterns apply to share their result.
-        results: dict[tuple[str | None, tuple[str, ...]], tuple[tuple[Interval, ...], Interval | None]] = {}
+        results: dict[tuple[str | None, tuple[str, ...]], tuple[tuple[PauseInterval, ...], PauseInterval | None]] = {}
         active = dict(self.active)
         for job in jobs:
             key = (job if job in by_name or job in self._stored else None, patterns.get(job, ()))
@@ -186,8 +188,8 @@ class Pauses:
         self.active = MappingProxyType(active)
 
     def _add_up(
-        self, shared: Mapping[str, Change], stored: Sequence[Change]
-    ) -> tuple[tuple[Interval, ...], Interval | None]:
+        self, shared: Mapping[str, PauseChange], stored: Sequence[PauseChange]
+    ) -> tuple[tuple[PauseInterval, ...], PauseInterval | None]:
         """Return a job's pauses, and the one in force. That may start in the future if its node's clock is ahead."""
         now, policy = self._clock.now().wall, self._state.policy
         retention = DEFAULT_RETENTION if policy is None or policy.gc_grace is None else policy.gc_grace
@@ -201,7 +203,7 @@ class Pauses:
         """Return the start of the pause that covers the time ``at``, or None if no pause does."""
         return find_pause_start(self._intervals.get(job, ()), at)
 
-    def list_intervals(self, job: str) -> Sequence[Interval]:
+    def list_intervals(self, job: str) -> Sequence[PauseInterval]:
         """Return the job's current and past pauses."""
         return self._intervals.get(job, ())
 
@@ -243,7 +245,7 @@ class Pauses:
                     return None
                 unread += 1
             elif name == GROUP_STREAM:
-                self._add_groups(change for data in records if (change := decode_as(Change, data)) and change.id)
+                self._add_groups(change for data in records if (change := decode_as(PauseChange, data)) and change.id)
                 self._update(())
             else:
                 self._apply_stored(names[name], records)

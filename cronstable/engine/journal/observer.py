@@ -54,7 +54,7 @@ class RunObserver(Observer):
     def on_report(self, report: Report) -> None:
         """Handle an event of a job, such as ``onFailure``. It need not have a reporter."""
 
-    def on_told(self, report: Report, reporter: str) -> None:
+    def on_delivery_ended(self, report: Report, reporter: str) -> None:
         """Handle the end of a failure report to one reporter: it was delivered, refused for good, or dropped."""
 
     # -- runs of other daemons
@@ -68,7 +68,7 @@ class RunObserver(Observer):
     def on_retry_resumed(self, job: Job) -> None:
         """Handle a waiting retry that this node has taken from an earlier daemon or another node."""
 
-    def on_inherited(self, key: str, duty: Mapping[str, Json]) -> None:
+    def on_inherited(self, key: str, entry: Mapping[str, Json]) -> None:
         """Handle a duty that another daemon left in the claim log. End it with ``OutboxStore.remove``."""
 
     def on_slot_taken(self, job: Job, holder: str) -> None:

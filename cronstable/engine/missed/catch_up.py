@@ -70,31 +70,31 @@ class CatchUp(RunObserver):
 
     # -- the backlog --------------------------------------------------------------------------------------------------
 
-    def list_owed(self, job: Job) -> Sequence[EpochSeconds]:
+    def list_backlog(self, job: Job) -> Sequence[EpochSeconds]:
         """Return the job's backlog, oldest first."""
-        return (self._claims.backlog if self._claims.needs_claim(job) else self._checkpoints.owed).get(job.name, ())
+        return (self._claims.backlog if self._claims.needs_claim(job) else self._checkpoints.backlog).get(job.name, ())
 
     def may_start(self, job: Job, at: EpochSeconds) -> bool:
         """Return True if an occurrence is in the backlog, or has just been taken from it."""
-        return self._taken.get(job.name) == at or at in self.list_owed(job)
+        return self._taken.get(job.name) == at or at in self.list_backlog(job)
 
-    def owe(self, job: Job, times: Sequence[EpochSeconds]) -> bool:
+    def add_to_backlog(self, job: Job, times: Sequence[EpochSeconds]) -> bool:
         """Add to the job's backlog. Return False if the claim log has no room."""
         if self._claims.needs_claim(job):
-            return self._claims.owe(job.name, times)
-        self._checkpoints.set_backlog(job, {*self.list_owed(job), *times})
+            return self._claims.add_to_backlog(job.name, times)
+        self._checkpoints.set_backlog(job, {*self.list_backlog(job), *times})
         return True
 
     def drop(self, job: Job, times: Sequence[EpochSeconds], reason: Reason) -> None:
         """Take occurrences out of the job's backlog, and record their skip."""
         if self._claims.needs_claim(job):
             for at in times:
-                self._claims.skip_owed(job.name, at, reason)
+                self._claims.skip_in_backlog(job.name, at, reason)
         elif times:
-            self._checkpoints.set_backlog(job, set(self.list_owed(job)).difference(times))
+            self._checkpoints.set_backlog(job, set(self.list_backlog(job)).difference(times))
             for at in times:
-                evidence = MappingProxyType({"late_by": self._clock.now().wall - at})
-                self._journal.record(job, at, Decision(Verdict.SKIP, reason, evidence))
+                history_reader = MappingProxyType({"late_by": self._clock.now().wall - at})
+                self._journal.record(job, at, Decision(Verdict.SKIP, reason, history_reader))
 
     # -- starting it --------------------------------------------------------------------------------------------------
 
@@ -104,7 +104,7 @@ class CatchUp(RunObserver):
 
     def wake_soon(self) -> None:
         """Look at a growing backlog each time it has doubled, which keeps the work linear."""
-        if len(self._checkpoints.owed) > 2 * len(self._ready_at):
+        if len(self._checkpoints.backlog) > 2 * len(self._ready_at):
             self.wake()
 
     def on_gap(self) -> None:
@@ -129,9 +129,9 @@ class CatchUp(RunObserver):
         """Queue the jobs that may catch up now. Return the seconds until the next look."""
         boot, logged, delay = self._clock.now().boot, self._claims.backlog, math.inf
         known, self._ready_at = self._ready_at, {}
-        for name in (*logged, *self._checkpoints.owed):
+        for name in (*logged, *self._checkpoints.backlog):
             job = self._gate.jobs.get(name)
-            if name in logged and self._drop_void(name, job, logged[name]):
+            if name in logged and self._drop_obsolete(name, job, logged[name]):
                 continue
             if job is None or (name not in logged and self._claims.needs_claim(job)):
                 continue
@@ -146,17 +146,17 @@ class CatchUp(RunObserver):
             self._ready.append(name)
         return delay
 
-    def _drop_void(self, name: str, job: Job | None, times: Sequence[EpochSeconds]) -> bool:
+    def _drop_obsolete(self, name: str, job: Job | None, times: Sequence[EpochSeconds]) -> bool:
         """Skip the logged times of a job that is off or rescheduled. Return True if there are any."""
         schedule = job.schedule if job is not None and self._claims.needs_claim(job) else None
         if job and schedule and not has_checkpoint(job) and self._gate.check_ownership(job).reason is Reason.PAUSED:
             # Only the backlog of `onMissed` waits for the end of a pause.
             self.drop(job, times, Reason.PAUSED)
             return True
-        void = [at for at in times if schedule is None or schedule.next_after(at - 1) != at]
-        for at in void:
-            self._claims.skip_owed(name, at, Reason.DISABLED)
-        return bool(void)
+        obsolete = [at for at in times if schedule is None or schedule.next_after(at - 1) != at]
+        for at in obsolete:
+            self._claims.skip_in_backlog(name, at, Reason.DISABLED)
+        return bool(obsolete)
 
     async def _work(self) -> None:
         try:
@@ -180,7 +180,7 @@ class CatchUp(RunObserver):
     async def _start_next(self, name: str) -> bool:
         """Run the job's oldest owed occurrence to its end. Return False if there is none, or it cannot start now."""
         job = self._gate.jobs.get(name)
-        if job is None or not self._gate.may_start(job) or not (times := self.list_owed(job)):
+        if job is None or not self._gate.may_start(job) or not (times := self.list_backlog(job)):
             return False
         is_claimed, deadline = self._claims.needs_claim(job), job.options.starting_deadline
         now, at = self._claims.wall if is_claimed else self._clock.now().wall, times[0]
@@ -201,7 +201,7 @@ class CatchUp(RunObserver):
         refusal = await self._start(job, at)
         if refusal is not None and not is_claimed and refusal.verdict is not Verdict.SKIP:
             self._checkpoints.put_back(job, at)
-        return at not in self.list_owed(job)
+        return at not in self.list_backlog(job)
 
     def _was_due_since(self, name: str, at: EpochSeconds) -> bool:
         """Return True if a fast clock has put a time into the backlog, which has then come and got its fate."""

@@ -15,7 +15,7 @@ from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.missed.rules.missed import NO_CHECKPOINT, Checkpoint
 from cronstable.engine.occurrences.ranges import TimeRange, has_occurrence
-from cronstable.engine.scope import JobScopes, Source
+from cronstable.engine.scope import JobScopes, StreamChoice
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
 from cronstable.model.clock import Clock, EpochSeconds
@@ -59,7 +59,7 @@ class Checkpoints(RunObserver):
         self._adopting: str | None = None
         self.unwritten: dict[str, EpochSeconds] = {}
         """By job, the last start that was made while its checkpoint was not held."""
-        self.owed: dict[str, tuple[EpochSeconds, ...]] = {}
+        self.backlog: dict[str, tuple[EpochSeconds, ...]] = {}
         """The occurrences that this node has to catch up, by job, oldest first."""
 
     def is_held(self, name: str) -> bool:
@@ -102,13 +102,13 @@ class Checkpoints(RunObserver):
         finally:
             self._adopting, held = None, self._held[job.name][1]
             is_ahead = stored is None or has_occurrence(job.schedule, TimeRange(stored, held.through))
-            if is_ahead or (held.gap, held.owed) != (found.gap, found.owed):
+            if is_ahead or (held.gap, held.backlog) != (found.gap, found.backlog):
                 self._set(job, held)
 
     def release(self, name: str) -> None:
         """Stop maintaining a checkpoint, because another node may own the job."""
         self._held.pop(name, None)
-        self.owed.pop(name, None)
+        self.backlog.pop(name, None)
 
     def load(self) -> None:
         """Follow a reload. A job that is removed, disabled or rescheduled loses its backlog."""
@@ -127,7 +127,7 @@ class Checkpoints(RunObserver):
                 continue
             self.release(name)
             self._write(old, Checkpoint(checkpoint.definition, max(checkpoint.through, int(self._clock.now().wall))))
-            self.record_dropped(old, checkpoint.owed)
+            self.record_dropped(old, checkpoint.backlog)
 
     def stop(self) -> None:
         """Before the handover, store what calendars have excluded. The next daemon may have other dates."""
@@ -162,7 +162,7 @@ class Checkpoints(RunObserver):
             return False
         suffix = f"/{self._current.node}"
         own = {each.removesuffix(suffix): each for each in streams if each.endswith(suffix)}
-        common = () if self._scopes.of_node.checkpoint is Source.OWN else streams
+        common = () if self._scopes.of_node.checkpoint is StreamChoice.OWN else streams
         for stream in dict.fromkeys([*own.values(), *(each for each in common if each not in own)]):
             name = stream.removeprefix(PREFIX).removesuffix(suffix)
             if (job := self._gate.jobs.get(name)) is not None and has_checkpoint(job):
@@ -170,10 +170,10 @@ class Checkpoints(RunObserver):
             if (newest := await self._state.newest(stream)) is None:
                 return False
             found = Checkpoint.decode(newest.record or {})
-            if found and found.owed and has_had(name, found.definition) and self._gate.jobs.get(name) is job:
-                record = replace(found, owed=()).encode(self._clock.now().wall)
+            if found and found.backlog and has_had(name, found.definition) and self._gate.jobs.get(name) is job:
+                record = replace(found, backlog=()).encode(self._clock.now().wall)
                 self._state.write(WriteKind.CHECKPOINT, stream, record, keep=CHECKPOINTS_KEPT)
-                self._record_orphaned(name, found.owed)
+                self._record_orphaned(name, found.backlog)
         return True
 
     def record_dropped(self, job: Job, times: Iterable[EpochSeconds]) -> None:
@@ -209,7 +209,7 @@ class Checkpoints(RunObserver):
     def set_backlog(self, job: Job, times: Iterable[EpochSeconds], gap: TimeRange | None = None) -> None:
         """Replace what is left to catch up, if the checkpoint is held."""
         if (held := self._held.get(job.name)) is not None:
-            self._set(job, replace(held[1], gap=gap, owed=tuple(sorted(times))))
+            self._set(job, replace(held[1], gap=gap, backlog=tuple(sorted(times))))
 
     async def take(self, job: Job, at: EpochSeconds) -> bool:
         """Remove an occurrence from the backlog before it starts. Return False unless that is stored."""
@@ -218,13 +218,13 @@ class Checkpoints(RunObserver):
         if self._scopes.is_cluster_wide(job):
             if (stored := await self._read_stored(job)) is None:
                 return False
-            if stored.through >= at and stored.gap is None and at not in stored.owed:
+            if stored.through >= at and stored.gap is None and at not in stored.backlog:
                 # Another owner has continued the catch-up.
-                self.set_backlog(job, [each for each in self.owed.get(job.name, ()) if each != at])
-        if at not in self.owed.get(job.name, ()):
+                self.set_backlog(job, [each for each in self.backlog.get(job.name, ()) if each != at])
+        if at not in self.backlog.get(job.name, ()):
             return False
         checkpoint = self._held[job.name][1]
-        checkpoint = replace(checkpoint, owed=tuple(each for each in checkpoint.owed if each != at))
+        checkpoint = replace(checkpoint, backlog=tuple(each for each in checkpoint.backlog if each != at))
         is_taken = False
         try:
             is_taken = await self.store(job, checkpoint) and self._gate.may_start(job)
@@ -235,7 +235,7 @@ class Checkpoints(RunObserver):
 
     def put_back(self, job: Job, at: EpochSeconds) -> None:
         """Return an occurrence that was taken and has not started."""
-        self.set_backlog(job, {at, *self.owed.get(job.name, ())})
+        self.set_backlog(job, {at, *self.backlog.get(job.name, ())})
 
     async def store(self, job: Job, checkpoint: Checkpoint) -> bool:
         """Replace a held checkpoint. Return True once it is durable, or if there is no state store."""
@@ -255,10 +255,10 @@ class Checkpoints(RunObserver):
 
     def _remember(self, job: Job, checkpoint: Checkpoint) -> None:
         self._held[job.name] = (job, checkpoint)
-        if checkpoint.owed:
-            self.owed[job.name] = checkpoint.owed
+        if checkpoint.backlog:
+            self.backlog[job.name] = checkpoint.backlog
         else:
-            self.owed.pop(job.name, None)
+            self.backlog.pop(job.name, None)
 
     def _write(self, job: Job, checkpoint: Checkpoint) -> None:
         record = checkpoint.encode(self._clock.now().wall)
@@ -268,5 +268,9 @@ class Checkpoints(RunObserver):
     def _list_streams(self, job: Job) -> tuple[str, ...]:
         """Return the streams of the job's checkpoint. All are written, and the first that has a record is read."""
         own, common = make_stream_name("catchup", job.name, self._current.node), make_stream_name("catchup", job.name)
-        streams = {Source.COMMON: (common,), Source.OWN: (own,), Source.OWN_ELSE_COMMON: (own, common)}
+        streams = {
+            StreamChoice.COMMON: (common,),
+            StreamChoice.OWN: (own,),
+            StreamChoice.OWN_ELSE_COMMON: (own, common),
+        }
         return streams[self._scopes.get(job).checkpoint]

@@ -17,14 +17,14 @@ from cronstable.engine.gate.gate import Gate
 from cronstable.engine.gate.pauses import Pauses
 from cronstable.engine.missed.catch_up import CatchUp
 from cronstable.engine.missed.checkpoints import Checkpoints, has_checkpoint
-from cronstable.engine.missed.history_reader import Evidence, Scene
-from cronstable.engine.missed.job_snapshots import Presence, Rosters
+from cronstable.engine.missed.history_reader import HistoryReader, RunsSnapshot
+from cronstable.engine.missed.job_snapshots import JobSetSnapshots, Presence
 from cronstable.engine.missed.missed import MissedRuns
 from cronstable.engine.missed.rules.missed import Checkpoint
 from cronstable.engine.missed.saved_waits import SavedWaits
 from cronstable.engine.occurrences.due import DueQueue, Missed
-from cronstable.engine.occurrences.ranges import Past, TimeRange, clip, has_occurrence, span, subtract
-from cronstable.engine.scope import JobScopes, Source
+from cronstable.engine.occurrences.ranges import KnownOccurrences, TimeRange, clip, has_occurrence, span, subtract
+from cronstable.engine.scope import JobScopes, StreamChoice
 from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.decision import SILENT_SKIPS, Reason, Verdict
@@ -53,10 +53,10 @@ class Downtime:
         gate: Gate,
         pauses: Pauses,
         due: DueQueue,
-        rosters: Rosters,
+        snapshots: JobSetSnapshots,
         waits: SavedWaits,
         checkpoints: Checkpoints,
-        evidence: Evidence,
+        history_reader: HistoryReader,
         missed: MissedRuns,
         catch_up: CatchUp,
         woken: Wakeup,
@@ -70,10 +70,10 @@ class Downtime:
         self._gate = gate
         self._pauses = pauses
         self._due = due
-        self._rosters = rosters
+        self._snapshots = snapshots
         self._waits = waits
         self._checkpoints = checkpoints
-        self._evidence = evidence
+        self._history_reader = history_reader
         self._missed = missed
         self._catch_up = catch_up
         self._woken = woken
@@ -100,7 +100,7 @@ class Downtime:
         for job in self._gate.jobs.values():
             loaded_at = self._due.get_loaded_at(job.name)
             added_at = math.ceil(loaded_at + step)
-            if job.name in self._due and loaded_at > wall and self._rosters.may_be_added_at(job, added_at):
+            if job.name in self._due and loaded_at > wall and self._snapshots.may_be_added_at(job, added_at):
                 self._due.backdate(job.name, added_at)
                 self._checkpoints.backdate(job, added_at)
                 if not self._claims.needs_claim(job) and has_occurrence(job.schedule, TimeRange(added_at, int(wall))):
@@ -118,11 +118,11 @@ class Downtime:
         """At the stop, store up to when all occurrences have their fate."""
         jobs = self._gate.jobs
         for job in filter(has_checkpoint, jobs.values()):
-            if (added_at := self._rosters.find_added_ahead(job)) is not None:
+            if (added_at := self._snapshots.find_added_ahead(job)) is not None:
                 self._checkpoints.forget_early_load(job, added_at)
         left = (jobs.get(name) for name in (*(jobs if self._down is None else self._down), *self._late))
         is_settled = all(job is None or self._scopes.is_elected(job) for job in left)
-        await self._rosters.write(self._due.through if is_settled else None)
+        await self._snapshots.write(self._due.through if is_settled else None)
 
     async def resume_waits(self) -> None:
         """Resume the last daemon's waiting attempts, and then settle the downtime at once."""
@@ -131,7 +131,7 @@ class Downtime:
 
     async def run(self) -> None:
         """Settle gaps until cancelled."""
-        self._down = set(self._gate.jobs) if self._rosters.is_first_store else set()
+        self._down = set(self._gate.jobs) if self._snapshots.is_first_store else set()
         is_tidy = False
         while True:
             self._woken.clear()
@@ -141,15 +141,15 @@ class Downtime:
                 jobs = [job for name in self._waiting if (job := self._gate.jobs.get(name)) is not None]
                 self._waiting = {}
                 jobs.sort(key=lambda job: not has_checkpoint(job))
-                await for_each(jobs, partial(self._visit, await self._evidence.read_scene()))
+                await for_each(jobs, partial(self._visit, await self._history_reader.read_runs()))
                 self._missed.summarise()
                 self._catch_up.wake()
             await self._woken.wait(self._compute_delay() if is_tidy else min(IDLE_INTERVAL, self._compute_delay()))
 
     async def _drop_orphans(self) -> bool:
-        if not self._rosters.is_first_store:
+        if not self._snapshots.is_first_store:
             return True
-        return self._rosters.is_read and await self._checkpoints.drop_orphans(self._rosters.has_had)
+        return self._snapshots.is_read and await self._checkpoints.drop_orphans(self._snapshots.has_had)
 
     def _compute_delay(self) -> Seconds:
         now, is_voted = self._clock.now(), self._cluster.elects and self._cluster.claims is None
@@ -199,47 +199,47 @@ class Downtime:
 
     # -- one job ------------------------------------------------------------------------------------------------------
 
-    async def _visit(self, scene: Scene, job: Job) -> None:
+    async def _visit(self, runs: RunsSnapshot, job: Job) -> None:
         try:
-            if not await self._settle(job, scene):
+            if not await self._settle(job, runs):
                 self._waiting[job.name] = None
         except Exception:  # noqa: BLE001 - a bug may lose this job's gap, but must not stop the daemon
             self._log.exception("job %s: settling missed runs failed", job.name)
             self._finish_job(job.name)
 
-    async def _settle(self, job: Job, scene: Scene) -> bool:
+    async def _settle(self, job: Job, runs: RunsSnapshot) -> bool:
         """Settle the job's gaps, or leave them to its owner. Return False to be called again soon."""
-        name, is_down = job.name, job.name in (self._down or ()) and self._rosters.is_first_store
+        name, is_down = job.name, job.name in (self._down or ()) and self._snapshots.is_first_store
         if self._claims.needs_claim(job):
             self._finish_job(name)
             return True
-        is_ready = self._rosters.is_read and self._pauses.is_restored and self._waits.is_restored
-        if self._scopes.get(job).snapshot is Source.NONE:
+        is_ready = self._snapshots.is_read and self._pauses.is_restored and self._waits.is_restored
+        if self._scopes.get(job).snapshot is StreamChoice.NONE:
             if self._state.configured and self._state.info is None:
                 return False
             self._settle_blindly(job)
             return True
         if not (is_ready or has_checkpoint(job) or self._scopes.is_elected(job)):
-            self._settle_late(job, self._evidence.recall(job, scene), Presence(), None)
+            self._settle_late(job, self._history_reader.recall(job, runs), Presence(), None)
         if not is_ready:
             return False
         if self._gate.check_leadership(job).verdict is not Verdict.RUN:
             return True
-        await self._missed.wait_for_room()
+        await self._missed.wait_for_capacity()
         if (found := await self._checkpoints.read(job)) is None:
             return False
         is_held, is_contested = self._checkpoints.is_held(name), self._scopes.is_cluster_wide(job)
         through = None if is_held else found.get_through(job, self._clock.now().wall)
-        presence = self._rosters.find(job, through) if name in self._due else Presence()
+        presence = self._snapshots.find(job, through) if name in self._due else Presence()
         down = TimeRange(presence.after, self._due.since) if is_down and presence.after is not None else None
         down = down if down is not None and has_occurrence(job.schedule, down) else None
         left = [] if is_held else found.list_unfinished()
         late, earlier = self._late.get(name, ()), self._find_earlier_life(job, presence)
         needs_rows = is_contested or has_checkpoint(job) or down or any(gap.after < earlier.until for gap in late)
         wanted = [*filter(None, [down]), *left, *(late if needs_rows else ())]
-        past: Past | None = self._evidence.recall(job, scene)
+        past: KnownOccurrences | None = self._history_reader.recall(job, runs)
         if wanted:
-            past = await self._evidence.read(job, scene, span(wanted), is_tail_enough=wanted == [down])
+            past = await self._history_reader.read(job, runs, span(wanted), is_tail_enough=wanted == [down])
         if past is None or self._gate.jobs.get(name) is not job or self._checkpoints.is_held(name) != is_held:
             return False
         if self._gate.check_leadership(job).verdict is Verdict.RUN:
@@ -251,27 +251,29 @@ class Downtime:
                     self._settle_downtime(job, down, past, presence, through)
                 self._settle_late(job, past, presence, through)
             self._finish_job(name)
-            if name in self._checkpoints.owed:
+            if name in self._checkpoints.backlog:
                 self._catch_up.wake_soon()
         return True
 
-    def _continue(self, job: Job, found: Checkpoint, past: Past, presence: Presence) -> Past:
+    def _continue(self, job: Job, found: Checkpoint, past: KnownOccurrences, presence: Presence) -> KnownOccurrences:
         """Take over the catch-up that the checkpoint holds. Return ``past`` with its times added."""
         left, now = found.list_unfinished(), self._clock.now().wall
         if not left:
             return past
         is_in_force = job.name in self._due and found.is_for(job)
-        owed = [at for at in found.owed if subtract([TimeRange.of(at)], past.known)]
-        kept = [at for at in owed if is_in_force and presence.absent_until < at]
+        backlog = [at for at in found.backlog if subtract([TimeRange.of(at)], past.known)]
+        kept = [at for at in backlog if is_in_force and presence.absent_until < at]
         self._checkpoints.set_backlog(job, kept)
-        self._checkpoints.record_dropped(job, (at for at in owed if at not in kept))
+        self._checkpoints.record_dropped(job, (at for at in backlog if at not in kept))
         if found.gap is not None and is_in_force:
             gaps = clip(past.find_open(found.gap, is_proven=True), presence.absent_until)
             self._missed.settle(job, gaps, Reason.DOWNTIME, now)
         return past.including(left)
 
-    def _settle_downtime(self, job: Job, gap: TimeRange, past: Past, presence: Presence, through: int | None) -> None:
-        if early := self._rosters.list_early(job):
+    def _settle_downtime(
+        self, job: Job, gap: TimeRange, past: KnownOccurrences, presence: Presence, through: int | None
+    ) -> None:
+        if early := self._snapshots.list_early(job):
             past = replace(past, on_time=tuple(subtract(past.on_time, early)))
             through = through if through is not None and subtract([TimeRange.of(through)], early) else None
         holes, tail = past.split(gap, through, is_proven=presence.is_proven)
@@ -279,7 +281,7 @@ class Downtime:
         # A daemon was running at these times, and the row or the start was lost with it.
         self._missed.give_up(job, holes, Reason.FATE_UNKNOWN, is_missed=False)
 
-    def _settle_late(self, job: Job, past: Past, presence: Presence, through: int | None) -> None:
+    def _settle_late(self, job: Job, past: KnownOccurrences, presence: Presence, through: int | None) -> None:
         now, earlier = self._clock.now().wall, self._find_earlier_life(job, presence)
         late = self._take_late(job, earlier.after)
         # A gap that reaches back into the life of an earlier daemon comes from a clock that was behind.
@@ -295,7 +297,7 @@ class Downtime:
 
     def _find_earlier_life(self, job: Job, presence: Presence) -> TimeRange:
         """Return the times for which an earlier daemon has had the job, and may have left occurrences without a row."""
-        after, stored = presence.after or 0, self._rosters.get_stored(job)
+        after, stored = presence.after or 0, self._snapshots.get_stored(job)
         if stored is None or stored.at > self._clock.now().wall:
             return TimeRange(after, after)
         is_exact = stored.through is not None and not self._scopes.is_elected(job)

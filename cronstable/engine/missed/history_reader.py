@@ -11,9 +11,9 @@ from cronstable.config.current import Current
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.recent_runs import HISTORY_LENGTH
-from cronstable.engine.missed.job_snapshots import Rosters
+from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.occurrences.due import DueQueue
-from cronstable.engine.occurrences.ranges import Past, TimeRange, read_past
+from cronstable.engine.occurrences.ranges import KnownOccurrences, TimeRange, read_past
 from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import MAX_SEARCHED_ROWS
@@ -25,7 +25,7 @@ from cronstable.model.open_run import OpenRun
 from cronstable.model.runs import RunRecord
 
 
-class Scene(Struct, frozen=True):
+class RunsSnapshot(Struct, frozen=True):
     """The runs of other daemons and the rows in memory, by job. One scene serves a pass over many jobs.
 
     The run lists are read before any history, so a run that ends in between is seen in one of them.
@@ -36,7 +36,7 @@ class Scene(Struct, frozen=True):
     has_lists: bool
 
 
-class Evidence:
+class HistoryReader:
     """Reads what is known of a job's past."""
 
     def __init__(
@@ -45,7 +45,7 @@ class Evidence:
         current: Current,
         state: StateClient,
         scopes: JobScopes,
-        rosters: Rosters,
+        snapshots: JobSetSnapshots,
         lists: RunLists,
         active: ActiveRuns,
         journal: Journal,
@@ -55,40 +55,42 @@ class Evidence:
         self._current = current
         self._state = state
         self._scopes = scopes
-        self._rosters = rosters
+        self._snapshots = snapshots
         self._lists = lists
         self._active = active
         self._journal = journal
         self._due = due
         self._clock = clock
 
-    async def read_scene(self) -> Scene:
+    async def read_runs(self) -> RunsSnapshot:
         """Read the run lists, if the store answers."""
         lists = await self._lists.read_others() if self._state.configured else []
         listed: dict[str, list[OpenRun]] = {}
         for run in (run for stored in lists or () for run in stored.runs):
             listed.setdefault(run.key.job, []).append(run)
-        return Scene(listed, self._journal.recent.get_history(), has_lists=lists is not None)
+        return RunsSnapshot(listed, self._journal.recent.get_history(), has_lists=lists is not None)
 
-    def recall(self, job: Job, scene: Scene) -> Past:
+    def recall(self, job: Job, runs: RunsSnapshot) -> KnownOccurrences:
         """Return what is known without the stored history."""
-        return self._combine(job, scene, (), -math.inf)
+        return self._combine(job, runs, (), -math.inf)
 
-    async def read(self, job: Job, scene: Scene, gap: TimeRange, *, is_tail_enough: bool) -> Past | None:
+    async def read(
+        self, job: Job, runs: RunsSnapshot, gap: TimeRange, *, is_tail_enough: bool
+    ) -> KnownOccurrences | None:
         """Return what is known of ``gap``, or None if the store did not answer.
 
         With ``is_tail_enough``, the search ends at the last start inside the gap.
         """
         if not self._state.configured:
-            return self.recall(job, scene)
+            return self.recall(job, runs)
         past = None
         for limit in (HISTORY_LENGTH, MAX_SEARCHED_ROWS):
-            if not scene.has_lists or (rows := await self.read_rows(job, limit)) is None:
+            if not runs.has_lists or (rows := await self.read_rows(job, limit)) is None:
                 return None
             # A slow clock may have dated later rows before the first.
             first = (row.finished_at for row in rows if row.finished_at <= self._clock.now().wall)
             oldest = next(first, min((row.finished_at for row in rows), default=-math.inf))
-            past = self._combine(job, scene, rows, oldest if self.may_be_cut(rows, limit) else -math.inf)
+            past = self._combine(job, runs, rows, oldest if self.may_be_cut(rows, limit) else -math.inf)
             frontier = past.find_frontier(gap)
             if rows and rows[0].finished_at > oldest and self.may_be_cut(rows, limit):
                 # Either clock may have been the wrong one, so the rows do not show how far back they reach.
@@ -113,11 +115,13 @@ class Evidence:
         """Return False for a row or a run of another node that runs the job for itself."""
         if self._scopes.get(job).all_runs or run.node in (None, self._current.node):
             return True
-        return self._rosters.may_be_renamed and (run.key.nominal_time or 0) <= self._due.since
+        return self._snapshots.may_be_renamed and (run.key.nominal_time or 0) <= self._due.since
 
-    def _combine(self, job: Job, scene: Scene, stored: Sequence[RunRecord], complete_after: float) -> Past:
+    def _combine(
+        self, job: Job, runs: RunsSnapshot, stored: Sequence[RunRecord], complete_after: float
+    ) -> KnownOccurrences:
         name = job.name
-        rows = [row for row in (*scene.rows.get(name, ()), *stored) if self.is_own(job, row)]
-        running = [run.key for run in scene.listed.get(name, ()) if self.is_own(job, run)]
+        rows = [row for row in (*runs.rows.get(name, ()), *stored) if self.is_own(job, row)]
+        running = [run.key for run in runs.listed.get(name, ()) if self.is_own(job, run)]
         running += [run.key for run in self._active.list_runs(name)]
         return read_past(rows, running, self._due.list_handled(name), complete_after, self._clock.now().wall)

@@ -18,14 +18,14 @@ from cronstable.engine.missed.rules.job_snapshot import (
     MAX_EARLY_JOBS,
     MAX_EARLY_RANGES,
     MAX_JOBS,
-    Roster,
+    JobSetSnapshot,
     SavedWait,
     hash_definition,
     identify_job,
 )
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.occurrences.ranges import TimeRange, clip, subtract
-from cronstable.engine.scope import JobScopes, Source
+from cronstable.engine.scope import JobScopes, StreamChoice
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.rules.records import WriteKind, make_stream_name
 from cronstable.engine.state.write_queue import Write
@@ -34,7 +34,7 @@ from cronstable.model.job import Job
 from cronstable.system.wakeup import EventWakeup
 
 COMMON_STREAM: Final = "roster/all"
-ROSTERS_KEPT: Final = 2
+SNAPSHOTS_KEPT: Final = 2
 JOBS_PER_STEP: Final = 2000
 RETRY_DELAY: Final[Seconds] = 1.0
 
@@ -52,20 +52,20 @@ class Presence(Struct, frozen=True):
     is_proven: bool = False
 
 
-def _find_added_at(loaded_at: EpochSeconds, stored: Roster | None, now: float) -> EpochSeconds:
+def _find_added_at(loaded_at: EpochSeconds, stored: JobSetSnapshot | None, now: float) -> EpochSeconds:
     """Return when a new job came into force. The last roster dates that better than a clock that was behind."""
     return loaded_at if stored is None or stored.at > now else max(loaded_at, int(stored.at))
 
 
-def _find_set_back(stored: Roster | None, started_at: EpochSeconds, now: float) -> TimeRange | None:
-    """Return ``Roster.set_back`` for a daemon that has found ``stored``. It ends when the clock has passed it."""
+def _find_set_back(stored: JobSetSnapshot | None, started_at: EpochSeconds, now: float) -> TimeRange | None:
+    """Return ``JobSetSnapshot.set_back`` for a daemon that has found ``stored``. It ends when the clock has passed it."""
     if stored is None:
         return None
     found = stored.set_back or (TimeRange(started_at, int(stored.at)) if started_at < stored.began else None)
     return found if found is not None and now < found.until else None
 
 
-class Rosters:
+class JobSetSnapshots:
     """Reads the last roster, and writes one at the start, after a change of the jobs or the clock, and at the stop.
 
     All nodes write the common stream. In a shared store, each node also has its own, for the jobs that it runs alone.
@@ -90,8 +90,8 @@ class Rosters:
         self._due = due
         self._clock = clock
         self._had_store = current.config.state is not None
-        self._common: Roster | None = None
-        self._own: Roster | None = None
+        self._common: JobSetSnapshot | None = None
+        self._own: JobSetSnapshot | None = None
         self._written: object = None
         self._read = anyio.Event()
         self._changed = EventWakeup()
@@ -113,7 +113,7 @@ class Rosters:
             await self.write(None)
             for write in filter(None, writes := self._writes):
                 await write.over.wait()
-            is_stored = all(write is not None and write.landed for write in writes)
+            is_stored = all(write is not None and write.is_stored for write in writes)
         finally:
             if not is_stored:
                 self.waits, self._written = [*waits, *self.waits], None
@@ -139,18 +139,22 @@ class Rosters:
         """True if a stored roster lists times that were handled early."""
         return any(stored is not None and stored.early for stored in (self._common, self._own))
 
-    def get_stored(self, job: Job) -> Roster | None:
+    def get_stored(self, job: Job) -> JobSetSnapshot | None:
         """Return the roster that an earlier daemon left for ``job``."""
         return self._select(self._scopes.get(job).snapshot)
 
-    def _select(self, source: Source) -> Roster | None:
-        found = {Source.COMMON: self._common, Source.OWN: self._own, Source.OWN_ELSE_COMMON: self._own or self._common}
+    def _select(self, source: StreamChoice) -> JobSetSnapshot | None:
+        found = {
+            StreamChoice.COMMON: self._common,
+            StreamChoice.OWN: self._own,
+            StreamChoice.OWN_ELSE_COMMON: self._own or self._common,
+        }
         return found.get(source)
 
     @property
     def may_be_renamed(self) -> bool:
         """True if this node has no snapshot under its name, and therefore continues the common one."""
-        return self._own is None and self._scopes.of_node.snapshot is Source.OWN_ELSE_COMMON
+        return self._own is None and self._scopes.of_node.snapshot is StreamChoice.OWN_ELSE_COMMON
 
     def find(self, job: Job, checkpoint: EpochSeconds | None) -> Presence:
         """Return the time after which the job's occurrences can count as missed.
@@ -172,7 +176,7 @@ class Rosters:
         if stored.set_back is not None and now < since <= stored.set_back.until:
             after = min(stored.set_back.after, loaded_at)
         absent_until = after if stored.began < since <= now else 0
-        if stored is self._own and self._scopes.get(job).checkpoint is Source.OWN_ELSE_COMMON:
+        if stored is self._own and self._scopes.get(job).checkpoint is StreamChoice.OWN_ELSE_COMMON:
             # Earlier runs may be stored under a former name. The last daemon has dealt with those times.
             after = max(after, min(stored.running_since, loaded_at if checkpoint is None else checkpoint))
         if checkpoint is not None and not absent_until:
@@ -230,10 +234,10 @@ class Rosters:
 
     async def _restore(self) -> bool:
         found = [await self._state.newest(stream) for stream in self._list_streams()]
-        rosters = [Roster.decode(newest.record) for newest in found if newest is not None]
-        if len(rosters) < len(found):
+        snapshots = [JobSetSnapshot.decode(newest.record) for newest in found if newest is not None]
+        if len(snapshots) < len(found):
             return False
-        self._common, self._own = rosters[0], rosters[1] if len(rosters) > 1 else None
+        self._common, self._own = snapshots[0], snapshots[1] if len(snapshots) > 1 else None
         if (last := self._select(self._scopes.of_node.snapshot)) is not None:
             self.waits, self.saved_at = list(last.waits), last.at
         return True
@@ -243,17 +247,17 @@ class Rosters:
         return [COMMON_STREAM, *own]
 
     async def write(self, through: EpochSeconds | None) -> bool:
-        """Queue the roster if it has changed. Return False if the queue is full. See ``Roster`` for ``through``."""
+        """Queue the roster if it has changed. Return False if the queue is full. See ``JobSetSnapshot`` for ``through``."""
         if not self._read.is_set() or not self._state.configured:
             return True
-        roster = await self._build(through)
+        snapshot = await self._build(through)
         # Another node may have replaced the common roster, so a stopping daemon always writes.
-        content = (self._state.policy, self._current.stopping, replace(roster, at=0.0))
+        content = (self._state.policy, self._current.stopping, replace(snapshot, at=0.0))
         if content == self._written:
             return True
-        record = roster.encode()
+        record = snapshot.encode()
         writes = self._writes = [
-            self._state.write(WriteKind.MANIFEST, each, record, keep=ROSTERS_KEPT) for each in self._list_streams()
+            self._state.write(WriteKind.MANIFEST, each, record, keep=SNAPSHOTS_KEPT) for each in self._list_streams()
         ]
         self._written = content if all(writes) else None
         return all(writes)
@@ -267,7 +271,7 @@ class Rosters:
             handled, (TimeRange.of(key.scheduled_at) for key in waiting if key.scheduled_at and not key.attempt)
         )
 
-    async def _build(self, through: EpochSeconds | None) -> Roster:
+    async def _build(self, through: EpochSeconds | None) -> JobSetSnapshot:
         now, due = self._clock.now().wall, self._due
         set_back = _find_set_back(self._own or self._common, due.since, now)
         latest = now if set_back is None else set_back.until + 1  # a stored time after this comes from a fast clock
@@ -285,4 +289,4 @@ class Rosters:
             if number % JOBS_PER_STEP == 0:
                 await anyio.lowlevel.checkpoint()
         began = min([due.since, *(stored.began for stored in (self._common, self._own) if stored is not None)])
-        return Roster(now, began, due.running_since, since, through, early, set_back, tuple(self.waits))
+        return JobSetSnapshot(now, began, due.running_since, since, through, early, set_back, tuple(self.waits))

@@ -18,13 +18,13 @@ from cronstable.engine.gate.gate import Gate
 from cronstable.engine.gate.pauses import Pauses
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.missed.checkpoints import Checkpoints, has_checkpoint
-from cronstable.engine.missed.history_reader import Evidence, Scene
-from cronstable.engine.missed.job_snapshots import Presence, Rosters
+from cronstable.engine.missed.history_reader import HistoryReader, RunsSnapshot
+from cronstable.engine.missed.job_snapshots import JobSetSnapshots, Presence
 from cronstable.engine.missed.last_leader import LastLeader
 from cronstable.engine.missed.missed import MissedRuns
 from cronstable.engine.missed.rules.missed import Checkpoint, Window
 from cronstable.engine.occurrences.due import REPLAY_LIMIT, DueQueue
-from cronstable.engine.occurrences.ranges import Past, TimeRange, clip, has_occurrence, span, subtract
+from cronstable.engine.occurrences.ranges import KnownOccurrences, TimeRange, clip, has_occurrence, span, subtract
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
 from cronstable.model.clock import Clock, EpochSeconds, Seconds, time_until_next_tick
@@ -77,10 +77,10 @@ class LogGaps(RunObserver):
         pauses: Pauses,
         history: RunHistory,
         due: DueQueue,
-        rosters: Rosters,
+        snapshots: JobSetSnapshots,
         checkpoints: Checkpoints,
         last_leader: LastLeader,
-        evidence: Evidence,
+        history_reader: HistoryReader,
         missed: MissedRuns,
         woken: Wakeup,
         clock: Clock,
@@ -92,10 +92,10 @@ class LogGaps(RunObserver):
         self._pauses = pauses
         self._history = history
         self._due = due
-        self._rosters = rosters
+        self._snapshots = snapshots
         self._checkpoints = checkpoints
         self._last_leader = last_leader
-        self._evidence = evidence
+        self._history_reader = history_reader
         self._missed = missed
         self._woken = woken
         self._clock = clock
@@ -127,7 +127,7 @@ class LogGaps(RunObserver):
     async def _step(self) -> bool:
         """Do what can be done. Return False if something is left."""
         if leftovers := self._claims.take_leftovers():
-            await for_each(leftovers, partial(self._record_leftover, await self._evidence.read_scene()))
+            await for_each(leftovers, partial(self._record_leftover, await self._history_reader.read_runs()))
         claims, log = self._claims, self._claims.open_log
         if self._term is not None and not self._term.log.has_same_term(log):
             for name in self._term.found:
@@ -152,14 +152,14 @@ class LogGaps(RunObserver):
             is_done &= await self._settle_gap(term, gap, work)
         return is_done
 
-    async def _record_leftover(self, scene: Scene, leftover: Leftover) -> None:
+    async def _record_leftover(self, runs: RunsSnapshot, leftover: Leftover) -> None:
         """Give a fate to the undecided occurrences of a job that is not in force any more. None of them starts."""
         job = leftover.job
         if not (ranges := [each for each in leftover.ranges if has_occurrence(job.schedule, each)]):
             return
-        await self._missed.wait_for_room()
-        past = await self._evidence.read(job, scene, span(ranges), is_tail_enough=False)
-        ranges = subtract(ranges, (past or self._evidence.recall(job, scene)).known)
+        await self._missed.wait_for_capacity()
+        past = await self._history_reader.read(job, runs, span(ranges), is_tail_enough=False)
+        ranges = subtract(ranges, (past or self._history_reader.recall(job, runs)).known)
         recent = clip(ranges, int(leftover.until - self._claims.window))
         self._missed.give_up(job, subtract(ranges, recent), Reason.OUTSIDE_WINDOW, is_missed=True)
         self._missed.give_up(job, recent, Reason.DISABLED, is_missed=False)
@@ -178,44 +178,44 @@ class LogGaps(RunObserver):
             term.jobs = jobs = self._gate.jobs
             tracked = (name for name, job in jobs.items() if has_checkpoint(job) and self._claims.needs_claim(job))
             term.unread = [name for name in tracked if name not in term.found or not self._checkpoints.is_held(name)]
-        if term.unread and self._state.is_open and self._rosters.is_read and self._pauses.is_restored:
+        if term.unread and self._state.is_open and self._snapshots.is_read and self._pauses.is_restored:
             names, term.unread = term.unread, []
-            await for_each(names, partial(self._adopt, term, await self._evidence.read_scene()))
+            await for_each(names, partial(self._adopt, term, await self._history_reader.read_runs()))
         return not (term.unread and self._state.configured)
 
-    async def _adopt(self, term: _Term, scene: Scene, name: str) -> None:
+    async def _adopt(self, term: _Term, runs: RunsSnapshot, name: str) -> None:
         if (job := self._gate.jobs.get(name)) is None:
             return
-        await self._missed.wait_for_room()
+        await self._missed.wait_for_capacity()
         self._checkpoints.release(name)
         found = await self._checkpoints.read(job)
         if found is not None and self._gate.jobs.get(name) is job:
             term.found.setdefault(name, found.get_through(job, self._clock.now().wall))
             with self._checkpoints.adopt(job, found, 0):
                 pass
-            if not found.list_unfinished() or await self._continue(job, found, scene):
+            if not found.list_unfinished() or await self._continue(job, found, runs):
                 return
         term.unread.append(name)
 
-    async def _continue(self, job: Job, found: Checkpoint, scene: Scene) -> bool:
+    async def _continue(self, job: Job, found: Checkpoint, runs: RunsSnapshot) -> bool:
         """Move a catch-up from the checkpoint into the log. Return False if that has to wait."""
         gaps: Sequence[TimeRange] = ()
         if self._state.shared and found.is_for(job):
             left = found.list_unfinished()
-            if (past := await self._evidence.read(job, scene, span(left), is_tail_enough=False)) is None:
+            if (past := await self._history_reader.read(job, runs, span(left), is_tail_enough=False)) is None:
                 return False
             # The sweep decides what is in the window.
             others = [TimeRange(int(self._claims.wall - self._claims.window), span(left).until)]
             others += map(TimeRange.of, self._claims.backlog.get(job.name, ()))
             gaps = subtract((part for gap in left for part in past.find_open(gap, is_proven=True)), others)
-            gaps = clip(gaps, self._rosters.find(job, found.through).absent_until)
+            gaps = clip(gaps, self._snapshots.find(job, found.through).absent_until)
         if not self._checkpoints.is_held(job.name) or (held := await self._checkpoints.read(job)) is None:
             return False
         # The checkpoint gives the times up first, so that no other leader finds them in both places.
-        is_stored = await self._checkpoints.store(job, replace(held, gap=None, owed=()))
+        is_stored = await self._checkpoints.store(job, replace(held, gap=None, backlog=()))
         if is_stored and self._missed.settle(job, gaps, Reason.OUTSIDE_WINDOW, self._claims.wall):
             return True
-        self._checkpoints.set_backlog(job, found.owed, found.gap)
+        self._checkpoints.set_backlog(job, found.backlog, found.gap)
         return False
 
     # -- gaps ---------------------------------------------------------------------------------------------------------
@@ -228,7 +228,7 @@ class LogGaps(RunObserver):
         boot = self._clock.now().boot
         is_patient = boot < work.patient_until
         is_ready = (
-            self._rosters.is_read and self._pauses.is_restored and (self._state.is_open or not self._state.configured)
+            self._snapshots.is_read and self._pauses.is_restored and (self._state.is_open or not self._state.configured)
         )
         if is_patient and not (is_ready and (gap.kind is not GapKind.UNKNOWN or self._last_leader.is_read)):
             return False
@@ -238,7 +238,7 @@ class LogGaps(RunObserver):
         work.backlog, work.is_full = backlog, False
         names, work.left = work.left, []
         try:
-            await for_each(names, partial(self._visit, term, gap, work, await self._evidence.read_scene()))
+            await for_each(names, partial(self._visit, term, gap, work, await self._history_reader.read_runs()))
         except BaseException:
             work.left = names
             raise
@@ -252,7 +252,7 @@ class LogGaps(RunObserver):
     def _is_open(self, term: _Term, gap: Gap) -> bool:
         return term.log.has_same_term(self._claims.open_log) and gap in self._claims.gaps
 
-    async def _visit(self, term: _Term, gap: Gap, work: _Work, scene: Scene, name: str) -> None:
+    async def _visit(self, term: _Term, gap: Gap, work: _Work, runs: RunsSnapshot, name: str) -> None:
         job = self._gate.jobs.get(name)
         if job is None or not self._claims.needs_claim(job) or not (ranges := self._list_ranges(gap, job)):
             return
@@ -262,21 +262,21 @@ class LogGaps(RunObserver):
         if (work.is_full and has_checkpoint(job)) or (is_patient and waits_for_checkpoint):
             work.left.append(name)
             return
-        await self._missed.wait_for_room()
-        past = await self._evidence.read(job, scene, span(ranges), is_tail_enough=gap.kind is GapKind.UNKNOWN)
+        await self._missed.wait_for_capacity()
+        past = await self._history_reader.read(job, runs, span(ranges), is_tail_enough=gap.kind is GapKind.UNKNOWN)
         if (past is None and is_patient) or self._gate.jobs.get(name) is not job or not self._is_open(term, gap):
             work.left.append(name)
             return
         through = term.found.get(name) if self._state.shared and past is not None else None
-        presence = self._rosters.find(job, through)
+        presence = self._snapshots.find(job, through)
         ranges = clip(self._list_ranges(gap, job), presence.absent_until)
         must_give_up = boot >= work.shrunk_at + BACKLOG_PATIENCE
         if gap.kind is GapKind.UNKNOWN:
             proof = self._find_proof(job, past, through, gap.until)
-            past = past or self._evidence.recall(job, scene)
+            past = past or self._history_reader.recall(job, runs)
             is_done = self._settle_unknown(term.log, job, gap, ranges, past, presence, (through, proof), must_give_up)
         else:
-            past = past or self._evidence.recall(job, scene)
+            past = past or self._history_reader.recall(job, runs)
             is_done = self._settle_unclaimed(term.log, job, gap, ranges, past, presence, must_give_up)
         if not is_done:
             work.is_full = True
@@ -298,7 +298,7 @@ class LogGaps(RunObserver):
         job: Job,
         gap: Gap,
         ranges: Sequence[TimeRange],
-        past: Past,
+        past: KnownOccurrences,
         presence: Presence,
         must_give_up: bool,
     ) -> bool:
@@ -318,7 +318,9 @@ class LogGaps(RunObserver):
         self._missed.give_up(job, subtract(parts, certain), Reason.JOB_NOT_REMEMBERED, is_missed=True)
         return True
 
-    def _find_proof(self, job: Job, past: Past | None, through: int | None, until: int) -> EpochSeconds | None:
+    def _find_proof(
+        self, job: Job, past: KnownOccurrences | None, through: int | None, until: int
+    ) -> EpochSeconds | None:
         """Return the time after which an occurrence without a row or a listed run is known not to have started."""
         if past is None or not self._state.shared:
             return None
@@ -332,7 +334,7 @@ class LogGaps(RunObserver):
         job: Job,
         gap: Gap,
         ranges: Sequence[TimeRange],
-        past: Past,
+        past: KnownOccurrences,
         presence: Presence,
         stored: tuple[EpochSeconds | None, EpochSeconds | None],
         must_give_up: bool,

@@ -9,7 +9,7 @@ from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.recent_runs import HISTORY_LENGTH
 from cronstable.engine.missed.catch_up import CatchUp
 from cronstable.engine.missed.downtime import Downtime
-from cronstable.engine.missed.history_reader import Evidence
+from cronstable.engine.missed.history_reader import HistoryReader
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import MAX_SEARCHED_ROWS
@@ -29,7 +29,7 @@ class OccurrenceLookup:
         due: DueQueue,
         downtime: Downtime,
         catch_up: CatchUp,
-        evidence: Evidence,
+        history_reader: HistoryReader,
         journal: Journal,
     ) -> None:
         self._state = state
@@ -37,7 +37,7 @@ class OccurrenceLookup:
         self._due = due
         self._downtime = downtime
         self._catch_up = catch_up
-        self._evidence = evidence
+        self._history_reader = history_reader
         self._journal = journal
 
     @property
@@ -53,17 +53,17 @@ class OccurrenceLookup:
     async def read_rows(self, job: Job, at: EpochSeconds, *, is_thorough: bool) -> Sequence[RunRecord] | None:
         stored: Sequence[RunRecord] | None = ()
         for limit in (HISTORY_LENGTH, MAX_SEARCHED_ROWS) if self._state.configured else ():
-            stored = await self._evidence.read_rows(job, limit)
+            stored = await self._history_reader.read_rows(job, limit)
             if stored is None or len(stored) < limit or not is_thorough or stored[0].finished_at < at:
                 break
         if stored is None:
             return None
         rows = (*stored, *self._journal.recent.combine(job.name, (), HISTORY_LENGTH))
-        return [row for row in rows if self._evidence.is_own(job, row)]
+        return [row for row in rows if self._history_reader.is_own(job, row)]
 
     async def is_listed(self, job: Job, at: EpochSeconds) -> bool:
         if self._claims.needs_claim(job) or not self._state.configured:
             return False
-        scene = await self._evidence.read_scene()
-        runs = (run for run in scene.listed.get(job.name, ()) if self._evidence.is_own(job, run))
-        return not scene.has_lists or any(run.key.scheduled_at == at for run in runs)
+        snapshot = await self._history_reader.read_runs()
+        runs = (run for run in snapshot.listed.get(job.name, ()) if self._history_reader.is_own(job, run))
+        return not snapshot.has_lists or any(run.key.scheduled_at == at for run in runs)

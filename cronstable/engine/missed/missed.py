@@ -86,35 +86,35 @@ class MissedRuns(RunObserver):
         policy = read_missed_policy(job.options.raw)
         plan = plan_gap(job.schedule, gaps, self._list_pauses(job), policy, now, window)
         if plan.run:
-            superseded = list_superseded(self._catch_up.list_owed(job), plan, policy)
-            if not self._catch_up.owe(job, plan.run):
+            superseded = list_superseded(self._catch_up.list_backlog(job), plan, policy)
+            if not self._catch_up.add_to_backlog(job, plan.run):
                 return False
             self._catch_up.drop(job, superseded, reason)
             self._log.info("job %s: %d missed runs are caught up (%s)", job.name, len(plan.run), policy.mode)
         if policy.mode is OnMissed.RUN_ALL and plan.missed and len(plan.run) >= MAX_CATCH_UP_RUNS:
             self._warn("job %s: more than %d runs were missed; the newest are run", job.name, MAX_CATCH_UP_RUNS)
-        self._record(job, plan, reason, self._tell)
+        self._record(job, plan, reason, self._report)
         return True
 
     def give_up(self, job: Job, gaps: Sequence[TimeRange], reason: Reason, *, is_missed: bool) -> None:
         """Settle occurrences that must not start, because they may have run."""
         if gaps:
             plan = plan_gap(job.schedule, gaps, self._list_pauses(job), MissedPolicy(), 0.0, None)
-            self._record(job, plan, reason, self._tell if is_missed else self._note)
+            self._record(job, plan, reason, self._report if is_missed else self._note)
 
     def _list_pauses(self, job: Job) -> list[TimeRange]:
         return [
             TimeRange(math.ceil(p.since) - 1, math.ceil(p.until) - 1) for p in self._pauses.list_intervals(job.name)
         ]
 
-    def _record(self, job: Job, plan: GapPlan, reason: Reason, tell: Callable[[Job, RunRecord], None]) -> None:
+    def _record(self, job: Job, plan: GapPlan, reason: Reason, report: Callable[[Job, RunRecord], None]) -> None:
         rows = [*((each, Reason.PAUSED) for each in plan.paused), *((each, reason) for each in plan.missed)]
         rows += [(each, Reason.COALESCED) for each in plan.coalesced]
         for stretch, why in sorted(rows, key=lambda row: row[0].first):
             row = self._journal.record_gap(job, stretch.first, stretch.last, stretch.count, why)
-            (tell if why is reason else self._note)(job, row)
+            (report if why is reason else self._note)(job, row)
 
-    async def wait_for_room(self) -> None:
+    async def wait_for_capacity(self) -> None:
         """Wait until the queue of a working state store has room for more rows."""
         while self._state.is_open and (status := self._state.status()) and status.pending >= MAX_QUEUED_WRITES:
             await self._clock.sleep(QUEUE_POLL_INTERVAL)
@@ -126,7 +126,7 @@ class MissedRuns(RunObserver):
         is_single = record.skip_reason in MISSED_SKIPS and record.skipped_count is None
         if is_single and (job := self._gate.jobs.get(record.key.job)) is not None:
             was_empty = not self._unnamed
-            self._tell(job, record)
+            self._report(job, record)
             if was_empty and self._unnamed:
                 self._background.start(self._summarise_soon)
 
@@ -137,7 +137,7 @@ class MissedRuns(RunObserver):
     def _note(self, job: Job, row: RunRecord) -> None:
         self._log.info("job %s: skipped %s (%s)%s", job.name, _describe(row), row.skip_reason, _explain(row))
 
-    def _tell(self, job: Job, row: RunRecord) -> None:
+    def _report(self, job: Job, row: RunRecord) -> None:
         why = f"{row.skip_reason}: {row.skip_detail}" if row.skip_detail else row.skip_reason
         if not self._warn("job %s: missed %s (%s)", job.name, _describe(row), why):
             self._unnamed[job.name] = self._unnamed.get(job.name, 0) + row.occurrences

@@ -14,8 +14,8 @@ from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.recent_runs import HISTORY_LENGTH
-from cronstable.engine.missed.history_reader import Evidence
-from cronstable.engine.missed.job_snapshots import Rosters
+from cronstable.engine.missed.history_reader import HistoryReader
+from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.missed.rules.job_snapshot import WAIT_BYTES, SavedWait
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.occurrences.ranges import TimeRange
@@ -42,8 +42,8 @@ class SavedWaits:
         admissions: Admissions,
         dispatcher: Dispatcher,
         due: DueQueue,
-        rosters: Rosters,
-        evidence: Evidence,
+        snapshots: JobSetSnapshots,
+        history_reader: HistoryReader,
         journal: Journal,
         clock: Clock,
     ) -> None:
@@ -52,8 +52,8 @@ class SavedWaits:
         self._admissions = admissions
         self._dispatcher = dispatcher
         self._due = due
-        self._rosters = rosters
-        self._evidence = evidence
+        self._snapshots = snapshots
+        self._history_reader = history_reader
         self._journal = journal
         self._clock = clock
         self._is_resuming = False
@@ -61,40 +61,42 @@ class SavedWaits:
     @property
     def is_restored(self) -> bool:
         """True once the last daemon's waiting attempts are back in the line."""
-        return self._rosters.is_read and not (self._rosters.waits or self._is_resuming)
+        return self._snapshots.is_read and not (self._snapshots.waits or self._is_resuming)
 
     def stop(self) -> None:
         """Leave the waiting attempts to the next daemon, or record that they are missed."""
-        room = WAIT_BYTES - sum(wait.size for wait in self._rosters.waits)
+        capacity = WAIT_BYTES - sum(wait.size for wait in self._snapshots.waits)
         for attempt, why in self._admissions.take_unlogged():
             job, wait = attempt.job, _describe(attempt)
             if self._claims.needs_claim(job) and wait is not None:
                 # It was to start without a claim, and the other nodes have tried the same.
                 self._journal.record(job, wait.at, Decision(Verdict.SKIP, Reason.STOPPING))
-            elif wait is not None and self._rosters.can_write and wait.size <= room:
-                room -= wait.size
-                self._rosters.waits.append(wait)
+            elif wait is not None and self._snapshots.can_write and wait.size <= capacity:
+                capacity -= wait.size
+                self._snapshots.waits.append(wait)
             else:
-                evidence = MappingProxyType({"detail": why})
-                self._journal.record(job, attempt.scheduled_at, Decision(Verdict.SKIP, Reason.WAIT_ABANDONED, evidence))
+                history_reader = MappingProxyType({"detail": why})
+                self._journal.record(
+                    job, attempt.scheduled_at, Decision(Verdict.SKIP, Reason.WAIT_ABANDONED, history_reader)
+                )
 
     async def run(self) -> None:
         """Resume the saved attempts once."""
-        await self._rosters.wait_read()
-        saved, rows = self._rosters.waits, dict[str, Sequence[RunRecord]]()
+        await self._snapshots.wait_read()
+        saved, rows = self._snapshots.waits, dict[str, Sequence[RunRecord]]()
         if not saved:
             return
 
         async def read(name: str) -> None:
             job = self._gate.jobs.get(name)
-            while job is not None and (found := await self._evidence.read_rows(job, HISTORY_LENGTH)) is None:
+            while job is not None and (found := await self._history_reader.read_rows(job, HISTORY_LENGTH)) is None:
                 await self._clock.sleep(RETRY_DELAY)
-            rows[name] = () if job is None else [row for row in found or () if self._evidence.is_own(job, row)]
+            rows[name] = () if job is None else [row for row in found or () if self._history_reader.is_own(job, row)]
 
         await for_each(dict.fromkeys(wait.job for wait in saved), read)
         self._is_resuming = True
         # The store must forget them before one starts. Otherwise a crash could start it again.
-        while not await self._rosters.forget_waits():
+        while not await self._snapshots.forget_waits():
             await self._clock.sleep(RETRY_DELAY)
         for wait in saved:
             if not any(row.key.scheduled_at == wait.at and row.key.attempt >= wait.attempt for row in rows[wait.job]):
@@ -108,7 +110,7 @@ class SavedWaits:
             self._journal.add_row(RunRecord(key, Outcome.SKIPPED, None, None, now, None, None, Reason.DISABLED.value))
             return
         self._due.mark(job.name, TimeRange.of(wait.at))
-        if not wait.attempt and is_overtaken(job, wait.at, self._rosters.saved_at, now - SHORTEST_WINDOW):
+        if not wait.attempt and is_overtaken(job, wait.at, self._snapshots.saved_at, now - SHORTEST_WINDOW):
             self._journal.record(job, wait.at, Decision(Verdict.SKIP, Reason.OUTSIDE_WINDOW))
             return
         cause = Cause.RERUN if wait.attempt else Cause.MISSED if wait.is_late else Cause.DUE

@@ -22,7 +22,7 @@ BACKWARD_LIMIT: Seconds = 10.0
 HANDLED_RANGES_KEPT = 32
 
 
-class Due(Struct, frozen=True):
+class DueOccurrence(Struct, frozen=True):
     """A due occurrence. ``order`` is the job's position in the configuration."""
 
     scheduled_at: EpochSeconds
@@ -41,11 +41,11 @@ class Missed(Struct, frozen=True):
 class Batch(Struct, frozen=True):
     """The result of one poll of the queue. Rounds are launched in order, and the runs of a round together."""
 
-    rounds: tuple[tuple[Due, ...], ...] = ()
+    rounds: tuple[tuple[DueOccurrence, ...], ...] = ()
     missed: tuple[Missed, ...] = ()
 
 
-class _Entry(Struct):
+class _QueuedJob(Struct):
     job: Job
     order: int
     next_at: EpochSeconds | None
@@ -83,7 +83,7 @@ class DueQueue:
     """
 
     def __init__(self) -> None:
-        self._entries: dict[str, _Entry] = {}
+        self._entries: dict[str, _QueuedJob] = {}
         self._heap: list[tuple[EpochSeconds, int, str]] = []  # may hold times that `mark` has outdated
         self._view: Mapping[str, EpochSeconds | None] | None = None
         self._is_loaded = False
@@ -104,7 +104,9 @@ class DueQueue:
             if not job.schedule.timed or not job.options.enabled:
                 continue
             before = old.get(job.name)
-            entry = self._entries[job.name] = _Entry(job, order, None, now, is_first, before.handled if before else ())
+            entry = self._entries[job.name] = _QueuedJob(
+                job, order, None, now, is_first, before.handled if before else ()
+            )
             if before is None or not before.job.schedule.is_written_like(job.schedule):
                 entry.next_at = entry.find_next(now)
                 continue
@@ -194,7 +196,7 @@ class DueQueue:
         A job that is at most ``REPLAY_LIMIT`` behind gets all its occurrences. A job that is further behind gets only
         the newest, if that is within the limit. The others are reported as missed.
         """
-        queues: list[list[Due]] = []
+        queues: list[list[DueOccurrence]] = []
         missed: list[Missed] = []
         while self._heap and self._heap[0][0] <= wall:
             first, order, name = heapq.heappop(self._heap)
@@ -205,14 +207,14 @@ class DueQueue:
             if lost is not None:
                 missed.append(lost)
             if times:
-                queues.append([Due(t, order, entry.job) for t in times])
+                queues.append([DueOccurrence(t, order, entry.job) for t in times])
                 entry.mark(TimeRange(times[0] - 1, times[-1]))
             if entry.next_at is not None:
                 heapq.heappush(self._heap, (entry.next_at, order, name))
         return Batch(_split_into_rounds(queues), tuple(missed))
 
     @staticmethod
-    def _advance(entry: _Entry, first: EpochSeconds, wall: float) -> tuple[list[EpochSeconds], Missed | None]:
+    def _advance(entry: _QueuedJob, first: EpochSeconds, wall: float) -> tuple[list[EpochSeconds], Missed | None]:
         schedule = entry.job.schedule
         if wall - first <= REPLAY_LIMIT:
             times: list[EpochSeconds] = []
@@ -229,7 +231,7 @@ class DueQueue:
         return [], Missed(entry.job, first, last)
 
 
-def _split_into_rounds(queues: list[list[Due]]) -> tuple[tuple[Due, ...], ...]:
+def _split_into_rounds(queues: list[list[DueOccurrence]]) -> tuple[tuple[DueOccurrence, ...], ...]:
     """Put the k-th occurrence of each job into round k, so that a job's occurrences are launched in order."""
     by_time = attrgetter("scheduled_at", "order")
     return tuple(tuple(sorted(filter(None, due), key=by_time)) for due in zip_longest(*queues))

@@ -84,7 +84,7 @@ def list_stretches(schedule: Schedule, gaps: Iterable[TimeRange]) -> list[Stretc
     return found
 
 
-class Past(Struct, frozen=True):
+class KnownOccurrences(Struct, frozen=True):
     """What is known of a job's occurrences.
 
     ``known`` have a fate, and ``on_time`` are those among them that a daemon handled when they were due. The history
@@ -95,9 +95,9 @@ class Past(Struct, frozen=True):
     on_time: tuple[TimeRange, ...] = ()
     complete_after: float = -math.inf
 
-    def including(self, gaps: Iterable[TimeRange]) -> Past:
+    def including(self, gaps: Iterable[TimeRange]) -> KnownOccurrences:
         """Return this past with a fate for ``gaps``."""
-        return Past((*self.known, *gaps), self.on_time, self.complete_after)
+        return KnownOccurrences((*self.known, *gaps), self.on_time, self.complete_after)
 
     def find_frontier(self, gap: TimeRange) -> EpochSeconds:
         """Return the latest time in ``gap`` at which a daemon is known to have scheduled the job, or its beginning."""
@@ -132,7 +132,7 @@ def read_past(
     handled: Sequence[TimeRange],
     complete_after: float,
     now: float,
-) -> Past:
+) -> KnownOccurrences:
     """Combine a job's history rows, its runs without a row, and the times that this daemon has handled."""
     known, on_time = list(handled), list(handled)
     for key in (*running, *(row.key for row in rows if row.outcome is not Outcome.SKIPPED)):
@@ -150,7 +150,7 @@ def read_past(
             until = min(until, starts[index] - 1)
         if until is None or until <= now + 1:
             known.append(TimeRange(at - 1, until or at))
-    return Past(tuple(known), tuple(on_time), complete_after)
+    return KnownOccurrences(tuple(known), tuple(on_time), complete_after)
 
 
 def list_early(rows: Iterable[RunRecord], now: float) -> list[EpochSeconds]:

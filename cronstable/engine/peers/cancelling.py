@@ -17,7 +17,7 @@ from msgspec import Struct
 from cronstable.engine.peers.messenger import Messenger, describe_error
 from cronstable.engine.peers.own_work import OwnWork
 from cronstable.engine.peers.replica import Replica
-from cronstable.engine.peers.rules.cancelling import Doubt, Findings
+from cronstable.engine.peers.rules.cancelling import CancelAnswers, Doubt
 from cronstable.engine.peers.rules.messages import AskCancel, AskWork, Work
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.cluster_runs import Cancelled
@@ -93,7 +93,7 @@ class Cancelling:
 
     async def cancel(self, command: CancelRun, by: str) -> CommandOutcome:
         """Cancel here at once, and then on the other nodes. ``by`` is the caller's label."""
-        job, found = command.job, Findings()
+        job, found = command.job, CancelAnswers()
         is_per_node = self._own.is_per_node(job)
         found.add(await self._cancel_here(job, None, by))
         is_known = self._own.find_job(job) is not None
@@ -112,7 +112,7 @@ class Cancelling:
         is_unsure = bool(found.doubts) or found.gap not in (None, NOT_CONNECTED, ONLY_LEADER)
         return Refused(found.explain_refusal(self._replica.node), temporary=is_unsure)
 
-    async def _cancel_elsewhere(self, command: CancelRun, by: str, found: Findings, *, may_spare: bool) -> None:
+    async def _cancel_elsewhere(self, command: CancelRun, by: str, found: CancelAnswers, *, may_spare: bool) -> None:
         job, members, asked = command.job, self._replica.members, set[str]()
         async with anyio.create_task_group() as tasks:
             for delay in (0.0, UPDATE_DELAY):
@@ -129,7 +129,7 @@ class Cancelling:
         coverage = self._runs.get_coverage()
         found.gap = NOT_CONNECTED if coverage.source == "none" else coverage.note
 
-    async def _cancel_on(self, node: str, job: str, by: str, found: Findings, may_spare: bool) -> None:
+    async def _cancel_on(self, node: str, job: str, by: str, found: CancelAnswers, may_spare: bool) -> None:
         """Ask one node. With ``may_spare``, this node does not know the job, so that node's policy decides."""
         try:
             work = await self._messenger.ask(node, AskWork(job), Work, ANSWER_TIMEOUT)
@@ -149,7 +149,7 @@ class Cancelling:
                 return
         found.answered.append(node)
 
-    async def _cancel_on_leader(self, job: str, by: str, found: Findings) -> None:
+    async def _cancel_on_leader(self, job: str, by: str, found: CancelAnswers) -> None:
         if (leader := self._leader.find_name()) in found.answered:
             return
         try:

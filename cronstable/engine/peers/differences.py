@@ -12,7 +12,7 @@ from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.peers.rules import job_sets
 from cronstable.engine.peers.rules.job_sets import Names, Sketch
-from cronstable.engine.peers.rules.node_status import Heard
+from cronstable.engine.peers.rules.node_status import ReceivedStatus
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.cluster_view import JobDifference, PeerStatus
 from cronstable.model.fingerprint import list_digests
@@ -61,14 +61,14 @@ class Differences:
         """Return what the nodes with other jobs need to name the difference."""
         return None if self._summary is None else self._summary[1], dict(self._missing)
 
-    async def update(self, heard: Sequence[Heard]) -> None:
+    async def update(self, heard: Sequence[ReceivedStatus]) -> None:
         """Compare this node's jobs with the other nodes' bulletins, and log a change of the result."""
-        others = [each for each in heard if each.bulletin.job_set != self._job_set]
+        others = [each for each in heard if each.status.job_set != self._job_set]
         if not others:
             self._summary = None
         elif self._summary is None:
             await self._summarise()
-        sketches = {each.bulletin.job_set[:SHORT_ID]: each.bulletin.sketch for each in others if each.bulletin.sketch}
+        sketches = {each.status.job_set[:SHORT_ID]: each.status.sketch for each in others if each.status.sketch}
         self._missing = {
             key: self._missing.get(key) or job_sets.find_missing(self._summary[0], sketches[key])
             for key in sorted(sketches)[:MAX_JOB_SETS]
@@ -77,9 +77,9 @@ class Differences:
         boot = self._clock.now().boot
         found = {node: (boot, JobDifference(node)) for node in self._list_drifted_peers()}
         for each in others:
-            node, key = each.bulletin.node, each.bulletin.job_set[:SHORT_ID]
+            node, key = each.status.node, each.status.job_set[:SHORT_ID]
             if each.is_alive or node in self._found:
-                theirs = each.bulletin.missing.get(self._job_set[:SHORT_ID], Names())
+                theirs = each.status.missing.get(self._job_set[:SHORT_ID], Names())
                 difference = job_sets.describe(node, self._missing.get(key, Names()), theirs, self._current.jobs)
                 found[node] = (max(self.loaded_at, each.loaded_at), difference)
         self._found = {node: (min(new[0], self._found.get(node, new)[0]), new[1]) for node, new in found.items()}

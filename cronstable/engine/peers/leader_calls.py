@@ -13,7 +13,7 @@ from msgspec import Struct, to_builtins
 from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.claims.local import LocalClaims
-from cronstable.engine.peers.status_exchange import Board
+from cronstable.engine.peers.status_exchange import StatusExchange
 from cronstable.engine.scope import is_every_node
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decoding import decode_as
@@ -52,7 +52,7 @@ class LeaderCalls:
         current: Current,
         cluster: ClusterManager,
         claims: LocalClaims,
-        board: Board,
+        status_exchange: StatusExchange,
         clock: Clock,
         ids: Ids,
         log: logging.Logger,
@@ -61,13 +61,13 @@ class LeaderCalls:
         self._current = current
         self._cluster = cluster
         self._claims = claims
-        self._board = board
+        self._status_exchange = status_exchange
         self._clock = clock
         self._ids = ids
         self._log = log
         self._handlers: dict[type[Struct], _Handler] = {}
         self._taken: dict[str, _Taken] = {}
-        board.readers.append(self._take_calls)
+        status_exchange.readers.append(self._take_calls)
 
     # -- asking -------------------------------------------------------------------------------------------------------
 
@@ -98,25 +98,25 @@ class LeaderCalls:
 
     def publish(self, key: str, request: Struct) -> None:
         """Put a request into this node's bulletin until ``withdraw``. The leader answers it only during ``wait``."""
-        self._board.calls[key] = to_builtins(request)
-        self._board.wake()
+        self._status_exchange.calls[key] = to_builtins(request)
+        self._status_exchange.wake()
 
     def withdraw(self, key: str) -> None:
         """Take a request out of the bulletin."""
-        if self._board.calls.pop(key, None) is not None:
-            self._board.wake()
+        if self._status_exchange.calls.pop(key, None) is not None:
+            self._status_exchange.wake()
 
     async def wait(self, key: str, kind: type[T]) -> T | None:
         """Return the answer to a published request, or None if this node leads. Raise ``OSError`` after a timeout."""
         # The boot clock goes on while the machine is suspended, so an old answer is not used.
         deadline = self._clock.now().boot + ANSWER_TIMEOUT
-        with self._board.ask(key):
+        with self._status_exchange.ask(key):
             while self._clock.now().boot < deadline:
                 if self._current.stopping:
                     raise OSError("the daemon is stopping")
                 if self._claims.open_log is not None:
                     return None
-                answers = (each.answers[key] for each in self._board.list_heard() if key in each.answers)
+                answers = (each.answers[key] for each in self._status_exchange.list_heard() if key in each.answers)
                 if (answer := decode_as(kind, next(answers, None))) is not None:
                     return answer
                 await self._clock.sleep(CHECK_INTERVAL)
@@ -131,24 +131,26 @@ class LeaderCalls:
     def list_published(self, kind: type[R]) -> Iterator[tuple[R, bool]]:
         """Yield the other nodes' requests of one type. Each comes with whether it waits and is newer than the term."""
         fence = self._get_fence()
-        for bulletin in self._board.list_heard():
-            for key, data in bulletin.calls.items():
+        for status in self._status_exchange.list_heard():
+            for key, data in status.calls.items():
                 if (request := decode_as(kind, data)) is not None:
                     is_new = fence is not None and key in self._taken and self._taken[key].fence == fence
-                    yield request, is_new and key in bulletin.asks
+                    yield request, is_new and key in status.asks
 
     def _get_fence(self) -> int | None:
         log = self._claims.open_log
         return None if log is None else log.lease_fence
 
     def _take_calls(self) -> None:
-        heard, fence = self._board.list_valid(), self._get_fence()
-        calls = {key: each for each in heard for key in each.bulletin.asks if key in each.bulletin.calls}
+        heard, fence = self._status_exchange.list_valid(), self._get_fence()
+        calls = {key: each for each in heard for key in each.status.asks if key in each.status.calls}
         self._taken = {key: self._taken.get(key) or _Taken(fence) for key in calls}
-        self._board.answers = {key: answer for key, answer in self._board.answers.items() if key in calls}
+        self._status_exchange.answers = {
+            key: answer for key, answer in self._status_exchange.answers.items() if key in calls
+        }
         for key, sender in calls.items() if fence is not None else ():
             for kind, handler in self._handlers.items():
-                request = None if self._taken[key].is_begun else decode_as(kind, sender.bulletin.calls[key])
+                request = None if self._taken[key].is_begun else decode_as(kind, sender.status.calls[key])
                 if request is not None and (sender.is_alive or not handler.acts):
                     self._taken[key].is_begun = True
                     self._tasks.start_soon(self._answer, key, handler, request)
@@ -160,8 +162,8 @@ class LeaderCalls:
         try:
             with anyio.move_on_after(ANSWER_TIMEOUT):
                 answer = await handler.answer(request)
-                self._board.answers[key] = to_builtins(answer)
-                self._board.wake()
+                self._status_exchange.answers[key] = to_builtins(answer)
+                self._status_exchange.wake()
         except OSError:
             self._taken.pop(key, None)  # The term has ended. Whoever leads next answers.
         except Exception:  # noqa: BLE001 - an escaping error would stop the daemon

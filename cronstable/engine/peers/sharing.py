@@ -67,7 +67,7 @@ class RunSharing(RunObserver):
         leader: Leader,
         archive: Archive,
         exchange: Callable[[], PeerExchange | None],
-        answer_bulletin: Callable[[bytes], bytes | None],
+        answer_status: Callable[[bytes], bytes | None],
     ) -> None:
         instance = cache(lambda: host.ids.token(6))
 
@@ -77,7 +77,7 @@ class RunSharing(RunObserver):
 
         self._term: int | None = None
         self._host = host
-        self._answer_bulletin = answer_bulletin
+        self._answer_status = answer_status
         self._state = state
         self._current = current
         clock, share_call = host.clock, partial(SharedCall, tasks=tasks, clock=host.clock, log=host.log)
@@ -327,8 +327,8 @@ class RunSharing(RunObserver):
         return await self._output.read_own(AskOutput(job, run_id, after, saved))
 
     async def answer(self, request: bytes) -> bytes:
-        if (bulletin := self._answer_bulletin(request)) is not None:
-            return bulletin
+        if (status := self._answer_status(request)) is not None:
+            return status
         return await self._answer(decode(request, Request), is_patient=False)
 
     async def _answer(self, request: Request, *, is_patient: bool) -> bytes:

@@ -15,24 +15,24 @@ from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.gate.pauses import Pauses
-from cronstable.engine.gate.rules.pause_set import Book
+from cronstable.engine.gate.rules.pause_set import PauseSet
 from cronstable.engine.peers.differences import Differences
-from cronstable.engine.peers.rules import node_status as bulletins
+from cronstable.engine.peers.rules import node_status as statuses
 from cronstable.engine.peers.rules.node_status import (
     ANNOUNCE_FOR,
     MAX_LISTED,
     POLL_INTERVAL,
     QUICK_FOR,
     QUICK_INTERVAL,
-    Bulletin,
-    Heard,
+    NodeStatus,
+    ReceivedStatus,
 )
 from cronstable.engine.peers.transports import (
     PEER_PREFIX,
-    Carrier,
-    EntryCarrier,
-    PeerCarrier,
-    StoreCarrier,
+    EntryTransport,
+    PeerTransport,
+    StoreTransport,
+    Transport,
     encode_for_peer,
 )
 from cronstable.engine.state.client import StateClient
@@ -44,7 +44,7 @@ from cronstable.plugin.contract.system import Ids
 from cronstable.system.wakeup import EventWakeup
 
 
-class Board:
+class StatusExchange:
     """The exchange of bulletins. Nodes that agree write nothing."""
 
     def __init__(
@@ -70,46 +70,46 @@ class Board:
         self._clock = clock
         self._ids = ids
         self._log = log
-        self.peers = PeerCarrier(exchange, self._receive, clock)
-        self._store = StoreCarrier(state, self._receive, clock)
+        self.peers = PeerTransport(exchange, self._receive, clock)
+        self._store = StoreTransport(state, self._receive, clock)
         self._woken = EventWakeup()
-        self._heard: dict[str, Heard] = {}
+        self._heard: dict[str, ReceivedStatus] = {}
         self._asks: dict[str, None] = {}
         self._known_peers: frozenset[str] = frozenset()
-        self._book, self._digest, self._job_set = Book(), "", ""
-        self._said: Bulletin | None = None
+        self._pause_set, self._digest, self._job_set = PauseSet(), "", ""
+        self._said: NodeStatus | None = None
         self._count = 0
-        self._read_at = self._said_at = self._news_until = self._book_until = self._quick_until = -math.inf
+        self._read_at = self._said_at = self._news_until = self._announce_pauses_until = self._quick_until = -math.inf
         self.calls: dict[str, Json] = {}
         self.answers: dict[str, Json] = {}
         """``LeaderCalls`` fills these two fields of the bulletin."""
         self.readers: list[Callable[[], None]] = []
         """The functions to call after each read."""
-        claims.bulletin_readers.append(self._receive)
+        claims.status_readers.append(self._receive)
 
     @cached_property
     def _token(self) -> str:
         return self._ids.token(6)
 
-    def find_carrier(self) -> Carrier | None:
+    def find_transport(self) -> Transport | None:
         """Return what connects this node to the others of its cluster, if anything does."""
         if not self._cluster.configured:
             return None
         if self._claims.entry is not None:
-            return EntryCarrier(self._claims.entry)
+            return EntryTransport(self._claims.entry)
         if self._cluster.claims is not None:
             return None  # The claims driver is about to open the log.
         if self.peers.find() is not None:
             return self.peers
         return self._store if self._state.shared else None
 
-    def list_heard(self) -> list[Bulletin]:
+    def list_heard(self) -> list[NodeStatus]:
         """Return the recent bulletins of the other processes."""
-        return [each.bulletin for each in self.list_valid()]
+        return [each.status for each in self.list_valid()]
 
-    def list_valid(self) -> list[Heard]:
+    def list_valid(self) -> list[ReceivedStatus]:
         """Return the same bulletins, with what this node has observed about them."""
-        return bulletins.list_valid(self._heard, self._boot())
+        return statuses.list_valid(self._heard, self._boot())
 
     @contextmanager
     def ask(self, key: str) -> Iterator[None]:
@@ -139,28 +139,28 @@ class Board:
         """Read and write bulletins until cancelled."""
         while True:
             self._woken.clear()
-            carrier = self.find_carrier()
+            transport = self.find_transport()
             try:
-                await self._take_turn(carrier)
+                await self._take_turn(transport)
             except Exception:  # noqa: BLE001 - a plugin's view or exchange must not stop the daemon
                 self._log.exception("cluster: internal error in the exchange of bulletins")
                 await self._clock.sleep(POLL_INTERVAL)
-            await self._woken.wait(self._compute_delay(carrier))
+            await self._woken.wait(self._compute_delay(transport))
 
-    async def _take_turn(self, carrier: Carrier | None) -> None:
-        if isinstance(carrier, EntryCarrier) and not self._cluster.is_quorate:
-            carrier = None  # Spare a store that does not even answer the election.
-        if carrier is not None and self._is_read_due():
-            await carrier.read()
+    async def _take_turn(self, transport: Transport | None) -> None:
+        if isinstance(transport, EntryTransport) and not self._cluster.is_quorate:
+            transport = None  # Spare a store that does not even answer the election.
+        if transport is not None and self._is_read_due():
+            await transport.read()
         await self._differences.update(self.list_valid())
-        if carrier is None:
+        if transport is None:
             return
-        bulletin = self._compose()
-        wanted = bulletin if self._has_something_to_say(bulletin) else None
-        is_due = wanted is not None and self._boot() >= self._said_at + carrier.refresh_interval - QUICK_INTERVAL
+        status = self._compose()
+        wanted = status if self._has_something_to_say(status) else None
+        is_due = wanted is not None and self._boot() >= self._said_at + transport.refresh_interval - QUICK_INTERVAL
         if wanted != self._said or is_due:
             self._said, self._said_at = wanted, self._boot()
-            await carrier.write(None if wanted is None else self._encode(wanted))
+            await transport.write(None if wanted is None else self._encode(wanted))
 
     def _is_read_due(self) -> bool:
         boot = self._boot()
@@ -173,15 +173,15 @@ class Board:
     def _is_quick(self) -> bool:
         return bool(self._asks) or self._boot() < self._quick_until
 
-    def _compute_delay(self, carrier: Carrier | None) -> Seconds:
+    def _compute_delay(self, transport: Transport | None) -> Seconds:
         if not self._cluster.configured:
             return math.inf
         if self._is_quick:
             return QUICK_INTERVAL
         delay = time_until_next_tick(POLL_INTERVAL, self._clock.now())
-        if carrier is None or self._said is None:
+        if transport is None or self._said is None:
             return delay
-        return min(delay, max(QUICK_INTERVAL, self._said_at + carrier.refresh_interval - self._boot()))
+        return min(delay, max(QUICK_INTERVAL, self._said_at + transport.refresh_interval - self._boot()))
 
     # -- hearing and speaking -----------------------------------------------------------------------------------------
 
@@ -192,27 +192,27 @@ class Board:
             self._news_until = boot + ANNOUNCE_FOR
             self.wake()
         self._read_at = boot
-        parsed = (decode_as(Bulletin, each, lenient=("book", "sketch", "missing")) for each in found)
-        self._heard = bulletins.record(before, (each for each in parsed if each and each.token != self._token), boot)
+        parsed = (decode_as(NodeStatus, each, lenient=("book", "sketch", "missing")) for each in found)
+        self._heard = statuses.record(before, (each for each in parsed if each and each.token != self._token), boot)
         for token, heard in self._heard.items():
-            old, bulletin = before.get(token), heard.bulletin
+            old, status = before.get(token), heard.status
             if heard is old:
                 continue
-            if bulletin.book is not None and bulletin.book != self._pauses.book:
-                self._pauses.merge(bulletin.book)
+            if status.pause_set is not None and status.pause_set != self._pauses.pause_set:
+                self._pauses.merge(status.pause_set)
                 self._claims.wake()
-            is_asked = not set(bulletin.asks).issubset(() if old is None else old.bulletin.asks)
+            is_asked = not set(status.asks).issubset(() if old is None else old.status.asks)
             if is_asked and self._claims.open_log is not None:
                 self._quick_until = boot + QUICK_FOR
             self.wake()
         for read in self.readers:
             read()
 
-    def _compose(self) -> Bulletin:
-        boot, others, book = self._boot(), self.list_heard(), self._pauses.book
-        if book is not self._book:
-            self._book, self._digest = book, book.compute_digest()
-            self._book_until = boot + ANNOUNCE_FOR
+    def _compose(self) -> NodeStatus:
+        boot, others, pause_set = self._boot(), self.list_heard(), self._pauses.pause_set
+        if pause_set is not self._pause_set:
+            self._pause_set, self._digest = pause_set, pause_set.compute_digest()
+            self._announce_pauses_until = boot + ANNOUNCE_FOR
         peers, job_set = frozenset(self.peers.list_peers()), self._current.config.job_set_id
         if job_set != self._job_set or not peers <= self._known_peers:
             self._news_until = boot + ANNOUNCE_FOR
@@ -220,11 +220,11 @@ class Board:
         asked = dict.fromkeys(key for other in others for key in other.asks)
         log, confirmed = self._claims.open_log, list[str]()
         if log is not None and asked:
-            confirmed = [each.id for each in book.changes if each.id in asked and log.has_pause(each)]
+            confirmed = [each.id for each in pause_set.changes if each.id in asked and log.has_pause(each)]
         # Followers that have only learnt of a change leave its announcement to the leader.
-        announces = boot < self._book_until and (log is not None or self._claims.entry is None)
+        announces = boot < self._announce_pauses_until and (log is not None or self._claims.entry is None)
         sketch, missing = self._differences.get_details()
-        return Bulletin(
+        return NodeStatus(
             self._current.node,
             self._token,
             job_set,
@@ -233,21 +233,23 @@ class Board:
             asks=tuple(self._asks),
             heard=tuple(asked)[:MAX_LISTED],
             confirmed=tuple(confirmed),
-            book=book if announces or self._asks or any(other.pauses != self._digest for other in others) else None,
+            pause_set=pause_set
+            if announces or self._asks or any(other.pauses != self._digest for other in others)
+            else None,
             sketch=sketch,
             missing=missing,
             calls=dict(self.calls),
             answers=dict(self.answers),
         )
 
-    def _has_something_to_say(self, bulletin: Bulletin) -> bool:
-        has_details = bulletin.book is not None or bulletin.sketch is not None or bool(bulletin.calls)
-        return has_details or bool(bulletin.heard) or self._boot() < max(self._news_until, self._book_until)
+    def _has_something_to_say(self, status: NodeStatus) -> bool:
+        has_details = status.pause_set is not None or status.sketch is not None or bool(status.calls)
+        return has_details or bool(status.heard) or self._boot() < max(self._news_until, self._announce_pauses_until)
 
-    def _encode(self, bulletin: Bulletin) -> Json:
+    def _encode(self, status: NodeStatus) -> Json:
         self._count += 1
         age = round(self._boot() - self._differences.loaded_at, 1)
-        encoded: Json = to_builtins(replace(bulletin, count=self._count, age=age))
+        encoded: Json = to_builtins(replace(status, count=self._count, age=age))
         return encoded
 
     def _boot(self) -> float:

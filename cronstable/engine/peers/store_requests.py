@@ -17,7 +17,7 @@ from msgspec import to_builtins
 
 from cronstable.engine.peers.listening import AFTER_REQUEST, Listening
 from cronstable.engine.peers.replica import Replica
-from cronstable.engine.peers.rules.messages import Letter, Reply, Request
+from cronstable.engine.peers.rules.messages import ReplyEnvelope, Request, RequestEnvelope
 from cronstable.engine.peers.store_feed import KEPT, StoreFeed
 from cronstable.engine.state.client import Conflict, StateClient, Stored
 from cronstable.engine.state.rules.records import WriteKind, make_stream_name
@@ -90,30 +90,30 @@ class StoreRequests:
             raise OSError("it is not in contact")
         slot = next(number for number in count() if number not in self._slots)
         at, token = self._clock.now().wall, self._host.ids.token(6)
-        letter = Letter(token, self._replica.node, slot, update.sender.instance, at, within, request)
+        envelope = RequestEnvelope(token, self._replica.node, slot, update.sender.instance, at, within, request)
         self._slots.add(slot)
         self._sweep_if_due()
         try:
             with anyio.move_on_after(within):
-                if not await self._state.append(WriteKind.FLEET, STREAM, to_builtins(letter), keep=KEPT):
+                if not await self._state.append(WriteKind.FLEET, STREAM, to_builtins(envelope), keep=KEPT):
                     raise OSError("the state store does not answer")
                 if not self.is_listening(node):
                     self._feed.call(node)
-                body = await self._collect(letter)
+                body = await self._collect(envelope)
                 self._heard_at[node] = self._clock.now().boot
                 return body
         finally:
             self._slots.remove(slot)
         raise OSError(f"no answer within {within:g} s")
 
-    async def _collect(self, letter: Letter) -> bytes:
-        """Wait for the answer to ``letter``. Late answers to earlier requests are deleted on the way."""
-        name, began = _name_answer(letter), self._clock.now().boot
+    async def _collect(self, envelope: RequestEnvelope) -> bytes:
+        """Wait for the answer to ``envelope``. Late answers to earlier requests are deleted on the way."""
+        name, began = _name_answer(envelope), self._clock.now().boot
         while True:
             await self._clock.sleep(QUICK_INTERVAL * (1 if self._clock.now().boot - began < QUICK_TIME else 3))
             if isinstance(found := await self._state.get(name), Stored):
                 await self._state.delete(name, found.version)
-                if (reply := decode_as(Reply, found.data)) is not None and reply.id == letter.id:
+                if (reply := decode_as(ReplyEnvelope, found.data)) is not None and reply.id == envelope.id:
                     return reply.body.encode("ascii", "replace")
 
     # -- answering ----------------------------------------------------------------------------------------------------
@@ -137,20 +137,24 @@ class StoreRequests:
         if (found := await self._state.read_after(STREAM, self._after, KEPT)) is None:
             return
         for name, data in found:
-            self._after, letter = name, decode_as(Letter, data)
+            self._after, envelope = name, decode_as(RequestEnvelope, data)
             # The letter was written after the previous read, whatever its node's clock says.
-            if letter and letter.to == own and min(began.wall - letter.at, began.boot - self._read_at) <= letter.within:
+            if (
+                envelope
+                and envelope.to == own
+                and min(began.wall - envelope.at, began.boot - self._read_at) <= envelope.within
+            ):
                 self._working += 1
                 self._listening.extend(AFTER_REQUEST)
-                self._tasks.start_soon(self._reply, letter, answer)
+                self._tasks.start_soon(self._reply, envelope, answer)
         self._read_at = began.boot
 
-    async def _reply(self, letter: Letter, answer: Answer) -> None:
-        name, version = _name_answer(letter), None
+    async def _reply(self, envelope: RequestEnvelope, answer: Answer) -> None:
+        name, version = _name_answer(envelope), None
         try:
-            version = await self._put(name, letter, await answer(letter.request))
+            version = await self._put(name, envelope, await answer(envelope.request))
         except Exception:
-            self._host.log.exception("cluster: answering a request of %s failed", letter.sender)
+            self._host.log.exception("cluster: answering a request of %s failed", envelope.sender)
         finally:
             self._working -= 1
         self._answered_at = self._clock.now().boot
@@ -162,9 +166,9 @@ class StoreRequests:
             await self._state.delete(name, version)
             self._written.discard((name, version))
 
-    async def _put(self, name: str, letter: Letter, body: bytes) -> str | None:
+    async def _put(self, name: str, envelope: RequestEnvelope, body: bytes) -> str | None:
         """Write an answer and return its version. The reader first has to delete an earlier one of that name."""
-        data = to_builtins(Reply(letter.id, self._clock.now().wall, body.decode("ascii")))
+        data = to_builtins(ReplyEnvelope(envelope.id, self._clock.now().wall, body.decode("ascii")))
         for _ in range(CONFLICT_TRIES):
             if not isinstance(result := await self._state.put(name, data, None), Conflict):
                 return result.version if isinstance(result, Stored) else None
@@ -190,10 +194,10 @@ class StoreRequests:
         """Delete the answers that remain because both their nodes died, or lost the store."""
         for name in await self._state.names("documents", f"{ANSWERS}/") or ():
             if isinstance(found := await self._state.get(name), Stored):
-                reply = decode_as(Reply, found.data)
+                reply = decode_as(ReplyEnvelope, found.data)
                 if reply is None or self._clock.now().wall - reply.at > SWEEP_AGE:
                     await self._state.delete(name, found.version)
 
 
-def _name_answer(letter: Letter) -> str:
-    return make_stream_name(ANSWERS, letter.sender, str(letter.slot))
+def _name_answer(envelope: RequestEnvelope) -> str:
+    return make_stream_name(ANSWERS, envelope.sender, str(envelope.slot))

@@ -25,7 +25,7 @@ PEER_TIMEOUT: Final[Seconds] = 2.0
 OnRead: TypeAlias = Callable[[Sequence[Json]], None]
 
 
-class Carrier(Protocol):
+class Transport(Protocol):
     """Carries bulletins. It passes those of all nodes to its ``OnRead`` whenever it has them."""
 
     @property
@@ -35,11 +35,11 @@ class Carrier(Protocol):
     async def read(self) -> None:
         """Fetch the other nodes' bulletins."""
 
-    async def write(self, bulletin: Json) -> None:
+    async def write(self, status: Json) -> None:
         """Publish this node's bulletin, or withdraw it if it is None. Failures are ignored."""
 
 
-class EntryCarrier:
+class EntryTransport:
     """Uses the entries that hold the handover notes."""
 
     def __init__(self, entry: SharedEntry) -> None:
@@ -50,8 +50,8 @@ class EntryCarrier:
     async def read(self) -> None:
         await self.entry.entries()
 
-    async def write(self, bulletin: Json) -> None:
-        await self.entry.put_bulletin(bulletin)
+    async def write(self, status: Json) -> None:
+        await self.entry.put_status(status)
 
 
 class _Latest:
@@ -61,20 +61,20 @@ class _Latest:
         self._clock = clock
         self._found: dict[str, tuple[float, Json]] = {}
 
-    def add(self, bulletin: object) -> str | None:
+    def add(self, status: object) -> str | None:
         """Keep a bulletin and return its node, or None if it names none."""
-        if not isinstance(bulletin, dict) or not isinstance(node := bulletin.get("node"), str):
+        if not isinstance(status, dict) or not isinstance(node := status.get("node"), str):
             return None
-        self._found[node] = (self._clock.now().boot + VALID_FOR, bulletin)
+        self._found[node] = (self._clock.now().boot + VALID_FOR, status)
         return node
 
     def list_all(self) -> list[Json]:
         boot = self._clock.now().boot
         self._found = {node: found for node, found in self._found.items() if boot < found[0]}
-        return [bulletin for _, bulletin in self._found.values()]
+        return [status for _, status in self._found.values()]
 
 
-class PeerCarrier:
+class PeerTransport:
     """Sends the bulletin to each peer, which answers with its own. Quiet nodes exchange nothing."""
 
     refresh_interval = POLL_INTERVAL
@@ -92,12 +92,12 @@ class PeerCarrier:
     async def read(self) -> None:
         self._on_read(self._latest.list_all())
 
-    async def write(self, bulletin: Json) -> None:
-        if bulletin is not None and (exchange := self.find()) is not None:
+    async def write(self, status: Json) -> None:
+        if status is not None and (exchange := self.find()) is not None:
             with anyio.move_on_after(PEER_TIMEOUT):
                 async with anyio.create_task_group() as tasks:
                     for name in exchange.list_peers():
-                        tasks.start_soon(self._send, exchange, name, encode_for_peer(bulletin))
+                        tasks.start_soon(self._send, exchange, name, encode_for_peer(status))
 
     async def _send(self, exchange: PeerExchange, name: str, message: bytes) -> None:
         with suppress(OSError, ValueError):  # The peer is gone, or too old to know bulletins.
@@ -114,12 +114,12 @@ class PeerCarrier:
         self._on_read(self._latest.list_all())
 
 
-def encode_for_peer(bulletin: Json) -> bytes:
+def encode_for_peer(status: Json) -> bytes:
     """Return a message that begins with ``PEER_PREFIX``."""
-    return json.dumps({"type": "bulletin", "bulletin": bulletin}, separators=(",", ":")).encode()
+    return json.dumps({"type": "bulletin", "bulletin": status}, separators=(",", ":")).encode()
 
 
-class StoreCarrier:
+class StoreTransport:
     """Uses one stream of a shared state store."""
 
     refresh_interval = POLL_INTERVAL
@@ -135,11 +135,11 @@ class StoreCarrier:
             self._after, self._generation = "", self._state.generation
         found = await self._state.read_after(STREAM, self._after, KEPT)
         if found is not None:
-            for name, bulletin in found:
+            for name, status in found:
                 self._after = name
-                self._latest.add(bulletin)
+                self._latest.add(status)
             self._on_read(self._latest.list_all())
 
-    async def write(self, bulletin: Json) -> None:
-        if isinstance(bulletin, dict) and self._state.is_open:
-            await self._state.append(WriteKind.FLEET, STREAM, bulletin, keep=KEPT)
+    async def write(self, status: Json) -> None:
+        if isinstance(status, dict) and self._state.is_open:
+            await self._state.append(WriteKind.FLEET, STREAM, status, keep=KEPT)

@@ -17,7 +17,7 @@ from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.recovery.survivors import Survivors
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
-from cronstable.engine.state.once import OncePerCluster, mark_told
+from cronstable.engine.state.once import OncePerCluster, mark_reported
 from cronstable.engine.state.rules.outbox_entries import list_row_keys
 from cronstable.engine.state.rules.records import WriteKind, make_stream_name
 from cronstable.engine.state.run_lists import RunLists, StoredList
@@ -70,7 +70,7 @@ class Interruptions:
         self._resolving = anyio.Lock()
         self._inherited: set[str] = set()  # names of run lists
         self._presumed: set[str] = set()  # the runs whose interrupted row is only in memory
-        self._told: Collection[str] = ()
+        self._reported: Collection[str] = ()
 
     async def find_orphans(self) -> frozenset[str]:
         """Return the ids of runs on this machine that have lost their daemon and that no state store lists."""
@@ -106,12 +106,15 @@ class Interruptions:
             name, run_id = run.key.job, run.key.run_id
             job = self._current.jobs.get(name)
             # The log is asked first. A row that it stops owing during the read has been stored.
-            is_owed, is_in_log = self._is_row_owed(run_id), not from_claim_log and self._is_left_to_log(job, run)
+            is_pending, is_in_log = (
+                self._is_row_in_outbox(run_id),
+                not from_claim_log and self._is_left_to_log(job, run),
+            )
             stored = await self._history.read_since(run)
             row = self._history.find_row(run, stored)
             if row is not None and not row.interrupted:
                 self._presumed.discard(run_id)
-                if job is not None and await self._may_be_untold(run, row, from_claim_log=from_claim_log):
+                if job is not None and await self._may_be_unreported(run, row, from_claim_log=from_claim_log):
                     self._ending.finish_for_lost_daemon(job, row)
                 return Fate.FINISHED
             if job is not None and self._follow(job, run):
@@ -119,9 +122,9 @@ class Interruptions:
             record = row or run.make_interrupted_record(self._clock.now().wall)
             if run_id in self._presumed and all(each.key.run_id != run_id for each in stored or ()):
                 row = None
-            if is_owed and from_claim_log:
+            if is_pending and from_claim_log:
                 return Fate.FINISHED
-            if is_owed or is_in_log:
+            if is_pending or is_in_log:
                 if job is not None and job.options.only_if_last_succeeded:
                     # The job must not start because of an earlier success. A real result replaces this row.
                     self._journal.recent.merge(name, [record])
@@ -136,16 +139,16 @@ class Interruptions:
             if is_first is None and not from_claim_log:
                 return None
             # An open claim shows that whoever came first has not finished its work.
-            tells = (is_first is not False or not await self._is_told(run_id)) if from_claim_log else is_first
+            must_report = (is_first is not False or not await self._is_reported(run_id)) if from_claim_log else is_first
             if row is None and (is_first is not False or from_claim_log):
                 self._record(record)
-            if job is not None and tells and (from_claim_log or not log_decides):
+            if job is not None and must_report and (from_claim_log or not log_decides):
                 self._observers.notify(RunObserver.on_interrupted, job, record, needs_rerun(job, run))
             return Fate.MAY_HAVE_STARTED if record.started_at is None else Fate.INTERRUPTED
 
     async def prepare_reviews(self) -> None:
         """Read which reports were delivered, because the store may be away when ``review`` needs to know."""
-        await self._read_told()
+        await self._read_reported()
 
     async def review(self, run: OpenRun) -> bool:
         """Report the failure of a run whose daemon stopped in order, unless that daemon has noted its report.
@@ -160,18 +163,20 @@ class Interruptions:
         stored = await self._history.read_since(run)
         if (row := self._history.find_row(run, stored)) is None:
             return stored is not None
-        if not is_ended_by_stop(job, row, stopping=True) and await self._may_be_untold(run, row, from_claim_log=True):
+        if not is_ended_by_stop(job, row, stopping=True) and await self._may_be_unreported(
+            run, row, from_claim_log=True
+        ):
             self._ending.finish_for_lost_daemon(job, row)
         return True
 
     def inherit(self, stored: StoredList) -> None:
         """Take on the duties in the run list of a dead daemon. Calls may be repeated."""
-        if stored.duties and stored.name not in self._inherited:
+        if stored.outbox and stored.name not in self._inherited:
             self._inherited.add(stored.name)
-            for key, duty in stored.duties.items():
-                self._observers.notify(RunObserver.on_inherited, key, duty)
+            for key, entry in stored.outbox.items():
+                self._observers.notify(RunObserver.on_inherited, key, entry)
 
-    def _is_row_owed(self, run_id: str) -> bool:
+    def _is_row_in_outbox(self, run_id: str) -> bool:
         """Return True if the claim log or a handover note has the run's result, which is on its way to the history."""
         return any(map(self._outbox.is_offered, list_row_keys(run_id)))
 
@@ -181,23 +186,23 @@ class Interruptions:
             return False
         return self._claims.open_log is None or self._claims.is_open(run.key.run_id)
 
-    async def _may_be_untold(self, run: OpenRun, row: RunRecord, *, from_claim_log: bool) -> bool:
+    async def _may_be_unreported(self, run: OpenRun, row: RunRecord, *, from_claim_log: bool) -> bool:
         """Return True if the run failed, and its daemon was lost before it had reported that or passed it on."""
         if row.outcome is not Outcome.FAILURE:
             return False
         if from_claim_log:
-            return not await self._is_told(run.key.run_id)
+            return not await self._is_reported(run.key.run_id)
         is_own_command = run.daemon is not None and run.process is not None and row.node == run.node
-        return is_own_command and not run.claimed and bool(await self._once.win(mark_told(run.key.run_id)))
+        return is_own_command and not run.claimed and bool(await self._once.win(mark_reported(run.key.run_id)))
 
-    async def _is_told(self, run_id: str) -> bool:
-        return mark_told(run_id) in await self._read_told()
+    async def _is_reported(self, run_id: str) -> bool:
+        return mark_reported(run_id) in await self._read_reported()
 
-    async def _read_told(self) -> Collection[str]:
+    async def _read_reported(self) -> Collection[str]:
         """Return the keys that the daemons have noted. While the store is away, its last answer counts."""
         if self._state.shared and (keys := await self._once.read_keys()) is not None:
-            self._told = keys
-        return self._told
+            self._reported = keys
+        return self._reported
 
     def _follow(self, job: Job, run: OpenRun) -> bool:
         if self._lists.get_own(run.key.run_id) is None:

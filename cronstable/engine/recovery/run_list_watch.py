@@ -169,8 +169,8 @@ class RunListWatch(RunObserver):
         self._seen_at = {(s.name, s.version): self._seen_at.get((s.name, s.version), now) for s in lists}
         dead = [stored for stored in lists if self._is_dead(stored, asked_at)]
         alive = {run.key.run_id for stored in lists if stored not in dead for run in stored.runs}
-        owed = {key for stored in lists if stored not in dead for key in stored.duties}
-        self._watched = set() if not leads else (alive if is_new else self._watched & alive) | owed
+        unsent = {key for stored in lists if stored not in dead for key in stored.outbox}
+        self._watched = set() if not leads else (alive if is_new else self._watched & alive) | unsent
         durable = await self._offer_orphans(lists, dead)
         self._watched.update(run_id for run_id, is_done in durable.items() if not is_done)
         for run_id, run in tuple(self._listed.gone.items()):

@@ -21,8 +21,8 @@ from cronstable.engine.reporting.outbox import Outbox
 from cronstable.engine.reporting.reports import Reports
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
-from cronstable.engine.state.once import OncePerCluster, mark_told
-from cronstable.engine.state.rules import outbox_entries as duties
+from cronstable.engine.state.once import OncePerCluster, mark_reported
+from cronstable.engine.state.rules import outbox_entries as entries
 from cronstable.engine.state.rules.outbox_entries import ALERT, REPORT, Recipient
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.hooks import FAILURE_EVENTS, JobEvent, is_ended_by_stop, select_hooks
@@ -41,7 +41,7 @@ MAX_POLL: Final[Seconds] = 0.25
 MAX_ALERT_POLL: Final[Seconds] = 2.0
 LOG_TIMEOUT: Final[Seconds] = 1.0
 """How long the claim log has to record a delivery. After that, the state store records it."""
-ALERTS_OWED: Final = 20
+PENDING_PER_ALERT: Final = 20
 """The most failures per job that are owed to its ``alert``. Older ones would only lengthen the streak."""
 NAMES_KEPT: Final = 10_000
 GIVEN_UP: Final = "given-up/"
@@ -83,7 +83,7 @@ class Outcomes(RunObserver):
         self._turns: dict[str, anyio.Event] = {}  # by job: set when its latest delayed events are published
         self._uncounted: dict[str, deque[RunRecord]] = {}  # by job: failures that its alert may not have kept
         self._taken: dict[str, None] = BoundedDict(NAMES_KEPT)  # ids of other daemons' runs that are reported here
-        self._told: set[tuple[str, str]] = set()  # run id and row name of deliveries that the log may not have
+        self._reported: set[tuple[str, str]] = set()  # run id and row name of deliveries that the log may not have
         self._is_marking = False
 
     # -- events -------------------------------------------------------------------------------------------------------
@@ -125,28 +125,28 @@ class Outcomes(RunObserver):
         self, job: Job, record: RunRecord, events: Sequence[JobEvent], *, has_just_ended: bool = False
     ) -> None:
         reports = [Report(event, job, record, self._current.hostname) for event in events]
-        owed = {(report.event, name) for report in reports for name in self._list_recipients(report)}
+        recipients = {(report.event, name) for report in reports for name in self._list_recipients(report)}
         is_in_doubt = False
-        if owed:
-            self._outbox.add_reports(record, owed)
+        if recipients:
+            self._outbox.add_reports(record, recipients)
             is_in_doubt = has_just_ended and self._claims.owns_claim(record.key.run_id) and self._may_be_shared
         if is_in_doubt or (reports and job.name in self._turns):
             turn, before = anyio.Event(), self._turns.get(job.name)
             self._turns[job.name] = turn
             doubt = (self._get_fence(record), self._clock.now().boot) if is_in_doubt else None
-            self._tasks.start_soon(self._publish_later, reports, owed, doubt, before, turn)
+            self._tasks.start_soon(self._publish_later, reports, recipients, doubt, before, turn)
         else:
-            self._notify(reports, owed)
+            self._notify(reports, recipients)
 
     def _list_recipients(self, report: Report) -> list[str]:
         if report.event not in FAILURE_EVENTS:
             return []
         return [*self._reports.list_reporters(report), *([ALERT] if report.job.options.has_alert else ())]
 
-    def _notify(self, reports: Sequence[Report], owed: Collection[Recipient]) -> None:
+    def _notify(self, reports: Sequence[Report], recipients: Collection[Recipient]) -> None:
         for report in reports:
             self._observers.notify(RunObserver.on_report, report)
-        if any(name == ALERT for _, name in owed):
+        if any(name == ALERT for _, name in recipients):
             self._follow_alert(reports[0].job, reports[0].record)
 
     # -- a node that may be cut off -----------------------------------------------------------------------------------
@@ -164,25 +164,25 @@ class Outcomes(RunObserver):
     async def _publish_later(
         self,
         reports: Sequence[Report],
-        owed: set[Recipient],
+        recipients: set[Recipient],
         doubt: tuple[int | None, float] | None,
         before: anyio.Event | None,
         turn: anyio.Event,
     ) -> None:
         job, record = reports[0].job, reports[0].record
-        is_told = doubt is not None and await self._is_told_as_interrupted(record, *doubt)
+        is_reported = doubt is not None and await self._is_reported_as_interrupted(record, *doubt)
         if before is not None:
             await before.wait()
-        if is_told:
+        if is_reported:
             self._log.info("job %s: run %s was already reported as interrupted", job.name, record.key.run_id)
-            self._outbox.acknowledge(record, owed)
+            self._outbox.acknowledge(record, recipients)
         else:
-            self._notify(reports, owed)
+            self._notify(reports, recipients)
         turn.set()
         if self._turns[job.name] is turn:
             del self._turns[job.name]
 
-    async def _is_told_as_interrupted(self, record: RunRecord, fence: int | None, since: float) -> bool:
+    async def _is_reported_as_interrupted(self, record: RunRecord, fence: int | None, since: float) -> bool:
         """Wait until no leader can take the run for interrupted any more. Return True if one has already."""
         pause, deadline = FIRST_POLL, since + MAX_DOUBT
         while (now := self._clock.now().boot) < deadline:
@@ -205,30 +205,30 @@ class Outcomes(RunObserver):
 
     # -- deliveries ---------------------------------------------------------------------------------------------------
 
-    def on_told(self, report: Report, reporter: str) -> None:
+    def on_delivery_ended(self, report: Report, reporter: str) -> None:
         self._acknowledge(report.record, [(report.event, reporter)])
 
     def _acknowledge(self, record: RunRecord, recipients: Collection[Recipient]) -> None:
         if self._outbox.acknowledge(record, recipients) and self._claims.has_log and self._state.shared:
-            self._told.add((record.key.run_id, duties.identify(record)))
+            self._reported.add((record.key.run_id, entries.identify(record)))
             if not self._is_marking:
                 self._is_marking = True
                 self._tasks.start_soon(self._mark_later)
 
     async def _mark_later(self) -> None:
-        while told := set(self._told):
+        while reported := set(self._reported):
             await self._clock.sleep(LOG_TIMEOUT)
-            await self._mark_unlogged(told & self._told)
+            await self._mark_unlogged(reported & self._reported)
         self._is_marking = False
 
-    async def _mark_unlogged(self, told: set[tuple[str, str]]) -> None:
+    async def _mark_unlogged(self, reported: set[tuple[str, str]]) -> None:
         """Note in the state store the deliveries that the claim log has not taken, so that no leader repeats them."""
-        whole = (run for run, _ in told if run in self._taken or GIVEN_UP + run not in self._taken)
-        keys = [mark_told(run_id) for run_id in whole if self._claims.is_open(run_id)]
-        keys += self._outbox.list_unlogged_deliveries(name for _, name in told)
+        whole = (run for run, _ in reported if run in self._taken or GIVEN_UP + run not in self._taken)
+        keys = [mark_reported(run_id) for run_id in whole if self._claims.is_open(run_id)]
+        keys += self._outbox.list_unlogged_deliveries(name for _, name in reported)
         if keys:
             await self._once.win_all(keys)
-        self._told -= told
+        self._reported -= reported
 
     def _follow_alert(self, job: Job, record: RunRecord) -> None:
         """Owe a failure to the job's ``alert`` until the loss of this daemon would not lose the alert."""
@@ -236,7 +236,7 @@ class Outcomes(RunObserver):
             self._tasks.start_soon(self._poll_alert, job)
         waiting = self._uncounted.setdefault(job.name, deque())
         waiting.append(record)
-        if len(waiting) > ALERTS_OWED:
+        if len(waiting) > PENDING_PER_ALERT:
             self._acknowledge_alert(waiting.popleft())
 
     async def _poll_alert(self, job: Job) -> None:
@@ -260,8 +260,8 @@ class Outcomes(RunObserver):
 
     # -- reports of other daemons -------------------------------------------------------------------------------------
 
-    def on_inherited(self, key: str, duty: Mapping[str, Json]) -> None:
-        if key.startswith(REPORT) and (found := self._outbox.inherit_reports(key, duty)) is not None:
+    def on_inherited(self, key: str, entry: Mapping[str, Json]) -> None:
+        if key.startswith(REPORT) and (found := self._outbox.inherit_reports(key, entry)) is not None:
             record, recipients = found
             self._take(record.key.run_id)
             turn, before = anyio.Event(), self._turns.get(record.key.job)
@@ -273,16 +273,16 @@ class Outcomes(RunObserver):
     ) -> None:
         name, rows = record.key.job, None
         keys = (await self._read_once_keys() if self._state.shared else None) or ()
-        is_told = key in keys or (record.key.run_id in keys and not record.interrupted)
+        is_reported = key in keys or (record.key.run_id in keys and not record.interrupted)
         if any(reporter == ALERT for _, reporter in recipients):
             with anyio.move_on_after(READ_TIMEOUT):
                 rows = await self._history.read_latest(name)
         if before is not None:
             await before.wait()
         job = self._current.jobs.get(name)
-        if job is None and not is_told:
+        if job is None and not is_reported:
             self._log.warning("job %s: the failure of run %s is not reported: no such job", name, record.key.run_id)
-        sent = set() if job is None or is_told else self._resend(job, record, recipients, rows or ())
+        sent = set() if job is None or is_reported else self._resend(job, record, recipients, rows or ())
         self._outbox.acknowledge(record, recipients - sent)
         turn.set()
         if self._turns[name] is turn:
@@ -319,4 +319,4 @@ class Outcomes(RunObserver):
             for name in tuple(self._uncounted):
                 if (job := self._current.jobs.get(name)) is not None:
                     await self._check_alert(job)
-            await self._mark_unlogged(set(self._told))
+            await self._mark_unlogged(set(self._reported))

@@ -22,7 +22,7 @@ from cronstable.config.current import Current
 from cronstable.config.report_sections import ADDRESS_KEYS, parse_notifier_settings
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.reporting.rules.resending import KEEP_TRYING, LIMIT, Backlog
-from cronstable.engine.reporting.rules.undelivered import Route, Undelivered
+from cronstable.engine.reporting.rules.undelivered import ReportRoute, Undelivered
 from cronstable.model.clock import Seconds
 from cronstable.model.events import LeaderChanged, QuorumChanged, UndeliveredReport
 from cronstable.model.hooks import FAILURE_EVENTS
@@ -58,7 +58,7 @@ MakeNotifier = Callable[[Provided[NotifierBackend], object, Host], Notifier]
 Chain = tuple[str, str]
 
 
-class Counts(Struct):
+class NotifierCounts(Struct):
     """One notifier's delivery counts since the daemon started. A ``dropped`` message was never tried."""
 
     sent: int = 0
@@ -125,7 +125,7 @@ class Reports(RunObserver):
         self._idle = anyio.Event()
         self._is_finishing = False
         self._undelivered = Undelivered()
-        self.counts: dict[str, Counts] = {name: Counts() for name in notifiers}
+        self.counts: dict[str, NotifierCounts] = {name: NotifierCounts() for name in notifiers}
 
     def load(self) -> None:
         """Forget the parsed reporter sections, after a reload."""
@@ -281,8 +281,8 @@ class Reports(RunObserver):
         for target in self._targets.values():
             target.wake.set()
 
-    def _get_counts(self, name: str) -> Counts:
-        return self.counts.setdefault(name, Counts())
+    def _get_counts(self, name: str) -> NotifierCounts:
+        return self.counts.setdefault(name, NotifierCounts())
 
     # -- deliveries ---------------------------------------------------------------------------------------------------
 
@@ -372,7 +372,7 @@ class Reports(RunObserver):
 
     def _end(self, entry: _QueuedMessage) -> None:
         if (report := _as_failure_report(entry.message)) is not None:
-            self._observers.notify(RunObserver.on_told, report, entry.chain[1])
+            self._observers.notify(RunObserver.on_delivery_ended, report, entry.chain[1])
 
     async def _is_off(self, target: _Target) -> bool:
         """Return True if the target's address is empty. The notifier reports an address that cannot be read."""
@@ -457,9 +457,9 @@ def _as_failure_report(message: Message) -> Report | None:
     return None
 
 
-def _find_route(entry: _QueuedMessage) -> Route:
+def _find_route(entry: _QueuedMessage) -> ReportRoute:
     message = entry.message
-    return Route(message.job.name if isinstance(message, Report) else None, _name_event(message), entry.chain[1])
+    return ReportRoute(message.job.name if isinstance(message, Report) else None, _name_event(message), entry.chain[1])
 
 
 def _name_event(message: Message) -> str:

@@ -44,15 +44,15 @@ class EarlierStarts:
         self._clock = clock
         self._lost_until = 0
 
-    def note_room(self) -> None:
+    def note_full_outbox(self) -> None:
         """Remember that the log is short of room, because that no longer shows once its duties are done."""
         if (log := self._claims.open_log) is not None and self._outbox.is_nearly_full:
             self._lost_until = max(self._lost_until, log.floor)
 
-    def is_unclaimed(self, name: str, place: PlannedAttempt) -> bool:
+    def is_unclaimed(self, name: str, planned: PlannedAttempt) -> bool:
         """Return True if this node leads, and the log has no start and no open claim of the attempt."""
-        found = self._claims.find_attempt(name, place.scheduled_at, place.attempt)
-        can_tell = self._claims.open_log is not None and place.scheduled_at is not None
+        found = self._claims.find_attempt(name, planned.scheduled_at, planned.attempt)
+        can_tell = self._claims.open_log is not None and planned.scheduled_at is not None
         return can_tell and not (found.has_started or found.has_open_claim)
 
     def list_unstored(self, name: str) -> list[RunRecord]:
@@ -61,26 +61,26 @@ class EarlierStarts:
         rows = (unpack(key, value) for key, value in logged.items() if is_row_of(name, key, value))
         return [row for row, _ in filter(None, rows)]
 
-    async def find(self, job: Job, place: PlannedAttempt) -> Trace:
+    async def find(self, job: Job, planned: PlannedAttempt) -> Trace:
         """Look for a start of an attempt that another process may have had."""
-        name, at = job.name, place.scheduled_at
+        name, at = job.name, planned.scheduled_at
         if at is None or not self._claims.needs_claim(job):
             return Trace.NONE
         if (log := await self._wait_for_log()) is None:
             return Trace.UNREADABLE if job.options.cluster_policy is ClusterPolicy.LEADER else Trace.NONE
         floor = log.floor
-        if self._claims.find_attempt(name, at, place.attempt).may_be_running:
+        if self._claims.find_attempt(name, at, planned.attempt).may_be_running:
             return Trace.STARTED
-        self.note_room()
+        self.note_full_outbox()
         # The log is read first, because a row leaves it only after the state store has taken it.
         unstored, stored = self.list_unstored(name), await self._history.read_latest(name)
-        if any(row.key.run_id and place.is_reached_by(row.key) for row in (*unstored, *(stored or ()))):
+        if any(row.key.run_id and planned.is_reached_by(row.key) for row in (*unstored, *(stored or ()))):
             return Trace.STARTED
-        if place.not_before > floor:
+        if planned.not_before > floor:
             return Trace.NONE
         if stored is None:
             return Trace.UNREADABLE
-        return Trace.LOST if place.not_before <= self._lost_until else Trace.NONE
+        return Trace.LOST if planned.not_before <= self._lost_until else Trace.NONE
 
     async def _wait_for_log(self) -> OpenLog | None:
         """Return the log once this leader has read it, or None if this node no longer leads."""

@@ -46,7 +46,7 @@ class RetryEnds:
         self._outcomes = outcomes
         self._clock = clock
         self._log = log
-        self._told: dict[str, None] = BoundedDict(RUNS_KEPT)
+        self._reported: dict[str, None] = BoundedDict(RUNS_KEPT)
 
     def announce(self, name: str, attempt: int, why: str) -> None:
         """Log that an attempt will not be made."""
@@ -62,10 +62,10 @@ class RetryEnds:
 
     def give_up(self, job: Job, failed: RunRecord) -> None:
         """Report a failure as permanent, unless this process has already done so."""
-        if self.mark_told(failed.key.run_id):
+        if self.mark_reported(failed.key.run_id):
             self._outcomes.report_given_up(job, failed)
 
-    def mark_told(self, run_id: str) -> bool:
+    def mark_reported(self, run_id: str) -> bool:
         """Note that a run's failure is reported as permanent. Return False if it was before."""
-        is_new, self._told[run_id] = run_id not in self._told, None
+        is_new, self._reported[run_id] = run_id not in self._reported, None
         return is_new

@@ -5,7 +5,7 @@ from __future__ import annotations
 from cronstable.engine.claims.outbox_store import OutboxStore
 from cronstable.engine.retry.record_log import RetryLog
 from cronstable.engine.retry.retries import Retries
-from cronstable.engine.retry.rules.outbox_entries import PREFIX, decode_duty
+from cronstable.engine.retry.rules.outbox_entries import PREFIX, decode_entry
 from cronstable.engine.retry.rules.policy import read_retry_policy
 from cronstable.engine.retry.rules.records import list_open
 from cronstable.model.clock import EpochSeconds
@@ -26,8 +26,8 @@ class RetryLookup:
             return True
         if not read_retry_policy(job.options.raw).allows(1):
             return False
-        offers = filter(None, map(decode_duty, self._outbox.list_open(PREFIX)))
-        return any((name, offer.place.scheduled_at) == (job.name, at) for name, offer in offers)
+        offers = filter(None, map(decode_entry, self._outbox.list_open(PREFIX)))
+        return any((name, offer.planned.scheduled_at) == (job.name, at) for name, offer in offers)
 
     async def is_stored(self, job: Job, at: EpochSeconds, failed: int) -> bool:
         retry_log = self._retry_log
@@ -36,4 +36,4 @@ class RetryLookup:
         if (tail := await retry_log.read_tail(job.name)) is None:
             return True
         records = retry_log.select_own(job, tail.records)
-        return any(each.place.scheduled_at == at and each.place.attempt > failed for each in list_open(records))
+        return any(each.planned.scheduled_at == at and each.planned.attempt > failed for each in list_open(records))

@@ -17,10 +17,10 @@ from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.claims.outbox_store import OutboxStore
 from cronstable.engine.retry.earlier_starts import EarlierStarts, Trace
 from cronstable.engine.retry.record_log import RetryLog, list_revoked_tokens
-from cronstable.engine.retry.rules.outbox_entries import encode_duty, make_duty_key
+from cronstable.engine.retry.rules.outbox_entries import encode_entry, make_entry_key
 from cronstable.engine.retry.rules.ownership import (
+    ChangeResult,
     LaunchVerdict,
-    Result,
     WriteResult,
     close,
     hand_over,
@@ -65,14 +65,14 @@ Report: TypeAlias = Callable[[], None]
 class _SavedRetry(Struct, eq=False):
     """A saved retry of this process. ``tries`` holds the "launched" records that were sent for it.
 
-    ``sent``: the store may have ``pending``. ``landed``: it has confirmed that. ``over``: it is not written again.
+    ``sent``: the store may have ``pending``. ``is_stored``: it has confirmed that. ``over``: it is not written again.
     ``doubtful``: another node may have taken the attempt over or ended it. ``adopted``: another process saved it.
     """
 
     job: Job
     pending: Pending
     sent: bool = False
-    landed: bool = False
+    is_stored: bool = False
     over: bool = False
     doubtful: bool = False
     adopted: bool = False
@@ -126,43 +126,48 @@ class SavedRetries:
         if wait is None:
             return
         before = self._entries.get(job.name)
-        is_same = before is not None and before.pending.place.identity == (first.run_id, wait.attempt)
+        is_same = before is not None and before.pending.planned.identity == (first.run_id, wait.attempt)
         previous = before if is_same else None
         if previous is not None and not previous.taken:
             return
         now = self._clock.now()
-        place = PlannedAttempt(
+        planned = PlannedAttempt(
             wait.attempt,
             first.run_id,
             first.scheduled_at,
             hash_job(job),
             round_to_microseconds(now.wall + max(0.0, wait.due - now.boot)),
-            round_to_microseconds(now.wall) if previous is None else previous.pending.place.armed_at,
+            round_to_microseconds(now.wall) if previous is None else previous.pending.planned.armed_at,
             first.requested_for,
             FailedRun.from_record(failed, retry_log.node),
             first.params,
             first.started_by,
         )
-        voids = () if previous is None else list_revoked_tokens(previous.pending, previous.tries)
+        revoked_tokens = () if previous is None else list_revoked_tokens(previous.pending, previous.tries)
         pending = Pending(
-            place, retry_log.node, retry_log.make_token(), retry_log.read_time(), boot_id=self.boot_id, voids=voids
+            planned,
+            retry_log.node,
+            retry_log.make_token(),
+            retry_log.read_time(),
+            boot_id=self.boot_id,
+            revoked_tokens=revoked_tokens,
         )
         self._hold(_SavedRetry(job, pending, doubtful=not is_owner))
 
-    def adopt(self, job: Job, record: Pending, *, landed: bool, doubtful: bool) -> None:
+    def adopt(self, job: Job, record: Pending, *, is_stored: bool, doubtful: bool) -> None:
         """Take ownership of an attempt that another process has saved."""
-        self._hold(_SavedRetry(job, record, sent=landed, landed=landed, doubtful=doubtful, adopted=True))
+        self._hold(_SavedRetry(job, record, sent=is_stored, is_stored=is_stored, doubtful=doubtful, adopted=True))
 
     def _hold(self, entry: _SavedRetry) -> None:
         job, pending = entry.job, entry.pending
         before, self._entries[job.name] = self._entries.get(job.name), entry
-        self._ends.pop(pending.place.identity, None)
+        self._ends.pop(pending.planned.identity, None)
         if before is not None:
             before.over = True
-            if make_duty_key(before.pending) != make_duty_key(pending):
-                self._finish_duty(before)
-        if self._claims.covers(job) and not (entry.landed and self._scopes.can_move_retry(job)):
-            self._outbox.put_in_log(make_duty_key(pending), encode_duty(job.name, pending))
+            if make_entry_key(before.pending) != make_entry_key(pending):
+                self._remove_from_outbox(before)
+        if self._claims.covers(job) and not (entry.is_stored and self._scopes.can_move_retry(job)):
+            self._outbox.put_in_log(make_entry_key(pending), encode_entry(job.name, pending))
         if self.enabled:
             self._background.start(partial(self._write_pending, entry))
 
@@ -171,19 +176,19 @@ class SavedRetries:
         for entry in self._entries.values():
             entry.doubtful = True
 
-    def holds(self, name: str, place: PlannedAttempt) -> bool:
+    def holds(self, name: str, planned: PlannedAttempt) -> bool:
         """Return True if this process waits for the attempt or is starting it."""
         entry = self._entries.get(name)
-        return entry is not None and entry.pending.place.identity == place.identity
+        return entry is not None and entry.pending.planned.identity == planned.identity
 
-    def needs_duty(self, name: str, key: str) -> bool:
+    def needs_outbox_entry(self, name: str, key: str) -> bool:
         """Return True if the duty ``key`` is the only trace of an attempt that this process holds."""
         entry = self._entries.get(name)
-        return entry is not None and not entry.landed and make_duty_key(entry.pending) == key
+        return entry is not None and not entry.is_stored and make_entry_key(entry.pending) == key
 
     async def _write_pending(self, entry: _SavedRetry) -> None:
         name = entry.job.name
-        while not (entry.landed or entry.taken or entry.over):
+        while not (entry.is_stored or entry.taken or entry.over):
             if not self._state.is_open:
                 with anyio.move_on_after(STORE_RETRY_DELAY):
                     await self._state.wait_open()
@@ -191,15 +196,15 @@ class SavedRetries:
             async with self._retry_log.get_lock(name):
                 if not (entry.taken or entry.over):
                     entry.sent = True
-                    entry.landed = await self._retry_log.append(name, entry.pending)
-            if not (entry.landed or entry.taken or entry.over):
+                    entry.is_stored = await self._retry_log.append(name, entry.pending)
+            if not (entry.is_stored or entry.taken or entry.over):
                 await self._clock.sleep(STORE_RETRY_DELAY)
-        if not (entry.landed and self._claims.covers(entry.job)):
+        if not (entry.is_stored and self._claims.covers(entry.job)):
             return
         if not self._scopes.can_move_retry(entry.job):
             await self._mark_as_logged(entry)
         elif self._entries.get(name) is entry and not entry.doubtful:
-            self._finish_duty(entry)
+            self._remove_from_outbox(entry)
 
     async def _mark_as_logged(self, entry: _SavedRetry) -> None:
         """Note in a local store that the log has the duty. After a restart, a missing duty then shows a handover."""
@@ -207,13 +212,13 @@ class SavedRetries:
             await self._clock.sleep(pause)
             if self._entries.get(entry.job.name) is not entry or entry.taking or entry.taken:
                 return
-            if (fence := self._outbox.find_fence(make_duty_key(entry.pending))) is not None:
+            if (fence := self._outbox.find_fence(make_entry_key(entry.pending))) is not None:
                 entry.pending = replace(entry.pending, logged_in=fence)
                 self._retry_log.write(entry.job.name, entry.pending)
                 return
 
-    def _finish_duty(self, entry: _SavedRetry) -> None:
-        self._outbox.remove(make_duty_key(entry.pending))
+    def _remove_from_outbox(self, entry: _SavedRetry) -> None:
+        self._outbox.remove(make_entry_key(entry.pending))
 
     # -- starting it --------------------------------------------------------------------------------------------------
 
@@ -238,16 +243,16 @@ class SavedRetries:
     def forget_launched(self, name: str, attempt: int) -> None:
         """Forget an attempt whose process has started. The store already lists it as launched."""
         entry = self._entries.get(name)
-        if entry is not None and entry.pending.place.attempt == attempt and (entry.taken or not self.enabled):
+        if entry is not None and entry.pending.planned.attempt == attempt and (entry.taken or not self.enabled):
             del self._entries[name]
-            self._finish_duty(entry)
+            self._remove_from_outbox(entry)
             if entry.tries:
-                self._ends[entry.pending.place.identity] = entry.tries[-1]
+                self._ends[entry.pending.planned.identity] = entry.tries[-1]
 
     async def _take(self, entry: _SavedRetry, on_answer: Callable[[LaunchVerdict], None]) -> None:
-        name, place = entry.job.name, entry.pending.place
+        name, planned = entry.job.name, entry.pending.planned
         if entry.adopted or entry.doubtful:
-            trace = await self._earlier.find(entry.job, place)
+            trace = await self._earlier.find(entry.job, planned)
             if self._entries.get(name) is not entry:
                 return
             if trace is not Trace.NONE:
@@ -256,16 +261,16 @@ class SavedRetries:
                     self.close(name, SettleReason.LAUNCHED, None, is_owner=True)
                 on_answer(_VERDICTS[trace])
                 return
-        launched = self._retry_log.make_closing_record(SettleReason.LAUNCHED, place)
+        launched = self._retry_log.make_closing_record(SettleReason.LAUNCHED, planned)
         written: list[WriteResult] = []
         async with self._retry_log.get_lock(name):
             if self._entries.get(name) is not entry:
                 return
             closed = self._state.fail_closed
             # A store that has lost the record ends the attempt only if another node may have had it.
-            landed = entry.landed and entry.doubtful
+            is_stored = entry.is_stored and entry.doubtful
             move = (
-                take(entry.pending, launched, tries=entry.tries, landed=landed, fail_closed=closed)
+                take(entry.pending, launched, tries=entry.tries, is_stored=is_stored, fail_closed=closed)
                 if self._retry_log.can_move(name)
                 else take_without_lock(launched, fail_closed=closed)
             )
@@ -279,12 +284,12 @@ class SavedRetries:
             entry.taken = True
             if WriteResult.YES not in written:
                 # The attempt starts without confirmation. Queue its record for when the store returns.
-                self._ends[place.identity] = launched
+                self._ends[planned.identity] = launched
                 self._retry_log.write(name, launched)
         elif taken is LaunchVerdict.GONE:
             del self._entries[name]
             entry.over = True
-            self._finish_duty(entry)
+            self._remove_from_outbox(entry)
         on_answer(taken)
 
     # -- leaving it to another process --------------------------------------------------------------------------------
@@ -295,33 +300,39 @@ class SavedRetries:
             return
         if entry.tries:
             # The attempt was taken and has not started.
-            voids = list_revoked_tokens(entry.pending, entry.tries)
-            again = replace(entry.pending, token=self._retry_log.make_token(), voids=voids, logged_in=None)
+            revoked_tokens = list_revoked_tokens(entry.pending, entry.tries)
+            again = replace(
+                entry.pending, token=self._retry_log.make_token(), revoked_tokens=revoked_tokens, logged_in=None
+            )
             entry.over = True
-            self._finish_duty(entry)
+            self._remove_from_outbox(entry)
             entry = _SavedRetry(entry.job, again)
-        if self._claims.covers(entry.job) and not (entry.landed and self._scopes.can_move_retry(entry.job)):
-            self._outbox.release(make_duty_key(entry.pending), encode_duty(name, entry.pending))
+        if self._claims.covers(entry.job) and not (entry.is_stored and self._scopes.can_move_retry(entry.job)):
+            self._outbox.release(make_entry_key(entry.pending), encode_entry(name, entry.pending))
         if self._scopes.get_retry_rule(entry.job) is OtherRetry.INHERIT and not entry.job.schedule.reboot:
             self._left.append(entry)
-        if not entry.landed:
+        if not entry.is_stored:
             self._unsaved[entry] = report
-            if entry.pending.voids:
+            if entry.pending.revoked_tokens:
                 self._background.start(partial(self._write_pending, entry))
 
     def hand_over(self, name: str, report: Report) -> None:
         """Leave the attempt to the job's new owner. ``report`` is as in ``leave``."""
         if (entry := self._entries.pop(name, None)) is None:
             return
-        retry_log, voids = self._retry_log, list_revoked_tokens(entry.pending, entry.tries)
-        record = Handoff(entry.pending.place, retry_log.node, retry_log.make_token(), retry_log.read_time(), voids)
-        self._ends.pop(record.place.identity, None)
+        retry_log, revoked_tokens = self._retry_log, list_revoked_tokens(entry.pending, entry.tries)
+        record = Handoff(
+            entry.pending.planned, retry_log.node, retry_log.make_token(), retry_log.read_time(), revoked_tokens
+        )
+        self._ends.pop(record.planned.identity, None)
         entry.over = True
         if self._claims.covers(entry.job):
             # The duty tells the leader at once. Its next scan may be a minute away.
-            self._finish_duty(entry)
-            self._outbox.release(make_duty_key(record), encode_duty(name, record))
-        offered = _SavedRetry(entry.job, entry.pending, landed=entry.landed and not entry.tries, tries=entry.tries)
+            self._remove_from_outbox(entry)
+            self._outbox.release(make_entry_key(record), encode_entry(name, record))
+        offered = _SavedRetry(
+            entry.job, entry.pending, is_stored=entry.is_stored and not entry.tries, tries=entry.tries
+        )
         self._unsaved[offered] = report
         self._background.start(partial(self._hand_over, offered, record))
 
@@ -329,10 +340,10 @@ class SavedRetries:
         name = entry.job.name
         while not entry.over:
             async with self._retry_log.get_lock(name):
-                move = hand_over(entry.pending, record, entry.tries, landed=entry.landed)
+                move = hand_over(entry.pending, record, entry.tries, is_stored=entry.is_stored)
                 result = await self._retry_log.execute(name, move, _ignore)
-            if result in (Result.DONE, Result.GONE):
-                entry.landed = entry.over = True
+            if result in (ChangeResult.DONE, ChangeResult.GONE):
+                entry.is_stored = entry.over = True
                 del self._unsaved[entry]
             elif self._state.is_open:
                 await self._clock.sleep(LOCK_RETRY_DELAY)
@@ -344,9 +355,10 @@ class SavedRetries:
         """At shutdown, store that this daemon will not start its attempts, so that a daemon of any name may."""
         await self._save_or_report()
         retry_log = self._retry_log
-        for name, left in ((entry.job.name, entry.pending) for entry in self._left if entry.landed):
+        for name, left in ((entry.job.name, entry.pending) for entry in self._left if entry.is_stored):
             retry_log.write(
-                name, Handoff(left.place, left.host, retry_log.make_token(), retry_log.read_time(), left.voids)
+                name,
+                Handoff(left.planned, left.host, retry_log.make_token(), retry_log.read_time(), left.revoked_tokens),
             )
 
     async def _save_or_report(self) -> None:
@@ -357,14 +369,14 @@ class SavedRetries:
             await self._state.flush()
         if self._state.is_open:
             await self._background.finish()
-        if self._state.is_open and not all(entry.landed for entry in self._unsaved):
+        if self._state.is_open and not all(entry.is_stored for entry in self._unsaved):
             await self._state.flush()
             await self._background.finish(LOCK_RETRY_DELAY)
         for entry, report in self._unsaved.items():
             entry.over = True
-            if not (entry.landed or self._claims.covers(entry.job)):
+            if not (entry.is_stored or self._claims.covers(entry.job)):
                 report()
-                closing = self._retry_log.make_closing_record(SettleReason.CANCELLED, entry.pending.place)
+                closing = self._retry_log.make_closing_record(SettleReason.CANCELLED, entry.pending.planned)
                 self._retry_log.write(entry.job.name, closing)
 
     # -- ending it ----------------------------------------------------------------------------------------------------
@@ -378,24 +390,24 @@ class SavedRetries:
             return
         entry.over = True
         job, pending = entry.job, entry.pending
-        record = self._retry_log.make_closing_record(why, pending.place)
-        is_overdue = self._retry_log.read_time() > pending.place.not_before
-        is_certain = entry.taken or (is_owner and not entry.doubtful and not (is_overdue and entry.landed))
+        record = self._retry_log.make_closing_record(why, pending.planned)
+        is_overdue = self._retry_log.read_time() > pending.planned.not_before
+        is_certain = entry.taken or (is_owner and not entry.doubtful and not (is_overdue and entry.is_stored))
         if report is not None and self._scopes.can_move_retry(job) and not is_certain:
             self._closing += 1
             self._background.start(partial(self._close_doubtful, entry, record, report))
             return
         is_logged = self._claims.covers(job) and (
-            entry.adopted or self._outbox.find_fence(make_duty_key(pending)) is not None
+            entry.adopted or self._outbox.find_fence(make_entry_key(pending)) is not None
         )
         if report is not None and not is_owner and is_logged and not self._scopes.can_move_retry(job):
             # The leader may have inherited the duty already. Only the leader knows, so it reports.
-            self._outbox.release(make_duty_key(pending), encode_duty(name, pending))
+            self._outbox.release(make_entry_key(pending), encode_entry(name, pending))
         else:
-            self._ends[pending.place.identity] = record
+            self._ends[pending.planned.identity] = record
             if report is not None:
                 report()
-            self._finish_duty(entry)
+            self._remove_from_outbox(entry)
         if self.enabled and (entry.sent or is_logged):
             self._background.start(partial(self._write_end, entry, record))
 
@@ -404,50 +416,50 @@ class SavedRetries:
             await self._write_end(entry, record, report)
         finally:
             self._closing -= 1
-        self._finish_duty(entry)
+        self._remove_from_outbox(entry)
 
     async def _write_end(self, entry: _SavedRetry, record: Settled, report: Report | None = None) -> None:
-        name, place = entry.job.name, entry.pending.place
+        name, planned = entry.job.name, entry.pending.planned
         for _ in range(LOCK_TRIES):
             async with self._retry_log.get_lock(name):
                 if not self._scopes.can_move_retry(entry.job):
                     break
-                result = await self.settle(name, place, record, report, entry.tries, ())
-            if result in (Result.DONE, Result.GONE):
+                result = await self.settle(name, planned, record, report, entry.tries, ())
+            if result in (ChangeResult.DONE, ChangeResult.GONE):
                 return
-            if result is Result.UNKNOWN:
+            if result is ChangeResult.UNKNOWN:
                 break
             await self._clock.sleep(LOCK_RETRY_DELAY)
-        self.end_unchecked(name, place, record, report)
+        self.end_unchecked(name, planned, record, report)
 
     async def settle(
         self,
         name: str,
-        place: PlannedAttempt,
+        planned: PlannedAttempt,
         record: Settled,
         report: Report | None,
         tries: Sequence[Settled],
         inherited: Sequence[Handoff],
-    ) -> Result:
+    ) -> ChangeResult:
         """End an attempt in a shared store, and call ``report`` if it was open. The caller holds the job's lock."""
         # The report comes before the record, so that a crash between the two repeats it and does not lose it.
-        move = close(place, record, tries, inherited)
-        return await self._retry_log.execute(name, move, lambda _: self._report_once(place, record, report))
+        move = close(planned, record, tries, inherited)
+        return await self._retry_log.execute(name, move, lambda _: self._report_once(planned, record, report))
 
-    def end_unchecked(self, name: str, place: PlannedAttempt, record: Settled, report: Report | None) -> None:
+    def end_unchecked(self, name: str, planned: PlannedAttempt, record: Settled, report: Report | None) -> None:
         """End an attempt without asking the store whether another node has."""
-        self._report_once(place, record, report)
+        self._report_once(planned, record, report)
         self._retry_log.write(name, record)
 
-    def _report_once(self, place: PlannedAttempt, record: Settled, report: Report | None) -> None:
-        if place.identity not in self._ends:
-            self._ends[place.identity] = record
+    def _report_once(self, planned: PlannedAttempt, record: Settled, report: Report | None) -> None:
+        if planned.identity not in self._ends:
+            self._ends[planned.identity] = record
             if report is not None:
                 report()
 
-    def get_end(self, place: PlannedAttempt) -> Settled | None:
+    def get_end(self, planned: PlannedAttempt) -> Settled | None:
         """Return the record with which this process has launched or ended an attempt. The store may have lost it."""
-        return self._ends.get(place.identity)
+        return self._ends.get(planned.identity)
 
 
 def _ignore(result: WriteResult) -> None:

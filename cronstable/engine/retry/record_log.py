@@ -13,16 +13,16 @@ from cronstable.election.manager import ClusterManager
 from cronstable.engine.retry.rules.ownership import (
     LOCK_TTL,
     REQUEST_TIMEOUT,
+    LockRequest,
     LockResult,
     ReadTail,
     StoreAnswer,
     StoreRequest,
     Tail,
-    Unlock,
-    Write,
+    UnlockRequest,
+    WriteRequest,
     WriteResult,
 )
-from cronstable.engine.retry.rules.ownership import Lock as AskLock
 from cronstable.engine.retry.rules.records import (
     Pending,
     PlannedAttempt,
@@ -127,9 +127,9 @@ class RetryLog:
             return RECORDS_KEPT[WriteKind.RETRY]
         return MOVABLE_RECORDS_KEPT if self._scopes.can_move_retry(job) else SHARED_RECORDS_KEPT
 
-    def make_closing_record(self, reason: SettleReason, place: PlannedAttempt) -> Settled:
+    def make_closing_record(self, reason: SettleReason, planned: PlannedAttempt) -> Settled:
         """Build a record that closes an attempt."""
-        return Settled(reason, self.node, self.make_token(), self.read_time(), place.attempt, place.first_run_id)
+        return Settled(reason, self.node, self.make_token(), self.read_time(), planned.attempt, planned.first_run_id)
 
     def make_token(self) -> str:
         """Return a unique token for a new record."""
@@ -151,7 +151,7 @@ class RetryLog:
             request = next(operation)
             while True:
                 match request:
-                    case AskLock():
+                    case LockRequest():
                         found = await self._leases.lock(make_stream_name("retry-claim", name), LOCK_TTL)
                         held = found if isinstance(found, Lock) else None
                         answer = (
@@ -163,11 +163,11 @@ class RetryLog:
                         )
                     case ReadTail():
                         answer = await self.read_tail(name)
-                    case Write(record, locked):
+                    case WriteRequest(record, locked):
                         on_write(WriteResult.UNKNOWN)
                         answer = await self._send(name, record, held, locked=locked)
                         on_write(answer)
-                    case Unlock():
+                    case UnlockRequest():
                         answer = None
                         if held is not None:
                             # The nonces are kept. If the release fails, they show that the lock is still ours.
@@ -192,4 +192,4 @@ def get_retry_stream(name: str) -> str:
 
 def list_revoked_tokens(pending: Pending, tries: Sequence[Settled]) -> tuple[str, ...]:
     """Return the tokens of the "launched" records that must be revoked to make an attempt pending again."""
-    return (*pending.voids, *(record.token for record in tries))
+    return (*pending.revoked_tokens, *(record.token for record in tries))

@@ -27,20 +27,20 @@ from cronstable.engine.retry.rules.policy import (
     Action,
     Admitted,
     AlreadyClaimed,
-    Answer,
     Arm,
     Defer,
-    Dropped,
-    Due,
     Failed,
+    GateAnswer,
     GiveUp,
     Nothing,
-    Refused,
     Relaunch,
     Resumed,
+    RetryDue,
     RetryEvent,
+    RetryRefused,
     RetrySequence,
-    Settled,
+    RunDropped,
+    SequenceEnded,
     Succeeded,
     is_newer,
     is_same_work,
@@ -61,7 +61,7 @@ MAX_SLEEP: Seconds = 60.0
 """The longest single sleep. The event loop's clock may stop while the machine is suspended."""
 
 _END_REASONS: Mapping[type, SettleReason] = MappingProxyType(
-    {Succeeded: SettleReason.SUCCEEDED, Failed: SettleReason.EXHAUSTED, Dropped: SettleReason.CANCELLED}
+    {Succeeded: SettleReason.SUCCEEDED, Failed: SettleReason.EXHAUSTED, RunDropped: SettleReason.CANCELLED}
 )
 """The reason to store when the end of a run ends its sequence."""
 
@@ -127,7 +127,7 @@ class Retries(RunObserver):
         if record.outcome is Outcome.SUCCESS:
             self._step(name, Succeeded(key))
         elif record.outcome is not Outcome.FAILURE or self._is_outdated(key):
-            self._step(name, Dropped(key))
+            self._step(name, RunDropped(key))
         elif (change := self._detect_change(job)) is not None:
             # This run's own report ends the sequence.
             self._failed.pop(name, None)
@@ -186,7 +186,7 @@ class Retries(RunObserver):
 
     def on_left(self, job: Job, key: RunKey) -> None:
         self._outlived.pop(key.run_id, None)
-        self._step(job.name, Dropped(key))
+        self._step(job.name, RunDropped(key))
 
     def on_started(self, job: Job, run: LiveRun) -> None:
         if run.key.trigger is Trigger.RETRY and self._is_member(run.key):
@@ -197,7 +197,7 @@ class Retries(RunObserver):
         if not self._is_member(key):
             return
         if key.trigger is not Trigger.RETRY:
-            self._step(job.name, Dropped(key))
+            self._step(job.name, RunDropped(key))
         elif decision.reason is Reason.DISABLED:
             self._end_sequence(job.name, SettleReason.DISABLED)
         else:
@@ -275,7 +275,7 @@ class Retries(RunObserver):
         self._ends.announce(name, self._get_next_attempt(name), STOPPING)
         if self._saved.enabled:
             self._saved.leave(name, self._make_report(name))
-            self._step(name, Settled())
+            self._step(name, SequenceEnded())
         elif self._claims.covers(self._jobs[name]):
             self._abandon(name, STOPPING)
         else:
@@ -292,7 +292,7 @@ class Retries(RunObserver):
         why = STOPPING if self._current.stopping else END_MESSAGES[SettleReason.OWNER_MOVED]
         self._log.info("job %s: retry %d is handed over, %s", job.name, self._get_next_attempt(job.name), why)
         self._saved.hand_over(job.name, self._make_report(job.name))
-        self._step(job.name, Settled())
+        self._step(job.name, SequenceEnded())
 
     def _abandon(self, name: str, why: str, reason: SettleReason = SettleReason.OWNER_MOVED) -> None:
         self._ends.abandon(name, self._sequences[name].first.scheduled_at, self._get_next_attempt(name), why)
@@ -312,7 +312,7 @@ class Retries(RunObserver):
             if report is not None and run.key.trigger is Trigger.RETRY and run.key.run_id in sequence.members:
                 self._outlived[run.key.run_id], report = report, None
         self._saved.close(name, why, report, is_owner=self._current.stopping or self._is_owner(job))
-        self._step(name, Settled())
+        self._step(name, SequenceEnded())
 
     def _make_report(self, name: str) -> Report:
         return partial(self._ends.give_up, self._jobs[name], self._failed[name])
@@ -351,17 +351,19 @@ class Retries(RunObserver):
         sequence = self._sequences.get(name)
         return None if sequence is None else sequence.first
 
-    def resume(self, job: Job, record: Pending, delay: Seconds, failed: RunRecord, *, landed: bool) -> None:
+    def resume(self, job: Job, record: Pending, delay: Seconds, failed: RunRecord, *, is_stored: bool) -> None:
         """Continue a sequence from an earlier daemon or another node, in place of an older one.
 
-        Its attempt is due in ``delay`` seconds. ``landed`` is True if the state store has ``record``.
+        Its attempt is due in ``delay`` seconds. ``is_stored`` is True if the state store has ``record``.
         """
-        name, place = job.name, record.place
+        name, planned = job.name, record.planned
         self._end_sequence(name, SettleReason.SUPERSEDED)
-        first = place.make_first_key(name)
+        first = planned.make_first_key(name)
         self._jobs[name], self._failed[name] = job, failed
-        self._saved.adopt(job, record, landed=landed, doubtful=record.claimed_from is None or not self._is_owner(job))
-        self._step(name, Resumed(first, read_retry_policy(job.options.raw), place.attempt, delay))
+        self._saved.adopt(
+            job, record, is_stored=is_stored, doubtful=record.claimed_from is None or not self._is_owner(job)
+        )
+        self._step(name, Resumed(first, read_retry_policy(job.options.raw), planned.attempt, delay))
         self._observers.notify(RunObserver.on_retry_resumed, job)
         if self._current.stopping:
             self._leave(name)
@@ -374,10 +376,10 @@ class Retries(RunObserver):
             case LaunchVerdict.GO:
                 self._sleep.cancel()
             case LaunchVerdict.LATER:
-                self._step(name, Due(Answer.NOT_NOW))
+                self._step(name, RetryDue(GateAnswer.NOT_NOW))
             case LaunchVerdict.GONE:
                 self._log.info("job %s: its retry has passed to another daemon, or has already started", name)
-                self._step(name, Settled())
+                self._step(name, SequenceEnded())
             case LaunchVerdict.UNKNOWN:
                 self._abandon(name, MAY_HAVE_STARTED)
             case _:
@@ -423,20 +425,20 @@ class Retries(RunObserver):
             self._end_sequence(name, change or SettleReason.JOB_REMOVED)
             return
         answer = self._check_gate(job)
-        if answer is Answer.MOVED:
+        if answer is GateAnswer.MOVED:
             self._give_way(job)
             return
         # Overlap and admission come first, to avoid taking the attempt from the store only to put it back.
         is_forbidden = job.options.concurrency_policy is ConcurrencyPolicy.FORBID and self._active.is_active(name)
-        if answer is Answer.GO and self._saved.enabled and is_forbidden:
-            answer = Answer.NOT_NOW
+        if answer is GateAnswer.GO and self._saved.enabled and is_forbidden:
+            answer = GateAnswer.NOT_NOW
         attempt = self._make_attempt(job, sequence.first)
-        if answer is Answer.GO and not (
+        if answer is GateAnswer.GO and not (
             self._reservations.reserve(attempt, partial(self._handle_admission, name))
             and self._saved.may_start(name, partial(self._handle_take, name))
         ):
             return
-        if isinstance(self._step(name, Due(answer)), Relaunch):
+        if isinstance(self._step(name, RetryDue(answer)), Relaunch):
             dispatcher.start(attempt)
 
     def _make_attempt(self, job: Job, first: RunKey) -> Attempt:
@@ -483,20 +485,24 @@ class Retries(RunObserver):
         """Wait again for an attempt that did not start, or leave it to the process that can start it."""
         if job.name not in self._failed:
             # An adopted retry follows no failure that this node knows.
-            self._step(job.name, Settled())
+            self._step(job.name, SequenceEnded())
         elif self._current.stopping:
             self._leave(job.name)
-        elif self._check_gate(job) is Answer.MOVED:
+        elif self._check_gate(job) is GateAnswer.MOVED:
             self._give_way(job)
         else:
-            self._step(job.name, Refused(key, Answer.NOT_NOW))
+            self._step(job.name, RetryRefused(key, GateAnswer.NOT_NOW))
 
-    def _check_gate(self, job: Job) -> Answer:
+    def _check_gate(self, job: Job) -> GateAnswer:
         """Decide whether an attempt of ``job`` may start now. This comes before the attempt is taken from the store."""
         decision = self._gate.check_ownership(job)
         if decision.verdict is Verdict.RUN:
-            return Answer.GO
-        return Answer.MOVED if decision.reason is not Reason.PAUSED and self._gate.has_moved(job) else Answer.NOT_NOW
+            return GateAnswer.GO
+        return (
+            GateAnswer.MOVED
+            if decision.reason is not Reason.PAUSED and self._gate.has_moved(job)
+            else GateAnswer.NOT_NOW
+        )
 
     # -- state changes ------------------------------------------------------------------------------------------------
 

@@ -37,9 +37,9 @@ from cronstable.engine.retry.rules.decisions import (
     is_failure,
     plan_retry,
 )
-from cronstable.engine.retry.rules.outbox_entries import PREFIX as DUTY_PREFIX
-from cronstable.engine.retry.rules.outbox_entries import decode_duty, encode_duty, make_duty_key
-from cronstable.engine.retry.rules.ownership import Result, take_over
+from cronstable.engine.retry.rules.outbox_entries import PREFIX as OUTBOX_PREFIX
+from cronstable.engine.retry.rules.outbox_entries import decode_entry, encode_entry, make_entry_key
+from cronstable.engine.retry.rules.ownership import ChangeResult, take_over
 from cronstable.engine.retry.rules.policy import read_retry_policy
 from cronstable.engine.retry.rules.records import (
     Handoff,
@@ -132,15 +132,15 @@ class RetryScan(RunObserver):
         self._must_list = True
         self._wake.set()
 
-    def on_inherited(self, key: str, duty: Mapping[str, Json]) -> None:
-        self._earlier.note_room()
-        owed = unpack(key, duty) if key.startswith(REPORT) else None
-        if owed is not None and any(event == "onPermanentFailure" for event, _ in owed[1]):
+    def on_inherited(self, key: str, entry: Mapping[str, Json]) -> None:
+        self._earlier.note_full_outbox()
+        unsent = unpack(key, entry) if key.startswith(REPORT) else None
+        if unsent is not None and any(event == "onPermanentFailure" for event, _ in unsent[1]):
             # The daemon that gave a sequence up may have died before it stored that.
-            self._ends.mark_told(owed[0].key.run_id)
-        if not key.startswith(DUTY_PREFIX):
+            self._ends.mark_reported(unsent[0].key.run_id)
+        if not key.startswith(OUTBOX_PREFIX):
             return
-        if (found := decode_duty(duty)) is None:
+        if (found := decode_entry(entry)) is None:
             self._outbox.remove(key)
         else:
             self._inherited.setdefault(found[0], {})[key] = found[1]
@@ -155,12 +155,12 @@ class RetryScan(RunObserver):
         """Plan the retry of a failed run whose daemon is gone. Return True if a retry will follow."""
         offer = plan_retry(record, hash_job(job), read_retry_policy(job.options.raw), self._retry_log.node)
         if offer is not None and self._scopes.can_move_retry(job):
-            self._outbox.put_in_log(make_duty_key(offer), encode_duty(job.name, offer))
-            self._inherited.setdefault(job.name, {})[make_duty_key(offer)] = offer
+            self._outbox.put_in_log(make_entry_key(offer), encode_entry(job.name, offer))
+            self._inherited.setdefault(job.name, {})[make_entry_key(offer)] = offer
             self._wake.set()
             return True
         if not (will_retry := self._retries.has_retry_of(record.key)):
-            self._ends.mark_told(record.key.run_id)
+            self._ends.mark_reported(record.key.run_id)
         return will_retry
 
     async def run(self) -> None:
@@ -241,8 +241,8 @@ class RetryScan(RunObserver):
             return RETRY_DELAY
         shared, records = self._scopes.can_move_retry(job), retry_log.select_own(job, tail.records)
         for record in list_open(records):
-            place, is_left_over = record.place, isinstance(record, Pending) or not shared
-            if get_writer(record) != retry_log.node or not is_left_over or self._is_known(name, place):
+            planned, is_left_over = record.planned, isinstance(record, Pending) or not shared
+            if get_writer(record) != retry_log.node or not is_left_over or self._is_known(name, planned):
                 continue
             if (runs := await self._history.read_latest(name)) is None:
                 return RETRY_DELAY
@@ -254,34 +254,34 @@ class RetryScan(RunObserver):
         return None if shared else await self._check_launch(name, own, shared=False)
 
     async def _restore_one(self, name: str, record: OpenRecord, runs: Sequence[RunRecord], *, shared: bool) -> bool:
-        job, place, retry_log = self._gate.jobs.get(name), record.place, self._retry_log
-        pending = record if isinstance(record, Pending) else Pending(place, retry_log.node, record.token, record.at)
+        job, planned, retry_log = self._gate.jobs.get(name), record.planned, self._retry_log
+        pending = record if isinstance(record, Pending) else Pending(planned, retry_log.node, record.token, record.at)
         if pending.logged_in is not None and self._cluster.claims is not None:
             if (is_abandoned := self._was_abandoned(pending)) is None:
                 return False
             if is_abandoned:
                 # The leader that inherited the duty has reported the failure, or will.
-                self._ends.abandon(name, place.scheduled_at, place.attempt, END_MESSAGES[SettleReason.OWNER_MOVED])
-                retry_log.write(name, retry_log.make_closing_record(SettleReason.OWNER_MOVED, place))
+                self._ends.abandon(name, planned.scheduled_at, planned.attempt, END_MESSAGES[SettleReason.OWNER_MOVED])
+                retry_log.write(name, retry_log.make_closing_record(SettleReason.OWNER_MOVED, planned))
                 return True
         facts = self._collect_facts(name, runs)
         match decide_at_startup(pending, facts, boot_id=self._saved.boot_id, now=retry_log.read_time()):
             case Rearm(delay) if job is not None:
                 if isinstance(record, Handoff) and self._scopes.get_retry_rule(job) is OtherRetry.INHERIT:
                     # A daemon of any name may take this attempt, so the store has to choose one.
-                    due = round_to_microseconds(min(place.not_before, retry_log.read_time() + delay))
-                    action = TakeOver(replace(place, not_before=due), record.from_host)
+                    due = round_to_microseconds(min(planned.not_before, retry_log.read_time() + delay))
+                    action = TakeOver(replace(planned, not_before=due), record.from_host)
                     return await self._take_over(job, record, action, facts, ()) is None
-                self._retries.resume(job, pending, delay, find_failed_run(name, place, runs), landed=True)
+                self._retries.resume(job, pending, delay, find_failed_run(name, planned, runs), is_stored=True)
             case Settle(reason):
-                return await self._settle(name, place, reason, runs, check=shared)
+                return await self._settle(name, planned, reason, runs, check=shared)
         return True
 
     def _was_abandoned(self, record: Pending) -> bool | None:
         """Return whether another leader has inherited the attempt's duty, or None if that is not known yet."""
         if (log := self._claims.open_log) is not None:
             # A lower fence belongs to a new log, which never had the duty.
-            return self._outbox.find_fence(make_duty_key(record)) is None and log.fence > (record.logged_in or 0)
+            return self._outbox.find_fence(make_entry_key(record)) is None and log.fence > (record.logged_in or 0)
         view = self._cluster.view()
         return True if view is not None and view.quorate and view.leader not in (None, view.node_name) else None
 
@@ -300,24 +300,24 @@ class RetryScan(RunObserver):
         return min(filter(None, [await self._check_other_name(job, each) for each in found]), default=None)
 
     async def _check_other_name(self, job: Job, record: OpenRecord) -> Seconds | None:
-        name, place, inherits = job.name, record.place, self._scopes.get_retry_rule(job) is OtherRetry.INHERIT
+        name, planned, inherits = job.name, record.planned, self._scopes.get_retry_rule(job) is OtherRetry.INHERIT
         if inherits and (isinstance(record, Handoff) or record == self._unconfirmed.get(name)):
             return await self._decide(name, record, (), is_stored=True)
-        if (left := place.not_before + TAKEOVER_GRACE - self._retry_log.read_time()) > 0:
+        if (left := planned.not_before + TAKEOVER_GRACE - self._retry_log.read_time()) > 0:
             # The other daemon may be alive. It then makes the attempt, or leaves it when it stops.
             return min(left, RETRY_DELAY if inherits and left < 2 * SCAN_INTERVAL else SCAN_INTERVAL)
         if not inherits:
             if record.token not in self._warned:
                 self._warned.add(record.token)
                 text = "job %s: retry %d is overdue, and only a daemon with the node name %s can make it"
-                self._log.warning(text, name, place.attempt, get_writer(record))
+                self._log.warning(text, name, planned.attempt, get_writer(record))
             return None
         if (runs := await self._history.read_latest(name)) is None:
             return RETRY_DELAY
         # The attempt is never started here, because a frozen daemon would start it again.
         action = decide_in_scan(record, self._collect_facts(name, runs), grace=None, now=self._retry_log.read_time())
         reason = action.reason if isinstance(action, Settle) else SettleReason.OWNER_MOVED
-        return None if await self._settle(name, place, reason, runs, check=True) else RETRY_DELAY
+        return None if await self._settle(name, planned, reason, runs, check=True) else RETRY_DELAY
 
     def _abandon_inherited(self, name: str) -> Seconds | None:
         """End the inherited attempts that this node cannot continue. Return a delay if that is not known yet."""
@@ -327,12 +327,14 @@ class RetryScan(RunObserver):
         if state.configured and (state.info is None or (job is not None and self._scopes.can_move_retry(job))):
             return RETRY_DELAY
         for key, record in self._inherited.pop(name).items():
-            place = record.place
-            if self._saved.holds(name, place):
+            planned = record.planned
+            if self._saved.holds(name, planned):
                 continue
-            if not self._claims.find_attempt(name, place.scheduled_at, place.attempt).has_started:
-                closing = self._retry_log.make_closing_record(SettleReason.OWNER_MOVED, place)
-                self._saved.end_unchecked(name, place, closing, partial(self._tell, name, place, closing.reason, ()))
+            if not self._claims.find_attempt(name, planned.scheduled_at, planned.attempt).has_started:
+                closing = self._retry_log.make_closing_record(SettleReason.OWNER_MOVED, planned)
+                self._saved.end_unchecked(
+                    name, planned, closing, partial(self._report, name, planned, closing.reason, ())
+                )
             self._outbox.remove(key)
         return None
 
@@ -358,12 +360,12 @@ class RetryScan(RunObserver):
         elif stored and not found:
             self._quiet[name] = stored[-1]
         for record in found:
-            if not self._saved.holds(name, record.place):
+            if not self._saved.holds(name, record.planned):
                 pause = await self._decide(name, record, offers, is_stored=tail is not None)
                 if pause is not None:
-                    waiting[record.place.identity] = pause
+                    waiting[record.planned.identity] = pause
         for key, offer in inherited.items():
-            if offer.place.identity not in waiting:
+            if offer.planned.identity not in waiting:
                 self._forget_inherited(name, key)
         return min(waiting.values(), default=None)
 
@@ -372,40 +374,40 @@ class RetryScan(RunObserver):
         left.pop(key, None)
         if not left:
             self._inherited.pop(name, None)
-        if not self._saved.needs_duty(name, key):
+        if not self._saved.needs_outbox_entry(name, key):
             self._outbox.remove(key)
 
     def _release_inherited(self, name: str) -> None:
         for offer in self._inherited.pop(name, {}).values():
-            self._outbox.release(make_duty_key(offer), encode_duty(name, offer))
+            self._outbox.release(make_entry_key(offer), encode_entry(name, offer))
 
     async def _decide(
         self, name: str, seen: OpenRecord, offers: Sequence[Handoff], *, is_stored: bool
     ) -> Seconds | None:
         """Deal with one open attempt. ``is_stored`` is False if the state store does not answer."""
-        place, now = seen.place, self._retry_log.read_time()
+        planned, now = seen.planned, self._retry_log.read_time()
         unstored = self._earlier.list_unstored(name)
         runs = await self._history.read_latest(name) if is_stored else None
-        if runs is None and (is_stored or place.scheduled_at is None):
+        if runs is None and (is_stored or planned.scheduled_at is None):
             # Without the store, only a claim can keep an attempt from starting twice.
             return RETRY_DELAY
         runs, job = (*(runs or ()), *unstored), self._gate.jobs.get(name)
         is_offered = any(
-            each.place.identity == place.identity and each.from_host == get_writer(seen) for each in offers
+            each.planned.identity == planned.identity and each.from_host == get_writer(seen) for each in offers
         )
         grace = None if is_offered or seen == self._unconfirmed.get(name) else self._get_grace(job)
         facts = self._collect_facts(name, runs)
         action = decide_in_scan(seen, facts, grace=grace, now=now)
-        if (end := self._saved.get_end(place)) is not None:
+        if (end := self._saved.get_end(planned)) is not None:
             action = Settle(end.reason)
-        elif is_offered and self._claims.find_attempt(name, place.scheduled_at, place.attempt).has_started:
+        elif is_offered and self._claims.find_attempt(name, planned.scheduled_at, planned.attempt).has_started:
             action = Settle(SettleReason.LAUNCHED)
         match action:
             case Leave(until):
                 self._left_alone.add(name)
                 return until - now
             case Settle(reason):
-                return None if await self._settle(name, place, reason, runs, check=is_stored) else RETRY_DELAY
+                return None if await self._settle(name, planned, reason, runs, check=is_stored) else RETRY_DELAY
             case TakeOver():
                 assert job is not None
                 return await self._take_over(job, seen, action, facts, offers if is_stored else None)
@@ -416,21 +418,23 @@ class RetryScan(RunObserver):
         self, job: Job, seen: OpenRecord, action: TakeOver, facts: JobFacts, offers: Sequence[Handoff] | None
     ) -> Seconds | None:
         """Make an attempt this node's. ``offers`` is None if the state store does not answer."""
-        retry_log, name, place = self._retry_log, job.name, action.place
+        retry_log, name, planned = self._retry_log, job.name, action.planned
         token, now = retry_log.make_token(), retry_log.read_time()
         # A duty may be all that revokes a launch, and it ends with the takeover.
-        same = (each for each in (seen, *(offers or ())) if each.place.identity == place.identity)
-        voids = tuple(dict.fromkeys(void for each in same for void in each.voids))
-        pending = Pending(place, retry_log.node, token, now, action.claimed_from, self._saved.boot_id, voids)
+        same = (each for each in (seen, *(offers or ())) if each.planned.identity == planned.identity)
+        revoked_tokens = tuple(dict.fromkeys(revoked for each in same for revoked in each.revoked_tokens))
+        pending = Pending(planned, retry_log.node, token, now, action.claimed_from, self._saved.boot_id, revoked_tokens)
         if offers is not None:
             result = await retry_log.execute(name, take_over(seen, pending, offers), lambda _: None)
-            if result is not Result.DONE or self._retries.get_first_run(name) != facts.current:
+            if result is not ChangeResult.DONE or self._retries.get_first_run(name) != facts.current:
                 self._unconfirmed[name] = pending
-                return LEADER_POLL_INTERVAL if result is not Result.UNKNOWN else RETRY_DELAY
+                return LEADER_POLL_INTERVAL if result is not ChangeResult.UNKNOWN else RETRY_DELAY
         self._unconfirmed.pop(name, None)
-        self._log.info("job %s: retry %d is taken over from %s", name, place.attempt, action.claimed_from)
-        delay = max(0.0, place.not_before - retry_log.read_time())
-        self._retries.resume(job, pending, delay, find_failed_run(name, place, facts.runs), landed=offers is not None)
+        self._log.info("job %s: retry %d is taken over from %s", name, planned.attempt, action.claimed_from)
+        delay = max(0.0, planned.not_before - retry_log.read_time())
+        self._retries.resume(
+            job, pending, delay, find_failed_run(name, planned, facts.runs), is_stored=offers is not None
+        )
         return None
 
     # -- both ---------------------------------------------------------------------------------------------------------
@@ -443,57 +447,62 @@ class RetryScan(RunObserver):
         job, found, before = self._gate.jobs.get(name), find_last_launch(records), self._traceless.pop(name, None)
         if job is None or found is None or found[0].failed is None or self._is_known(name, found[0]):
             return None
-        (place, launched), now = found, anyio.current_time()
+        (planned, launched), now = found, anyio.current_time()
         if shared and not (self._claims.covers(job) and job.options.cluster_policy is ClusterPolicy.LEADER):
             return None
         if (shared and self._claims.open_log is None) or (runs := await self._history.read_latest(name)) is None:
             return RETRY_DELAY
         keys = [run.key for run in self._active.list_runs(name)]
-        is_active = any(key.scheduled_at == place.scheduled_at and key.attempt >= place.attempt for key in keys)
-        has_trace = is_active or not has_no_row(place, self._collect_facts(name, runs).runs)
-        if has_trace or (shared and not self._earlier.is_unclaimed(name, place)):
+        is_active = any(key.scheduled_at == planned.scheduled_at and key.attempt >= planned.attempt for key in keys)
+        has_trace = is_active or not has_no_row(planned, self._collect_facts(name, runs).runs)
+        if has_trace or (shared and not self._earlier.is_unclaimed(name, planned)):
             return None
         since = before[1] if before is not None and before[0] == launched.token else now
         self._traceless[name] = launched.token, since
         if now < since + LAUNCH_GRACE:
             return since + LAUNCH_GRACE - now
 
-        def tell() -> None:
-            self._ends.abandon(name, place.scheduled_at, place.attempt, NOT_STARTED)
-            self._ends.give_up(job, find_failed_run(name, place, runs))
+        def report() -> None:
+            self._ends.abandon(name, planned.scheduled_at, planned.attempt, NOT_STARTED)
+            self._ends.give_up(job, find_failed_run(name, planned, runs))
 
-        self._saved.end_unchecked(name, place, self._retry_log.make_closing_record(SettleReason.CANCELLED, place), tell)
+        self._saved.end_unchecked(
+            name, planned, self._retry_log.make_closing_record(SettleReason.CANCELLED, planned), report
+        )
         return None
 
     async def _settle(
-        self, name: str, place: PlannedAttempt, reason: SettleReason, runs: Sequence[RunRecord], *, check: bool
+        self, name: str, planned: PlannedAttempt, reason: SettleReason, runs: Sequence[RunRecord], *, check: bool
     ) -> bool:
         """End an attempt. With ``check``, the store decides which node does so. Return False to try again."""
-        record, tell = (
-            self._retry_log.make_closing_record(reason, place),
-            partial(self._tell, name, place, reason, runs),
+        record, report = (
+            self._retry_log.make_closing_record(reason, planned),
+            partial(self._report, name, planned, reason, runs),
         )
         if not check:
-            self._saved.end_unchecked(name, place, record, tell)
+            self._saved.end_unchecked(name, planned, record, report)
             return True
         offers = tuple(self._inherited.get(name, {}).values())
-        return await self._saved.settle(name, place, record, tell, (), offers) in (Result.DONE, Result.GONE)
+        return await self._saved.settle(name, planned, record, report, (), offers) in (
+            ChangeResult.DONE,
+            ChangeResult.GONE,
+        )
 
-    def _tell(self, name: str, place: PlannedAttempt, reason: SettleReason, runs: Sequence[RunRecord]) -> None:
+    def _report(self, name: str, planned: PlannedAttempt, reason: SettleReason, runs: Sequence[RunRecord]) -> None:
         job = self._gate.jobs.get(name)
         if reason is SettleReason.OWNER_MOVED and self._scopes.get_retry_rule(job) is OtherRetry.INHERIT:
-            self._ends.abandon(name, place.scheduled_at, place.attempt, NOT_LEFT)
+            self._ends.abandon(name, planned.scheduled_at, planned.attempt, NOT_LEFT)
         elif is_failure(reason) and (job is None or reason is SettleReason.OWNER_MOVED):
-            self._ends.abandon(name, place.scheduled_at, place.attempt, END_MESSAGES[reason])
+            self._ends.abandon(name, planned.scheduled_at, planned.attempt, END_MESSAGES[reason])
         else:
-            self._ends.announce(name, place.attempt, END_MESSAGES[reason])
+            self._ends.announce(name, planned.attempt, END_MESSAGES[reason])
         if is_failure(reason) and job is not None:
-            self._ends.give_up(job, find_failed_run(name, place, runs))
+            self._ends.give_up(job, find_failed_run(name, planned, runs))
 
-    def _is_known(self, name: str, place: PlannedAttempt) -> bool:
+    def _is_known(self, name: str, planned: PlannedAttempt) -> bool:
         """Return True if this process has the attempt's sequence, or has ended the attempt."""
         first = self._retries.get_first_run(name)
-        return (first is not None and first.run_id == place.first_run_id) or self._saved.get_end(place) is not None
+        return (first is not None and first.run_id == planned.first_run_id) or self._saved.get_end(planned) is not None
 
     def _is_owner(self, name: str) -> bool:
         """Return True if this node decides about the job's attempts. For a removed job, the leader does."""

@@ -16,7 +16,7 @@ from cronstable.engine.journal.request import FORCED_KILL_GRACE, START_TIMEOUT, 
 from cronstable.engine.runs.prepare import prepare
 from cronstable.engine.runs.process_group import SIGKILL_TIMEOUT, GroupRunner
 from cronstable.engine.runs.rules.outcome import describe_timeout
-from cronstable.engine.runs.supervisor import Result, RunSupervisor
+from cronstable.engine.runs.supervisor import RunSupervisor, RunVerdict
 from cronstable.model.clock import Clock, Instant, Seconds
 from cronstable.model.job import Job
 from cronstable.model.runs import EXECUTION_TIMEOUT, LAUNCH_FAILED, LiveRun, Outcome, RunRecord
@@ -70,7 +70,7 @@ async def run_command(
     try:
         end = await supervisor.follow(await runner.start(request.to_start_request()), timeout)
     except _CancelledBeforeSpawn:
-        result = Result(Outcome.CANCELLED, None, cancellation.reason)
+        result = RunVerdict(Outcome.CANCELLED, None, cancellation.reason)
     except StartRefused as error:
         tools.log.error("job %s: launch failed: %s", job.name, error)
         result = supervisor.judge(RunEnd(LAUNCH_FAILED), f"launch failed: {error}")
@@ -79,9 +79,11 @@ async def run_command(
         if runner.was_signalled and supervisor.timed_out:
             result = supervisor.judge(RunEnd(EXECUTION_TIMEOUT), describe_timeout(timeout or 0))
         elif runner.was_signalled:
-            result = Result(Outcome.CANCELLED, None if end is None else end.exit_code, cancellation.reason)
+            result = RunVerdict(Outcome.CANCELLED, None if end is None else end.exit_code, cancellation.reason)
         else:
-            result = Result(Outcome.UNKNOWN, None, _EXIT_CODE_LOST.failure) if end is None else supervisor.judge(end)
+            result = (
+                RunVerdict(Outcome.UNKNOWN, None, _EXIT_CODE_LOST.failure) if end is None else supervisor.judge(end)
+            )
     return supervisor.make_record(result, runner.started, runner.ended)
 
 

@@ -20,7 +20,15 @@ from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.journal.recent_output import RecentOutput
 from cronstable.engine.journal.request import RunRequest, build_variables
-from cronstable.engine.runs.rules.overlap import REPLACE_GRACE, Enqueue, Full, Overlap, Replace, Skip, decide_overlap
+from cronstable.engine.runs.rules.overlap import (
+    REPLACE_GRACE,
+    Enqueue,
+    Overlap,
+    QueueFull,
+    Replace,
+    SkipOverlap,
+    decide_overlap,
+)
 from cronstable.engine.state.slots import Slots
 from cronstable.model.attempt import Attempt
 from cronstable.model.clock import Clock
@@ -296,9 +304,9 @@ def _check_overlap(attempt: Attempt, runs: Sequence[ActiveRun]) -> Overlap:
 
 
 def _refuse_overlap(overlap: Overlap) -> Decision | None:
-    if isinstance(overlap, Full):
+    if isinstance(overlap, QueueFull):
         return Decision(Verdict.SKIP, Reason.QUEUE_FULL, MappingProxyType({"waiting": overlap.waiting.key.run_id}))
-    return _skip_as_forbidden(overlap.reason) if isinstance(overlap, Skip) else None
+    return _skip_as_forbidden(overlap.reason) if isinstance(overlap, SkipOverlap) else None
 
 
 def _skip_as_forbidden(detail: str) -> Decision:

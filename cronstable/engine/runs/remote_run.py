@@ -17,7 +17,7 @@ from cronstable.engine.runs.lost_runs import LostRuns
 from cronstable.engine.runs.rules.outcome import describe_timeout
 from cronstable.engine.runs.rules.overlap import REPLACE_GRACE
 from cronstable.engine.runs.runner_factories import RunnerFactories
-from cronstable.engine.runs.supervisor import Result, RunSupervisor
+from cronstable.engine.runs.supervisor import RunSupervisor, RunVerdict
 from cronstable.model.clock import Instant, Seconds
 from cronstable.model.runs import EXECUTION_TIMEOUT, LAUNCH_FAILED, LOST, Outcome, RunRecord
 from cronstable.plugin.contract.host import Host
@@ -141,14 +141,14 @@ class RemoteRun:
         note = "" if end else f"; {job.runner} did not confirm the end, so the run may still be going"
         if supervisor.timed_out:
             reason = describe_timeout(job.options.execution_timeout or 0)
-            result = Result(Outcome.FAILURE, EXECUTION_TIMEOUT, reason + note)
+            result = RunVerdict(Outcome.FAILURE, EXECUTION_TIMEOUT, reason + note)
         elif end is None or cancellation.requested:
-            result = Result(Outcome.CANCELLED, None if end is None else end.exit_code, cancellation.reason + note)
+            result = RunVerdict(Outcome.CANCELLED, None if end is None else end.exit_code, cancellation.reason + note)
             if end is None:
                 # A cancelled run is not reported, and its log line has no reason.
                 host.log.warning("job %s: %s (run %s)", job.name, result.reason, request.key.run_id)
         elif end.lost:
-            result = Result(Outcome.FAILURE, end.exit_code, LOST + (end.failure or "no result"), end.retry_after)
+            result = RunVerdict(Outcome.FAILURE, end.exit_code, LOST + (end.failure or "no result"), end.retry_after)
             self._lost.add(request.key.run_id, partial(self._recheck, started))
         else:
             result = supervisor.judge(end)

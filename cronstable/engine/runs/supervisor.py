@@ -24,7 +24,7 @@ MAX_SLEEP: Final[Seconds] = 60.0
 """Long waits are made in steps, because the event loop's clock may stop while the machine is suspended."""
 
 
-class Result(Struct, frozen=True):
+class RunVerdict(Struct, frozen=True):
     """The verdict on a run."""
 
     outcome: Outcome
@@ -92,13 +92,15 @@ class RunSupervisor:
                 tasks.cancel_scope.cancel()
         return end
 
-    def judge(self, end: RunEnd, detail: str | None = None) -> Result:
+    def judge(self, end: RunEnd, detail: str | None = None) -> RunVerdict:
         """Apply the job's ``failsWhen``. ``detail`` is added to the reason, and always fails the run."""
         produced = LineCounts(**{stream: capture.produced for stream, capture in self._captures.items()})
         reason = end.failure or find_fail_reason(self._options.fails_when, end.exit_code, produced, detail)
-        return Result(Outcome.SUCCESS if reason is None else Outcome.FAILURE, end.exit_code, reason, end.retry_after)
+        return RunVerdict(
+            Outcome.SUCCESS if reason is None else Outcome.FAILURE, end.exit_code, reason, end.retry_after
+        )
 
-    def make_record(self, result: Result, started: Instant | None, ended: Instant | None = None) -> RunRecord:
+    def make_record(self, result: RunVerdict, started: Instant | None, ended: Instant | None = None) -> RunRecord:
         """Return the run's record with its output. Call this once. ``ended`` defaults to now."""
         ended = ended or self._clock.now()
         texts = {stream: capture.text() for stream, capture in self._captures.items()}

@@ -12,8 +12,8 @@ from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.journal.recent_runs import HISTORY_LENGTH
-from cronstable.engine.missed.history_reader import Evidence
-from cronstable.engine.missed.job_snapshots import Rosters
+from cronstable.engine.missed.history_reader import HistoryReader
+from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.missed.rules.job_snapshot import identify_job
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.occurrences.ranges import TimeRange, list_early
@@ -38,15 +38,15 @@ class EarlyStarts(RunObserver):
         gate: Gate,
         claims: LocalClaims,
         due: DueQueue,
-        rosters: Rosters,
-        evidence: Evidence,
+        snapshots: JobSetSnapshots,
+        history_reader: HistoryReader,
         journal: Journal,
     ) -> None:
         self._gate = gate
         self._claims = claims
         self._due = due
-        self._rosters = rosters
-        self._evidence = evidence
+        self._snapshots = snapshots
+        self._history_reader = history_reader
         self._journal = journal
         self._suspects: dict[str, None] = {}  # the jobs whose stored history may hold more early rows
         self._wake = EventWakeup()
@@ -56,7 +56,7 @@ class EarlyStarts(RunObserver):
             self._due.mark(record.job, TimeRange.of(record.scheduled_at))
             if record.scheduled_at > record.decided_at:
                 # It has waited since before the clock was set back.
-                self._rosters.wake()
+                self._snapshots.wake()
 
     def on_restored(self, job: str, rows: Sequence[RunRecord]) -> None:
         found = self._gate.jobs.get(job)
@@ -71,22 +71,22 @@ class EarlyStarts(RunObserver):
     def _mark(self, job: Job, rows: Iterable[RunRecord]) -> bool:
         """Mark the future times that have a row. Return True if one of them is news."""
         now = self._get_position()
-        ahead = (row for row in rows if (row.key.scheduled_at or 0) > now and self._evidence.is_own(job, row))
+        ahead = (row for row in rows if (row.key.scheduled_at or 0) > now and self._history_reader.is_own(job, row))
         is_news = sum(self._due.mark(job.name, TimeRange.of(at)) for at in list_early(ahead, now)) > 0
         if is_news:
-            self._rosters.wake()
+            self._snapshots.wake()
         return is_news
 
     async def restore(self) -> None:
         """Before the first start, search the history if the last daemon's clock was ahead."""
-        await self._rosters.wait_read()
+        await self._snapshots.wait_read()
         now = self._get_position()
-        await self._apply_rosters()
+        await self._apply_snapshots()
         # The history of some jobs may have been read before the jobs were loaded.
         for name, rows in self._journal.recent.get_history().items():
             self.on_restored(name, rows)
         for job in self._gate.jobs.values():
-            stored = self._rosters.get_stored(job)
+            stored = self._snapshots.get_stored(job)
             if stored is not None and stored.at > now and not self._claims.needs_claim(job):
                 self._suspects[job.name] = None
         await self._search()
@@ -97,7 +97,9 @@ class EarlyStarts(RunObserver):
         for name, rows in self._journal.recent.get_history().items():
             if (job := self._gate.jobs.get(name)) is not None:
                 self._mark(job, rows)
-                if self._rosters.get_stored(job) is not None and all((row.key.scheduled_at or 0) > now for row in rows):
+                if self._snapshots.get_stored(job) is not None and all(
+                    (row.key.scheduled_at or 0) > now for row in rows
+                ):
                     self._suspects[name] = None
         with anyio.move_on_after(SEARCH_TIMEOUT):
             await self._search()
@@ -105,21 +107,21 @@ class EarlyStarts(RunObserver):
 
     async def run(self) -> None:
         """Finish the searches that the scheduler could not wait for, until cancelled."""
-        await self._rosters.wait_read()
-        await self._apply_rosters()
+        await self._snapshots.wait_read()
+        await self._apply_snapshots()
         while True:
             await self._search()
             await self._wake.wait()
             self._wake.clear()
 
-    async def _apply_rosters(self) -> None:
+    async def _apply_snapshots(self) -> None:
         async def apply(job: Job) -> None:
-            if (stored := self._rosters.get_stored(job)) is not None and stored.early:
+            if (stored := self._snapshots.get_stored(job)) is not None and stored.early:
                 for span in stored.early.get(identify_job(job), ()):
                     self._due.mark(job.name, span)
-                    self._rosters.wake()
+                    self._snapshots.wake()
 
-        if self._rosters.has_early:
+        if self._snapshots.has_early:
             await for_each(self._gate.jobs.values(), apply)
 
     async def _search(self) -> None:
@@ -129,13 +131,13 @@ class EarlyStarts(RunObserver):
     async def _search_job(self, name: str) -> None:
         job = self._gate.jobs.get(name)
         for limit in (HISTORY_LENGTH, MAX_SEARCHED_ROWS):
-            if job is None or not (rows := await self._evidence.read_rows(job, limit)):
+            if job is None or not (rows := await self._history_reader.read_rows(job, limit)):
                 break
             self._mark(job, rows)
             now = self._get_position()
-            if not self._evidence.may_be_cut(rows, limit) or not list_early(rows, now):
+            if not self._history_reader.may_be_cut(rows, limit) or not list_early(rows, now):
                 break
-            oldest, stored = rows[0].key.scheduled_at or 0, self._rosters.get_stored(job)
+            oldest, stored = rows[0].key.scheduled_at or 0, self._snapshots.get_stored(job)
             if limit == MAX_SEARCHED_ROWS and stored is not None and oldest > now:
                 # The older rows are trimmed. The last daemon has handled every time since it began to run.
                 since = stored.since.get(identify_job(job), oldest)

@@ -17,8 +17,8 @@ from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.deferred_ends import DeferredEnds
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.missed.downtime import Downtime
-from cronstable.engine.missed.job_snapshots import Rosters
-from cronstable.engine.occurrences.due import BACKWARD_LIMIT, Due, DueQueue, Missed
+from cronstable.engine.missed.job_snapshots import JobSetSnapshots
+from cronstable.engine.occurrences.due import BACKWARD_LIMIT, DueOccurrence, DueQueue, Missed
 from cronstable.engine.schedule.early import EarlyStarts
 from cronstable.engine.scope import JobScopes
 from cronstable.model.attempt import Attempt, Cause
@@ -48,7 +48,7 @@ class Scheduler:
         due: DueQueue,
         downtime: Downtime,
         early: EarlyStarts,
-        rosters: Rosters,
+        snapshots: JobSetSnapshots,
         journal: Journal,
         ends: DeferredEnds,
         clock: Clock,
@@ -67,7 +67,7 @@ class Scheduler:
         self._due = due
         self._downtime = downtime
         self._early = early
-        self._rosters = rosters
+        self._snapshots = snapshots
         self._sleep = anyio.CancelScope()
         self._before: Instant | None = None
 
@@ -91,7 +91,7 @@ class Scheduler:
                 batch = self._due.take(now.wall)
                 for missed in batch.missed:
                     self._skip_missed(missed, now)
-                deferred: list[Due] = []
+                deferred: list[DueOccurrence] = []
                 for due in batch.rounds:
                     deferred += await self._start_all(due)
                 self._due.through = int(now.wall)
@@ -105,7 +105,7 @@ class Scheduler:
         self._follow_clock(self._clock.now())
         await self._downtime.finish()
 
-    async def _start_all(self, due: Sequence[Due]) -> list[Due]:
+    async def _start_all(self, due: Sequence[DueOccurrence]) -> list[DueOccurrence]:
         """Start simultaneous occurrences. Return those that a stale view of the election has deferred."""
         deferred = []
         try:
@@ -128,7 +128,7 @@ class Scheduler:
             self._due.unmark(job.name, at)
         return decision
 
-    async def _start_after_refresh(self, deferred: Sequence[Due]) -> None:
+    async def _start_after_refresh(self, deferred: Sequence[DueOccurrence]) -> None:
         """Refresh the election, then try each occurrence once more with its job's current definition."""
         await self._cluster.refresh()
         for i, occurrence in enumerate(deferred, start=1):
@@ -147,8 +147,8 @@ class Scheduler:
     def _skip_missed(self, missed: Missed, now: Instant) -> None:
         if self._scopes.is_elected(missed.job):
             # Another node may have run them. With a claim log, the sweep and the log's gaps decide.
-            evidence = {"first": missed.first, "last": missed.last, "late_by": now.wall - missed.last}
-            decision = Decision(Verdict.SKIP, Reason.LATE_RESYNC, MappingProxyType(evidence))
+            history_reader = {"first": missed.first, "last": missed.last, "late_by": now.wall - missed.last}
+            decision = Decision(Verdict.SKIP, Reason.LATE_RESYNC, MappingProxyType(history_reader))
             self._journal.record(missed.job, missed.last, decision, provisional=True)
         if not self._claims.needs_claim(missed.job):
             self._downtime.add_late(missed)
@@ -161,7 +161,7 @@ class Scheduler:
             self._log.warning("the wall clock was stepped by %+.1f s; jobs follow the new time", step)
         if abs(step) > BACKWARD_LIMIT:
             self._due.running_since = int(now.wall)
-            self._rosters.wake()
+            self._snapshots.wake()
         if step > BACKWARD_LIMIT:
             self._due.follow_step_forward(now.wall)
         if step < -BACKWARD_LIMIT:

@@ -171,7 +171,7 @@ class StateClient:
             return False
         with anyio.move_on_after(CALL_TIMEOUT):
             await write.over.wait()
-        return write.landed
+        return write.is_stored
 
     def _enqueue(
         self, kind: WriteKind, stream: str, data: Mapping[str, Json], keep: int | None, *, urgent: bool

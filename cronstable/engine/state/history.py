@@ -88,7 +88,7 @@ class RunHistory:
         with anyio.move_on_after(timeout):
             for write in writes:
                 await write.over.wait()
-        return all(write.landed for write in writes)
+        return all(write.is_stored for write in writes)
 
     async def runs(self, job: str, limit: int) -> Sequence[RunRecord]:
         """Return a job's latest runs, newest first. Only rows in memory are returned if the store does not answer."""

@@ -19,7 +19,7 @@ NAMES_PER_RECORD: Final = 5000
 """The most job names in one manifest record. A larger job set takes several records."""
 
 
-class Counts(Protocol):
+class CounterSource(Protocol):
     """The part of ``MetricsCollector`` whose counters are stored."""
 
     def get_jobs(self) -> Mapping[str, JobMetrics]: ...
@@ -29,7 +29,7 @@ class Counts(Protocol):
 class Counters:
     """Keeps the jobs' metric counters across restarts."""
 
-    def __init__(self, *, state: StateClient, counts: Counts, current: Current, clock: Clock) -> None:
+    def __init__(self, *, state: StateClient, counts: CounterSource, current: Current, clock: Clock) -> None:
         self._state = state
         self._counts = counts
         self._clock = clock

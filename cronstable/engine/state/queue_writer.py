@@ -32,7 +32,7 @@ class NoAnswer(Exception):
         self.readable = readable
 
 
-class Connection(Protocol):
+class StoreConnection(Protocol):
     """The part of ``StateClient`` that the writer needs."""
 
     @property
@@ -45,7 +45,7 @@ class QueueWriter:
     """Serves the queue for one store. ``on_dropped`` hears of each write that has used up its tries."""
 
     def __init__(
-        self, *, queue: WriteQueue, connection: Connection, on_dropped: Callable[[Write], None], clock: Clock
+        self, *, queue: WriteQueue, connection: StoreConnection, on_dropped: Callable[[Write], None], clock: Clock
     ) -> None:
         self._queue = queue
         self._connection = connection
@@ -82,7 +82,7 @@ class QueueWriter:
             if write.tries < WRITE_TRIES:
                 self._queue.put_back(write)
             else:
-                self._queue.settle(write, landed=False)
+                self._queue.settle(write, is_stored=False)
                 self._on_dropped(write)
         except anyio.get_cancelled_exc_class():
             self._queue.put_back(write)
@@ -119,7 +119,7 @@ class QueueWriter:
 
     def _settle(self, write: Write) -> None:
         """Finish a stored write. Its stream is trimmed after this process's first write, and whenever it has grown."""
-        self._queue.settle(write, landed=True)
+        self._queue.settle(write, is_stored=True)
         if write.keep is None:
             return
         appends = self._appends_since_trim.get(write.stream)

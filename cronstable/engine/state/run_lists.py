@@ -8,7 +8,7 @@ from itertools import islice
 from typing import Any, Final
 
 import anyio
-from msgspec import Struct, to_builtins
+from msgspec import Struct, field, to_builtins
 from msgspec.structs import replace
 
 from cronstable.config.current import Current
@@ -39,11 +39,11 @@ MAX_OUTPUT: Final = 12_000
 
 
 class RunList(Struct, frozen=True, omit_defaults=True):
-    """The stored list of one daemon's active runs. ``duties`` holds what it owes, if it has no claim log for that."""
+    """The stored list of one daemon's active runs. ``outbox`` holds what it owes, if it has no claim log for that."""
 
     daemon: DaemonId
     runs: tuple[OpenRun, ...]
-    duties: dict[str, dict[str, Any]] = {}
+    outbox: dict[str, dict[str, Any]] = field(default={}, name="duties")
     node: str | None = None
 
 
@@ -53,7 +53,7 @@ class StoredList(Struct, frozen=True):
     name: str
     version: str
     runs: tuple[OpenRun, ...]
-    duties: Mapping[str, Mapping[str, Json]]
+    outbox: Mapping[str, Mapping[str, Json]]
     is_inherited: bool
 
 
@@ -90,7 +90,7 @@ class RunLists(RunObserver):
         self._name = PREFIX + me.token
         self._runs: dict[str, OpenRun] = {}
         self._unidentified: set[str] = set()  # run ids
-        self._duties: dict[str, dict[str, Json]] = {}
+        self._outbox: dict[str, dict[str, Json]] = {}
         self._version: str | None = None
         self._stored: frozenset[str] = frozenset()  # run ids of the last successful write
         self._may_exist = False
@@ -129,19 +129,19 @@ class RunLists(RunObserver):
         self._runs[run.key.run_id] = replace(run, daemon=None)
         self._changed.set()
 
-    def add_duty(self, key: str, value: Mapping[str, Json]) -> None:
+    def add_outbox_entry(self, key: str, value: Mapping[str, Json]) -> None:
         """List something that this daemon owes. The daemon that finds this one dead inherits it."""
-        self._duties[key] = dict(value)
+        self._outbox[key] = dict(value)
         self._changed.set()
 
-    def remove_duty(self, key: str) -> None:
+    def remove_outbox_entry(self, key: str) -> None:
         """Stop listing a duty, if it is listed."""
-        if self._duties.pop(key, None) is not None:
+        if self._outbox.pop(key, None) is not None:
             self._changed.set()
 
     @property
     def _is_empty(self) -> bool:
-        return not (self._runs or self._duties)
+        return not (self._runs or self._outbox)
 
     def get_own(self, run_id: str) -> OpenRun | None:
         """Return a run of this daemon's list."""
@@ -162,7 +162,7 @@ class RunLists(RunObserver):
             self._changed.clear()
             await self.write()
             await self._clock.sleep(WRITE_PAUSE)
-            if not self._duties and all(run.claimed for run in self._runs.values()):
+            if not self._outbox and all(run.claimed for run in self._runs.values()):
                 # The claim log has these runs, so a burst of starts may go first.
                 await self._ends.wait_for_release()
 
@@ -210,7 +210,7 @@ class RunLists(RunObserver):
         runs = list(islice(self._runs.values(), MAX_RUNS))
         share = MAX_OUTPUT // max(1, sum(bool(run.output) for run in runs))
         listed = (_with_output(run, run.output, share) for run in runs)
-        return RunList(self.me, tuple(listed), dict(self._duties), self._current.node if self._duties else None)
+        return RunList(self.me, tuple(listed), dict(self._outbox), self._current.node if self._outbox else None)
 
     # -- other daemons ------------------------------------------------------------------------------------------------
 
@@ -222,9 +222,9 @@ class RunLists(RunObserver):
             found = None if name == self._name else await self._state.get(name)
             if isinstance(found, Stored) and (content := decode_as(RunList, found.data)) is not None:
                 runs = tuple(replace(run, daemon=content.daemon) for run in content.runs)
-                nodes = {run.node for run in runs} | ({content.node} if content.duties else set())
+                nodes = {run.node for run in runs} | ({content.node} if content.outbox else set())
                 is_inherited = any(self._has_exited_here(content.daemon, node) for node in nodes)
-                lists.append(StoredList(name, found.version, runs, content.duties, is_inherited))
+                lists.append(StoredList(name, found.version, runs, content.outbox, is_inherited))
         if names is None or not self._state.is_open:
             return None
         self._others = {run.key.run_id: run for stored in lists for run in stored.runs}

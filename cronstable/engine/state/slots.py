@@ -24,19 +24,19 @@ from cronstable.engine.state.locks import StoreLeases
 from cronstable.engine.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
 from cronstable.engine.state.rules.slots import (
     RENEWALS_PER_TTL,
-    Acquire,
     Acquired,
     AcquireResult,
+    AcquireSlot,
     Adopt,
-    Answer,
-    Lost,
-    NoAnswer,
     Occupied,
     Regained,
     RequestCancel,
-    Sleep,
+    SleepRequest,
     Slot,
+    SlotAnswer,
+    SlotLost,
     SlotRequest,
+    SlotUnknown,
     Unchanged,
     WhenOccupied,
     acquire_slot,
@@ -138,7 +138,7 @@ class Slots:
                 entry = await self._acquire(job, _choose_wait_policy(job, key))
                 if isinstance(entry, Occupied):
                     return self._refuse(job, entry)
-                if isinstance(entry, NoAnswer):
+                if isinstance(entry, SlotUnknown):
                     return self._decide_without_store(job)
                 self._outage_logged = False
                 self._job_by_run[key.run_id] = job.name
@@ -172,7 +172,7 @@ class Slots:
                 if run_id not in self._adopted:
                     self.leave(run_id)
             elif isinstance(entry, Occupied) and run_id in self._adopted:
-                self._log_change(job.name, Lost(entry.holder))
+                self._log_change(job.name, SlotLost(entry.holder))
 
     async def _acquire(self, job: Job, wait_policy: WhenOccupied) -> AcquireResult:
         name, before = job.name, self._slots.get(job.name, Slot())
@@ -188,7 +188,7 @@ class Slots:
             sent = self._clock.now().boot
             observation = await self._execute(name, request)
             try:
-                request = operation.send(Answer(observation, sent, self._clock.now()))
+                request = operation.send(SlotAnswer(observation, sent, self._clock.now()))
             except StopIteration as end:
                 entry, self._observed[name] = end.value
                 return self._apply_result(job, before, entry)
@@ -204,7 +204,7 @@ class Slots:
                 self._tasks.start_soon(self._renew, name, entry.grant.fence)
             case Occupied(holder):
                 self._seen[name] = (holder, self._clock.now().boot)
-            case NoAnswer():
+            case SlotUnknown():
                 pass
             case _:
                 assert_never(entry)
@@ -212,7 +212,7 @@ class Slots:
 
     async def _execute(self, name: str, request: SlotRequest) -> Observation | None:
         match request:
-            case Acquire(over):
+            case AcquireSlot(over):
                 return await self._leases.acquire(_get_lease_name(name), self._ttl, over)
             case Adopt(grant):
                 return await self._leases.renew(_get_lease_name(name), grant)
@@ -220,7 +220,7 @@ class Slots:
                 record = encode_cancel(fence, self._current.node, self._clock.now().wall)
                 self._state.write(WriteKind.SLOT, _get_lease_name(name), record, keep=RECORDS_KEPT[WriteKind.SLOT])
                 self._log.info("job %s: the node that runs it is asked to end its run", name)
-            case Sleep(seconds):
+            case SleepRequest(seconds):
                 await self._clock.sleep(seconds)
             case _:
                 assert_never(request)
@@ -262,9 +262,9 @@ class Slots:
             self._log_change(name, change)
             await self._apply_cancel_request(name, fence)
 
-    def _log_change(self, name: str, change: Unchanged | Lost | Regained) -> None:
+    def _log_change(self, name: str, change: Unchanged | SlotLost | Regained) -> None:
         match change:
-            case Lost(holder):
+            case SlotLost(holder):
                 whose = f"{holder} has it" if holder is not None else "the holder is unknown"
                 self._log.warning("job %s: its slot is lost, %s: the local run continues and may overlap", name, whose)
             case Regained():

@@ -20,7 +20,7 @@ MAX_BYTES_FOR_OUTPUT: Final = 64 << 20
 class Write(Struct, eq=False):
     """A queued record. ``keep`` is its stream's retention in records. A caller waits for an urgent one.
 
-    When it is written or dropped, ``over`` is set and ``on_over`` is called with ``landed``.
+    When it is written or dropped, ``over`` is set and ``on_over`` is called with ``is_stored``.
     """
 
     kind: WriteKind
@@ -29,7 +29,7 @@ class Write(Struct, eq=False):
     keep: int | None = None
     is_urgent: bool = False
     tries: int = 0
-    landed: bool = False
+    is_stored: bool = False
     over: anyio.Event = field(default_factory=anyio.Event)
     on_over: Callable[[bool], None] | None = None
 
@@ -107,9 +107,9 @@ class WriteQueue:
         """Return a failed write to the front of its stream."""
         self._offer(write.stream, first=True)
 
-    def settle(self, write: Write, *, landed: bool) -> None:
+    def settle(self, write: Write, *, is_stored: bool) -> None:
         """Remove a write that succeeded or was dropped."""
-        write.landed = landed
+        write.is_stored = is_stored
         write.over.set()
         self._size -= 1
         self._bytes -= len(write.data)
@@ -122,7 +122,7 @@ class WriteQueue:
         if not self._size:
             self._emptied.set()
         if write.on_over is not None:
-            write.on_over(landed)
+            write.on_over(is_stored)
 
     async def wait_empty(self) -> None:
         """Wait until the queue is empty."""

@@ -16,7 +16,7 @@ from cronstable.model.decision import Decision, DecisionRing, Verdict
 from cronstable.model.job import Job
 from cronstable.model.runs import RunKey
 from cronstable.testing.sim.engine import FiberWakeup, Steps, follow
-from cronstable.testing.sim.node import Process
+from cronstable.testing.sim.node import DaemonProcess
 from cronstable.testing.sim.world import World
 
 IDLE_SLEEP = 3600.0
@@ -61,7 +61,7 @@ class HasKey(Protocol):
 class SimAdmissions:
     """The counterpart of the daemon's admission loop and lookups. There is no state store to ask."""
 
-    def __init__(self, process: Process, claims: LocalClaims, daemon: SimSurroundings) -> None:
+    def __init__(self, process: DaemonProcess, claims: LocalClaims, daemon: SimSurroundings) -> None:
         self._process = process
         self._claims = claims
         self._jobs = daemon.jobs
@@ -71,19 +71,19 @@ class SimAdmissions:
 
     def run(self, is_open: Callable[[str, EpochSeconds], bool]) -> Steps[None]:
         """Decide until cancelled. ``is_open`` tells if this process will start or retry an occurrence."""
-        line, statuses = self.door.line, self.door.statuses
+        queue, statuses = self.door.queue, self.door.statuses
         while True:
             self.door.update()
             for name, at in tuple(statuses.wanted):
                 is_claimed = name in self._jobs and self._claims.needs_claim(self._jobs[name])
-                if not line.is_read(name, at):
+                if not queue.is_read(name, at):
                     statuses.forget(name, at)
-                elif not (is_open(name, at) or line.has_attempt(name, at)) and (
+                elif not (is_open(name, at) or queue.has_attempt(name, at)) and (
                     not is_claimed or self._claims.is_settled(name, at)
                 ):
                     result = statuses.results.get(name, at)
                     statuses.conclude(name, at, STATUSES[result.outcome] if result else OccurrenceStatus.UNKNOWN)
-                    line.touch(name, at)
+                    queue.touch(name, at)
             self._woken.clear()
             longest = POLL_INTERVAL if statuses.wanted else IDLE_SLEEP
-            yield from follow(self._woken.wait(min(longest, line.compute_delay(self._claims.wall))))
+            yield from follow(self._woken.wait(min(longest, queue.compute_delay(self._claims.wall))))

@@ -30,11 +30,11 @@ from cronstable.engine.claims.rules.types import (
     KnownSince,
     Ledger,
     OpenClaim,
-    Phase,
     Record,
     Start,
     SweepResult,
     Term,
+    TermPhase,
 )
 from cronstable.model.clock import EpochSeconds, Instant, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
@@ -101,7 +101,7 @@ def drop_margin(state: LeaseState, event: lease_state.Event, now: Instant) -> le
 
 def ignore_deadline(state: LeaseState, boot: float) -> bool:
     """Deliberate bug: keep leading after the lease deadline has passed."""
-    return state.phase is lease_state.Phase.RUNNING and state.grant is not None and state.deadline is not None
+    return state.phase is lease_state.LeasePhase.RUNNING and state.grant is not None and state.deadline is not None
 
 
 def use_own_ttl(record: LeaseRecord, timing: LeaseTiming) -> Seconds:
@@ -123,10 +123,12 @@ def takeover_by_wall_clock(state: LeaseState, now: Instant) -> float | None:
 def opens_without_reading(state: ClaimState, span: Span, now: Instant) -> ClaimState:
     """Deliberate bug: open a new term without reading the claims of earlier terms."""
     term = state.term
-    if term is None or term.phase is not Phase.READ_SPAN:
+    if term is None or term.phase is not TermPhase.READ_SPAN:
         return state
     ledger = Ledger(last=span.last, fence=state.ledger.fence)
-    return structs.replace(state, ledger=ledger, term=structs.replace(term, phase=Phase.OPENING, cursor=span.last + 1))
+    return structs.replace(
+        state, ledger=ledger, term=structs.replace(term, phase=TermPhase.OPENING, cursor=span.last + 1)
+    )
 
 
 def _misread_answer(actual: type, make_answer: Callable[[], object]) -> Callable[..., reading.Result]:

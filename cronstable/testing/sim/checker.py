@@ -21,7 +21,7 @@ from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import ClusterPolicy, Job
 from cronstable.model.lease import Grant, Holder
 from cronstable.model.runs import RunKey, Trigger
-from cronstable.testing.sim.node import Node, Process
+from cronstable.testing.sim.node import DaemonProcess, Node
 from cronstable.testing.sim.order import OrderChecker
 from cronstable.testing.sim.types import Counts, Violation
 from cronstable.testing.sim.world import World
@@ -62,7 +62,7 @@ class Checker:
         self._last_claim: dict[tuple[str, EpochSeconds], _Claim] = {}
         self._deadlines: dict[str, float] = {}
         self._fence = 0
-        self._last_run_fence: tuple[int, Process] | None = None
+        self._last_run_fence: tuple[int, DaemonProcess] | None = None
         self._head: Head | None = None
         self._floor: EpochSeconds | None = None
         self._log_deleted_at: float | None = None
@@ -78,7 +78,9 @@ class Checker:
         self._two_leaders_until = 0.0
         self._abstain_until = 0.0
         self._thawed_at: dict[str, float] = {}
-        self._open_runs: dict[str, tuple[Process, RunKey]] = {}  # claimed runs with neither result nor interruption
+        self._open_runs: dict[
+            str, tuple[DaemonProcess, RunKey]
+        ] = {}  # claimed runs with neither result nor interruption
         self._interrupted: set[str] = set()
         self._died_at: dict[int, float] = {}  # by process number
         self._order = OrderChecker(world)
@@ -169,7 +171,7 @@ class Checker:
             self._report("S3", f"{node.name} holds fence {grant.fence} after {self._fence}")
         self._fence = max(self._fence, grant.fence)
 
-    def record_release(self, process: Process, holder: Holder, *, is_orderly: bool) -> None:
+    def record_release(self, process: DaemonProcess, holder: Holder, *, is_orderly: bool) -> None:
         """Record a release request that reached the store, if it freed the lease of a running process."""
         lease = self._world.lease
         if not process.over and lease.released and lease.record is not None and lease.record.holder == holder:
@@ -204,7 +206,7 @@ class Checker:
                 claim = _Claim(start.job, start.at, start.attempt, head, process.number, landed, fence)
                 self._claims[record.derive_run_id(index)] = self._last_claim[start.job, start.at] = claim
             self.counts.claimed += 1
-        for key, waits in record.changes.memos.items() if record.changes is not None else ():
+        for key, waits in record.changes.metadata.items() if record.changes is not None else ():
             if key.startswith(WAIT):
                 self._logged_waits.update((key.removeprefix(WAIT), wait[0]) for wait in waits or ())
         for skip in record.skips:
@@ -244,7 +246,7 @@ class Checker:
 
     # -- starts -------------------------------------------------------------------------------------------------------
 
-    def check_start(self, process: Process, job: Job, key: RunKey, fence: int | None) -> None:
+    def check_start(self, process: DaemonProcess, job: Job, key: RunKey, fence: int | None) -> None:
         """Count the start of a run, and check its claim, fence, deadline and node (S2, S3, S5, S6)."""
         at = key.scheduled_at
         assert at is not None
@@ -272,7 +274,7 @@ class Checker:
                 self._report(invariant, f"{node.name} at {self._format_time(at)}: {text}")
         before.append((key.attempt if claimed else -1, node.name))
 
-    def _check_run_fence(self, process: Process, label: str, fence: int) -> None:
+    def _check_run_fence(self, process: DaemonProcess, label: str, fence: int) -> None:
         """Check that the fence passed to a run is not lower than that of the previous run on any node (S3)."""
         before, self._last_run_fence = self._last_run_fence, (fence, process)
         if before is None or fence >= before[0]:
@@ -281,7 +283,9 @@ class Checker:
         if before[1] is process or not self._allows_two_leaders():
             self._report("S3", f"{process.node.name} started {label} with fence {fence} after {before[0]}")
 
-    def _check_claimed_start(self, process: Process, job: Job, key: RunKey, before: list[tuple[int, str]]) -> None:
+    def _check_claimed_start(
+        self, process: DaemonProcess, job: Job, key: RunKey, before: list[tuple[int, str]]
+    ) -> None:
         node, at = process.node, key.scheduled_at
         label = f"{job.name} {self._format_time(at or 0)} attempt {key.attempt}"
         claim = self._claims.get(key.run_id)
@@ -342,7 +346,7 @@ class Checker:
         self._open_runs.pop(key.run_id, None)
         self._order.forget(key.run_id)
 
-    def record_death(self, process: Process) -> None:
+    def record_death(self, process: DaemonProcess) -> None:
         self._died_at[process.number] = self._world.engine.at
 
     def check_all_ended(self) -> None:

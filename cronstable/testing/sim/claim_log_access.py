@@ -5,20 +5,20 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from cronstable.engine.claims.rules.session import Session
-from cronstable.engine.claims.rules.types import Phase
+from cronstable.engine.claims.rules.types import TermPhase
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import Appended, Fenced, Full, HeldTerm, Span, Taken, Unknown, Won
-from cronstable.testing.sim.engine import Reply, StoreCall, ask, perform
+from cronstable.testing.sim.engine import StoreCall, StoreReply, ask, perform
 from cronstable.testing.sim.faults import FaultType, Moment
 from cronstable.testing.sim.lease import SimLease
 from cronstable.testing.sim.network import Network
-from cronstable.testing.sim.node import Process
+from cronstable.testing.sim.node import DaemonProcess
 
 
 class SimClaimLog:
     """Implements ``Claims``, like ``FencedClaimLog``. A read that gets no answer in time returns None."""
 
-    def __init__(self, process: Process, network: Network, lease: SimLease, session: Session) -> None:
+    def __init__(self, process: DaemonProcess, network: Network, lease: SimLease, session: Session) -> None:
         self._process = process
         self._network = network
         self._lease = lease
@@ -34,7 +34,7 @@ class SimClaimLog:
         session = self._session
         if session.closing:
             return await self._append(number, record)
-        opening = session.state.term is not None and session.state.term.phase is Phase.OPENING
+        opening = session.state.term is not None and session.state.term.phase is TermPhase.OPENING
         self._network.world.on_moment(self._process.node, Moment.OPENING if opening else Moment.CLAIMING)
         appended = await self._append(number, record)
         pending = session.state.pending_append
@@ -116,4 +116,4 @@ class SimClaimLog:
     async def _send(self, operation: str, commit: Callable[[], object]) -> object:
         by = self._process.now().boot + self._lease.state.timing.op_timeout
         answer = await perform(ask(StoreCall(operation, commit, by)))
-        return answer.value if isinstance(answer, Reply) else None
+        return answer.value if isinstance(answer, StoreReply) else None

@@ -19,7 +19,7 @@ from cronstable.testing.sim.engine import FiberClock, FiberWakeup, Steps, follow
 from cronstable.testing.sim.faults import Moment
 from cronstable.testing.sim.lease import SimLease
 from cronstable.testing.sim.network import Network
-from cronstable.testing.sim.node import Node, Process
+from cronstable.testing.sim.node import DaemonProcess, Node
 from cronstable.testing.sim.runs import SimScheduler
 from cronstable.testing.sim.world import World
 
@@ -46,7 +46,7 @@ class SimClaims:
     """The counterpart of ``ClaimsDriver``, for one election that never restarts. Implements ``writer.Reports``."""
 
     def __init__(
-        self, process: Process, network: Network, lease: SimLease, claims: LocalClaims, runs: SimScheduler
+        self, process: DaemonProcess, network: Network, lease: SimLease, claims: LocalClaims, runs: SimScheduler
     ) -> None:
         self._process = process
         self._node = node = process.node

@@ -12,7 +12,7 @@ from cronstable.testing.sim.claims import SimClaims
 from cronstable.testing.sim.engine import FiberClock, FiberWakeup, Steps, pause
 from cronstable.testing.sim.lease import SimLease
 from cronstable.testing.sim.network import Network
-from cronstable.testing.sim.node import Process
+from cronstable.testing.sim.node import DaemonProcess
 from cronstable.testing.sim.runs import SimScheduler
 
 RELEASE_ROUNDS = 3
@@ -24,7 +24,7 @@ DRAIN_TIMEOUT: Seconds = 10.0
 class _State:
     """Implements ``DaemonState``."""
 
-    def __init__(self, process: Process, jobs: Mapping[str, Job]) -> None:
+    def __init__(self, process: DaemonProcess, jobs: Mapping[str, Job]) -> None:
         self._process = process
         self.jobs = jobs
 
@@ -36,7 +36,7 @@ class _State:
 class SimDaemon:
     """Connects the drivers of one process and starts them. Without an election only the scheduler runs."""
 
-    def __init__(self, process: Process, network: Network, store: MemoryLeaseStore) -> None:
+    def __init__(self, process: DaemonProcess, network: Network, store: MemoryLeaseStore) -> None:
         self.process = process
         self.node = process.node
         world = network.world

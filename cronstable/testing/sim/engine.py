@@ -64,7 +64,7 @@ class Sleep(Struct):
 
 
 class StoreCall(Struct):
-    """A request to the store. The fiber receives a ``Reply``, a ``Refusal``, or None after a timeout."""
+    """A request to the store. The fiber receives a ``StoreReply``, a ``StoreRefusal``, or None after a timeout."""
 
     operation: str
     commit: Callable[[], object]  # the store's atomic action
@@ -72,13 +72,13 @@ class StoreCall(Struct):
     watch: float = 0.0  # seconds that the store may wait for a change before it answers
 
 
-class Reply(Struct):
+class StoreReply(Struct):
     """The store's answer."""
 
     value: object
 
 
-class Refusal(Struct):
+class StoreRefusal(Struct):
     """An error from a store that is unavailable."""
 
     detail: str
@@ -215,7 +215,7 @@ class Engine:
         self.at, self._ordinal = to, 0
 
 
-class Alarm(Struct):
+class WakeTimer(Struct):
     """A ``Timer`` that resumes a fiber with ``value`` when its node's boot clock reaches ``until``."""
 
     fiber: Fiber
@@ -284,13 +284,13 @@ class Fiber:
         if isinstance(effect, Sleep):
             if effect.signal is not None:
                 effect.signal.add(self, self.ticket)
-            Alarm(self, self.ticket, effect.until, False).set()
+            WakeTimer(self, self.ticket, effect.until, False).set()
         else:
             self._send(self, self.ticket, effect)
-            Alarm(self, self.ticket, effect.by, None).set()
+            WakeTimer(self, self.ticket, effect.by, None).set()
 
 
-class Lock:
+class FiberLock:
     """A first-come, first-served lock for fibers."""
 
     def __init__(self) -> None:

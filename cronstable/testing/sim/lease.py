@@ -6,16 +6,16 @@ from collections.abc import Callable
 from typing import assert_never
 
 from cronstable.election.rules import lease, lease_state
-from cronstable.election.rules.lease_state import Acquire, Finished, Observe, Release, Renew, Request, Wait
+from cronstable.election.rules.lease_state import Acquire, Finished, Observe, Release, Renew, Request, WaitUntil
 from cronstable.election.rules.returned_claims import ReturnedClaims
 from cronstable.model.cluster_view import ClusterView
 from cronstable.model.lease import Grant, Held, HeldTerm, Holder, Observation, Seen, Unreadable, Vacant
 from cronstable.plugin.contract.lease_store import Claims
 from cronstable.testing.memory import MemoryLeaseStore
-from cronstable.testing.sim.engine import Lock, Refusal, Reply, Signal, Sleep, Steps, StoreCall
+from cronstable.testing.sim.engine import FiberLock, Signal, Sleep, Steps, StoreCall, StoreRefusal, StoreReply
 from cronstable.testing.sim.faults import Moment
 from cronstable.testing.sim.network import Network
-from cronstable.testing.sim.node import Process
+from cronstable.testing.sim.node import DaemonProcess
 
 SHORTEST_WAIT = 0.001
 
@@ -24,7 +24,7 @@ class SimLease:
     """The counterpart of ``LeaseBackend``. Calls ``on_change`` when it gains or loses the lease or quorum."""
 
     def __init__(
-        self, process: Process, network: Network, store: MemoryLeaseStore, on_change: Callable[[], None]
+        self, process: DaemonProcess, network: Network, store: MemoryLeaseStore, on_change: Callable[[], None]
     ) -> None:
         self._process = process
         self._world = world = network.world
@@ -38,7 +38,7 @@ class SimLease:
         )
         self.claims: Claims | None = None  # set once the process takes part in an election
         self._view: tuple[lease_state.LeaseState, float, ClusterView] | None = None
-        self.lock = Lock()
+        self.lock = FiberLock()
         self._wake = Signal()
         self._returned = ReturnedClaims()
         self.given_back: tuple[str, ...] = ()  # run ids to return with the release
@@ -87,7 +87,7 @@ class SimLease:
 
     def release(self) -> Steps[None]:
         """Stop the election and release the lease. The fiber of ``run`` must have been cancelled."""
-        self.lock = Lock()
+        self.lock = FiberLock()
         self._step(lease_state.Stop())
         yield from self.run()
 
@@ -97,18 +97,20 @@ class SimLease:
             wait = yield from self._send_due_requests()
         finally:
             self.lock.release()
-        if isinstance(wait, Wait):
+        if isinstance(wait, WaitUntil):
             until = max(wait.until, self._process.now().boot + SHORTEST_WAIT)
             yield Sleep(until, self._wake)
         return not isinstance(wait, Finished)
 
-    def _send_due_requests(self) -> Steps[Wait | Finished | None]:
-        last: Wait | Finished | None = None
+    def _send_due_requests(self) -> Steps[WaitUntil | Finished | None]:
+        last: WaitUntil | Finished | None = None
         # One random number supplies the nonce, the token and the jitter, because this is the hottest path.
         drawn = self._rng.bits()
-        for command in self._step(lease_state.Ready(f"{drawn:016x}", f"{drawn >> 16:012x}", (drawn >> 11) / (1 << 53))):
+        for command in self._step(
+            lease_state.DriverIdle(f"{drawn:016x}", f"{drawn >> 16:012x}", (drawn >> 11) / (1 << 53))
+        ):
             match command:
-                case Wait() | Finished():
+                case WaitUntil() | Finished():
                     last = command
                 case Acquire() | Renew() | Observe() | Release():
                     event = yield from self._send(command)
@@ -128,17 +130,17 @@ class SimLease:
             world.on_moment(node, Moment.RELEASING)
         watch = world.watch if isinstance(request, Observe) else 0.0
         answer = yield StoreCall(operation, commit, max(until, boot), watch)
-        if isinstance(answer, Reply):
+        if isinstance(answer, StoreReply):
             value = answer.value
             if isinstance(value, Held):
                 self._checker.record_grant(node, value.grant, sent=boot, by=request.by, margin=self.state.timing.margin)
             return lease_state.Answered(value if isinstance(value, Held | Seen | Vacant | Unreadable) else None)
-        if isinstance(answer, Refusal):
-            return lease_state.Failed(answer.detail)
+        if isinstance(answer, StoreRefusal):
+            return lease_state.RequestFailed(answer.detail)
         return (
             lease_state.WatchCancelled()
             if cut is not None and cut < request.by
-            else lease_state.Failed("no answer in time")
+            else lease_state.RequestFailed("no answer in time")
         )
 
     def _prepare(self, request: Request) -> tuple[str, Callable[[], Observation | None]]:

@@ -11,7 +11,7 @@ from cronstable.model.clock import Seconds
 from cronstable.model.lease import Held, LeaseRecord, Seen, Won
 from cronstable.testing.memory import MemoryLease
 from cronstable.testing.sim.checker import Checker
-from cronstable.testing.sim.engine import Fiber, Refusal, Reply, StoreCall, round_up
+from cronstable.testing.sim.engine import Fiber, StoreCall, StoreRefusal, StoreReply, round_up
 from cronstable.testing.sim.faults import FaultType, Moment
 from cronstable.testing.sim.node import Node
 from cronstable.testing.sim.rng import TimedRng
@@ -86,7 +86,7 @@ class Network:
         rng = self._rngs[node]
         before = self._draw_latency(rng)
         if FaultType.REFUSES in self.faults or FaultType.CUT_REFUSED in node.partitions:
-            self._engine.call_later(before, partial(fiber.resume, ticket, Refusal("injected: connection refused")))
+            self._engine.call_later(before, partial(fiber.resume, ticket, StoreRefusal("injected: connection refused")))
             return
         if FaultType.HANGS in self.faults or FaultType.CUT_SILENT in node.partitions:
             return
@@ -140,13 +140,13 @@ class Network:
 
     def _commit(self, call: StoreCall, node: Node) -> object:
         if call.operation not in WRITES:
-            return Reply(call.commit())
+            return StoreReply(call.commit())
         writes = self._lease.writes
         before = self._lease.look()
         try:
             value = call.commit()
         except ConnectionError as error:
-            return Refusal(str(error))
+            return StoreRefusal(str(error))
         if isinstance(value, Won):
             value = Won(self.world.wall)
         elif call.operation == "acquire" and isinstance(value, Held):
@@ -158,7 +158,7 @@ class Network:
             self._notify_watchers()
         if call.operation == "append":
             self.world.on_moment(node, Moment.LANDED)
-        return Reply(value)
+        return StoreReply(value)
 
     def is_watching(self, node: Node) -> bool:
         return any(watcher.node is node and not watcher.stale for watcher in self._watchers)

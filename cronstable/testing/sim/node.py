@@ -22,7 +22,7 @@ class Node:
         self.clock = NodeClock(start, 1000.0 + 100_000.0 * index)
         self.partitions: list[FaultType] = []
         self.pauses: list[FaultType] = []
-        self.process: Process | None = None
+        self.process: DaemonProcess | None = None
         self._stepped = 0.0
         self._postponed: list[Callable[[], None]] = []
 
@@ -60,7 +60,7 @@ class Node:
             self._postponed.clear()
 
 
-class Process:
+class DaemonProcess:
     """One process of the daemon: a group of fibers that end together."""
 
     def __init__(self, node: Node, number: int, send: Send) -> None:

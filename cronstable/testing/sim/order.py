@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import ClusterPolicy, Job
 from cronstable.model.runs import RunKey
-from cronstable.testing.sim.node import Process
+from cronstable.testing.sim.node import DaemonProcess
 from cronstable.testing.sim.world import World
 
 _Occurrence = tuple[str, EpochSeconds | None, int | None]
@@ -20,10 +20,12 @@ class OrderChecker:
     def __init__(self, world: World) -> None:
         self._world = world
         self._rules = world.setup.rules
-        self._active: dict[str, tuple[Process, RunKey, bool]] = {}  # by run id, with whether it is claimed
+        self._active: dict[str, tuple[DaemonProcess, RunKey, bool]] = {}  # by run id, with whether it is claimed
         self._followed: dict[_Occurrence, str] = {}  # a child that has started after this occurrence
 
-    def check_start(self, process: Process, job: Job, key: RunKey, *, is_claimed: bool) -> Iterator[tuple[str, str]]:
+    def check_start(
+        self, process: DaemonProcess, job: Job, key: RunKey, *, is_claimed: bool
+    ) -> Iterator[tuple[str, str]]:
         """Count a run as active. Yield the code and the text of each invariant that its start breaks."""
         if job.name not in self._rules.by_job and job.name not in self._rules.parents:
             return

@@ -13,12 +13,12 @@ from cronstable.engine.admission.admissions import AdmittingLauncher
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.gate.gate import CHECKS, make_final
 from cronstable.engine.journal.deferred_ends import DeferredEnds
-from cronstable.engine.occurrences.due import BACKWARD_LIMIT, Due, DueQueue, Missed
+from cronstable.engine.occurrences.due import BACKWARD_LIMIT, DueOccurrence, DueQueue, Missed
 from cronstable.engine.retry.reservations import Reservations
 from cronstable.engine.retry.rules import policy
-from cronstable.engine.retry.rules.policy import Answer, Relaunch, RetryEvent, RetrySequence
+from cronstable.engine.retry.rules.policy import GateAnswer, Relaunch, RetryEvent, RetrySequence
 from cronstable.engine.runs.launcher import HeldClaim
-from cronstable.engine.runs.rules.overlap import REPLACE_GRACE, Enqueue, Full, Replace, Skip, decide_overlap
+from cronstable.engine.runs.rules.overlap import REPLACE_GRACE, Enqueue, QueueFull, Replace, SkipOverlap, decide_overlap
 from cronstable.engine.schedule.scheduler import MAX_SLEEP
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import EpochSeconds, Instant, Seconds
@@ -30,7 +30,7 @@ from cronstable.testing.sim.checker import Checker
 from cronstable.testing.sim.engine import FiberClock, Signal, Sleep, Steps, pause
 from cronstable.testing.sim.faults import Moment
 from cronstable.testing.sim.lease import SimLease
-from cronstable.testing.sim.node import Process
+from cronstable.testing.sim.node import DaemonProcess
 from cronstable.testing.sim.world import World
 
 SMALLEST_STEP = 0.01
@@ -58,7 +58,9 @@ class _ActiveRun(Struct, eq=False):
 class SimScheduler:
     """The counterpart of the daemon's scheduler, gate, launcher, active runs and retry driver."""
 
-    def __init__(self, process: Process, world: World, checker: Checker, lease: SimLease, claims: LocalClaims) -> None:
+    def __init__(
+        self, process: DaemonProcess, world: World, checker: Checker, lease: SimLease, claims: LocalClaims
+    ) -> None:
         self._process = process
         self._world = world
         self._checker = checker
@@ -78,14 +80,14 @@ class SimScheduler:
         self.admissions = SimAdmissions(
             process, claims, SimSurroundings(world, self.decisions, self._runs, self.record)
         )
-        self._door = self.admissions.door
-        self.launcher = AdmittingLauncher(self._door, self)
-        self._reservations = Reservations(self._door, FiberClock(process.node))
+        self._admissions = self.admissions.door
+        self.launcher = AdmittingLauncher(self._admissions, self)
+        self._reservations = Reservations(self._admissions, FiberClock(process.node))
         self._passed_until = process.now().wall
 
     @property
     def is_idle(self) -> bool:
-        return not (self._runs or self._sequences or self._door.line.waiters)
+        return not (self._runs or self._sequences or self._admissions.queue.waiters)
 
     def is_open(self, job: str, at: EpochSeconds) -> bool:
         """Return True if the scheduler has not passed an occurrence yet, or it has a retry here."""
@@ -135,7 +137,9 @@ class SimScheduler:
         if self.decisions.add(record) and not provisional and at is not None:
             self._checker.check_decision(self._node, job, at, decision)
             if decision.verdict is Verdict.SKIP and decision.reason is not Reason.CLAIMED_NOT_STARTED:
-                self._door.on_recorded(RunRecord(RunKey("", job.name, at), Outcome.SKIPPED, None, None, now, None))
+                self._admissions.on_recorded(
+                    RunRecord(RunKey("", job.name, at), Outcome.SKIPPED, None, None, now, None)
+                )
 
     # -- the scheduler ------------------------------------------------------------------------------------------------
 
@@ -154,7 +158,7 @@ class SimScheduler:
             delay = MAX_SLEEP if ahead is None else min(ahead - wall, MAX_SLEEP)
             yield from pause(self._node, max(0.001, delay))
 
-    def _launch_due(self, due: Due) -> None:
+    def _launch_due(self, due: DueOccurrence) -> None:
         job, at = due.job, due.scheduled_at
         decision = self._decide(job, at)
         if decision.verdict is not Verdict.RUN:
@@ -164,7 +168,7 @@ class SimScheduler:
 
     def _dispatch(self, attempt: Attempt, decision: Decision) -> None:
         if not (attempt.cause is Cause.DUE and self._claims.offer(attempt)):
-            self._door.admit(attempt, decision, self._claim_or_launch)
+            self._admissions.admit(attempt, decision, self._claim_or_launch)
 
     def _claim_or_launch(self, attempt: Attempt, decision: Decision) -> Decision:
         is_offered = attempt.cause is not Cause.DUE and self._claims.offer(attempt)
@@ -201,8 +205,8 @@ class SimScheduler:
         runs = self._runs.get(job.name, [])
         waiting = next((run.as_live() for run in runs if run.queued), None)
         verdict = decide_overlap(job.options.concurrency_policy, [run.as_live() for run in runs], waiting=waiting)
-        if isinstance(verdict, Skip | Full):
-            reason = Reason.CONCURRENCY_FORBID if isinstance(verdict, Skip) else Reason.QUEUE_FULL
+        if isinstance(verdict, SkipOverlap | QueueFull):
+            reason = Reason.CONCURRENCY_FORBID if isinstance(verdict, SkipOverlap) else Reason.QUEUE_FULL
             refused = Decision(Verdict.SKIP, reason)
             self.record(job, attempt.scheduled_at, refused)
             attempt.finish(refused)
@@ -213,7 +217,7 @@ class SimScheduler:
         run = _ActiveRun(job, key, self._process.now().wall, ahead, queued)
         self._runs.setdefault(job.name, []).append(run)
         self._step_retries(job.name, policy.Admitted(key, policy.read_retry_policy(job.options.raw)))
-        self._door.on_admitted(job, key)
+        self._admissions.on_admitted(job, key)
         self._process.start(self._run(run, attempt, decision, claim))
         return decision
 
@@ -248,11 +252,11 @@ class SimScheduler:
             self._checker.record_result(run.key)
             row = RunRecord(run.key, self._draw_outcome(run), None, None, self._process.now().wall, None)
             self._claims.end_run(row)
-            self._door.on_recorded(row)
+            self._admissions.on_recorded(row)
             self._on_run_ended(row)
         else:
             self._on_run_refused(run, refusal)
-        self._door.on_ended(run.job, run.key, None)
+        self._admissions.on_ended(run.job, run.key, None)
         if is_over:
             attempt.finish(refusal)
 
@@ -296,14 +300,14 @@ class SimScheduler:
 
     def stop_retries(self) -> None:
         for name in tuple(self._sequences):
-            self._step_retries(name, policy.Settled())
+            self._step_retries(name, policy.SequenceEnded())
 
     def _on_run_ended(self, row: RunRecord) -> None:
         name, key = row.key.job, row.key
         if self._process.stopping and name in self._sequences:
-            self._step_retries(name, policy.Settled())
+            self._step_retries(name, policy.SequenceEnded())
         if row.outcome is Outcome.CANCELLED:
-            self._step_retries(name, policy.Dropped(key))
+            self._step_retries(name, policy.RunDropped(key))
         elif row.outcome is Outcome.FAILURE:
             self._step_retries(name, policy.Failed(key))
         else:
@@ -312,12 +316,14 @@ class SimScheduler:
     def _on_run_refused(self, run: _ActiveRun, decision: Decision) -> None:
         name, key = run.job.name, run.key
         if decision.reason in (Reason.STOPPING, Reason.DISABLED):
-            self._step_retries(name, policy.Settled())
+            self._step_retries(name, policy.SequenceEnded())
         elif key.trigger is Trigger.RETRY:
             answer = self._decide_retry(run.job)[0]
-            self._step_retries(name, policy.Refused(key, Answer.MOVED if answer is Answer.MOVED else Answer.NOT_NOW))
+            self._step_retries(
+                name, policy.RetryRefused(key, GateAnswer.MOVED if answer is GateAnswer.MOVED else GateAnswer.NOT_NOW)
+            )
         else:
-            self._step_retries(name, policy.Dropped(key))
+            self._step_retries(name, policy.RunDropped(key))
 
     def run_retries(self) -> Steps[None]:
         while True:
@@ -336,28 +342,30 @@ class SimScheduler:
         job, on_over = self._world.jobs[name], partial(self._on_retry_over, first)
         answer, decision = self._decide_retry(job)
         attempt = Attempt(job, Cause.RETRY, first.scheduled_at, number, first.run_id, on_over=on_over)
-        if answer is Answer.GO and not self._reservations.reserve(attempt, partial(self._on_admission, name)):
+        if answer is GateAnswer.GO and not self._reservations.reserve(attempt, partial(self._on_admission, name)):
             return
-        if isinstance(self._step_retries(name, policy.Due(answer)), Relaunch):
+        if isinstance(self._step_retries(name, policy.RetryDue(answer)), Relaunch):
             self._dispatch(attempt, decision)
 
     def _on_admission(self, name: str, answer: Decision) -> None:
         if answer.verdict is Verdict.SKIP:
-            self._step_retries(name, policy.Settled())
+            self._step_retries(name, policy.SequenceEnded())
         self._retry_wake.set()
 
     def _on_retry_over(self, first: RunKey, refusal: Decision | None) -> None:
         sequence = self._sequences.get(first.job)
         if refusal is not None and sequence is not None and sequence.first == first:
             is_taken = refusal.reason is Reason.CLAIM_TAKEN
-            self._step_retries(first.job, policy.AlreadyClaimed() if is_taken else policy.Refused(None, Answer.NOT_NOW))
+            self._step_retries(
+                first.job, policy.AlreadyClaimed() if is_taken else policy.RetryRefused(None, GateAnswer.NOT_NOW)
+            )
 
-    def _decide_retry(self, job: Job) -> tuple[Answer, Decision]:
+    def _decide_retry(self, job: Job) -> tuple[GateAnswer, Decision]:
         decision = self.check_ownership(job)
         if decision.verdict is Verdict.RUN:
-            return Answer.GO, decision
+            return GateAnswer.GO, decision
         gone = self._world.elects and gate.has_job_moved(job.name, self._lease.view())
-        return (Answer.MOVED if gone else Answer.NOT_NOW), decision
+        return (GateAnswer.MOVED if gone else GateAnswer.NOT_NOW), decision
 
     def _step_retries(self, name: str, event: RetryEvent) -> policy.Action:
         before = self._sequences.get(name)

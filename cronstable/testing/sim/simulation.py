@@ -15,7 +15,7 @@ from cronstable.testing.sim.daemon import SimDaemon
 from cronstable.testing.sim.engine import FiberClock, Steps
 from cronstable.testing.sim.faults import Fault, FaultProfile, FaultType, Moment, draw_plan
 from cronstable.testing.sim.network import Network
-from cronstable.testing.sim.node import Node, Process
+from cronstable.testing.sim.node import DaemonProcess, Node
 from cronstable.testing.sim.skip import skip_idle_time
 from cronstable.testing.sim.types import Result, Setup
 from cronstable.testing.sim.world import World
@@ -189,7 +189,7 @@ class Simulation:
         clock = FiberClock(node) if self.world.flavour.wall_expiry else None
         store = self.setup.store(self.world.lease, clock=clock, least_fence=lambda: int(node.now().wall))
         self._stores.append(store)
-        node.process = Process(node, len(self._stores), partial(self.network.send, node))
+        node.process = DaemonProcess(node, len(self._stores), partial(self.network.send, node))
         self.daemons[node] = SimDaemon(node.process, self.network, store)
 
     def _stop(self, daemon: SimDaemon, downtime: Seconds) -> Steps[None]:

@@ -14,11 +14,20 @@ from typing import Final, assert_never
 from msgspec import structs
 
 from cronstable.election.rules import lease
-from cronstable.election.rules.lease_state import Acquire, InFlight, LeaseState, Observe, Phase, Release, Renew, Request
+from cronstable.election.rules.lease_state import (
+    Acquire,
+    InFlight,
+    LeasePhase,
+    LeaseState,
+    Observe,
+    Release,
+    Renew,
+    Request,
+)
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import Grant, LeaseRecord, Seen
 from cronstable.testing.sim.daemon import SimDaemon
-from cronstable.testing.sim.engine import Alarm, Fiber, Timer, round_up
+from cronstable.testing.sim.engine import Fiber, Timer, WakeTimer, round_up
 from cronstable.testing.sim.network import Network
 from cronstable.testing.sim.rng import GRID
 from cronstable.testing.sim.runs import RETRY_IDLE_SLEEP
@@ -135,7 +144,7 @@ def _is_idle_leader(world: World, daemon: SimDaemon) -> bool:
 def _is_idle_follower(network: Network, daemon: SimDaemon, leader: SimDaemon) -> bool:
     state = daemon.lease.state
     return (
-        state.phase is Phase.RUNNING
+        state.phase is LeasePhase.RUNNING
         and lease.is_quorate(state, daemon.node.now().boot)
         and not (state.failures or state.retry_due or state.needs_new_token or state.vacant or state.unreadable_at)
         and state.observed is not None
@@ -198,7 +207,7 @@ def _jump(world: World, leader: SimDaemon, daemons: Collection[SimDaemon], by: S
     world.log("world", f"nothing happens for {by:.3f} s")
 
     def move(at: float, timer: Timer) -> tuple[float, Timer]:
-        if not isinstance(timer, Alarm):
+        if not isinstance(timer, WakeTimer):
             return at + by, timer
         daemon = owners.get(timer.fiber)
         if daemon is None:
@@ -213,6 +222,6 @@ def _jump(world: World, leader: SimDaemon, daemons: Collection[SimDaemon], by: S
             moved = daemon.runs.predict_wakeup(at, to)
         else:
             moved = at + (math.ceil((to - at) / RETRY_IDLE_SLEEP) * RETRY_IDLE_SLEEP if at < to else 0.0)
-        return moved, Alarm(timer.fiber, timer.ticket, timer.until + moved - at, timer.value)
+        return moved, WakeTimer(timer.fiber, timer.ticket, timer.until + moved - at, timer.value)
 
     world.engine.jump(to, move)

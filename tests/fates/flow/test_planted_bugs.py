@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from cronstable.api import Admission, OccurrenceStatus
-from cronstable.engine.admission.lookups import Lookups
+from cronstable.engine.admission.lookups import StatusLookups
 from cronstable.engine.admission.rules import queue as line
 from cronstable.engine.admission.rules.occupancy import Occupancy
 from cronstable.engine.claims.rules.waits import Waits
@@ -14,7 +14,7 @@ from tests.fates.flow.run import run_plan
 
 pytestmark = pytest.mark.endurance
 
-_ENTER, _SKIP, _STATUS = line.Line.enter, Admission.skip, line.Line.get_status
+_ENTER, _SKIP, _STATUS = line.AdmissionQueue.enter, Admission.skip, line.AdmissionQueue.get_status
 
 
 def _enter_first(self, waiter):
@@ -28,18 +28,18 @@ def _take_for(true, false):
 
 BUGS = {
     "pool-exceeded": ("log", "stop", Occupancy, "set_logged", lambda *_: []),
-    "passed-in-queue": ("single", "none", line.Line, "enter", _enter_first),
+    "passed-in-queue": ("single", "none", line.AdmissionQueue, "enter", _enter_first),
     "waited-too-long": ("single", "none", line, "_check_deadlines", lambda *_: None),
     "child-too-early": (
         "single",
         "none",
-        line.Line,
+        line.AdmissionQueue,
         "get_status",
         _take_for(*map(OccurrenceStatus, ("failure", "success"))),
     ),
-    "skip-untrue": ("single", "none", Lookups, "_is_open", lambda *_: False),
+    "skip-untrue": ("single", "none", StatusLookups, "_is_open", lambda *_: False),
     "alert-per-descendant": ("single", "none", Admission, "skip", lambda why, **_: replace(_SKIP(why), missed=True)),
-    "idle-wait": ("single", "none", line.Line, "_mark_head", lambda *_: None),
+    "idle-wait": ("single", "none", line.AdmissionQueue, "_mark_head", lambda *_: None),
     "wait-lost": ("log", "kill", Waits, "_load", lambda *_: None),
 }
 """By the finding: the set-up, the fault, and what is replaced."""

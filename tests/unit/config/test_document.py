@@ -6,17 +6,17 @@ import io
 
 import pytest
 
-from cronstable.config.document import Document, Map
+from cronstable.config.document import Map, YamlDocument
 from cronstable.config.document import parse as parse_text
 from cronstable.config.limits import MAX_DEPTH
 from cronstable.plugin.text_files import read_stream
 
 
-def parse(file: str, data: bytes) -> Document:
+def parse(file: str, data: bytes) -> YamlDocument:
     return parse_text(file, read_stream(io.BytesIO(data), len(data)))
 
 
-def _findings(document: Document) -> list[tuple[int, int, str]]:
+def _findings(document: YamlDocument) -> list[tuple[int, int, str]]:
     return [(f.line, f.column, f.message) for f in document.findings]
 
 

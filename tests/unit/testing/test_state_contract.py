@@ -25,7 +25,7 @@ from cronstable.api import (
     StoreUnavailable,
     Unreadable,
 )
-from cronstable.builtin.memory_state import Contents, Lease, MemoryStateStore
+from cronstable.builtin.memory_state import Contents, LeaseSlot, MemoryStateStore
 from cronstable.testing.clock import VirtualClock
 from cronstable.testing.faults import FaultyStateStore, FaultyStore, Hang, LoseAnswer
 from cronstable.testing.kit import violations
@@ -69,7 +69,7 @@ class StateHarness:
             handle.down = down
 
 
-class Garbled(Lease):
+class Garbled(LeaseSlot):
     """An unreadable lease."""
 
     def observe(self) -> Unreadable:
@@ -396,7 +396,7 @@ class LeasesOfAHandle(MemoryStateStore):
 class _FenceResettingLease:
     """A lease that resets its fence on release."""
 
-    def __init__(self, inner: LeaseStore, lease: Lease) -> None:
+    def __init__(self, inner: LeaseStore, lease: LeaseSlot) -> None:
         self._inner, self._lease = inner, lease
         self.acquire, self.renew, self.observe = inner.acquire, inner.renew, inner.observe
 
@@ -408,7 +408,7 @@ class _FenceResettingLease:
 class ForgetsFences(MemoryStateStore):
     def lease(self, name: str) -> LeaseStore:
         inner = super().lease(name)
-        return _FenceResettingLease(inner, self.contents.leases.setdefault(name, Lease()))
+        return _FenceResettingLease(inner, self.contents.leases.setdefault(name, LeaseSlot()))
 
 
 PLANTED: dict[str, type[MemoryStateStore]] = {

@@ -30,7 +30,7 @@ _get_run_inputs = attrgetter(
 _get_cluster_inputs = attrgetter("election_configured", "cluster", "slots")
 
 
-class _Entry(Struct, frozen=True):
+class _CachedJob(Struct, frozen=True):
     """A job's encoded JSON before and after its countdown, and the inputs that it was built from."""
 
     inputs: object
@@ -47,7 +47,7 @@ class JobsDocument:
     def __init__(self, *, words: bool, node: str | None = None) -> None:
         self._node = node
         self._words = words
-        self._entries: dict[str, _Entry] = {}
+        self._entries: dict[str, _CachedJob] = {}
         self._jobs: object = None
         self._inputs: object = None
         self._etag = ""
@@ -82,7 +82,7 @@ class JobsDocument:
         return b"[%b]" % b"".join(pieces[1:])
 
     async def _update_entries(self, snapshot: HostSnapshot) -> None:
-        entries: dict[str, _Entry] = {}
+        entries: dict[str, _CachedJob] = {}
         encoded, coverage, waiting = 0, get_coverage(snapshot), find_waiting(snapshot, self._node)
         for name, job in snapshot.jobs.items():
             runs = get_job_runs(snapshot, job, self._node)
@@ -94,7 +94,7 @@ class JobsDocument:
                     await anyio.lowlevel.checkpoint()
                 before, after = describe_job_parts(snapshot, job, words=self._words)
                 after |= describe_job_runs(job, runs, coverage) | describe_admission(*admission)
-                entry = _Entry(inputs, dumps(before)[:-1] + b',"scheduled_in":', b"," + dumps(after)[1:])
+                entry = _CachedJob(inputs, dumps(before)[:-1] + b',"scheduled_in":', b"," + dumps(after)[1:])
             entries[name] = entry
         self._entries = entries
 

@@ -57,7 +57,7 @@ _DECISIONS: Final = (
 )
 
 
-class JobFacts(Struct, frozen=True):
+class SampleInputs(Struct, frozen=True):
     """The inputs of one job's samples. Equal facts produce equal samples."""
 
     job: Job
@@ -71,11 +71,11 @@ class JobFacts(Struct, frozen=True):
     slow: bool
 
 
-def collect_job_facts(snapshot: HostSnapshot, slow: Container[str] = ()) -> Iterator[JobFacts]:
+def collect_job_facts(snapshot: HostSnapshot, slow: Container[str] = ()) -> Iterator[SampleInputs]:
     """Yield the metric inputs of every configured job. ``slow`` names the jobs that are slower than usual."""
     for name, job in snapshot.jobs.items():
         last = snapshot.last_runs.get(name)
-        yield JobFacts(
+        yield SampleInputs(
             job,
             snapshot.tally.jobs.get(name),
             len(snapshot.live.get(name, ())),
@@ -88,7 +88,7 @@ def collect_job_facts(snapshot: HostSnapshot, slow: Container[str] = ()) -> Iter
         )
 
 
-def collect_job(facts: JobFacts) -> Iterator[Sample]:
+def collect_job(facts: SampleInputs) -> Iterator[Sample]:
     """Yield the metric samples of one job."""
     job, name = facts.job, (facts.job.name,)
     counters = facts.counters or JobMetrics()
@@ -130,7 +130,7 @@ def _list_sla_checks(job: Job) -> list[str]:
     return [key.removesuffix("Seconds") for key, value in given if value is not None]
 
 
-def _collect_last_run(facts: JobFacts) -> Iterator[Sample]:
+def _collect_last_run(facts: SampleInputs) -> Iterator[Sample]:
     last, name = facts.last, (facts.job.name,)
     if last is None:
         return

@@ -25,7 +25,7 @@ _AVAILABLE_KB: Final = re.compile(r"MemAvailable: +(\d+) kB")
 _T = TypeVar("_T")
 
 
-class Usage(Struct, frozen=True):
+class LoadSample(Struct, frozen=True):
     """One measurement. ``source`` is ``cgroup-v2`` or ``host``, ``cpu`` is total CPU seconds, and sizes are bytes."""
 
     at: Instant
@@ -59,7 +59,7 @@ class NodeLoad:
         self._host = host
         self._history = history
         self._points: deque[Json] = deque(maxlen=history.points if history.enabled else 0)
-        self._last: Usage | None = None
+        self._last: LoadSample | None = None
         self._cpu_percent: float | None = None
 
     async def run(self) -> None:
@@ -97,7 +97,7 @@ class NodeLoad:
             return None
 
 
-def compute_cpu_percent(before: Usage | None, now: Usage) -> float | None:
+def compute_cpu_percent(before: LoadSample | None, now: LoadSample) -> float | None:
     """Return the CPU use between two measurements, from 0 to 100, or None if they are not comparable."""
     if before is None or before.source != now.source or now.at.boot <= before.at.boot or now.cores <= 0:
         return None
@@ -105,7 +105,7 @@ def compute_cpu_percent(before: Usage | None, now: Usage) -> float | None:
     return round(max(0.0, min(1.0, used)) * 100, 2)
 
 
-def _describe_usage(usage: Usage, cpu_percent: float | None) -> Json:
+def _describe_usage(usage: LoadSample, cpu_percent: float | None) -> Json:
     process = psutil.Process()
     times = process.cpu_times()
     return {
@@ -124,12 +124,14 @@ def _describe_usage(usage: Usage, cpu_percent: float | None) -> Json:
     }
 
 
-def _measure(host: Host) -> Usage:
+def _measure(host: Host) -> LoadSample:
     now, memory, cores = host.clock.now(), psutil.virtual_memory(), float(os.cpu_count() or 1)
     group = read_cgroup(host.fs)
     if (group.cpu_limit or group.memory_limit) and group.cpu_used is not None and group.memory_used is not None:
         total = min(memory.total, group.memory_limit or memory.total)
-        return Usage(now, "cgroup-v2", group.cpu_used, min(cores, group.cpu_limit or cores), group.memory_used, total)
+        return LoadSample(
+            now, "cgroup-v2", group.cpu_used, min(cores, group.cpu_limit or cores), group.memory_used, total
+        )
     times = psutil.cpu_times()
     # Guest time is already included in user time.
     busy = sum(times) - sum(getattr(times, name, 0.0) for name in ("idle", "iowait", "guest", "guest_nice"))
@@ -137,10 +139,10 @@ def _measure(host: Host) -> Usage:
     mounts = host.fs.mounts()
     is_kernel_proc = mounts is not None and " /proc/stat " not in mounts and " /proc/meminfo " not in mounts
     quick_until = now.boot + FULL_SAMPLE_INTERVAL if is_kernel_proc else 0.0
-    return Usage(now, "host", busy, cores, memory.total - memory.available, memory.total, quick_until)
+    return LoadSample(now, "host", busy, cores, memory.total - memory.available, memory.total, quick_until)
 
 
-def measure_quickly(host: Host, last: Usage | None) -> Usage | None:
+def measure_quickly(host: Host, last: LoadSample | None) -> LoadSample | None:
     """Update the last measurement from /proc without a thread, or return None if a full measurement is needed.
 
     Calling psutil in a thread for every sample would double the CPU use of an idle daemon.

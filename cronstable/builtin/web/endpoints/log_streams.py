@@ -71,7 +71,9 @@ class LogStreamEndpoints:
         newest = _find_newest_run(get_job_runs(snapshot, job, node), snapshot.node_name)
         position = _find_start_position(self._context.host, snapshot, job, request, newest)
         origin = await self._find_origin(snapshot, job, position.run, node)
-        tail = Tail(self._context.host, self._cache, position, _find_record(snapshot, job.name, position.run), origin)
+        tail = OutputTail(
+            self._context.host, self._cache, position, _find_record(snapshot, job.name, position.run), origin
+        )
         if request.method == "HEAD":
             return await self._streams.serve(request, tail)
         # Check before the task group, which would wrap the failure in an ExceptionGroup.
@@ -186,7 +188,7 @@ def _find_record(snapshot: HostSnapshot, job: str, run: str) -> RunRecord | None
     return next((record for record in snapshot.history.get(job, ()) if run and record.key.run_id == run), None)
 
 
-class Tail:
+class OutputTail:
     """The ``Source`` for the output of one run. ``follow`` fills its buffer and waits while the buffer is full."""
 
     def __init__(

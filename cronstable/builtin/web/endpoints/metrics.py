@@ -21,7 +21,7 @@ from cronstable.api import Histogram, HostSnapshot
 from cronstable.builtin.web.documents import metric_samples
 from cronstable.builtin.web.documents.cluster_runs import find_slow_jobs
 from cronstable.builtin.web.documents.metric_families import CLUSTER, Family
-from cronstable.builtin.web.documents.metric_samples import JobFacts, Sample
+from cronstable.builtin.web.documents.metric_samples import Sample, SampleInputs
 from cronstable.builtin.web.server.certificates import Certificates
 from cronstable.builtin.web.server.context import ApiContext
 from cronstable.builtin.web.server.responses import CachedBody, accepts
@@ -78,7 +78,7 @@ class _PageRenderer:
     def __init__(self, media: str, log: logging.Logger) -> None:
         self._media = media
         self._log = log
-        self._jobs: dict[str, tuple[JobFacts, dict[str, bytes]]] = {}
+        self._jobs: dict[str, tuple[SampleInputs, dict[str, bytes]]] = {}
         self._failing: set[str] = set()
 
     def render(

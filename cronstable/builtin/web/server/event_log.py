@@ -56,7 +56,7 @@ class ClusterState(Struct, frozen=True):
     peers: tuple[tuple[str, PeerStatus], ...] = ()
 
 
-class _Entry(Struct, eq=False):
+class _NumberedEvent(Struct, eq=False):
     """An event with its sequence number. ``encoded`` is filled in when the first client needs it."""
 
     number: int
@@ -70,7 +70,7 @@ class EventLog:
 
     def __init__(self, host: Host) -> None:
         self._host = host
-        self._entries: deque[_Entry] = deque(maxlen=MAX_EVENTS)
+        self._entries: deque[_NumberedEvent] = deque(maxlen=MAX_EVENTS)
         self.last = 0
         self._added: anyio.Event | None = None  # created by the first reader that waits
         self._client_waiting = anyio.Event()
@@ -136,7 +136,7 @@ class EventLog:
 
     def _add(self, kind: str, event: Event | ClusterState | RemoteChange) -> None:
         self.last += 1
-        self._entries.append(_Entry(self.last, kind, event))
+        self._entries.append(_NumberedEvent(self.last, kind, event))
         if self._added is not None:
             self._added.set()
         self._added = None
@@ -156,7 +156,7 @@ class EventLog:
         """Return the id that clients see for the event with this sequence number."""
         return f"{self._id_prefix}:{number}"
 
-    def read_after(self, number: int) -> tuple[list[_Entry], bool]:
+    def read_after(self, number: int) -> tuple[list[_NumberedEvent], bool]:
         """Return the next chunk of events after ``number``, and whether earlier ones were overwritten."""
         skipped = len(self._entries) - (self.last - number)
         return list(islice(self._entries, max(0, skipped), max(0, skipped) + EVENTS_PER_CHUNK)), skipped < 0
@@ -177,7 +177,7 @@ class EventLog:
                 if not isinstance(entry.event, ClusterState | RemoteChange):
                     yield entry.event
 
-    def encode(self, entry: _Entry) -> bytes:
+    def encode(self, entry: _NumberedEvent) -> bytes:
         """Return the entry encoded as a server-sent event."""
         if not entry.encoded:
             match entry.event:

@@ -26,7 +26,7 @@ RETRY_FIELD: Final = b"retry: 2000\n\n"
 """The event field that tells a browser to wait 2 seconds before it reconnects."""
 
 
-class Source(Protocol):
+class StreamSource(Protocol):
     """The producer of one stream's bytes."""
 
     async def take(self) -> bytes | None:
@@ -68,7 +68,7 @@ class Streams:
         if self._ended or self.count >= self._limit:
             fail(503, "the service is stopping" if self._ended else f"the limit of {self._limit} streams is reached")
 
-    async def serve(self, request: web.Request, source: Source) -> web.StreamResponse:
+    async def serve(self, request: web.Request, source: StreamSource) -> web.StreamResponse:
         """Stream ``source`` until it ends, the client disconnects or stops reading, or the service stops.
 
         A stream whose certificate was replaced ends within ``PING_INTERVAL``. Its client can reconnect and resume.
@@ -90,7 +90,7 @@ class Streams:
                 self._scopes.discard(scope)
         return response
 
-    async def _send_chunks(self, request: web.Request, response: web.StreamResponse, source: Source) -> None:
+    async def _send_chunks(self, request: web.Request, response: web.StreamResponse, source: StreamSource) -> None:
         chunk: bytes | None = RETRY_FIELD
         while chunk is not None and not self._tls_contexts.is_outdated(request.transport):
             with anyio.move_on_after(SEND_TIMEOUT) as deadline:

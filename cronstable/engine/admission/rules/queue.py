@@ -82,7 +82,7 @@ class Waiter(Struct, eq=False):
             yield self.key.scheduled_at + limit, Reason.STARTING_DEADLINE
 
 
-class Line:
+class AdmissionQueue:
     """Holds the waiting attempts, and admits them oldest first.
 
     ``find_status`` returns the status of an occurrence that has no attempt in the line or in ``occupancy``.
@@ -258,7 +258,7 @@ class Line:
             # A deadline may have passed while no node led.
             answer = _check_deadlines(waiter, now) or answer
         if answer.verdict is Verdict.DEFER and before is None:
-            answer = self._check_room(waiter.key.job) or answer
+            answer = self._check_capacity(waiter.key.job) or answer
         if answer.verdict is Verdict.DEFER:
             self._alarm = min(self._alarm, max(_find_alarm(waiter), now + SHORTEST_PAUSE))
             if waiter.wait != before:
@@ -271,7 +271,7 @@ class Line:
             self.touch(waiter.key.job, waiter.key.scheduled_at)
         waiter.on_answer(waiter, answer)
 
-    def _check_room(self, job: str) -> Decision | None:
+    def _check_capacity(self, job: str) -> Decision | None:
         if self._held_by_job[job] > MAX_WAITING_PER_JOB:
             return explain_overflow(f"{MAX_WAITING_PER_JOB} attempts of this job wait already")
         return explain_overflow(f"{MAX_WAITING:,} attempts wait already") if self._held > MAX_WAITING else None
@@ -348,7 +348,7 @@ class Line:
             count, seconds = self._waited.get(pool, (0, 0.0))
             self._waited[pool] = (count + 1, seconds + max(0.0, now - waiter.queued_at))
 
-    def has_room_here(self, job: str, planned: Sequence[str]) -> bool:
+    def has_capacity_here(self, job: str, planned: Sequence[str]) -> bool:
         """Return True if this node's attempts and those of the ``planned`` jobs leave room in the job's pools."""
         taken = [pool for name in planned for pool in self.rules.list_pools(name)]
         return all(
@@ -388,10 +388,10 @@ class _View:
     applied: AppliedRule
     is_elsewhere = False
 
-    def __init__(self, line: Line, request: AdmissionRequest, is_local: bool, now: float) -> None:
+    def __init__(self, queue: AdmissionQueue, request: AdmissionRequest, is_local: bool, now: float) -> None:
         self.now = now
         self.reads: set[_Topic] = set()
-        self._line = line
+        self._queue = queue
         self._request = request
         self._is_local = is_local
 
@@ -402,18 +402,18 @@ class _View:
         policy = job.options.concurrency_policy
         is_exclusive = policy is ConcurrencyPolicy.REPLACE or (policy is ConcurrencyPolicy.FORBID and not is_retry)
         but = job.name if is_exclusive and not self.is_elsewhere else None
-        found = self._line.occupancy.list_pool(pool, is_local=self._is_local, but=but)
+        found = self._queue.occupancy.list_pool(pool, is_local=self._is_local, but=but)
         # A claim that was won earlier for this very attempt.
         own = ActiveAttempt(job.name, self._request.scheduled_at, self._request.attempt)
         return [each for each in found if each != own] if is_retry else found
 
     def list_active(self, job: str) -> Sequence[ActiveAttempt]:
         self._read(job, None)
-        return self._line.occupancy.list_job(job, is_local=self._is_local)
+        return self._queue.occupancy.list_job(job, is_local=self._is_local)
 
     def get_status(self, job: str, scheduled_at: EpochSeconds) -> OccurrenceStatus:
         self._read(job, scheduled_at)
-        return self._line.get_status(job, scheduled_at)
+        return self._queue.get_status(job, scheduled_at)
 
     def _read(self, job: str, at: EpochSeconds | None) -> None:
         if job not in self.applied.scope.parents:

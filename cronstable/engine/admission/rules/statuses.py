@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from cronstable.engine.admission.rules.queue import Occurrence
-from cronstable.engine.claims.values import Result, Results
+from cronstable.engine.claims.values import OccurrenceResult, Results
 from cronstable.model.admission import OccurrenceStatus
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.runs import Outcome, RunRecord
@@ -60,12 +60,12 @@ class Statuses:
         self.wanted.pop((job, at), None)
 
 
-def read_result(row: RunRecord, at: EpochSeconds) -> Result | None:
+def read_result(row: RunRecord, at: EpochSeconds) -> OccurrenceResult | None:
     """Return what a row says about the occurrence at ``at``. Manual runs and abandoned retries say nothing."""
     first = row.key.scheduled_at
     if first is None or not first <= at <= (row.skipped_until or first):
         return None
-    return Result(row.outcome, row.key.attempt) if row.key.run_id or row.outcome is Outcome.SKIPPED else None
+    return OccurrenceResult(row.outcome, row.key.attempt) if row.key.run_id or row.outcome is Outcome.SKIPPED else None
 
 
 def is_repair(row: RunRecord, at: EpochSeconds) -> bool:

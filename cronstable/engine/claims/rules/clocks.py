@@ -8,7 +8,7 @@ from typing import Final
 from msgspec import Struct, to_builtins
 from msgspec.structs import replace
 
-from cronstable.engine.claims.rules.metadata import EARLY, IDLE, UNKNOWN, read_memo, read_unknown
+from cronstable.engine.claims.rules.metadata import EARLY, IDLE, UNKNOWN, read_metadata, read_unknown
 from cronstable.engine.claims.rules.types import ClaimState, EarlyRange, Ledger
 from cronstable.model.clock import EpochSeconds, Instant, Seconds
 from cronstable.model.job import Json
@@ -40,7 +40,7 @@ class Rewind(Struct, frozen=True):
 
     floor: EpochSeconds
     through: EpochSeconds
-    memos: dict[str, Json]
+    metadata: dict[str, Json]
 
 
 def estimate_store_time(state: ClaimState, now: Instant) -> float | None:
@@ -86,7 +86,7 @@ def add_idle_range(before: Iterable[IdleRange], new: IdleRange) -> Json:
 
 def read_idle_ranges(ledger: Ledger) -> list[IdleRange]:
     """Return the idle ranges of the log, oldest first."""
-    return read_memo(ledger, IDLE, list[IdleRange]) or []
+    return read_metadata(ledger, IDLE, list[IdleRange]) or []
 
 
 def plan_rewind(state: ClaimState, now: Instant) -> Rewind | None:
@@ -116,10 +116,10 @@ def plan_rewind(state: ClaimState, now: Instant) -> Rewind | None:
         early.sort(key=lambda each: each.after)
         rest = early[EARLY_RANGES_KEPT - 1 :]
         early[EARLY_RANGES_KEPT - 1 :] = [EarlyRange(rest[0].after, max(each.until for each in rest))]
-    memos: dict[str, Json] = {EARLY: to_builtins(early) or None, IDLE: to_builtins(idle) or None}
+    metadata: dict[str, Json] = {EARLY: to_builtins(early) or None, IDLE: to_builtins(idle) or None}
     if (unknown := read_unknown(ledger)) is not None and unknown[1] > floor:
-        memos[UNKNOWN] = [unknown[0], floor] if unknown[0] < floor else None
-    return Rewind(floor, through, memos)
+        metadata[UNKNOWN] = [unknown[0], floor] if unknown[0] < floor else None
+    return Rewind(floor, through, metadata)
 
 
 def find_blocking_lag(state: ClaimState, now: Instant) -> Seconds | None:

@@ -13,7 +13,15 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from cronstable.engine.claims.rules import clocks
-from cronstable.engine.claims.rules.metadata import BACKLOG, IDLE, UNKNOWN, list_owed, list_waits, measure, read_unknown
+from cronstable.engine.claims.rules.metadata import (
+    BACKLOG,
+    IDLE,
+    UNKNOWN,
+    list_backlog,
+    list_waits,
+    measure,
+    read_unknown,
+)
 from cronstable.engine.claims.rules.types import ClaimState, Ledger, Skip
 from cronstable.engine.occurrences.ranges import TimeRange, subtract
 from cronstable.model.clock import EpochSeconds
@@ -21,7 +29,7 @@ from cronstable.model.job import Json
 
 BACKLOG_BYTES: Final = 24 * 1024
 """The room for the backlog in the log."""
-MAX_OWED_PER_JOB: Final = 300
+MAX_BACKLOG_PER_JOB: Final = 300
 
 
 class GapKind(Enum):
@@ -59,9 +67,9 @@ class Gaps:
         self._waiting: EpochSeconds | None = None  # the oldest of those that were undecided
         self._calm_until: EpochSeconds | None = 0  # nothing is due between the last sweep and this time
         self._found_at: dict[EpochSeconds, int] = {}  # by the beginning of a gap: the last record before it was found
-        self._owed: dict[str, set[EpochSeconds]] = {}
+        self._backlog: dict[str, set[EpochSeconds]] = {}
         self._skips: dict[tuple[str, EpochSeconds], Skip] = {}
-        self._memos: dict[str, Json] = {}
+        self._metadata: dict[str, Json] = {}
         self._listed: tuple[Gap, int, dict[str, list[EpochSeconds]]] | None = None
 
     # -- finding gaps
@@ -137,7 +145,7 @@ class Gaps:
         self, gap: Gap, job: str, part: TimeRange, ledger: Ledger, ran: Iterable[TimeRange]
     ) -> list[TimeRange]:
         """Return the times in a ``part`` of ``gap`` at which ``job`` has no decision, no backlog and has not run."""
-        times = (*self._index(gap, ledger).get(job, ()), *list_owed(ledger, job), *self._owed.get(job, ()))
+        times = (*self._index(gap, ledger).get(job, ()), *list_backlog(ledger, job), *self._backlog.get(job, ()))
         times += tuple(wait.at for wait in list_waits(ledger, job))
         early = (TimeRange(each.after, each.until) for each in ledger.early if each.job in (None, job))
         return subtract([part], (*map(TimeRange.of, times), *early, *ran))
@@ -158,18 +166,18 @@ class Gaps:
             return
         self.open.remove(gap)
         if gap.kind is GapKind.UNKNOWN:
-            self._memos[UNKNOWN] = None
+            self._metadata[UNKNOWN] = None
             return
         self.settled_until = max(self.settled_until, gap.until)
         found_at = self._found_at.pop(gap.after, ledger.last)
         if gap.kind is GapKind.MISSED and (idle := self._describe_idle(gap, ledger, found_at)) is not None:
-            self._memos[IDLE] = clocks.add_idle_range(clocks.read_idle_ranges(ledger), idle)
+            self._metadata[IDLE] = clocks.add_idle_range(clocks.read_idle_ranges(ledger), idle)
 
     def _describe_idle(self, gap: Gap, ledger: Ledger, found_at: int) -> clocks.IdleRange | None:
         """Return the part of a gap that the floor may go back into, or None if the gap is short."""
         after, first = gap.after, dict[str, EpochSeconds]()
         backlog = read_backlog(ledger)
-        for job, times in (*self._index(gap, ledger).items(), *backlog.items(), *self._owed.items()):
+        for job, times in (*self._index(gap, ledger).items(), *backlog.items(), *self._backlog.items()):
             for at in (at for at in times if gap.after < at <= gap.until):
                 decision = ledger.get_decision(job, at)
                 if decision is not None and decision.number <= found_at:
@@ -180,14 +188,14 @@ class Gaps:
 
     # -- the backlog
 
-    def owe(self, job: str, times: Iterable[EpochSeconds], ledger: Ledger) -> bool:
+    def add_to_backlog(self, job: str, times: Iterable[EpochSeconds], ledger: Ledger) -> bool:
         """Add occurrences to the backlog. Return False, and add nothing, if it has no room for them."""
-        owed = {*self._owed.get(job, ()), *times}
-        used = sum(memo.size for key, memo in ledger.memos.items() if key.startswith(BACKLOG))
-        used += sum(measure(BACKLOG + name, [*each]) for name, each in {**self._owed, job: owed}.items())
-        if used > BACKLOG_BYTES or len(owed.union(list_owed(ledger, job))) > MAX_OWED_PER_JOB:
+        added = {*self._backlog.get(job, ()), *times}
+        used = sum(item.size for key, item in ledger.metadata.items() if key.startswith(BACKLOG))
+        used += sum(measure(BACKLOG + name, [*each]) for name, each in {**self._backlog, job: added}.items())
+        if used > BACKLOG_BYTES or len(added.union(list_backlog(ledger, job))) > MAX_BACKLOG_PER_JOB:
             return False
-        self._owed[job] = owed
+        self._backlog[job] = added
         return True
 
     def skip(self, job: str, at: EpochSeconds, reason: str, detail: str = "") -> None:
@@ -201,33 +209,33 @@ class Gaps:
 
     def plan_changes(self, ledger: Ledger) -> tuple[dict[str, Json], tuple[Skip, ...]]:
         """Return the memos and the skips that are not logged yet."""
-        memos = self._memos = {
+        metadata = self._metadata = {
             key: value
-            for key, value in self._memos.items()
-            if value != (ledger.memos[key].value if key in ledger.memos else None)
+            for key, value in self._metadata.items()
+            if value != (ledger.metadata[key].value if key in ledger.metadata else None)
         }
-        if not (self._owed or self._skips):
-            return dict(memos), ()
+        if not (self._backlog or self._skips):
+            return dict(metadata), ()
         unlogged = (
-            (job, {at for at in times.difference(list_owed(ledger, job)) if ledger.get_decision(job, at) is None})
-            for job, times in self._owed.items()
+            (job, {at for at in times.difference(list_backlog(ledger, job)) if ledger.get_decision(job, at) is None})
+            for job, times in self._backlog.items()
         )
-        self._owed = {job: times for job, times in unlogged if times}
+        self._backlog = {job: times for job, times in unlogged if times}
         self._skips = {key: skip for key, skip in self._skips.items() if skip.at in self._list_all(skip.job, ledger)}
-        backlog: dict[str, Json] = {BACKLOG + job: [*sorted(self._list_all(job, ledger))] for job in self._owed}
+        backlog: dict[str, Json] = {BACKLOG + job: [*sorted(self._list_all(job, ledger))] for job in self._backlog}
         # A gap counts as closed only together with the backlog that it leaves.
-        return backlog | memos, tuple(self._skips.values())
+        return backlog | metadata, tuple(self._skips.values())
 
     def _list_all(self, job: str, ledger: Ledger) -> set[EpochSeconds]:
-        return {*list_owed(ledger, job), *self._owed.get(job, ())}
+        return {*list_backlog(ledger, job), *self._backlog.get(job, ())}
 
     @property
     def is_idle(self) -> bool:
         """Whether there is no open gap and nothing to log."""
-        return not (self.open or self._owed or self._skips or self._memos)
+        return not (self.open or self._backlog or self._skips or self._metadata)
 
 
 def read_backlog(ledger: Ledger) -> dict[str, tuple[EpochSeconds, ...]]:
     """Return the logged backlog: the occurrences that are still to be caught up, by job, oldest first."""
-    jobs = (key.removeprefix(BACKLOG) for key in ledger.memos if key.startswith(BACKLOG))
-    return {job: list_owed(ledger, job) for job in jobs}
+    jobs = (key.removeprefix(BACKLOG) for key in ledger.metadata if key.startswith(BACKLOG))
+    return {job: list_backlog(ledger, job) for job in jobs}

@@ -43,7 +43,7 @@ class Handover:
         self._listed_at: dict[str, float] = {}  # by run id: when a note that lists the run as active last changed
         self._active: set[str] = set()  # run ids, from the notes last read
         self.results: dict[str, RunResult] = {}  # by run id, from the notes last read
-        self.duties: dict[str, Json] = {}  # by key, from the notes last read; None if finished
+        self.outbox: dict[str, Json] = {}  # by key, from the notes last read; None if finished
 
     def encode_note(
         self,
@@ -53,12 +53,12 @@ class Handover:
         spawned: tuple[str, ...] = (),
         active: tuple[str, ...] = (),
         results: Mapping[str, RunResult] | None = None,
-        duties: Mapping[str, Json] | None = None,
+        outbox: Mapping[str, Json] | None = None,
     ) -> bytes:
         """Return this process's encoded note, or empty bytes to remove the note if there is nothing to announce."""
-        self._has_note = bool(runs or cancel or spawned or active or results or duties)
+        self._has_note = bool(runs or cancel or spawned or active or results or outbox)
         note = HandoverNote(
-            self._token, nonce, dict(runs), cancel, spawned, active, dict(results or {}), dict(duties or {})
+            self._token, nonce, dict(runs), cancel, spawned, active, dict(results or {}), dict(outbox or {})
         )
         return handover_notes.encode(note) if self._has_note else b""
 
@@ -124,8 +124,8 @@ class Handover:
         if self._changed_at is not None and self._changed_at <= asked:
             self._changed_at = None
         self.results = {run: end for observed in self._notes.values() for run, end in observed.note.results.items()}
-        duties = [duty for observed in self._notes.values() for duty in observed.note.duties.items()]
-        self.duties = dict(sorted(duties, key=lambda duty: duty[1] is None))
+        outbox = [entry for observed in self._notes.values() for entry in observed.note.outbox.items()]
+        self.outbox = dict(sorted(outbox, key=lambda entry: entry[1] is None))
         self._active = {run for observed in self._notes.values() for run in observed.note.active}
         for observed in sorted(self._notes.values(), key=lambda observed: observed.since):
             self._listed_at.update(dict.fromkeys(observed.note.active, observed.since))
@@ -147,7 +147,7 @@ class Handover:
 
     def is_released(self, key: str) -> bool:
         """Return True if a note offers the duty, and no process says that it works on it."""
-        return key in self.duties and key not in self._active
+        return key in self.outbox and key not in self._active
 
     def is_abandoned(self, run_id: str) -> bool:
         """Return True if no live process has listed the run for one ttl of this term."""

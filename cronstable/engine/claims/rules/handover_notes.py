@@ -48,7 +48,7 @@ class HandoverNote(Struct, frozen=True, omit_defaults=True):
     spawned: tuple[str, ...] = field(name="b", default=())  # run ids started in a past term but not logged
     active: tuple[str, ...] = field(name="a", default=())  # ids of the active claimed runs, and keys of duties
     results: dict[str, RunResult] = field(name="e", default={})  # ends that this process could not log, by run id
-    duties: dict[str, Any] = field(name="m", default={})  # by key; None if finished
+    outbox: dict[str, Any] = field(name="m", default={})  # by key; None if finished
 
 
 def encode(note: HandoverNote) -> bytes:

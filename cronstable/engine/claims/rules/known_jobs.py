@@ -11,20 +11,20 @@ from msgspec import Struct, to_builtins
 from msgspec.structs import replace
 
 from cronstable.engine.claims.rules.clocks import MAX_CLOCK_LEAD
-from cronstable.engine.claims.rules.metadata import ROSTER, read_memo
+from cronstable.engine.claims.rules.metadata import JOB_SNAPSHOT, read_metadata
 from cronstable.engine.claims.rules.types import ClaimState, JobSet, JobsLoaded, KnownJobs, KnownSince, Ledger
 from cronstable.model.clock import Instant
 from cronstable.model.job import Json
 
 REMEMBERED_SETS: Final = 8
-ROSTER_LIMIT: Final = 2000
+JOB_SNAPSHOT_LIMIT: Final = 2000
 """The most jobs that the log remembers one by one. Their hashes take 11 KB."""
 HASH_BYTES: Final = 4
 OPENING_TOLERANCE: Final = 10
 """Seconds by which a follower may date the beginning of a term after its open record."""
 
 
-class _Roster(Struct, array_like=True):
+class _LoggedSnapshot(Struct, array_like=True):
     """The memo that lists the jobs of the set ``digest`` as hashes. ``new`` holds those with a recent change.
 
     ``has_unsure`` and ``added_after`` pass an unlisted gap on to the next leader. They sum up ``KnownJobs``.
@@ -60,7 +60,7 @@ def load_job_set(state: ClaimState, event: JobsLoaded, now: Instant) -> ClaimSta
         MappingProxyType(dict(definitions)),
         MappingProxyType({job: now.boot if job in changed else before.loaded[job] for job in definitions}),
         frozenset(back | (before.back - changed)),
-        event.soonest or tuple(definitions)[:ROSTER_LIMIT],
+        event.soonest or tuple(definitions)[:JOB_SNAPSHOT_LIMIT],
     )
     state = replace(state, sets=(new, *(old for old in state.sets if old.digest != digest))[:REMEMBERED_SETS])
     if state.known is None:
@@ -81,10 +81,10 @@ def compare_with_log(state: ClaimState, now: Instant, others: Iterable[tuple[flo
     opened = (until for since, until in others if to_wall(since, now) <= state.ledger.written_at + OPENING_TOLERANCE)
     led_until = max(opened, default=None)
     current, logged = state.sets[0] if state.sets else JobSet(), state.ledger.known
-    roster = read_memo(state.ledger, ROSTER, _Roster)
-    if roster is None or roster.digest != logged.digest:
-        roster = _Roster(logged.digest, b"", b"", is_complete=not logged.digest)
-    old, new = _split_hashes(roster.old), _split_hashes(roster.new)
+    snapshot = read_metadata(state.ledger, JOB_SNAPSHOT, _LoggedSnapshot)
+    if snapshot is None or snapshot.digest != logged.digest:
+        snapshot = _LoggedSnapshot(logged.digest, b"", b"", is_complete=not logged.digest)
+    old, new = _split_hashes(snapshot.old), _split_hashes(snapshot.new)
     twin = next((job_set for job_set in state.sets if job_set.digest == logged.digest), None)
     reach, decided = _find_reach(state.ledger, now), state.ledger.decided
     is_recent = max((logged.since, *logged.changed.values())) > decided
@@ -102,11 +102,11 @@ def compare_with_log(state: ClaimState, now: Instant, others: Iterable[tuple[flo
             since[job] = to_wall(loaded, now)
         elif mark not in old:
             since[job] = logged.get_since(job)
-            if roster.has_unsure:
+            if snapshot.has_unsure:
                 unsure.append(job)
-            elif roster.added_after is not None:
-                added[job] = roster.added_after
-        if not roster.is_complete and (twin is None or (is_logged and old)) and mark not in old and mark not in new:
+            elif snapshot.added_after is not None:
+                added[job] = snapshot.added_after
+        if not snapshot.is_complete and (twin is None or (is_logged and old)) and mark not in old and mark not in new:
             unsure.append(job)
     return _adopt(state, since, frozenset(job for job in unsure if since[job] > decided), added)
 
@@ -121,8 +121,8 @@ def summarise(state: ClaimState, now: Instant) -> KnownSince:
 
 def record_refusal(known: KnownJobs) -> KnownJobs:
     """Leave the list of jobs out of the next records, because the store has no room."""
-    if known.roster is not None:
-        return replace(known, roster=None, refused=known.roster, is_retried=False)
+    if known.snapshot is not None:
+        return replace(known, snapshot=None, refused=known.snapshot, is_retried=False)
     return replace(known, is_retried=True)
 
 
@@ -132,8 +132,8 @@ def record_append(known: KnownJobs, logged: Json) -> KnownJobs:
     A list that the store refused earlier is sent again, unless its own size was the cause.
     """
     if known.refused is not None:
-        return replace(known, roster=known.refused if known.is_retried else None, refused=None)
-    return replace(known, roster=None) if logged is not None and logged == known.roster else known
+        return replace(known, snapshot=known.refused if known.is_retried else None, refused=None)
+    return replace(known, snapshot=None) if logged is not None and logged == known.snapshot else known
 
 
 def forget_future(state: ClaimState, now: Instant) -> ClaimState:
@@ -160,7 +160,7 @@ def _adopt(state: ClaimState, since: Mapping[str, int], unsure: frozenset[str], 
     latest = max(since.values(), default=0)
     since = {job: at for job, at in since.items() if at > ledger.decided and job in current.definitions}
     added = {job: after for job, after in added.items() if since.get(job, after) > after and job not in unsure}
-    roster = _Roster(
+    snapshot = _LoggedSnapshot(
         current.digest,
         _join_hashes(current, (job for job in current.soonest if job not in since)),
         _join_hashes(current, (job for job in current.soonest if job in since)),
@@ -168,14 +168,14 @@ def _adopt(state: ClaimState, since: Mapping[str, int], unsure: frozenset[str], 
         has_unsure=not unsure.isdisjoint(since),
         added_after=min(added.values(), default=None),
     )
-    logged = read_memo(ledger, ROSTER, _Roster)
+    logged = read_metadata(ledger, JOB_SNAPSHOT, _LoggedSnapshot)
     is_logged = logged is not None and logged.digest == current.digest and not since
     known = KnownJobs(
         KnownSince(current.digest, 0, MappingProxyType(since)),
         latest,
         unsure,
         MappingProxyType(added),
-        None if is_logged else to_builtins(roster),
+        None if is_logged else to_builtins(snapshot),
     )
     return replace(state, known=known)
 

@@ -12,8 +12,7 @@ from typing import Final, assert_never
 
 from msgspec.structs import replace
 
-from cronstable.engine.claims.rules import clocks, known_jobs, reading
-from cronstable.engine.claims.rules import metadata as memos
+from cronstable.engine.claims.rules import clocks, known_jobs, metadata, reading
 from cronstable.engine.claims.rules import records as claim_records
 from cronstable.engine.claims.rules.health import describe_slow_clock
 from cronstable.engine.claims.rules.open_claims import describe_changes, keep_readable
@@ -35,13 +34,11 @@ from cronstable.engine.claims.rules.types import (
     Ledger,
     Logged,
     PendingAppend,
-    Phase,
     Read,
     ReadSpan,
     Ready,
     Record,
     RecordReceived,
-    Refused,
     Remembered,
     RunChanges,
     Skip,
@@ -50,10 +47,12 @@ from cronstable.engine.claims.rules.types import (
     Spawned,
     StandDown,
     Start,
+    StartsRefused,
     SweepResult,
     Term,
     TermBegan,
     TermEnded,
+    TermPhase,
     Trim,
     WaitingInLauncher,
 )
@@ -71,7 +70,7 @@ CLOCK_FENCE_MAX_AGE: Final = 60
 
 def is_open(state: ClaimState) -> bool:
     """Return True if this term's open record is in the log. The lease deadline is not checked."""
-    return state.term is not None and state.term.phase is Phase.OPEN
+    return state.term is not None and state.term.phase is TermPhase.OPEN
 
 
 def may_spawn(state: ClaimState, claim: Claim) -> bool:
@@ -168,15 +167,15 @@ def _handle_ready(state: ClaimState, event: Ready, now: Instant) -> Result:
             state = replace(state, pending_append=replace(pending_append, unanswered_at=now.boot))
         return state, (Append(pending_append.number, pending_append.data),)
     match term.phase:
-        case Phase.OVER:
+        case TermPhase.OVER:
             return state, ()
-        case Phase.READ_SPAN:
+        case TermPhase.READ_SPAN:
             return state, (ReadSpan(),)
-        case Phase.READ:
+        case TermPhase.READ:
             return state, (Read(term.cursor if term.peek is None else term.peek),)
-        case Phase.OPENING:
+        case TermPhase.OPENING:
             return _open(state, term, event.nonce, now)
-        case Phase.OPEN:
+        case TermPhase.OPEN:
             return _spawn_or_append(known_jobs.forget_future(state, now), term, event, now)
         case _:
             assert_never(term.phase)
@@ -228,7 +227,7 @@ def compute_next_floor(
 
 
 def _stand_down(state: ClaimState, term: Term, lag: Seconds) -> Result:
-    return replace(state, term=replace(term, phase=Phase.OVER)), (StandDown(describe_slow_clock(lag)),)
+    return replace(state, term=replace(term, phase=TermPhase.OVER)), (StandDown(describe_slow_clock(lag)),)
 
 
 def _rewind(state: ClaimState, term: Term, nonce: str, rewind: clocks.Rewind, now: Instant) -> Result:
@@ -236,7 +235,7 @@ def _rewind(state: ClaimState, term: Term, nonce: str, rewind: clocks.Rewind, no
         f"a wrong clock has decided times up to {state.ledger.reach - now.wall:.0f} s ahead: those do not start again"
     )
     rewound = replace(state, ledger=claim_records.rewind(state.ledger, rewind.floor, rewind.through, int(now.wall)))
-    changes = RunChanges(memos=rewind.memos, through=rewind.through, rewind=True)
+    changes = RunChanges(metadata=rewind.metadata, through=rewind.through, rewind=True)
     record = Record(_make_head(rewound, term, nonce, rewind.floor, now), changes=changes)
     state, sent = _send(state, state.ledger.last + 1, record)
     return state, (Alarm("clock-ahead", text), *sent)
@@ -258,8 +257,10 @@ def _make_head(state: ClaimState, term: Term, nonce: str, floor: EpochSeconds, n
 
 def _send(state: ClaimState, number: int, record: Record) -> Result:
     changes = record.changes or RunChanges()
-    if state.known is not None and state.known.roster is not None:
-        record = replace(record, changes=replace(changes, memos={memos.ROSTER: state.known.roster, **changes.memos}))
+    if state.known is not None and state.known.snapshot is not None:
+        record = replace(
+            record, changes=replace(changes, metadata={metadata.JOB_SNAPSHOT: state.known.snapshot, **changes.metadata})
+        )
     record = keep_readable(state.ledger, record, is_full=state.full, chunk=state.chunk)
     data = claim_records.encode(record)
     return replace(state, pending_append=PendingAppend(number, record, data)), (Append(number, data),)
@@ -287,10 +288,10 @@ def _spawn_or_append(state: ClaimState, term: Term, event: Ready, now: Instant) 
     wanted, refused = _split_claimable(ledger, wants.starts, now)
     starts = (*wants.repeats, *starts, *wanted)[: state.chunk]
     skips = (*skips, *_list_new_skips(ledger, wants.skips, starts))[: min(IDS_PER_APPEND, 3 * state.chunk)]
-    commands: tuple[Command, ...] = (Refused(refused, Reason.CLAIM_TAKEN),) if refused else ()
+    commands: tuple[Command, ...] = (StartsRefused(refused, Reason.CLAIM_TAKEN),) if refused else ()
     if not starts and not skips and not started_elsewhere and not _must_flush(state, wants, now):
         return state, commands
-    wants = replace(wants, memos={**wants.memos, **clocks.drop_passed_ranges(ledger)})
+    wants = replace(wants, metadata={**wants.metadata, **clocks.drop_passed_ranges(ledger)})
     changes = describe_changes(ledger.open, wants, starts, state.chunk)
     oldest = _find_oldest_waiting(state, wants, starts, changes.through)
     floor = compute_next_floor(ledger, now.wall, clocks.estimate_store_time(state, now), state.window, oldest)
@@ -332,7 +333,7 @@ def _must_flush(state: ClaimState, wants: SweepResult, now: Instant) -> bool:
     """Return True if something other than a decision needs its own append now."""
     return (
         wants.urgent
-        or bool(wants.memos)
+        or bool(wants.metadata)
         or (state.spawned_at is not None and now.boot >= state.spawned_at + FLUSH_AFTER)
         or state.ledger.decided < wants.settled_until <= (wants.through or 0)
         or (state.known is not None and state.known.since.digest != state.ledger.known.digest)
@@ -382,7 +383,7 @@ def _list_new_skips(ledger: Ledger, skips: tuple[Skip, ...], starts: tuple[Start
 
 
 def _is_undecided(ledger: Ledger, job: str, at: EpochSeconds) -> bool:
-    return not ledger.is_claimed(job, at) or memos.is_set_aside(ledger, job, at)
+    return not ledger.is_claimed(job, at) or metadata.is_set_aside(ledger, job, at)
 
 
 def _resolve_unstarted(state: ClaimState, term: Term, wants: SweepResult) -> tuple[tuple[Start, ...], tuple[Skip, ...]]:
@@ -412,7 +413,7 @@ def _resolve_unstarted(state: ClaimState, term: Term, wants: SweepResult) -> tup
 
 def holds_floor(ledger: Ledger, start: Start) -> bool:
     """Return True if the floor must stay below a start that waits for its claim. One that is set aside does not."""
-    return start.attempt == 0 and not memos.is_set_aside(ledger, start.job, start.at)
+    return start.attempt == 0 and not metadata.is_set_aside(ledger, start.job, start.at)
 
 
 def _find_oldest_waiting(
@@ -446,11 +447,11 @@ def _handle_answer(state: ClaimState, event: AppendAnswered, now: Instant) -> Re
             if is_own_record(data, pending_append):
                 return _handle_won(state, term, pending_append, now)
             # Another process wrote this number. Read the log and open the term again before starting anything.
-            after = replace(term, phase=Phase.READ_SPAN, last=max(term.last, pending_append.number), peek=None)
+            after = replace(term, phase=TermPhase.READ_SPAN, last=max(term.last, pending_append.number), peek=None)
             return replace(state, pending_append=None, known=None, term=after), ()
         case Fenced():
-            refused = Refused(pending_append.record.starts, Reason.FENCED)
-            return replace(state, pending_append=None, term=replace(term, phase=Phase.OVER)), (refused,)
+            refused = StartsRefused(pending_append.record.starts, Reason.FENCED)
+            return replace(state, pending_append=None, term=replace(term, phase=TermPhase.OVER)), (refused,)
         case Full(at):
             return _handle_full(clocks.record_store_time(state, at, now), pending_append, now)
         case Unknown():
@@ -469,7 +470,7 @@ def _handle_full(state: ClaimState, pending_append: PendingAppend, now: Instant)
         return replace(state, full=True), commands
     known = state.known and known_jobs.record_refusal(state.known)
     state = replace(state, pending_append=None, known=known, full=True, chunk=max(1, state.chunk // 2))
-    return state, (Refused(record.starts, Reason.LOG_FULL), *commands)
+    return state, (StartsRefused(record.starts, Reason.LOG_FULL), *commands)
 
 
 def is_own_record(data: bytes, pending_append: PendingAppend) -> bool:
@@ -484,13 +485,15 @@ def _handle_won(state: ClaimState, term: Term, pending_append: PendingAppend, no
     chunk = state.chunk if state.full and not record.starts else min(CLAIMS_PER_APPEND, 2 * state.chunk)
     state = replace(state, ledger=ledger, pending_append=None, full=False, chunk=chunk)
     changes = record.changes or RunChanges()
-    state = replace(state, known=state.known and known_jobs.record_append(state.known, changes.memos.get(memos.ROSTER)))
+    state = replace(
+        state, known=state.known and known_jobs.record_append(state.known, changes.metadata.get(metadata.JOB_SNAPSHOT))
+    )
     if record.head.is_opening or changes.rewind:
         state = replace(state, remembered=Remembered())
     if record.head.is_opening:
         opened = replace(
             term,
-            phase=Phase.OPEN,
+            phase=TermPhase.OPEN,
             nonce=record.head.nonce,
             fence=record.head.fence,
             opened_at=now.wall,

@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from cronstable.engine.claims.rules.metadata import MEMO_BYTES_PER_APPEND, measure, take_fitting
+from cronstable.engine.claims.rules.metadata import METADATA_BYTES_PER_APPEND, measure, take_fitting
 from cronstable.engine.claims.rules.types import (
     CLAIMS_PER_APPEND,
     ClaimSet,
@@ -20,7 +20,7 @@ from cronstable.engine.claims.rules.types import (
     SweepResult,
 )
 
-MIN_MEMO_ROOM: Final = 2048
+MIN_METADATA_BYTES: Final = 2048
 
 
 def pack(claims: Mapping[str, OpenClaim], run_ids: Iterable[str]) -> ClaimSet:
@@ -37,9 +37,9 @@ def unpack(claims: Mapping[str, OpenClaim], packed: ClaimSet) -> set[str]:
     return {run for run, claim in claims.items() if masks.get(claim.number, 0) >> claim.index & 1} if masks else set()
 
 
-def compute_memo_room(chunk: int) -> int:
+def compute_metadata_capacity(chunk: int) -> int:
     """Return the bytes of memos in a record that may hold ``chunk`` claims."""
-    return max(MIN_MEMO_ROOM, MEMO_BYTES_PER_APPEND * chunk // CLAIMS_PER_APPEND)
+    return max(MIN_METADATA_BYTES, METADATA_BYTES_PER_APPEND * chunk // CLAIMS_PER_APPEND)
 
 
 def describe_changes(
@@ -49,15 +49,15 @@ def describe_changes(
     kinds = tuple(_classify(start, wants) for start in starts)
     draining = (run for run in wants.draining if run in claims and not claims[run].draining)
     confirmed = (run for run in wants.confirmed if run in claims and not claims[run].confirmed)
-    memos = take_fitting(wants.memos, compute_memo_room(chunk))
+    metadata = take_fitting(wants.metadata, compute_metadata_capacity(chunk))
     # Neither a run's end nor the end of a gap may reach the log before the memos that follow from it.
-    is_whole = len(memos) == len(wants.memos)
+    is_whole = len(metadata) == len(wants.metadata)
     return RunChanges(
         ended=pack(claims, wants.ended) if is_whole else (),
         draining=pack(claims, draining),
         kinds=kinds if any(kinds) else (),
         confirmed=pack(claims, confirmed),
-        memos=memos,
+        metadata=metadata,
         through=(wants.through or 0) if is_whole else 0,
     )
 
@@ -115,9 +115,11 @@ def keep_readable(ledger: Ledger, record: Record, *, is_full: bool, chunk: int =
     # A reader that starts at this record cannot resolve the old positions, so each copy must be complete.
     claims = _apply_flags(ledger.open, changes)
     carried = {run: claims[run] for _, run in old[:chunk]}
-    due = sorted((m.number, key) for key, m in ledger.memos.items() if m.number < head.low and key not in changes.memos)
-    room = compute_memo_room(chunk) - sum(measure(key, value) for key, value in changes.memos.items())
-    copies = take_fitting({key: ledger.memos[key].value for _, key in due}, room)
+    due = sorted(
+        (m.number, key) for key, m in ledger.metadata.items() if m.number < head.low and key not in changes.metadata
+    )
+    capacity = compute_metadata_capacity(chunk) - sum(measure(key, value) for key, value in changes.metadata.items())
+    copies = take_fitting({key: ledger.metadata[key].value for _, key in due}, capacity)
     if len(copies) < len(due) and not is_full:
         head = replace(head, low=min(head.low, max(ledger.low, due[len(copies)][0])))
-    return replace(record, head=head, changes=replace(changes, carried=carried, memos=copies | changes.memos))
+    return replace(record, head=head, changes=replace(changes, carried=carried, metadata=copies | changes.metadata))

@@ -6,10 +6,10 @@ from typing import Final
 
 from msgspec import to_builtins
 
-from cronstable.engine.claims.rules.metadata import MEMO_BYTES_PER_NOTE, read_memo, take_fitting
+from cronstable.engine.claims.rules.metadata import METADATA_BYTES_PER_NOTE, read_metadata, take_fitting
 from cronstable.engine.claims.rules.types import ClaimState, Ledger
-from cronstable.engine.gate.rules.pause_set import Book, applies_to
-from cronstable.engine.gate.rules.pauses import Change
+from cronstable.engine.gate.rules.pause_set import PauseSet, applies_to
+from cronstable.engine.gate.rules.pauses import PauseChange
 from cronstable.model.job import Json
 
 PAUSE: Final = "pause/"
@@ -17,25 +17,29 @@ PAUSE: Final = "pause/"
 FLOOR: Final = "pause-floor"
 
 
-def read_book(ledger: Ledger) -> Book:
+def read_pause_set(ledger: Ledger) -> PauseSet:
     """Return the book that the log holds."""
-    changes = (read_memo(ledger, key, Change) for key in ledger.memos if key.startswith(PAUSE))
-    return Book(tuple(change for change in changes if change and change.id), read_memo(ledger, FLOOR, float) or 0.0)
+    changes = (read_metadata(ledger, key, PauseChange) for key in ledger.metadata if key.startswith(PAUSE))
+    return PauseSet(
+        tuple(change for change in changes if change and change.id), read_metadata(ledger, FLOOR, float) or 0.0
+    )
 
 
-def plan_changes(ledger: Ledger, book: Book) -> dict[str, Json]:
+def plan_changes(ledger: Ledger, pause_set: PauseSet) -> dict[str, Json]:
     """Return the next changes to the memos. Removals come last, so that the log never lacks a change in force."""
-    wanted = {PAUSE + change.id: change for change in book.changes}
-    changes: dict[str, Json] = {key: to_builtins(change) for key, change in wanted.items() if key not in ledger.memos}
-    if book.floor > (read_memo(ledger, FLOOR, float) or 0.0):
-        changes[FLOOR] = book.floor
-    changes |= {key: None for key in ledger.memos if key.startswith(PAUSE) and key not in wanted}
-    return take_fitting(changes, MEMO_BYTES_PER_NOTE)
+    wanted = {PAUSE + change.id: change for change in pause_set.changes}
+    changes: dict[str, Json] = {
+        key: to_builtins(change) for key, change in wanted.items() if key not in ledger.metadata
+    }
+    if pause_set.floor > (read_metadata(ledger, FLOOR, float) or 0.0):
+        changes[FLOOR] = pause_set.floor
+    changes |= {key: None for key in ledger.metadata if key.startswith(PAUSE) and key not in wanted}
+    return take_fitting(changes, METADATA_BYTES_PER_NOTE)
 
 
-def is_confirmed(state: ClaimState, change: Change) -> bool:
+def is_confirmed(state: ClaimState, change: PauseChange) -> bool:
     """Return True if the log holds ``change``, and no run that it forbids is past its last check but not started."""
-    if PAUSE + change.id not in state.ledger.memos:
+    if PAUSE + change.id not in state.ledger.metadata:
         return False
     starting = (state.ledger.open[run].job for run in state.spawning if run in state.ledger.open)
     return change.pause is None or not any(applies_to(change, job) for job in starting)

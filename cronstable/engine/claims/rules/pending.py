@@ -26,11 +26,11 @@ from cronstable.engine.claims.rules.types import (
     Dropped,
     KnownSince,
     Ledger,
-    Phase,
     Skip,
     Spawned,
     Start,
     SweepResult,
+    TermPhase,
     WaitingInLauncher,
 )
 from cronstable.engine.occurrences.ranges import TimeRange
@@ -63,7 +63,7 @@ class LocalFacts(Struct, frozen=True):
     held: Callable[[str], bool]  # whether the job waits for the takeover of its last run
     has_rules: Callable[[str], bool]  # whether an admission rule applies to the job
     admit: Callable[[], None]  # lets those rules decide on the session's `waits`
-    has_room: Callable[[str, Sequence[str]], bool]  # whether the job's pools have room here, beside those jobs
+    has_capacity: Callable[[str, Sequence[str]], bool]  # whether the job's pools have room here, beside those jobs
 
 
 class PendingClaims:
@@ -164,7 +164,7 @@ class PendingClaims:
     def plan_append(self, session: Session, facts: LocalFacts, now: Instant) -> SweepResult:
         """Return the starts and skips for the next append, sweeping again if the last result is stale or used up."""
         term, now = session.state.term, session.correct(now)
-        if term is None or term.phase is not Phase.OPEN or session.state.pending_append is not None:
+        if term is None or term.phase is not TermPhase.OPEN or session.state.pending_append is not None:
             return SweepResult()
         if claim_log.list_unspawned(session.state):
             return SweepResult()
@@ -197,13 +197,13 @@ class PendingClaims:
 
         reruns: list[str] = []
 
-        def take_room(name: str) -> bool:
-            if fits := facts.has_room(name, reruns):
+        def take_permit(name: str) -> bool:
+            if fits := facts.has_capacity(name, reruns):
                 reruns.append(name)
             return fits
 
         return session.runs.extend_plan(
-            session.add_progress(wants, now), session.state, session.handover, is_busy, take_room, now.boot
+            session.add_progress(wants, now), session.state, session.handover, is_busy, take_permit, now.boot
         )
 
     def _sweep(self, session: Session, facts: LocalFacts, now: Instant, opened_at: float) -> SweepResult:

@@ -9,8 +9,7 @@ from typing import Final, TypeAlias
 from msgspec import to_builtins
 from msgspec.structs import replace
 
-from cronstable.engine.claims.rules import clocks
-from cronstable.engine.claims.rules import metadata as memos
+from cronstable.engine.claims.rules import clocks, metadata
 from cronstable.engine.claims.rules import records as claim_records
 from cronstable.engine.claims.rules.types import (
     Alarm,
@@ -18,11 +17,11 @@ from cronstable.engine.claims.rules.types import (
     Command,
     EarlyRange,
     Ledger,
-    Phase,
     Record,
     Remembered,
     RunChanges,
     Term,
+    TermPhase,
 )
 from cronstable.model.clock import EpochSeconds, Instant
 from cronstable.model.job import Json
@@ -39,33 +38,35 @@ Result: TypeAlias = tuple[ClaimState, tuple[Command, ...]]
 def handle_span(state: ClaimState, span: Span, now: Instant) -> ClaimState:
     """Begin to read the log, now that the store has listed it."""
     term = state.term
-    if term is None or term.phase is not Phase.READ_SPAN:
+    if term is None or term.phase is not TermPhase.READ_SPAN:
         return state
     ledger, remembered = state.ledger, state.remembered
     if (ledger.fence, ledger.last) > (remembered.fence, remembered.last):
-        remembered = Remembered(ledger.fence, ledger.last, ledger.decided, ledger.reach, ledger.memos)
+        remembered = Remembered(ledger.fence, ledger.last, ledger.decided, ledger.reach, ledger.metadata)
     state = clocks.record_store_time(state, span.at, now)
     state = replace(state, ledger=Ledger(), remembered=remembered, fence=max(state.fence, ledger.fence))
     term = replace(term, hole_until=0, has_jumped=False)
     last = max(term.last, span.last)
     if last == 0:
         # The listing shows no log. Only creating record 1 can prove that.
-        return replace(state, term=replace(term, phase=Phase.OPENING, cursor=1, raise_floor=True))
-    term = replace(term, phase=Phase.READ, first=max(1, span.first), last=last, peek=last, unread=0, raise_floor=False)
+        return replace(state, term=replace(term, phase=TermPhase.OPENING, cursor=1, raise_floor=True))
+    term = replace(
+        term, phase=TermPhase.READ, first=max(1, span.first), last=last, peek=last, unread=0, raise_floor=False
+    )
     return replace(state, term=term)
 
 
 def handle_read(state: ClaimState, number: int, data: bytes | None, now: Instant) -> Result:
     """Apply a record that was read, or its absence, and choose what to read next."""
     term = state.term
-    if term is None or term.phase is not Phase.READ:
+    if term is None or term.phase is not TermPhase.READ:
         return state, ()
     if data is None and number <= term.last and not _is_surely_missing(term, number, now):
         # A network file system can hide a new file for a while, so a record that must exist is read again.
         first_miss = (
             term.first_miss if term.first_miss is not None and term.first_miss[0] == number else (number, now.boot)
         )
-        return replace(state, term=replace(term, phase=Phase.READ_SPAN, peek=None, first_miss=first_miss)), ()
+        return replace(state, term=replace(term, phase=TermPhase.READ_SPAN, peek=None, first_miss=first_miss)), ()
     record, alarms = _parse_record(number, data, expected=number <= term.last)
     # Only the first gap is waited for. The raised floor covers further gaps, and no job starts during the wait.
     has_gap = term.has_gap or (data is None and number <= term.last)
@@ -77,11 +78,11 @@ def handle_read(state: ClaimState, number: int, data: bytes | None, now: Instant
     if number != term.cursor:
         return state, ()
     if data is None and number > term.last:
-        return replace(state, term=replace(term, phase=Phase.OPENING)), ()
+        return replace(state, term=replace(term, phase=TermPhase.OPENING)), ()
     if record is None:
         # The record may have closed any of the open claims, and removed any memo.
-        kept = memos.keep_harmless(state.ledger.memos)
-        ledger = replace(state.ledger, last=number, open=MappingProxyType({}), memos=kept)
+        kept = metadata.keep_harmless(state.ledger.metadata)
+        ledger = replace(state.ledger, last=number, open=MappingProxyType({}), metadata=kept)
     else:
         if (record.head.fence, number) == (state.remembered.fence, state.remembered.last):
             # This process knows how far the log had decided, however many records before this one are lost.
@@ -168,11 +169,11 @@ def cover_lost_records(
         floor, decided = max(floor, min(remembered.reach, latest + clocks.MAX_CLOCK_LEAD)), remembered.decided
     floor, changes = max(floor, ledger.floor), dict[str, Json]()
     if floor > max(decided, ledger.decided):
-        before = memos.read_unknown(ledger)
-        changes[memos.UNKNOWN] = [max(decided, ledger.decided) if before is None else before[0], floor]
+        before = metadata.read_unknown(ledger)
+        changes[metadata.UNKNOWN] = [max(decided, ledger.decided) if before is None else before[0], floor]
     if term.raise_floor and floor < remembered.reach <= latest + clocks.MAX_CLOCK_LEAD:
         # A fast clock has decided these times in the lost records.
-        changes[memos.EARLY] = to_builtins([*ledger.early, EarlyRange(floor, remembered.reach)])
+        changes[metadata.EARLY] = to_builtins([*ledger.early, EarlyRange(floor, remembered.reach)])
     if not ledger.last:
-        changes[memos.IDLE] = clocks.add_idle_range((), clocks.IdleRange(0, floor))
-    return floor, RunChanges(memos=changes), tuple(alarms)
+        changes[metadata.IDLE] = clocks.add_idle_range((), clocks.IdleRange(0, floor))
+    return floor, RunChanges(metadata=changes), tuple(alarms)

@@ -10,8 +10,7 @@ from typing import Annotated, Final, TypeAlias
 from msgspec import Meta, Struct, ValidationError, convert, field, to_builtins
 from msgspec.structs import replace
 
-from cronstable.engine.claims.rules import metadata as memos
-from cronstable.engine.claims.rules import open_claims
+from cronstable.engine.claims.rules import metadata, open_claims
 from cronstable.engine.claims.rules.clocks import MAX_CLOCK_LEAD
 from cronstable.engine.claims.rules.types import (
     EarlyRange,
@@ -124,7 +123,7 @@ def apply(ledger: Ledger, number: int, record: Record) -> Ledger:
             decision = updates.get(at, {}).get(job) or ledger.decisions[at][job]
             put(job, at, replace(decision, state=OccurrenceState.STARTED))
     for skip in record.skips:
-        waited = (wait.attempt for wait in memos.list_waits(ledger, skip.job) if wait.at == skip.at)
+        waited = (wait.attempt for wait in metadata.list_waits(ledger, skip.job) if wait.at == skip.at)
         attempt = max(0, ledger.get_last_attempt(skip.job, skip.at), *waited)
         put(skip.job, skip.at, LoggedDecision(OccurrenceState.SKIPPED, number, head.at, attempt, reason=skip.reason))
     for index, start in enumerate(record.starts):
@@ -150,14 +149,14 @@ def apply(ledger: Ledger, number: int, record: Record) -> Ledger:
         returned=ledger.returned.union(record.returned).intersection(unstarted),
         low=head.low,
         open=MappingProxyType(open_claims.apply_record(ledger.open, number, record)),
-        memos=memos.remove_decided(memos.apply_changes(ledger.memos, changes.memos, number), decided),
+        metadata=metadata.remove_decided(metadata.apply_changes(ledger.metadata, changes.metadata, number), decided),
         through=max(ledger.through, changes.through),
         early=ledger.early,
         written_at=head.at,
     )
-    if memos.EARLY not in changes.memos:
+    if metadata.EARLY not in changes.metadata:
         return ledger
-    return replace(ledger, early=memos.read_memo(ledger, memos.EARLY, tuple[EarlyRange, ...]) or ())
+    return replace(ledger, early=metadata.read_metadata(ledger, metadata.EARLY, tuple[EarlyRange, ...]) or ())
 
 
 def rewind(ledger: Ledger, floor: EpochSeconds, through: EpochSeconds, wall: int) -> Ledger:

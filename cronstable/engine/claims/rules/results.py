@@ -8,7 +8,7 @@ from typing import Final
 from msgspec import Struct
 
 from cronstable.engine.claims.rules.handover_notes import RunResult
-from cronstable.engine.claims.rules.metadata import RESULT, measure, read_memo
+from cronstable.engine.claims.rules.metadata import RESULT, measure, read_metadata
 from cronstable.engine.claims.rules.types import Ledger, OccurrenceState, OpenClaim
 from cronstable.model.admission import MAX_WAITING_PER_JOB
 from cronstable.model.clock import EpochSeconds
@@ -27,7 +27,7 @@ _CODES: Final = (Outcome.SKIPPED, Outcome.UNKNOWN, Outcome.CANCELLED, Outcome.FA
 """The outcomes by their number in the log. Of two results of one attempt, the later in this list is the true one."""
 
 
-class Result(Struct, frozen=True):
+class OccurrenceResult(Struct, frozen=True):
     """How the last known attempt of an occurrence has ended."""
 
     outcome: Outcome
@@ -43,7 +43,7 @@ class Results:
     """The results of the ``parents``. They merge by rank, in any order. This object outlives an election."""
 
     def __init__(self) -> None:
-        self._by_job: dict[str, dict[EpochSeconds, Result]] = {}
+        self._by_job: dict[str, dict[EpochSeconds, OccurrenceResult]] = {}
         self._parents: Collection[str] = ()
         self._claimed: Collection[str] = ()  # the parents whose results hold for the cluster
         self._changed: dict[str, None] = {}  # jobs whose memo may be outdated
@@ -54,15 +54,15 @@ class Results:
         self._parents, self._claimed, self._term = parents, claimed, None
         self._by_job = {job: results for job, results in self._by_job.items() if job in parents}
 
-    def get(self, job: str, at: EpochSeconds) -> Result | None:
+    def get(self, job: str, at: EpochSeconds) -> OccurrenceResult | None:
         """Return the result of an occurrence, if it is known."""
         return self._by_job.get(job, {}).get(at)
 
     def has_succeeded(self, claim: OpenClaim) -> bool:
         """Return True if the run of a claim is known to have succeeded, although its end is not logged."""
-        return self.get(claim.job, claim.at) == Result(Outcome.SUCCESS, claim.attempt)
+        return self.get(claim.job, claim.at) == OccurrenceResult(Outcome.SUCCESS, claim.attempt)
 
-    def add(self, job: str, at: EpochSeconds, result: Result) -> bool:
+    def add(self, job: str, at: EpochSeconds, result: OccurrenceResult) -> bool:
         """Merge a result. Return True if it is news."""
         if job not in self._parents or ((old := self.get(job, at)) is not None and old.rank >= result.rank):
             return False
@@ -83,31 +83,33 @@ class Results:
 
     def follow(self, ledger: Ledger, ended: Mapping[str, RunResult]) -> list[tuple[str, EpochSeconds]]:
         """Merge the memos once per term, and the results of open claims. Return the occurrences that have news."""
-        found: list[tuple[str, EpochSeconds, Result]] = []
+        found: list[tuple[str, EpochSeconds, OccurrenceResult]] = []
         if self._term != ledger.term:
             self._term = ledger.term
-            logged = [key.removeprefix(RESULT) for key in ledger.memos if key.startswith(RESULT)]
+            logged = [key.removeprefix(RESULT) for key in ledger.metadata if key.startswith(RESULT)]
             self._changed = dict.fromkeys((*logged, *(job for job in self._by_job if job in self._claimed)))
             found += [(job, *each) for job in logged if job in self._claimed for each in _decode(ledger, job)]
-            found += [(job, at, Result(Outcome.SKIPPED)) for job, at in _list_skips(ledger) if job in self._claimed]
+            found += [
+                (job, at, OccurrenceResult(Outcome.SKIPPED)) for job, at in _list_skips(ledger) if job in self._claimed
+            ]
         claims = ((ledger.open[run], end) for run, end in ended.items() if run in ledger.open)
-        found += [(claim.job, claim.at, Result(end.outcome, claim.attempt)) for claim, end in claims]
+        found += [(claim.job, claim.at, OccurrenceResult(end.outcome, claim.attempt)) for claim, end in claims]
         return [(job, at) for job, at, result in found if self.add(job, at, result)]
 
     def plan_changes(self, ledger: Ledger) -> dict[str, Json]:
         """Return the memos that are not logged yet."""
         if not self._changed or self._term != ledger.term:
             return {}
-        room = RESULT_BYTES - sum(memo.size for key, memo in ledger.memos.items() if key.startswith(RESULT))
+        capacity = RESULT_BYTES - sum(item.size for key, item in ledger.metadata.items() if key.startswith(RESULT))
         changes: dict[str, Json] = {}
         for job in self._changed:
             key, value = RESULT + job, self._encode(job)
-            old = ledger.memos.get(key)
-            room += 0 if old is None else old.size
-            if value is not None and measure(key, value) > room:
+            old = ledger.metadata.get(key)
+            capacity += 0 if old is None else old.size
+            if value is not None and measure(key, value) > capacity:
                 # An outdated result must not stand in for the last one.
                 value = None
-            room -= 0 if value is None else measure(key, value)
+            capacity -= 0 if value is None else measure(key, value)
             if value != (None if old is None else old.value):
                 changes[key] = value
         self._changed = {key.removeprefix(RESULT): None for key in changes}
@@ -125,6 +127,6 @@ def _list_skips(ledger: Ledger) -> Iterator[tuple[str, EpochSeconds]]:
                 yield job, at
 
 
-def _decode(ledger: Ledger, job: str) -> list[tuple[EpochSeconds, Result]]:
-    rows = read_memo(ledger, RESULT + job, tuple[tuple[EpochSeconds, int, int], ...]) or ()
-    return [(at, Result(_CODES[code], attempt)) for at, code, attempt in rows if 0 <= code < len(_CODES)]
+def _decode(ledger: Ledger, job: str) -> list[tuple[EpochSeconds, OccurrenceResult]]:
+    rows = read_metadata(ledger, RESULT + job, tuple[tuple[EpochSeconds, int, int], ...]) or ()
+    return [(at, OccurrenceResult(_CODES[code], attempt)) for at, code, attempt in rows if 0 <= code < len(_CODES)]

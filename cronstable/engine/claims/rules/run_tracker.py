@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from cronstable.engine.claims.rules.handover import Handover
 from cronstable.engine.claims.rules.handover_notes import RunResult
 from cronstable.engine.claims.rules.log import FLUSH_AFTER, collect_own_runs, collect_returned
-from cronstable.engine.claims.rules.metadata import Duties
+from cronstable.engine.claims.rules.metadata import LoggedOutbox
 from cronstable.engine.claims.rules.results import Results
 from cronstable.engine.claims.rules.types import ClaimState, OpenClaim, RunKind, Start, SweepResult
 from cronstable.model.clock import EpochSeconds
@@ -33,7 +33,7 @@ class RunTracker:
         self.results: dict[str, RunResult] = {}  # ends that are not logged
         self.confirmed: dict[str, float] = {}  # boot times of engines' confirmations that are not logged
         self.gone: dict[str, bool] = {}  # durable runs that this term cannot follow, and whether to repeat the start
-        self.duties = Duties()
+        self.outbox = LoggedOutbox()
         self.outcomes = Results()
         self.ruled: frozenset[str] = frozenset()  # jobs with an admission rule
         self.announced: frozenset[str] = frozenset()  # jobs whose runs the leader must count in a pool
@@ -49,7 +49,7 @@ class RunTracker:
     @property
     def is_idle(self) -> bool:
         """Whether no run is active and no end or duty is left."""
-        return not (self.running or self.results) and self.duties.is_idle
+        return not (self.running or self.results) and self.outbox.is_idle
 
     def begin(self, run_id: str) -> None:
         """Record that this process starts or adopts a run."""
@@ -92,7 +92,7 @@ class RunTracker:
         """Count a refresh of the handover note, and forget the results that were listed often enough."""
         self._announced = {run: self._announced.get(run, 0) + 1 for run in self.results}
         self.results = {run: end for run, end in self.results.items() if self._announced[run] <= RESULT_ANNOUNCEMENTS}
-        self.duties.count_announcement()
+        self.outbox.count_announcement()
 
     def compute_flush_time(self, state: ClaimState) -> float:
         """Return the boot time at which unlogged starts and ends need their own append, or infinity.
@@ -180,10 +180,10 @@ class RunTracker:
         state: ClaimState,
         handover: Handover,
         is_busy: Callable[[str], bool],
-        take_room: Callable[[str], bool],
+        take_permit: Callable[[str], bool],
         boot: float,
     ) -> SweepResult:
-        """Add ends and reruns to the next append. A rerun waits while its job ``is_busy`` or cannot ``take_room``."""
+        """Add ends and reruns to the next append. A rerun waits while its job ``is_busy`` or cannot ``take_permit``."""
         ledger = state.ledger
         self._keep_unlogged_results(ledger.open)
         self._fates = {run: fate for run, fate in self._fates.items() if run in ledger.open}
@@ -191,7 +191,7 @@ class RunTracker:
         self.confirmed = {
             r: at for r, at in self.confirmed.items() if r in ledger.open and not ledger.open[r].confirmed
         }
-        handover.forget_closed(ledger.open.keys() | ledger.memos.keys() | handover.duties.keys())
+        handover.forget_closed(ledger.open.keys() | ledger.metadata.keys() | handover.outbox.keys())
         spawned = {run for run in ledger.unstarted if run in self.running or run in self.results}
         unresolved: set[str] = set()
         ended: list[str] = []
@@ -207,11 +207,11 @@ class RunTracker:
                 # The state machine itself skips or reruns a claim with no known start.
                 if fate is not Fate.MAY_HAVE_STARTED:
                     spawned.add(run)
-                elif claim.job in wants.rerun and not take_room(claim.job):
+                elif claim.job in wants.rerun and not take_permit(claim.job):
                     unresolved.add(run)
             elif fate is Fate.FINISHED or claim.job not in wants.rerun or self.outcomes.has_succeeded(claim):
                 ended.append(run)
-            elif claim.job not in reruns and not is_busy(claim.job) and take_room(claim.job):
+            elif claim.job not in reruns and not is_busy(claim.job) and take_permit(claim.job):
                 reruns[claim.job] = Start(claim.job, claim.at, claim.attempt + 1, late=True)
         is_due = bool(self.results) and boot >= self.compute_flush_time(state)
         if is_due:
@@ -224,7 +224,7 @@ class RunTracker:
             ended=(*ended, *self.results),
             confirmed=tuple(self.confirmed),
             repeats=tuple(repeats),
-            memos={**wants.memos, **self.duties.plan_changes(ledger, handover)},
+            metadata={**wants.metadata, **self.outbox.plan_changes(ledger, handover)},
             urgent=is_due or bool(ended or repeats) or boot >= self._confirmations_due,
         )
 

@@ -12,7 +12,7 @@ from cronstable.engine.claims.rules import log as claim_log
 from cronstable.engine.claims.rules.gaps import Gaps
 from cronstable.engine.claims.rules.handover import Handover, runs_to_announce
 from cronstable.engine.claims.rules.health import Health
-from cronstable.engine.claims.rules.known_jobs import ROSTER_LIMIT
+from cronstable.engine.claims.rules.known_jobs import JOB_SNAPSHOT_LIMIT
 from cronstable.engine.claims.rules.reading import remembers_all
 from cronstable.engine.claims.rules.run_tracker import RunTracker
 from cronstable.engine.claims.rules.sweep import (
@@ -33,13 +33,13 @@ from cronstable.engine.claims.rules.types import (
     Event,
     JobsLoaded,
     OpenClaim,
-    Phase,
     RecordReceived,
     RunKind,
     Spawned,
     SweepResult,
     TermBegan,
     TermEnded,
+    TermPhase,
 )
 from cronstable.engine.claims.rules.waits import Waits
 from cronstable.engine.claims.rules.withdrawn import Withdrawn
@@ -92,7 +92,7 @@ class Session:
         self.gaps = Gaps()
         self.waits = Waits()
         self._large: set[int] = set()  # the numbers of large records that are not trimmed yet
-        self.stopped_with_room = False  # a run of a pool was active when this process began to stop
+        self.stopped_with_capacity = False  # a run of a pool was active when this process began to stop
         self.withdrawn = Withdrawn()
         self.health = Health(handover.ttl)
         self._others: dict[object, tuple[float, float]] = {}  # by leader and fence, as in `Term`
@@ -128,7 +128,7 @@ class Session:
             if self.is_open:
                 self.horizon.look_again()
         elif self.is_open and not was_open and remembers_all(before):
-            self.waits.restore(self.state.ledger, before.remembered.memos)
+            self.waits.restore(self.state.ledger, before.remembered.metadata)
         elif isinstance(event, AppendAnswered) and isinstance(event.appended, Full):
             # The log may stay full for long. The window then applies to what waits, as in any other outage.
             self._forget_sweep()
@@ -172,17 +172,17 @@ class Session:
     def add_progress(self, wants: SweepResult, now: Instant) -> SweepResult:
         """Add to the next append how far everything is decided, and the changes to the backlog, waits and results."""
         ledger = self.state.ledger
-        memos, skips = self.gaps.plan_changes(ledger)
+        metadata, skips = self.gaps.plan_changes(ledger)
         waits, refused = self.waits.plan_changes(ledger)
         through = self.gaps.compute_through(clocks.estimate_store_time(self.state, now))
         if not self.state.full:
             # A full log needs small records to make room.
-            memos |= self.runs.outcomes.plan_changes(ledger) | waits
-        unlogged = self.waits.find_oldest_unlogged(memos)
+            metadata |= self.runs.outcomes.plan_changes(ledger) | waits
+        unlogged = self.waits.find_oldest_unlogged(metadata)
         return replace(
             wants,
             skips=(*wants.skips, *skips, *refused),
-            memos=memos,
+            metadata=metadata,
             through=through if unlogged is None else min(through, unlogged - 1),
             settled_until=self.gaps.settled_until,
         )
@@ -201,7 +201,7 @@ class Session:
             wall = min(self.correct(now).wall, clocks.estimate_store_time(self.state, now) or now.wall)
             self.gaps.settled_until = max(self.gaps.settled_until, int(wall))
         self.gaps.expect_any_time()
-        soonest = self.horizon.list_soonest(ROSTER_LIMIT) if len(self.jobs) > ROSTER_LIMIT else ()
+        soonest = self.horizon.list_soonest(JOB_SNAPSHOT_LIMIT) if len(self.jobs) > JOB_SNAPSHOT_LIMIT else ()
         self.feed(JobsLoaded({name: identify_schedule(job) for name, job in self.jobs.items()}, soonest), now)
         if sets and self.state.sets is not sets:
             self.withdrawn.add(old, sets[0], self.state.sets[0], self.correct(now))
@@ -219,7 +219,7 @@ class Session:
         if term is not None:
             self.handover.begin(now.boot)
             self.runs.gone.clear()
-            self.runs.duties.begin_term()
+            self.runs.outbox.begin_term()
             self.feed(TermBegan(term.returned, term.fence, tuple(self._others.values())), now)
         self.term = term
         self.left = SweepResult()
@@ -240,24 +240,24 @@ class Session:
             runs_to_announce(active, self.unspawned, self.runs.announced),
             self.list_unlogged_starts(boot),
         )
-        duties, kept = self.runs.duties.announce(self.state.ledger)
+        outbox, kept = self.runs.outbox.announce(self.state.ledger)
         return self.handover.encode_note(
-            nonce, blocking, (), spawned, (*self.runs.running, *kept), self.runs.results, duties
+            nonce, blocking, (), spawned, (*self.runs.running, *kept), self.runs.results, outbox
         )
 
     def begin_refresh_if_due(self, active: Mapping[str, Job], boot: float) -> bool:
         """Return True if a former leader must write or remove its note now."""
         unlogged = bool(self.list_unlogged_starts(boot)) or not self.runs.is_idle
-        return self.handover.begin_refresh_if_due(active, unlogged or self.takes_room(active), boot)
+        return self.handover.begin_refresh_if_due(active, unlogged or self.needs_permit(active), boot)
 
-    def takes_room(self, active: Mapping[str, Job]) -> bool:
+    def needs_permit(self, active: Mapping[str, Job]) -> bool:
         """Return True if one of this node's runs counts in a pool of the cluster."""
         return any(job.name in self.runs.announced for job in active.values())
 
     @property
     def must_hand_over(self) -> bool:
         """Whether a stopping process has to keep a handover note."""
-        return self.term is not None or not self.runs.is_idle or self.stopped_with_room
+        return self.term is not None or not self.runs.is_idle or self.stopped_with_capacity
 
     def plan_stop(self, now: Instant) -> SweepResult:
         """Return what a stopping leader must log."""
@@ -265,7 +265,9 @@ class Session:
         if not self.is_open or self.state.pending_append is not None:
             return wants
         wants = self.add_progress(wants, now)
-        return replace(wants, memos={**wants.memos, **self.runs.duties.plan_changes(self.state.ledger, self.handover)})
+        return replace(
+            wants, metadata={**wants.metadata, **self.runs.outbox.plan_changes(self.state.ledger, self.handover)}
+        )
 
     def find_expired(self, wall: float) -> dict[str, str]:
         """Return why the returned claims that have waited too long are skipped, by run id."""
@@ -315,7 +317,7 @@ class Session:
     @property
     def is_opening(self) -> bool:
         """Whether this term is reading the log or appending its open record."""
-        return self.state.term is not None and self.state.term.phase not in (Phase.OPEN, Phase.OVER)
+        return self.state.term is not None and self.state.term.phase not in (TermPhase.OPEN, TermPhase.OVER)
 
     def reopen_if_due(self, now: Instant) -> None:
         """Reopen the term after a delay if the store refused an append but this node still holds the lease.
@@ -325,7 +327,7 @@ class Session:
         term, unanswered = self.state.term, self.state.pending_append
         if unanswered is not None and unanswered.record.starts and self._is_outdated(unanswered.record.head.at, now):
             self.feed(TermBegan(), now)
-        elif term is None or term.phase is not Phase.OVER:
+        elif term is None or term.phase is not TermPhase.OVER:
             self._over_since = None
         elif self._over_since is None:
             self._over_since = now.boot

@@ -111,7 +111,7 @@ class RunChanges(Struct, frozen=True, omit_defaults=True):
     carried: dict[str, OpenClaim] = field(name="c", default={})  # by run id; their records may now be trimmed
     kinds: tuple[RunKind, ...] = field(name="k", default=())  # one for each start, or empty if all are local
     confirmed: ClaimSet = field(name="h", default=())
-    memos: dict[str, Any] = field(name="m", default={})  # by key; None removes a memo
+    metadata: dict[str, Any] = field(name="m", default={})  # by key; None removes a memo
     through: EpochSeconds = field(name="t", default=0)  # every occurrence up to this time has its fate
     rewind: bool = field(name="w", default=False)  # the floor and `through` go back to the values of this record
 
@@ -154,7 +154,7 @@ class LoggedDecision(Struct, frozen=True):
     reason: str = ""
 
 
-class Memo(Struct, frozen=True):
+class MetadataItem(Struct, frozen=True):
     """A value that the log keeps. ``number`` is the last record that holds it, and ``size`` its bytes there."""
 
     value: Json
@@ -188,7 +188,7 @@ class Ledger(Struct, frozen=True):
     returned: frozenset[str] = frozenset()  # the unstarted run ids that were given back
     low: int = 0  # from the last readable record; lower numbers may be trimmed
     open: Mapping[str, OpenClaim] = field(default_factory=lambda: MappingProxyType({}))  # by run id
-    memos: Mapping[str, Memo] = field(default_factory=lambda: MappingProxyType({}))
+    metadata: Mapping[str, MetadataItem] = field(default_factory=lambda: MappingProxyType({}))
     through: EpochSeconds = 0
     early: tuple[EarlyRange, ...] = ()
     written_at: int = 0  # wall time of the last readable record
@@ -222,7 +222,7 @@ class Ledger(Struct, frozen=True):
 # -- state ------------------------------------------------------------------------------------------------------------
 
 
-class Phase(StrEnum):
+class TermPhase(StrEnum):
     """The stage of a term. Runs start only in OPEN."""
 
     READ_SPAN = "looking for the log"
@@ -253,7 +253,7 @@ class PendingAppend(Struct, frozen=True):
 class Term(Struct, frozen=True):
     """This process's progress in reading and opening the claim log after it won the lease."""
 
-    phase: Phase = Phase.READ_SPAN
+    phase: TermPhase = TermPhase.READ_SPAN
     returned: frozenset[str] = frozenset()  # run ids that the previous holder gave back in its release
     others: tuple[tuple[float, float], ...] = ()  # boot times from and until which other nodes held the last terms
     nonce: str = ""
@@ -291,7 +291,7 @@ class KnownJobs(Struct, frozen=True):
     latest: int
     unsure: frozenset[str]  # jobs that count as changed only because the log could not remember them
     added: Mapping[str, int]  # new jobs that an earlier daemon may have had, after the given time
-    roster: Json  # the memo that lists the jobs, until it is logged
+    snapshot: Json  # the memo that lists the jobs, until it is logged
     refused: Json = None  # that memo, after the store has refused a record with it
     is_retried: bool = False  # a record without it was refused too, so its size is not to blame
 
@@ -303,7 +303,7 @@ class Remembered(Struct, frozen=True):
     last: int = 0
     decided: EpochSeconds = 0
     reach: EpochSeconds = 0
-    memos: Mapping[str, Memo] = field(default_factory=lambda: MappingProxyType({}))
+    metadata: Mapping[str, MetadataItem] = field(default_factory=lambda: MappingProxyType({}))
 
 
 class ClaimState(Struct, frozen=True):
@@ -368,7 +368,7 @@ class SweepResult(Struct, frozen=True):
     durable: frozenset[str] = frozenset()  # jobs whose runs the next leader can follow
     confirmed: tuple[str, ...] = ()  # run ids whose start an engine has confirmed
     repeats: tuple[Start, ...] = ()  # claimed attempts that never reached their engine, to be claimed again
-    memos: Mapping[str, Json] = field(default_factory=lambda: MappingProxyType({}))  # changes, as in `RunChanges`
+    metadata: Mapping[str, Json] = field(default_factory=lambda: MappingProxyType({}))  # changes, as in `RunChanges`
     through: EpochSeconds | None = None  # as in `RunChanges`; the floor stays at or below it
     settled_until: EpochSeconds = 0  # reaching this with `through` is worth an append of its own
     later: tuple[Start, ...] = ()  # the late starts past the limit, which follow unless the result gets stale
@@ -474,7 +474,7 @@ class Spawn(Struct, frozen=True):
     claims: tuple[Claim, ...]
 
 
-class Refused(Struct, frozen=True):
+class StartsRefused(Struct, frozen=True):
     """Notice that these starts were not claimed. They may be requested again."""
 
     starts: tuple[Start, ...]
@@ -507,4 +507,4 @@ class Trim(Struct, frozen=True):
 
 
 Request: TypeAlias = ReadSpan | Read | Append
-Command: TypeAlias = Request | Spawn | Refused | Logged | Alarm | StandDown | Trim
+Command: TypeAlias = Request | Spawn | StartsRefused | Logged | Alarm | StandDown | Trim

@@ -9,7 +9,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from cronstable.engine.claims.rules.metadata import WAIT, LoggedWait, is_waiting, list_waits, measure
-from cronstable.engine.claims.rules.types import Ledger, Memo, Skip, Start
+from cronstable.engine.claims.rules.types import Ledger, MetadataItem, Skip, Start
 from cronstable.model.admission import WAIT_BYTES
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Json
@@ -61,17 +61,17 @@ class Waits:
             if self.has(job, at) and not is_waiting(ledger, job, at) and self._is_decided(ledger, job, at):
                 self._forget(job, at)
 
-    def restore(self, ledger: Ledger, memos: Mapping[str, Memo]) -> None:
-        """Take on the waits in ``memos`` in place of those in the log, which may have lost records."""
-        self._load(Ledger(memos=memos))
-        self._changed = {key.removeprefix(WAIT): None for key in (*ledger.memos, *memos) if key.startswith(WAIT)}
+    def restore(self, ledger: Ledger, metadata: Mapping[str, MetadataItem]) -> None:
+        """Take on the waits in ``metadata`` in place of those in the log, which may have lost records."""
+        self._load(Ledger(metadata=metadata))
+        self._changed = {key.removeprefix(WAIT): None for key in (*ledger.metadata, *metadata) if key.startswith(WAIT)}
         self._unlogged = dict(self._new)
         for wait in self._new.values():
             wait.is_restored = True
 
     def _load(self, ledger: Ledger) -> None:
         self._is_loaded = True
-        for job in (key.removeprefix(WAIT) for key in ledger.memos if key.startswith(WAIT)):
+        for job in (key.removeprefix(WAIT) for key in ledger.metadata if key.startswith(WAIT)):
             for logged in list_waits(ledger, job):
                 self._insert(_decode(job, logged))
             self._resize(job)
@@ -141,20 +141,22 @@ class Waits:
         """The starts that the rules have admitted."""
         return self._released.values()
 
-    def find_oldest_unlogged(self, memos: Container[str]) -> EpochSeconds | None:
-        """Return the oldest time that the next leader could only find by its own sweep, once ``memos`` are logged."""
-        left = (wait for (job, _), wait in self._unlogged.items() if not (wait.is_kept and WAIT + job in memos))
+    def find_oldest_unlogged(self, metadata: Container[str]) -> EpochSeconds | None:
+        """Return the oldest time that the next leader could only find by its own sweep, once ``metadata`` are logged."""
+        left = (wait for (job, _), wait in self._unlogged.items() if not (wait.is_kept and WAIT + job in metadata))
         return min((wait.start.at for wait in left if wait.is_open), default=None)
 
     def plan_changes(self, ledger: Ledger) -> tuple[dict[str, Json], tuple[Skip, ...]]:
         """Return the memos and the skips that are not logged yet."""
         self.follow(ledger)
         wanted = ((WAIT + job, self._encode(job)) for job in self._changed)
-        memos = {
-            key: value for key, value in wanted if value != (ledger.memos[key].value if key in ledger.memos else None)
+        metadata = {
+            key: value
+            for key, value in wanted
+            if value != (ledger.metadata[key].value if key in ledger.metadata else None)
         }
-        self._changed = {key.removeprefix(WAIT): None for key in memos}
-        return memos, tuple(self._skips.values())
+        self._changed = {key.removeprefix(WAIT): None for key in metadata}
+        return metadata, tuple(self._skips.values())
 
     def _encode(self, job: str) -> Json:
         waits = self._by_job.get(job, {})

@@ -10,23 +10,23 @@ from typing import Final
 
 from msgspec import Struct, to_builtins
 
-from cronstable.engine.gate.rules.pauses import Change, sort_changes
+from cronstable.engine.gate.rules.pauses import PauseChange, sort_changes
 from cronstable.model.clock import Seconds
 
-BOOK_BYTES: Final = 20 * 1024
+PAUSE_SET_BYTES: Final = 20 * 1024
 CHANGE_BYTES: Final = 7 * 1024
 KEPT_FOR: Final[Seconds] = 2_592_000.0
 """How long a change is kept at least, while there is room. This is the longest pause of the API."""
 KEPT_AFTER_END: Final[Seconds] = 604_800.0
 
 
-class Book(Struct, frozen=True, array_like=True):
+class PauseSet(Struct, frozen=True, array_like=True):
     """Changes in their order. Any change up to the order ``floor`` that is absent was removed for lack of room."""
 
-    changes: tuple[Change, ...] = ()
+    changes: tuple[PauseChange, ...] = ()
     floor: float = 0.0
 
-    def has(self, change: Change) -> bool:
+    def has(self, change: PauseChange) -> bool:
         """Return True if the book holds ``change``."""
         return any(each.id == change.id for each in self.changes)
 
@@ -36,28 +36,28 @@ class Book(Struct, frozen=True, array_like=True):
         return hashlib.sha256(text.encode()).hexdigest()[:12] if self.changes or self.floor else ""
 
 
-def measure(change: Change) -> int:
+def measure(change: PauseChange) -> int:
     """Return about how many bytes a change adds to a record of the claim log."""
     text = json.dumps(to_builtins(change), separators=(",", ":"))
     return len(text) + text.count('"') + text.count("\\") + len(change.id) + 12
 
 
-def has_room(book: Book, change: Change) -> bool:
-    """Return True if ``book``, which holds ``change``, is within its limits."""
-    return measure(change) <= CHANGE_BYTES and sum(map(measure, book.changes)) <= BOOK_BYTES
+def has_capacity(pause_set: PauseSet, change: PauseChange) -> bool:
+    """Return True if ``pause_set``, which holds ``change``, is within its limits."""
+    return measure(change) <= CHANGE_BYTES and sum(map(measure, pause_set.changes)) <= PAUSE_SET_BYTES
 
 
-def merge(one: Book, other: Book, now: float) -> Book:
+def merge(one: PauseSet, other: PauseSet, now: float) -> PauseSet:
     """Return the book that holds the news of both. A change that either has removed for room stays removed."""
-    mine, theirs = ({change.id: change for change in book.changes} for book in (one, other))
+    mine, theirs = ({change.id: change for change in pause_set.changes} for pause_set in (one, other))
     kept = {key: change for key, change in theirs.items() if change.order > one.floor}
     kept |= {key: change for key, change in mine.items() if change.order > other.floor or key in theirs}
-    return _make_room(drop_old(kept.values(), now), max(one.floor, other.floor), now)
+    return _shrink_to_fit(drop_old(kept.values(), now), max(one.floor, other.floor), now)
 
 
-def drop_old(changes: Iterable[Change], now: float) -> list[Change]:
+def drop_old(changes: Iterable[PauseChange], now: float) -> list[PauseChange]:
     """Return the changes in their order, without those that have not mattered for a long time."""
-    kept: list[Change] = []
+    kept: list[PauseChange] = []
     for change in sort_changes(changes):
         is_recent = now < change.at + KEPT_FOR or (
             change.pause is not None and now < change.pause.until + KEPT_AFTER_END
@@ -67,10 +67,10 @@ def drop_old(changes: Iterable[Change], now: float) -> list[Change]:
     return kept
 
 
-def _make_room(changes: list[Change], floor: float, now: float) -> Book:
+def _shrink_to_fit(changes: list[PauseChange], floor: float, now: float) -> PauseSet:
     """Remove the oldest changes that only tell of the past, until the rest fits."""
-    excess = sum(map(measure, changes)) - BOOK_BYTES
-    kept: list[Change] = []
+    excess = sum(map(measure, changes)) - PAUSE_SET_BYTES
+    kept: list[PauseChange] = []
     for index, change in enumerate(changes):
         if excess > 0 and any(_replaces(later, change) for later in changes[index + 1 :]):
             excess -= measure(change)
@@ -79,20 +79,20 @@ def _make_room(changes: list[Change], floor: float, now: float) -> Book:
             excess, floor = excess - measure(change), max(floor, change.order)
         else:
             kept.append(change)
-    return Book(tuple(kept), floor)
+    return PauseSet(tuple(kept), floor)
 
 
-def _ends_any(change: Change, earlier: Sequence[Change]) -> bool:
+def _ends_any(change: PauseChange, earlier: Sequence[PauseChange]) -> bool:
     return any(each.is_in_force(change.at) and may_overlap(each, change) for each in earlier)
 
 
-def _replaces(later: Change, change: Change) -> bool:
+def _replaces(later: PauseChange, change: PauseChange) -> bool:
     """Return True if ``later`` applies to every job that ``change`` can apply to."""
     has_patterns = "*" in later.patterns or all(pattern in later.patterns for pattern in change.patterns)
     return has_patterns and all(applies_to(later, name) for name in change.names)
 
 
-def may_overlap(one: Change, other: Change) -> bool:
+def may_overlap(one: PauseChange, other: PauseChange) -> bool:
     """Return True unless it is certain that no job has both changes."""
     return (
         bool(one.patterns and other.patterns)
@@ -101,12 +101,12 @@ def may_overlap(one: Change, other: Change) -> bool:
     )
 
 
-def applies_to(change: Change, job: str) -> bool:
+def applies_to(change: PauseChange, job: str) -> bool:
     """Return True if ``change`` names or matches the job."""
     return job in change.names or any(fnmatchcase(job, pattern) for pattern in change.patterns)
 
 
-def is_overtaken(book: Book, change: Change) -> bool:
+def is_overtaken(pause_set: PauseSet, change: PauseChange) -> bool:
     """Return True if the book has lost ``change``, or has a later one that may undo it."""
-    index = next((at for at, each in enumerate(book.changes) if each.id == change.id), None)
-    return index is None or any(may_overlap(change, later) for later in book.changes[index + 1 :])
+    index = next((at for at, each in enumerate(pause_set.changes) if each.id == change.id), None)
+    return index is None or any(may_overlap(change, later) for later in pause_set.changes[index + 1 :])

@@ -13,7 +13,7 @@ from cronstable.model.decoding import decode_as
 from cronstable.model.job import Json
 
 
-class Interval(Struct, frozen=True):
+class PauseInterval(Struct, frozen=True):
     """A pause from ``since`` to ``until``, in wall seconds. The field names are the stored keys."""
 
     since: float
@@ -27,7 +27,9 @@ class Interval(Struct, frozen=True):
         return self.since <= at < self.until
 
 
-class Change(Struct, frozen=True, omit_defaults=True, rename={"id": "i", "order": "o", "pause": "p", "names": "n"}):
+class PauseChange(
+    Struct, frozen=True, omit_defaults=True, rename={"id": "i", "order": "o", "pause": "p", "names": "n"}
+):
     """A pause, or a resume if ``pause`` is None, given at the wall time ``at``.
 
     Of two changes to one job, the one with the higher ``order`` wins. ``id`` is empty if only the job's stream has it.
@@ -36,7 +38,7 @@ class Change(Struct, frozen=True, omit_defaults=True, rename={"id": "i", "order"
     id: str
     order: float
     at: float
-    pause: Interval | None = None
+    pause: PauseInterval | None = None
     names: tuple[str, ...] = ()
     patterns: tuple[str, ...] = ()
 
@@ -45,7 +47,9 @@ class Change(Struct, frozen=True, omit_defaults=True, rename={"id": "i", "order"
         return self.pause is not None and at < self.pause.until
 
 
-def apply_change(intervals: Sequence[Interval], at: float, pause: Interval | None) -> tuple[Interval, ...]:
+def apply_change(
+    intervals: Sequence[PauseInterval], at: float, pause: PauseInterval | None
+) -> tuple[PauseInterval, ...]:
     """End any current pause at ``at``, and add ``pause`` if it is given."""
     kept = [replace(span, until=min(span.until, max(span.since, at))) for span in intervals]
     if pause is not None:
@@ -53,17 +57,17 @@ def apply_change(intervals: Sequence[Interval], at: float, pause: Interval | Non
     return tuple(span for span in kept if span.since < span.until)
 
 
-def drop_ended(intervals: Sequence[Interval], before: float) -> tuple[Interval, ...]:
+def drop_ended(intervals: Sequence[PauseInterval], before: float) -> tuple[PauseInterval, ...]:
     """Drop the pauses that ended by the wall time ``before``."""
     return tuple(span for span in intervals if span.until > before)
 
 
-def find_pause_start(intervals: Iterable[Interval], at: EpochSeconds) -> EpochSeconds | None:
+def find_pause_start(intervals: Iterable[PauseInterval], at: EpochSeconds) -> EpochSeconds | None:
     """Return the start of the pause that covers the occurrence ``at``, or None."""
     return min((math.ceil(span.since) for span in intervals if span.covers(at)), default=None)
 
 
-def encode_change(change: Change) -> dict[str, Json]:
+def encode_change(change: PauseChange) -> dict[str, Json]:
     """Return the record for the stream ``paused/<job>``."""
     record: dict[str, Json] = {"kind": "resume", "at": change.at}
     if change.pause is not None:
@@ -75,35 +79,37 @@ def encode_change(change: Change) -> dict[str, Json]:
     return record
 
 
-def decode_changes(records: Iterable[Mapping[str, Json]]) -> tuple[Change, ...]:
+def decode_changes(records: Iterable[Mapping[str, Json]]) -> tuple[PauseChange, ...]:
     """Parse the records of one job. A record without an id takes effect after all that were stored before it."""
-    changes: list[Change] = []
+    changes: list[PauseChange] = []
     highest = -math.inf
     for data in records:
         if (at := decode_as(float, data.get("at"))) is not None:
             pause = (
-                decode_as(Interval, data, lenient=("note", "by", "channel")) if data.get("kind") == "pause" else None
+                decode_as(PauseInterval, data, lenient=("note", "by", "channel"))
+                if data.get("kind") == "pause"
+                else None
             )
             key, order = decode_as(str, data.get("id")) or "", decode_as(float, data.get("order")) or at
             highest = max(highest, order)
-            changes.append(Change(key, order if key else highest, at, pause))
+            changes.append(PauseChange(key, order if key else highest, at, pause))
     return tuple(changes)
 
 
-def sort_changes(changes: Iterable[Change]) -> list[Change]:
+def sort_changes(changes: Iterable[PauseChange]) -> list[PauseChange]:
     """Return the changes in the order in which they take effect."""
     return sorted(changes, key=lambda change: (change.order, not change.id, change.id))
 
 
-def add_up(changes: Iterable[Change], now: float) -> tuple[Interval, ...]:
+def add_up(changes: Iterable[PauseChange], now: float) -> tuple[PauseInterval, ...]:
     """Return the pauses that sorted changes leave. A resume from a fast clock ends its pause at ``now``."""
-    intervals: tuple[Interval, ...] = ()
+    intervals: tuple[PauseInterval, ...] = ()
     for change in changes:
         intervals = apply_change(intervals, min(change.at, now), change.pause)
     return intervals
 
 
-def replay(records: Iterable[Mapping[str, Json]]) -> tuple[float, tuple[Interval, ...]]:
+def replay(records: Iterable[Mapping[str, Json]]) -> tuple[float, tuple[PauseInterval, ...]]:
     """Apply stored pause and resume records in order. Return the time of the last change and the pauses."""
     changes = sort_changes(decode_changes(records))
     return max((change.at for change in changes), default=-math.inf), add_up(changes, math.inf)

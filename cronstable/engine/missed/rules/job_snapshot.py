@@ -62,7 +62,7 @@ class _Stored(Struct, rename="camel"):
     waits: tuple[SavedWait, ...] = ()
 
 
-class Roster(Struct, frozen=True):
+class JobSetSnapshot(Struct, frozen=True):
     """The jobs of the daemon that wrote the record at wall time ``at``.
 
     ``since``: by job, the time since which it has been in force without a break. Downtime is no break.
@@ -96,7 +96,7 @@ class Roster(Struct, frozen=True):
         return record
 
     @classmethod
-    def decode(cls, record: Mapping[str, Json] | None) -> Roster | None:
+    def decode(cls, record: Mapping[str, Json] | None) -> JobSetSnapshot | None:
         """Parse a stored roster. Return None if it is missing or damaged."""
         found = decode_as(_Stored, record)
         if found is None:

@@ -7,7 +7,7 @@ import math
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from cronstable.cron.expression import Schedule
 from cronstable.engine.occurrences.ranges import Stretch, TimeRange, clip, list_stretches, subtract
@@ -50,13 +50,13 @@ def compute_catch_up_delay(job: str, jitter: Seconds) -> Seconds:
 class Checkpoint(Struct, frozen=True):
     """A job's progress: all occurrences up to ``through`` are decided, except for an unfinished catch-up.
 
-    ``owed`` lists the times of that catch-up. Version 2.1 writes a ``gap`` instead, from which nothing is picked yet.
+    ``backlog`` lists the times of that catch-up. Version 2.1 writes a ``gap`` instead, from which nothing is picked yet.
     """
 
     definition: str
     through: EpochSeconds
     gap: TimeRange | None = None
-    owed: tuple[EpochSeconds, ...] = ()
+    backlog: tuple[EpochSeconds, ...] = field(default=(), name="owed")
 
     def is_for(self, job: Job) -> bool:
         """Return True if the checkpoint was written for the job's schedule and time zone."""
@@ -68,7 +68,7 @@ class Checkpoint(Struct, frozen=True):
 
     def list_unfinished(self) -> list[TimeRange]:
         """Return the times of the unfinished catch-up."""
-        return [*([] if self.gap is None else [self.gap]), *map(TimeRange.of, self.owed)]
+        return [*([] if self.gap is None else [self.gap]), *map(TimeRange.of, self.backlog)]
 
     def encode(self, at: float) -> dict[str, Json]:
         """Return the record for the stream ``catchup/<job>``. Garbage collection uses the wall time ``at``."""
@@ -76,8 +76,8 @@ class Checkpoint(Struct, frozen=True):
         found: dict[str, Json] = {"kind": kind, "at": at, "definition": self.definition, "through": self.through}
         if self.gap is not None:
             found |= {"after": self.gap.after, "until": self.gap.until}
-        if self.owed:
-            found["owed"] = [*self.owed]
+        if self.backlog:
+            found["owed"] = [*self.backlog]
         return found
 
     @classmethod
@@ -142,7 +142,7 @@ def _list_newest(schedule: Schedule, gaps: Sequence[TimeRange], limit: int) -> l
     return found[::-1]
 
 
-def list_superseded(owed: Sequence[EpochSeconds], plan: GapPlan, policy: MissedPolicy) -> Sequence[EpochSeconds]:
+def list_superseded(backlog: Sequence[EpochSeconds], plan: GapPlan, policy: MissedPolicy) -> Sequence[EpochSeconds]:
     """Return the times of an earlier backlog that exceed the policy's limit together with the newly picked ones."""
-    older = [at for at in owed if at < plan.run[0]] if plan.picked else []
+    older = [at for at in backlog if at < plan.run[0]] if plan.picked else []
     return older[: max(0, len(older) + plan.picked - policy.limit)]

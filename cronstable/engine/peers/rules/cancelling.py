@@ -17,7 +17,7 @@ class Doubt(Struct, frozen=True):
     has_run: bool
 
 
-class Findings(Struct):
+class CancelAnswers(Struct):
     """The answers so far. ``spared``: the nodes that run the job for themselves. ``gap``: why nodes may be missing."""
 
     confirmed: list[Cancelled] = []

@@ -12,13 +12,13 @@ from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.runs import LiveRun
 
 PAGE_BYTES: Final = 96 * 1024
-"""The size limit of each list in a message. An update has two lists and its ``Waits``. A peer accepts 256 KiB."""
+"""The size limit of each list in a message. An update has two lists and its ``WaitsUpdate``. A peer accepts 256 KiB."""
 WAITS_BYTES: Final = 48 * 1024
 
 T = TypeVar("T")
 
 
-class Change(Struct, frozen=True):
+class RunsChange(Struct, frozen=True):
     """New runs of ``job`` on ``node``. ``rows`` have the format of the stored history."""
 
     job: str
@@ -38,7 +38,7 @@ class Sender(Struct, frozen=True):
     term: int | None = None
 
 
-class Wait(Struct, frozen=True, array_like=True, tag="w"):
+class SharedWait(Struct, frozen=True, array_like=True, tag="w"):
     """A waiting attempt. Its ``reason`` is None if it has the words of its pool."""
 
     job: str
@@ -61,14 +61,14 @@ class Pool(Struct, frozen=True, array_like=True, tag="p"):
 
 
 class Gone(Struct, frozen=True, array_like=True, tag="x"):
-    """The end of a ``Wait``, or of the use of the pool ``name`` if ``attempt`` is None."""
+    """The end of a ``SharedWait``, or of the use of the pool ``name`` if ``attempt`` is None."""
 
     name: str
     scheduled_at: EpochSeconds | None = None
     attempt: int | None = None
 
 
-class Waits(Struct, frozen=True):
+class WaitsUpdate(Struct, frozen=True):
     """The changes of a node's waiting attempts and pools after version ``since``, up to version ``upto``.
 
     If ``since`` is 0, they replace all earlier ones. ``more``: further changes are waiting.
@@ -76,7 +76,7 @@ class Waits(Struct, frozen=True):
 
     since: int
     upto: int
-    changes: tuple[Wait | Pool | Gone, ...] = ()
+    changes: tuple[SharedWait | Pool | Gone, ...] = ()
     more: bool = False
 
 
@@ -86,7 +86,7 @@ class Update(Struct, frozen=True, rename="camel"):
     The node counts as silent after ``valid_for`` seconds without another update. ``more``: further changes are waiting.
     ``busy``: the node has active runs or waiting retries, so it looks for requests.
     ``calls``: the idle nodes for which a request is waiting. ``waits`` is None if the node has never used an admission
-    rule. ``lacks``: the instances that should send all their ``Waits`` again.
+    rule. ``lacks``: the instances that should send all their ``WaitsUpdate`` again.
     """
 
     sender: Sender
@@ -94,12 +94,12 @@ class Update(Struct, frozen=True, rename="camel"):
     valid_for: Seconds
     upto: int = 0
     running: tuple[LiveRun, ...] = ()
-    changes: tuple[Change, ...] = ()
+    changes: tuple[RunsChange, ...] = ()
     more: bool = False
     stopped: bool = False
     busy: bool = False
     calls: tuple[str, ...] = ()
-    waits: Waits | None = None
+    waits: WaitsUpdate | None = None
     lacks: tuple[str, ...] = ()
 
 
@@ -122,7 +122,7 @@ class Cursor(Struct, frozen=True):
 class AskRuns(Struct, frozen=True, tag="runs"):
     """A request for an ``Update``. It omits the runs of the nodes in ``without``, which the caller asks directly.
 
-    ``waits``: the version of the ``Waits`` that the caller has.
+    ``waits``: the version of the ``WaitsUpdate`` that the caller has.
     """
 
     cursor: Cursor
@@ -169,7 +169,7 @@ class AskCancel(Struct, frozen=True, tag="cancel"):
 Request: TypeAlias = AskRuns | AskOutput | Changed | AskWork | AskCancel
 
 
-class Letter(Struct, frozen=True):
+class RequestEnvelope(Struct, frozen=True):
     """A request in the store for the daemon with the instance ``to``.
 
     From wall time ``at``, the node ``sender`` waits ``within`` seconds for the answer in its document ``slot``.
@@ -184,7 +184,7 @@ class Letter(Struct, frozen=True):
     request: Request
 
 
-class Reply(Struct, frozen=True):
+class ReplyEnvelope(Struct, frozen=True):
     """The answer to the letter ``id``, written at wall time ``at``. ``body`` is the encoded message."""
 
     id: str

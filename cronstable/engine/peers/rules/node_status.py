@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
-from msgspec import Struct
+from msgspec import Struct, field
 
-from cronstable.engine.gate.rules.pause_set import Book
+from cronstable.engine.gate.rules.pause_set import PauseSet
 from cronstable.engine.peers.rules.job_sets import Names, Sketch
 from cronstable.model.clock import Seconds
 
@@ -22,7 +22,7 @@ VALID_FOR: Final[Seconds] = 3 * POLL_INTERVAL + 1
 MAX_LISTED: Final = 64
 
 
-class Bulletin(Struct, frozen=True, omit_defaults=True):
+class NodeStatus(Struct, frozen=True, omit_defaults=True):
     """The state of one process. A reader ignores keys that it does not know."""
 
     node: str
@@ -35,34 +35,36 @@ class Bulletin(Struct, frozen=True, omit_defaults=True):
     asks: tuple[str, ...] = ()  # ids of changes to confirm, and of calls for candidates
     heard: tuple[str, ...] = ()  # what other bulletins ask
     confirmed: tuple[str, ...] = ()  # the changes among those that this leader has logged
-    book: Book | None = None
+    pause_set: PauseSet | None = field(default=None, name="book")
     sketch: Sketch | None = None
     missing: dict[str, Names] = {}  # by another job set: this node's jobs that it lacks
     calls: dict[str, Any] = {}  # requests to the leader; those among ``asks`` wait for an answer
     answers: dict[str, Any] = {}  # to the calls of other bulletins
 
 
-class Heard(Struct, frozen=True):
+class ReceivedStatus(Struct, frozen=True):
     """Another process's bulletin. All times are boot times of this node."""
 
-    bulletin: Bulletin
+    status: NodeStatus
     changed_at: float
     loaded_at: float  # when the process loaded its job set, at the latest
     is_alive: bool  # the bulletin was seen to change, so it is not the remains of a killed process
 
 
-def record(before: Mapping[str, Heard], bulletins: Iterable[Bulletin], boot: float) -> dict[str, Heard]:
+def record(
+    before: Mapping[str, ReceivedStatus], statuses: Iterable[NodeStatus], boot: float
+) -> dict[str, ReceivedStatus]:
     """Return what is known after a read, by token."""
-    after: dict[str, Heard] = {}
-    for bulletin in bulletins:
-        old, loaded_at = before.get(bulletin.token), boot - max(0.0, bulletin.age)
-        if old is not None and old.bulletin.job_set == bulletin.job_set:
+    after: dict[str, ReceivedStatus] = {}
+    for status in statuses:
+        old, loaded_at = before.get(status.token), boot - max(0.0, status.age)
+        if old is not None and old.status.job_set == status.job_set:
             loaded_at = min(loaded_at, old.loaded_at)
-        is_same = old is not None and old.bulletin.count == bulletin.count
-        after[bulletin.token] = old if old and is_same else Heard(bulletin, boot, loaded_at, old is not None)
+        is_same = old is not None and old.status.count == status.count
+        after[status.token] = old if old and is_same else ReceivedStatus(status, boot, loaded_at, old is not None)
     return after
 
 
-def list_valid(heard: Mapping[str, Heard], boot: float) -> list[Heard]:
+def list_valid(heard: Mapping[str, ReceivedStatus], boot: float) -> list[ReceivedStatus]:
     """Return the bulletins that have changed recently."""
     return [each for each in heard.values() if boot < each.changed_at + VALID_FOR]

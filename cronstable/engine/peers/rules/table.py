@@ -9,7 +9,7 @@ from typing import Final
 
 from cronstable.engine.journal.rules.row_order import set_back
 from cronstable.engine.peers.rules.merging import NodeRuns, add_rows, combine, combine_per_node, select_node
-from cronstable.engine.peers.rules.messages import Change, Cursor
+from cronstable.engine.peers.rules.messages import Cursor, RunsChange
 from cronstable.engine.state.rules.records import decode_run, encode_run
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.cluster_runs import JobRuns
@@ -129,7 +129,7 @@ class RunTable:
         """Return the (job, node) pairs that changed after ``version``, oldest change first."""
         return [*takewhile(lambda key: self._changed[key] > version, reversed(self._changed))][::-1]
 
-    def iter_changes(self, cursor: Cursor, is_wanted: Callable[[str, str], bool]) -> Iterator[Change]:
+    def iter_changes(self, cursor: Cursor, is_wanted: Callable[[str, str], bool]) -> Iterator[RunsChange]:
         """Yield the shared rows that the reader at ``cursor`` lacks, for each (job, node) that it wants."""
         for job, node in self.list_changed(cursor.page):
             part = self._parts.get(job, {}).get(node)
@@ -140,7 +140,7 @@ class RunTable:
                 # A reader that lacks only one row has counted the earlier failures itself.
                 failures = part.failures if len(rows) > 1 else ()
                 encoded = [dict(_encode_shared(row, node)) for row in rows]
-                yield Change(job, node, self._changed[job, node], encoded, failures)
+                yield RunsChange(job, node, self._changed[job, node], encoded, failures)
 
     def prune(self, jobs: Container[str], members: Container[str], now: float) -> None:
         """Forget removed jobs, and the runs of former members that no longer affect a job's state."""
@@ -164,11 +164,11 @@ def _list_orders(part: NodeRuns) -> list[float]:
 
 
 def _encode_shared(row: RunRecord, node: str) -> Mapping[str, Json]:
-    """Return a row of a ``Change``. It keeps its place in the order, which the receiver may be unable to find."""
+    """Return a row of a ``RunsChange``. It keeps its place in the order, which the receiver may be unable to find."""
     return {**encode_run(row, node), **({} if row.sorts_at is None else {"sortsAt": row.sorts_at})}
 
 
-def decode_change(change: Change) -> list[RunRecord]:
+def decode_change(change: RunsChange) -> list[RunRecord]:
     """Return the intact rows of a change."""
     rows = []
     for data in change.rows:

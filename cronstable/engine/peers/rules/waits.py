@@ -9,13 +9,13 @@ from collections.abc import Callable, Iterator, Mapping
 from itertools import takewhile
 from typing import Final, TypeAlias
 
-from cronstable.engine.peers.rules.messages import WAITS_BYTES, Gone, Pool, Wait, Waits, take_page
+from cronstable.engine.peers.rules.messages import WAITS_BYTES, Gone, Pool, SharedWait, WaitsUpdate, take_page
 from cronstable.model.admission import MAX_WAITING, PoolUse, WaitingAttempt
 
 MAX_GONE: Final = 2 * MAX_WAITING
 """The most ended entries that a log remembers. Then every reader gets all current entries again."""
 
-Entry: TypeAlias = Wait | Pool
+Entry: TypeAlias = SharedWait | Pool
 View: TypeAlias = tuple[Mapping[str, tuple[WaitingAttempt, ...]], Mapping[str, PoolUse]]
 """The waiting attempts by job, and the pools by name."""
 
@@ -34,7 +34,7 @@ def _list_entries(view: View) -> Iterator[Entry]:
             yield Pool(name, use.limit, use.active, use.waiting, words.get(name, ""))
     for each in attempts:
         reason = None if each.reason == words.get(each.pool) else each.reason
-        yield Wait(each.job, each.scheduled_at, each.attempt, each.since, reason, each.pool, each.deadline)
+        yield SharedWait(each.job, each.scheduled_at, each.attempt, each.since, reason, each.pool, each.deadline)
 
 
 class WaitLog:
@@ -69,16 +69,16 @@ class WaitLog:
             self._versions.pop(key, None)
             self._versions[key] = self.version
 
-    def build(self, since: int) -> Waits | None:
+    def build(self, since: int) -> WaitsUpdate | None:
         """Return the next page for a reader that has version ``since``, or None if there has never been an entry."""
         self._update()
         if not self._entries:
-            return Waits(0, self.version) if self.version else None
+            return WaitsUpdate(0, self.version) if self.version else None
         since = since if self._oldest <= since <= self.version else 0
         newer = [*takewhile(lambda key: self._versions[key] > since, reversed(self._versions))][::-1]
         keys = [key for key in newer if since or key in self._entries]
         changes, more = take_page((self._entries.get(key, key) for key in keys), WAITS_BYTES)
-        return Waits(since, self._versions[keys[len(changes) - 1]] if more else self.version, changes, more)
+        return WaitsUpdate(since, self._versions[keys[len(changes) - 1]] if more else self.version, changes, more)
 
 
 class WaitCopy:
@@ -91,7 +91,7 @@ class WaitCopy:
         self._entries: dict[Gone, Entry] = {}
         self._view: View | None = None
 
-    def apply(self, waits: Waits) -> set[str]:
+    def apply(self, waits: WaitsUpdate) -> set[str]:
         """Merge a page, unless it is old. Return the jobs of the attempts that it has added, changed or removed."""
         if waits.upto <= self.version:
             return set()
@@ -113,7 +113,7 @@ class WaitCopy:
         """Return the attempts and pools. The result is reused until they change."""
         if self._view is None:
             pools = {each.name: each for each in self._entries.values() if isinstance(each, Pool)}
-            waits = (each for each in self._entries.values() if isinstance(each, Wait))
+            waits = (each for each in self._entries.values() if isinstance(each, SharedWait))
             waiting: dict[str, list[WaitingAttempt]] = {}
             for each in sorted(waits, key=lambda each: (each.since, each.scheduled_at or 0)):
                 # A pool may come on a later page than its attempts.

@@ -14,7 +14,7 @@ SHOWN_FOR: Final[Seconds] = 86_400.0
 LIMIT: Final = 1000
 
 
-class Route(Struct, frozen=True):
+class ReportRoute(Struct, frozen=True):
     """The messages of one event of one job to one kind of reporter. ``job`` is None for the ``notify`` section."""
 
     job: str | None
@@ -22,7 +22,7 @@ class Route(Struct, frozen=True):
     reporter: str
 
 
-class _Failure(Struct, frozen=True):
+class _FailedDelivery(Struct, frozen=True):
     report: UndeliveredReport
     section: object
     until: float
@@ -32,17 +32,17 @@ class Undelivered:
     """The latest failure of each route. A ``section`` identifies one reporter's settings. Times are boot times."""
 
     def __init__(self) -> None:
-        self._failures: dict[Route, _Failure] = {}
+        self._failures: dict[ReportRoute, _FailedDelivery] = {}
 
-    def add(self, route: Route, section: object, error: str, now: float, *, is_retrying: bool) -> None:
+    def add(self, route: ReportRoute, section: object, error: str, now: float, *, is_retrying: bool) -> None:
         """Record a failed try. Beyond ``LIMIT`` routes, the one that failed longest ago is forgotten."""
         self._failures.pop(route, None)
         report = UndeliveredReport(route.job, route.event, route.reporter, error, is_retrying)
-        self._failures[route] = _Failure(report, section, now + SHOWN_FOR)
+        self._failures[route] = _FailedDelivery(report, section, now + SHOWN_FOR)
         if len(self._failures) > LIMIT:
             del self._failures[next(iter(self._failures))]
 
-    def clear(self, route: Route, section: object) -> None:
+    def clear(self, route: ReportRoute, section: object) -> None:
         """Record a delivery. It also ends the section's other failures, unless their reports are still being tried."""
         self._failures.pop(route, None)
         if any(failure.section == section for failure in self._failures.values()):

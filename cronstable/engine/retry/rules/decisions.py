@@ -71,7 +71,7 @@ class Rearm(Struct, frozen=True):
 class TakeOver(Struct, frozen=True):
     """Action: try to take the attempt over from ``claimed_from``."""
 
-    place: PlannedAttempt
+    planned: PlannedAttempt
     claimed_from: str
 
 
@@ -82,14 +82,14 @@ def is_failure(reason: SettleReason) -> bool:
 
 def decide_at_startup(record: Pending, facts: JobFacts, *, boot_id: str | None, now: float) -> Rearm | Settle:
     """Decide what a starting daemon does with an attempt that its node has saved. ``now`` is in wall seconds."""
-    place = record.place
+    planned = record.planned
     if facts.reboot and None not in (record.boot_id, boot_id) and record.boot_id != boot_id:
         return Settle(SettleReason.REBOOTED)
-    reason = _find_later_run(place, facts, now) or _find_obsolete_reason(place, facts, now)
-    if reason is None and _must_wait(place, facts):
+    reason = _find_later_run(planned, facts, now) or _find_obsolete_reason(planned, facts, now)
+    if reason is None and _must_wait(planned, facts):
         reason = SettleReason.SUPERSEDED_BY_RUN
     # Cap the delay, in case the clock was ahead when the record was written.
-    delay = min(place.not_before - now, max(facts.policy.longest, MIN_DEFERRAL))
+    delay = min(planned.not_before - now, max(facts.policy.longest, MIN_DEFERRAL))
     return Rearm(max(0.0, delay)) if reason is None else Settle(reason)
 
 
@@ -100,18 +100,18 @@ def decide_in_scan(
 
     ``grace``: how overdue the attempt must be, or None if no process holds it. ``now`` is in wall seconds.
     """
-    place = record.place
-    if (reason := _find_later_run(place, facts, now)) is not None:
+    planned = record.planned
+    if (reason := _find_later_run(planned, facts, now)) is not None:
         return Settle(reason)
-    if place.armed_at > now + CLOCK_TOLERANCE + (grace or 0.0):
+    if planned.armed_at > now + CLOCK_TOLERANCE + (grace or 0.0):
         # The writer's clock was ahead. Only the length of the delay can be trusted.
-        delay = min(place.not_before - place.armed_at, max(facts.policy.longest, MIN_DEFERRAL))
-        place = replace(place, armed_at=now, not_before=round_to_microseconds(now + max(0.0, delay)))
-    elif grace is not None and not isinstance(record, Handoff) and now < place.not_before + grace:
-        return Leave(place.not_before + grace)
-    if (reason := _find_obsolete_reason(place, facts, now)) is not None:
+        delay = min(planned.not_before - planned.armed_at, max(facts.policy.longest, MIN_DEFERRAL))
+        planned = replace(planned, armed_at=now, not_before=round_to_microseconds(now + max(0.0, delay)))
+    elif grace is not None and not isinstance(record, Handoff) and now < planned.not_before + grace:
+        return Leave(planned.not_before + grace)
+    if (reason := _find_obsolete_reason(planned, facts, now)) is not None:
         return Settle(reason)
-    return Leave(now + RECHECK_DELAY) if _must_wait(place, facts) else TakeOver(place, get_writer(record))
+    return Leave(now + RECHECK_DELAY) if _must_wait(planned, facts) else TakeOver(planned, get_writer(record))
 
 
 def plan_retry(failed: RunRecord, digest: str, policy: RetryPolicy, node: str) -> Handoff | None:
@@ -121,24 +121,24 @@ def plan_retry(failed: RunRecord, digest: str, policy: RetryPolicy, node: str) -
         return None
     due, summary = ended + policy.compute_delay(key.attempt + 1, key.run_id), FailedRun.from_record(failed, node)
     times = round_to_microseconds(due), ended
-    place = PlannedAttempt(key.attempt + 1, key.run_id, key.scheduled_at, digest, *times, failed=summary)
-    return Handoff(place, summary.node, "", ended)
+    planned = PlannedAttempt(key.attempt + 1, key.run_id, key.scheduled_at, digest, *times, failed=summary)
+    return Handoff(planned, summary.node, "", ended)
 
 
 def is_duplicate(offer: Handoff, tail: Sequence[RetryRecord]) -> bool:
     """Return True if another sequence in ``tail`` has planned an attempt after the same failed run."""
-    failed, places = offer.place.failed, (record.place for record in tail if not isinstance(record, Settled))
-    others = (place.failed for place in places if place.first_run_id != offer.place.first_run_id)
+    failed, places = offer.planned.failed, (record.planned for record in tail if not isinstance(record, Settled))
+    others = (planned.failed for planned in places if planned.first_run_id != offer.planned.first_run_id)
     return failed is not None and any(other is not None and other.run_id == failed.run_id for other in others)
 
 
-def has_no_row(place: PlannedAttempt, runs: Sequence[RunRecord]) -> bool:
+def has_no_row(planned: PlannedAttempt, runs: Sequence[RunRecord]) -> bool:
     """Return True if ``runs`` contain the run that the attempt follows, and no run of the attempt."""
     ids = [run.key.run_id for run in runs]
-    if place.failed is None or place.failed.run_id not in ids:
+    if planned.failed is None or planned.failed.run_id not in ids:
         return False
-    later = runs if place.scheduled_at is not None else runs[ids.index(place.failed.run_id) :]
-    return not any(place.is_reached_by(run.key) for run in later)
+    later = runs if planned.scheduled_at is not None else runs[ids.index(planned.failed.run_id) :]
+    return not any(planned.is_reached_by(run.key) for run in later)
 
 
 def has_newer_occurrence(keys: Iterable[RunKey], scheduled_at: EpochSeconds, now: float) -> bool:
@@ -146,20 +146,20 @@ def has_newer_occurrence(keys: Iterable[RunKey], scheduled_at: EpochSeconds, now
     return any(key.run_id and scheduled_at < (key.scheduled_at or 0) <= now + CLOCK_TOLERANCE for key in keys)
 
 
-def _find_later_run(place: PlannedAttempt, facts: JobFacts, now: float) -> SettleReason | None:
+def _find_later_run(planned: PlannedAttempt, facts: JobFacts, now: float) -> SettleReason | None:
     """Return how a later run has ended the wait for the attempt, or None."""
     runs = [run for run in facts.runs if run.key.run_id]
-    since = [run for run in runs if place.armed_at < (run.started_at or 0) <= now + CLOCK_TOLERANCE]
-    at, current = place.scheduled_at, facts.current
-    if any(place.is_reached_by(run.key) for run in (runs if at else since)):
+    since = [run for run in runs if planned.armed_at < (run.started_at or 0) <= now + CLOCK_TOLERANCE]
+    at, current = planned.scheduled_at, facts.current
+    if any(planned.is_reached_by(run.key) for run in (runs if at else since)):
         return SettleReason.LAUNCHED
-    if any(_is_manual_success(run, place) for run in since):
+    if any(_is_manual_success(run, planned) for run in since):
         return SettleReason.SUCCEEDED
     if at is None:
         begun = [*(run.key for run in since), *(() if current is None else (current,))]
         is_newer = any(key.scheduled_at is not None or key.trigger is Trigger.REBOOT for key in begun)
     else:
-        later = since if facts.policy.is_repeated(place.attempt) else runs
+        later = since if facts.policy.is_repeated(planned.attempt) else runs
         is_newer = has_newer_occurrence(
             [*(run.key for run in later), *(() if current is None else (current,))], at, now
         )
@@ -168,37 +168,37 @@ def _find_later_run(place: PlannedAttempt, facts: JobFacts, now: float) -> Settl
     return SettleReason.SUPERSEDED_BY_RUN if is_newer else None
 
 
-def _is_manual_success(run: RunRecord, place: PlannedAttempt) -> bool:
+def _is_manual_success(run: RunRecord, planned: PlannedAttempt) -> bool:
     is_manual = run.key.scheduled_at is None and run.key.trigger is not Trigger.REBOOT
-    return is_manual and run.outcome is Outcome.SUCCESS and is_same_work(run.key, place.make_first_key(run.key.job))
+    return is_manual and run.outcome is Outcome.SUCCESS and is_same_work(run.key, planned.make_first_key(run.key.job))
 
 
-def _must_wait(place: PlannedAttempt, facts: JobFacts) -> bool:
+def _must_wait(planned: PlannedAttempt, facts: JobFacts) -> bool:
     """Return True if this node's sequence is a manual one or belongs to the same occurrence. Its end decides."""
-    return facts.current is not None and facts.current.scheduled_at in (None, place.scheduled_at)
+    return facts.current is not None and facts.current.scheduled_at in (None, planned.scheduled_at)
 
 
-def _find_obsolete_reason(place: PlannedAttempt, facts: JobFacts, now: float) -> SettleReason | None:
+def _find_obsolete_reason(planned: PlannedAttempt, facts: JobFacts, now: float) -> SettleReason | None:
     """Return why the job's configuration rules the attempt out, or None."""
     if facts.digest is None:
         return SettleReason.JOB_REMOVED
     if not facts.enabled:
         return SettleReason.DISABLED
-    if facts.digest != place.job_digest:
+    if facts.digest != planned.job_digest:
         return SettleReason.CONFIG_CHANGED
-    if not facts.policy.allows(place.attempt):
+    if not facts.policy.allows(planned.attempt):
         return SettleReason.EXHAUSTED
-    if facts.deadline is not None and now > place.not_before + facts.deadline:
+    if facts.deadline is not None and now > planned.not_before + facts.deadline:
         return SettleReason.STARTING_DEADLINE
     return None
 
 
-def find_failed_run(job: str, place: PlannedAttempt, runs: Sequence[RunRecord]) -> RunRecord:
+def find_failed_run(job: str, planned: PlannedAttempt, runs: Sequence[RunRecord]) -> RunRecord:
     """Return the record of the run that the attempt follows: its history row, or else what the attempt knows of it."""
     failures = [run for run in runs if run.outcome is Outcome.FAILURE]
-    if place.failed is not None:
-        stored = next((run for run in failures if run.key.run_id == place.failed.run_id), None)
-        return stored or place.failed.to_record(place.make_first_key(job))
-    key = place.make_first_key(job)
-    unknown = RunRecord(key, Outcome.FAILURE, None, None, place.armed_at, None, "the run's record is lost")
-    return next((run for run in reversed(failures) if run.key.scheduled_at == place.scheduled_at), unknown)
+    if planned.failed is not None:
+        stored = next((run for run in failures if run.key.run_id == planned.failed.run_id), None)
+        return stored or planned.failed.to_record(planned.make_first_key(job))
+    key = planned.make_first_key(job)
+    unknown = RunRecord(key, Outcome.FAILURE, None, None, planned.armed_at, None, "the run's record is lost")
+    return next((run for run in reversed(failures) if run.key.scheduled_at == planned.scheduled_at), unknown)

@@ -15,12 +15,12 @@ from cronstable.model.runs import Params
 PREFIX: Final = "retry/"
 
 
-class _Duty(Struct, array_like=True):
+class _RetryEntry(Struct, array_like=True):
     """The form of an attempt in the claim log, which has little room."""
 
     job: str
     node: str
-    voids: tuple[str, ...]
+    revoked_tokens: tuple[str, ...]
     attempt: int
     first_run_id: str
     scheduled_at: int | None
@@ -33,29 +33,29 @@ class _Duty(Struct, array_like=True):
     started_by: str | None = None
 
 
-def make_duty_key(record: OpenRecord) -> str:
+def make_entry_key(record: OpenRecord) -> str:
     """Return the key of a record's duty. It changes when a launch is revoked, because a duty's value cannot."""
-    return PREFIX + "/".join((record.place.first_run_id, str(record.place.attempt), *record.voids[-1:]))
+    return PREFIX + "/".join((record.planned.first_run_id, str(record.planned.attempt), *record.revoked_tokens[-1:]))
 
 
-def decode_duty(duty: Mapping[str, Json]) -> tuple[str, Handoff] | None:
+def decode_entry(entry: Mapping[str, Json]) -> tuple[str, Handoff] | None:
     """Return the job's name and the attempt that a duty offers, or None if it is damaged."""
-    found = decode_as(_Duty, duty.get("v"))
+    found = decode_as(_RetryEntry, entry.get("v"))
     if found is None or found.attempt < 1:
         return None
     times = found.not_before, found.armed_at, found.requested_for
     rest = found.failed, found.params, found.started_by
-    place = PlannedAttempt(found.attempt, found.first_run_id, found.scheduled_at, found.job_digest, *times, *rest)
-    return found.job, Handoff(place, found.node, "", found.armed_at, found.voids)
+    planned = PlannedAttempt(found.attempt, found.first_run_id, found.scheduled_at, found.job_digest, *times, *rest)
+    return found.job, Handoff(planned, found.node, "", found.armed_at, found.revoked_tokens)
 
 
-def encode_duty(name: str, record: OpenRecord) -> dict[str, Json]:
+def encode_entry(name: str, record: OpenRecord) -> dict[str, Json]:
     """Return the value of the outbox entry for an attempt of the job ``name``."""
-    place = record.place
+    planned = record.planned
     # The last few revoked launches are enough, because the stored records list the earlier ones.
-    value: list[Json] = [name, get_writer(record), [*record.voids[-4:]], place.attempt, place.first_run_id]
-    value += [place.scheduled_at, place.job_digest, place.not_before, place.armed_at, place.requested_for]
-    value.append(None if place.failed is None else place.failed.encode())
-    if place.params or place.started_by is not None:
-        value += [[[*pair] for pair in place.params], place.started_by]
+    value: list[Json] = [name, get_writer(record), [*record.revoked_tokens[-4:]], planned.attempt, planned.first_run_id]
+    value += [planned.scheduled_at, planned.job_digest, planned.not_before, planned.armed_at, planned.requested_for]
+    value.append(None if planned.failed is None else planned.failed.encode())
+    if planned.params or planned.started_by is not None:
+        value += [[[*pair] for pair in planned.params], planned.started_by]
     return {"v": value}

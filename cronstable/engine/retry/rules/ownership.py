@@ -48,7 +48,7 @@ class WriteResult(Enum):
     """The store did not answer. The record may have been written, or may be written later."""
 
 
-class Lock(Struct, frozen=True):
+class LockRequest(Struct, frozen=True):
     """A request to acquire the lock, answered with ``LockResult``."""
 
 
@@ -62,22 +62,22 @@ class Tail(Struct, frozen=True):
     records: tuple[RetryRecord, ...] = ()
 
 
-class Write(Struct, frozen=True):
+class WriteRequest(Struct, frozen=True):
     """A request to append a record, answered with ``WriteResult``. If ``locked``, the lock must outlast the request."""
 
     record: RetryRecord
     locked: bool = True
 
 
-class Unlock(Struct, frozen=True):
+class UnlockRequest(Struct, frozen=True):
     """A request to release the lock. Its answer is ignored."""
 
 
-StoreRequest: TypeAlias = Lock | ReadTail | Write | Unlock
+StoreRequest: TypeAlias = LockRequest | ReadTail | WriteRequest | UnlockRequest
 StoreAnswer: TypeAlias = LockResult | Tail | WriteResult | None
 
 
-class Result(Enum):
+class ChangeResult(Enum):
     """The result of changing the state of an attempt."""
 
     DONE = "done"
@@ -102,29 +102,29 @@ class LaunchVerdict(Enum):
 
 def take_without_lock(launched: Settled, *, fail_closed: bool) -> Generator[StoreRequest, StoreAnswer, LaunchVerdict]:
     """Record an attempt as launched, without the lock. Use this when no other node can take it over."""
-    written = yield Write(launched, locked=False)
+    written = yield WriteRequest(launched, locked=False)
     return LaunchVerdict.GO if written is WriteResult.YES or not fail_closed else LaunchVerdict.LATER
 
 
 def take(
-    pending: Pending, launched: Settled, *, tries: Sequence[Settled], landed: bool, fail_closed: bool
+    pending: Pending, launched: Settled, *, tries: Sequence[Settled], is_stored: bool, fail_closed: bool
 ) -> Generator[StoreRequest, StoreAnswer, LaunchVerdict]:
     """Record an attempt as launched in a shared store, if this process still owns it.
 
-    ``tries``: this process's earlier unconfirmed ``launched`` records. ``landed``: the store confirmed ``pending``.
+    ``tries``: this process's earlier unconfirmed ``launched`` records. ``is_stored``: the store confirmed ``pending``.
     Otherwise that record may be missing. If the store does not answer, the attempt runs unless ``fail_closed``.
     """
     fallback = LaunchVerdict.LATER if fail_closed else LaunchVerdict.GO
-    locked = yield Lock()
+    locked = yield LockRequest()
     if locked is LockResult.BUSY or (locked is not LockResult.YES and fail_closed):
         return LaunchVerdict.LATER
     tail = yield ReadTail()
     if not isinstance(tail, Tail):
         taken = fallback
-    elif not _is_owned(tail, pending, tries, landed=landed):
+    elif not _is_owned(tail, pending, tries, is_stored=is_stored):
         taken = LaunchVerdict.GONE
     else:
-        match (yield Write(launched, locked=locked is LockResult.YES)):
+        match (yield WriteRequest(launched, locked=locked is LockResult.YES)):
             case WriteResult.YES:
                 taken = LaunchVerdict.GO
             case WriteResult.NOT_SENT:
@@ -132,57 +132,59 @@ def take(
             case _:
                 taken = fallback
     if locked is LockResult.YES:
-        yield Unlock()
+        yield UnlockRequest()
     return taken
 
 
-def _is_owned(tail: Tail, pending: Pending, tries: Sequence[Settled], *, landed: bool) -> bool:
-    latest = find_latest(tail.records, pending.place.first_run_id, tries)
+def _is_owned(tail: Tail, pending: Pending, tries: Sequence[Settled], *, is_stored: bool) -> bool:
+    latest = find_latest(tail.records, pending.planned.first_run_id, tries)
     if latest == pending:
         return True
-    if is_closed(tail.records, pending.place, tries):
+    if is_closed(tail.records, pending.planned, tries):
         return False
-    if isinstance(latest, Pending) and (latest.claimed_from, latest.place.attempt) == (
+    if isinstance(latest, Pending) and (latest.claimed_from, latest.planned.attempt) == (
         pending.host,
-        pending.place.attempt,
+        pending.planned.attempt,
     ):
         return False
-    return not landed and pending not in tail.records
+    return not is_stored and pending not in tail.records
 
 
 def take_over(
     seen: RetryRecord, record: Pending, inherited: Sequence[Handoff]
-) -> Generator[StoreRequest, StoreAnswer, Result]:
+) -> Generator[StoreRequest, StoreAnswer, ChangeResult]:
     """Append ``record`` if ``seen`` is still the state of its sequence. ``inherited`` precede the stored records."""
 
     def is_unchanged(tail: Tail) -> bool:
-        return find_latest((*inherited, *tail.records), record.place.first_run_id) == seen
+        return find_latest((*inherited, *tail.records), record.planned.first_run_id) == seen
 
     return _append_if(record, is_unchanged)
 
 
 def hand_over(
-    pending: Pending, record: Handoff, tries: Sequence[Settled], *, landed: bool
-) -> Generator[StoreRequest, StoreAnswer, Result]:
+    pending: Pending, record: Handoff, tries: Sequence[Settled], *, is_stored: bool
+) -> Generator[StoreRequest, StoreAnswer, ChangeResult]:
     """Offer an attempt to the job's new owner, if this process still owns it. See ``take`` for the arguments."""
-    return _append_if(record, lambda tail: _is_owned(tail, pending, tries, landed=landed))
+    return _append_if(record, lambda tail: _is_owned(tail, pending, tries, is_stored=is_stored))
 
 
 def close(
-    place: PlannedAttempt, record: Settled, tries: Sequence[Settled], inherited: Sequence[Handoff]
-) -> Generator[StoreRequest, StoreAnswer, Result]:
+    planned: PlannedAttempt, record: Settled, tries: Sequence[Settled], inherited: Sequence[Handoff]
+) -> Generator[StoreRequest, StoreAnswer, ChangeResult]:
     """End an attempt, whoever owns it, unless it was launched or has ended. The one who ends it reports that."""
-    return _append_if(record, lambda tail: not is_closed((*inherited, *tail.records), place, tries))
+    return _append_if(record, lambda tail: not is_closed((*inherited, *tail.records), planned, tries))
 
 
-def _append_if(record: RetryRecord, condition: Callable[[Tail], bool]) -> Generator[StoreRequest, StoreAnswer, Result]:
+def _append_if(
+    record: RetryRecord, condition: Callable[[Tail], bool]
+) -> Generator[StoreRequest, StoreAnswer, ChangeResult]:
     """Lock the stream, and append ``record`` if the stream's tail meets ``condition``."""
-    locked = yield Lock()
+    locked = yield LockRequest()
     if locked is not LockResult.YES:
-        return Result.BUSY if locked is LockResult.BUSY else Result.UNKNOWN
+        return ChangeResult.BUSY if locked is LockResult.BUSY else ChangeResult.UNKNOWN
     tail = yield ReadTail()
-    result = Result.GONE if isinstance(tail, Tail) else Result.UNKNOWN
+    result = ChangeResult.GONE if isinstance(tail, Tail) else ChangeResult.UNKNOWN
     if isinstance(tail, Tail) and condition(tail):
-        result = Result.DONE if (yield Write(record)) is WriteResult.YES else Result.UNKNOWN
-    yield Unlock()
+        result = ChangeResult.DONE if (yield WriteRequest(record)) is WriteResult.YES else ChangeResult.UNKNOWN
+    yield UnlockRequest()
     return result

@@ -89,7 +89,7 @@ def read_retry_policy(keys: Mapping[str, Json]) -> RetryPolicy:
     )
 
 
-class Wait(Struct, frozen=True):
+class RetryWait(Struct, frozen=True):
     """A waiting attempt, ``due`` at that boot time. ``compute_delay`` is the policy's delay for this attempt."""
 
     attempt: int
@@ -109,11 +109,11 @@ class RetrySequence(Struct, frozen=True):
     first: RunKey
     attempt: int = 0
     members: frozenset[str] = frozenset()
-    waiting: Wait | None = None
+    waiting: RetryWait | None = None
     deferrals: int = 0
 
 
-class Answer(Enum):
+class GateAnswer(Enum):
     """The verdict on whether a due attempt may start on this node."""
 
     GO = "go"
@@ -143,23 +143,23 @@ class Succeeded(Struct, frozen=True):
     key: RunKey
 
 
-class Dropped(Struct, frozen=True):
+class RunDropped(Struct, frozen=True):
     """Event: a run was cancelled or replaced, or its outcome is unknown. It is not retried."""
 
     key: RunKey
 
 
-class Due(Struct, frozen=True):
+class RetryDue(Struct, frozen=True):
     """Event: the waiting attempt is due. ``answer`` determines whether it may start."""
 
-    answer: Answer
+    answer: GateAnswer
 
 
-class Refused(Struct, frozen=True):
+class RetryRefused(Struct, frozen=True):
     """Event: an approved attempt did not start, because of an overlap or the last check before the spawn."""
 
     key: RunKey | None
-    answer: Answer
+    answer: GateAnswer
 
 
 class Resumed(Struct, frozen=True):
@@ -178,11 +178,13 @@ class AlreadyClaimed(Struct, frozen=True):
     """Event: an approved attempt cannot start, because an earlier leader already claimed its number."""
 
 
-class Settled(Struct, frozen=True):
+class SequenceEnded(Struct, frozen=True):
     """Event: the sequence ends, because its job was removed, disabled, changed or cancelled, or the daemon stops."""
 
 
-RetryEvent: TypeAlias = Admitted | Failed | Succeeded | Dropped | Due | Refused | Resumed | AlreadyClaimed | Settled
+RetryEvent: TypeAlias = (
+    Admitted | Failed | Succeeded | RunDropped | RetryDue | RetryRefused | Resumed | AlreadyClaimed | SequenceEnded
+)
 
 
 class Nothing(Struct, frozen=True):
@@ -192,13 +194,13 @@ class Nothing(Struct, frozen=True):
 class Arm(Struct, frozen=True):
     """Action: wait for the next attempt."""
 
-    wait: Wait
+    wait: RetryWait
 
 
 class Defer(Struct, frozen=True):
     """Action: postpone a due attempt. ``again`` is True if it was postponed before."""
 
-    wait: Wait
+    wait: RetryWait
     again: bool
 
 
@@ -230,11 +232,11 @@ def step(sequence: RetrySequence | None, event: RetryEvent, now: float) -> tuple
             return _fail(sequence, event, now)
         case Succeeded(key):
             return (None if sequence is not None and key.run_id in sequence.members else sequence), Nothing()
-        case Dropped(key):
+        case RunDropped(key):
             return _drop(sequence, key), Nothing()
-        case Due(answer):
+        case RetryDue(answer):
             return _handle_due(sequence, answer, now)
-        case Refused(key, answer):
+        case RetryRefused(key, answer):
             return _refuse(sequence, key, answer, now)
         case Resumed():
             return (_resume(event, now) if sequence is None else sequence), Nothing()
@@ -242,7 +244,7 @@ def step(sequence: RetrySequence | None, event: RetryEvent, now: float) -> tuple
             if sequence is not None and sequence.waiting is None and not sequence.members:
                 return _arm_next(sequence, now, 0.0)
             return sequence, Nothing()
-        case Settled():
+        case SequenceEnded():
             return None, Nothing()
 
 
@@ -283,12 +285,12 @@ def _arm_next(sequence: RetrySequence, now: float, at_least: Seconds) -> tuple[R
     if not sequence.policy.allows(attempt):
         return None, GiveUp()
     delay = max(sequence.policy.compute_delay(attempt, sequence.first.run_id), min(at_least, sequence.policy.longest))
-    wait = Wait(attempt, now + delay, delay)
+    wait = RetryWait(attempt, now + delay, delay)
     return replace(sequence, waiting=wait, deferrals=0), Arm(wait)
 
 
 def _resume(event: Resumed, now: float) -> RetrySequence:
-    wait = Wait(event.attempt, now + event.delay, event.policy.compute_delay(event.attempt, event.first.run_id))
+    wait = RetryWait(event.attempt, now + event.delay, event.policy.compute_delay(event.attempt, event.first.run_id))
     return RetrySequence(event.policy, event.first, event.attempt - 1, waiting=wait)
 
 
@@ -299,31 +301,31 @@ def _drop(sequence: RetrySequence | None, key: RunKey) -> RetrySequence | None:
     return left if left.members or left.waiting is not None else None
 
 
-def _handle_due(sequence: RetrySequence | None, answer: Answer, now: float) -> tuple[RetrySequence | None, Action]:
+def _handle_due(sequence: RetrySequence | None, answer: GateAnswer, now: float) -> tuple[RetrySequence | None, Action]:
     if sequence is None or sequence.waiting is None:
         return sequence, Nothing()
     wait = sequence.waiting
     match answer:
-        case Answer.GO:
+        case GateAnswer.GO:
             return replace(sequence, attempt=wait.attempt, waiting=None), Relaunch(wait.attempt)
-        case Answer.NOT_NOW:
+        case GateAnswer.NOT_NOW:
             return _defer(sequence, wait, now)
-        case Answer.MOVED:
+        case GateAnswer.MOVED:
             return None, Abandon(wait.attempt)
 
 
 def _refuse(
-    sequence: RetrySequence | None, key: RunKey | None, answer: Answer, now: float
+    sequence: RetrySequence | None, key: RunKey | None, answer: GateAnswer, now: float
 ) -> tuple[RetrySequence | None, Action]:
     if sequence is None or sequence.waiting is not None or (key is not None and key.run_id not in sequence.members):
         return sequence if key is None else _drop(sequence, key), Nothing()
     left = sequence if key is None else replace(sequence, members=sequence.members - {key.run_id})
-    if answer is Answer.MOVED:
+    if answer is GateAnswer.MOVED:
         return None, Abandon(left.attempt)
-    return _defer(left, Wait(left.attempt, now, left.policy.compute_delay(left.attempt, left.first.run_id)), now)
+    return _defer(left, RetryWait(left.attempt, now, left.policy.compute_delay(left.attempt, left.first.run_id)), now)
 
 
-def _defer(sequence: RetrySequence, wait: Wait, now: float) -> tuple[RetrySequence, Action]:
+def _defer(sequence: RetrySequence, wait: RetryWait, now: float) -> tuple[RetrySequence, Action]:
     later = replace(wait, due=now + max(wait.delay, MIN_DEFERRAL))
     return replace(sequence, waiting=later, deferrals=sequence.deferrals + 1), Defer(
         later, again=sequence.deferrals > 0

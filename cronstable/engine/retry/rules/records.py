@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 from enum import StrEnum
 from typing import Annotated, Final, TypeAlias
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, field
 from msgspec.structs import astuple
 
 from cronstable.model.clock import EpochSeconds, Seconds
@@ -121,17 +121,17 @@ class Pending(Struct, frozen=True, rename="camel"):
     """A record that ``host`` is waiting to launch an attempt. ``token`` is unique to the record.
 
     ``claimed_from``: the previous owner. ``boot_id``: the host's operating system boot, if known.
-    ``voids``: tokens of "launched" records that this record revokes, because the attempt did not start after all.
+    ``revoked_tokens``: tokens of "launched" records that this record revokes, because the attempt did not start after all.
     ``logged_in``: the fence of a term in which the claim log had the attempt's duty. Only a local store has it.
     """
 
-    place: PlannedAttempt
+    planned: PlannedAttempt
     host: str
     token: str
     at: float
     claimed_from: str | None = None
     boot_id: str | None = None
-    voids: tuple[str, ...] = ()
+    revoked_tokens: tuple[str, ...] = field(default=(), name="voids")
     logged_in: int | None = None
 
 
@@ -147,13 +147,13 @@ class Settled(Struct, frozen=True, rename="camel"):
 
 
 class Handoff(Struct, frozen=True, rename="camel"):
-    """A record that ``from_host`` offers an attempt to the job's new owner. ``voids``: as in ``Pending``."""
+    """A record that ``from_host`` offers an attempt to the job's new owner. ``revoked_tokens``: as in ``Pending``."""
 
-    place: PlannedAttempt
+    planned: PlannedAttempt
     from_host: str
     token: str
     at: float
-    voids: tuple[str, ...] = ()
+    revoked_tokens: tuple[str, ...] = field(default=(), name="voids")
 
 
 OpenRecord: TypeAlias = Pending | Handoff
@@ -168,26 +168,26 @@ def encode(record: RetryRecord) -> dict[str, Json]:
         data = {"kind": "settled", "reason": record.reason.value, "host": record.host, **common}
         data |= {"attempt": record.attempt, "firstRunId": record.first_run_id}
     else:
-        place = record.place
-        common["armedAt"] = _format_time(place.armed_at)
+        planned = record.planned
+        common["armedAt"] = _format_time(planned.armed_at)
         data = {
             "kind": "pending" if isinstance(record, Pending) else "handoff",
-            "attempt": place.attempt,
-            "firstRunId": place.first_run_id,
-            "scheduledAt": None if place.scheduled_at is None else _format_time(place.scheduled_at),
-            "requestedFor": place.requested_for,
-            "params": [[*pair] for pair in place.params] or None,
-            "startedBy": place.started_by,
-            "jobDigest": place.job_digest,
-            "notBefore": _format_time(place.not_before),
-            "failed": None if place.failed is None else place.failed.encode(),
+            "attempt": planned.attempt,
+            "firstRunId": planned.first_run_id,
+            "scheduledAt": None if planned.scheduled_at is None else _format_time(planned.scheduled_at),
+            "requestedFor": planned.requested_for,
+            "params": [[*pair] for pair in planned.params] or None,
+            "startedBy": planned.started_by,
+            "jobDigest": planned.job_digest,
+            "notBefore": _format_time(planned.not_before),
+            "failed": None if planned.failed is None else planned.failed.encode(),
         }
         if isinstance(record, Pending):
             data |= {"host": record.host, **common, "claimedFrom": record.claimed_from, "bootId": record.boot_id}
             data["loggedIn"] = record.logged_in
         else:
             data |= {"fromHost": record.from_host, **common}
-        data["voids"] = [*record.voids] if record.voids else None
+        data["voids"] = [*record.revoked_tokens] if record.revoked_tokens else None
     return {key: value for key, value in data.items() if value is not None or key == "scheduledAt"}
 
 
@@ -207,7 +207,7 @@ def decode(data: Mapping[str, Json]) -> RetryRecord | None:
     if decode_as(FailedRun, fields.get("failed")) is None:
         fields["failed"] = None
     # The stored form is flat, so the nested value is read from the same keys.
-    nested = {**fields, "place": fields}
+    nested = {**fields, "planned": fields}
     if kind == "pending":
         return decode_as(Pending, nested, lenient=("voids", "loggedIn"))
     return decode_as(Handoff, nested, lenient=("voids",)) if kind == "handoff" else None
@@ -238,20 +238,20 @@ def find_latest(tail: Sequence[RetryRecord], first_run_id: str, tries: Sequence[
 
     It is not always the sequence's last record, because a write that hung can arrive after later ones.
     """
-    revoked = {token for record in tail if not isinstance(record, Settled) for token in record.voids}
+    revoked = {token for record in tail if not isinstance(record, Settled) for token in record.revoked_tokens}
     latest: RetryRecord | None = None
     for record in tail:
         if isinstance(record, Settled):
             counts = record.first_run_id in (None, first_run_id) and record not in tries and record.token not in revoked
         else:
-            counts = record.place.first_run_id == first_run_id
+            counts = record.planned.first_run_id == first_run_id
         if counts and (latest is None or _replaces(record, latest)):
             latest = record
     return latest
 
 
 def _replaces(record: RetryRecord, earlier: RetryRecord) -> bool:
-    number, before = (each.attempt if isinstance(each, Settled) else each.place.attempt for each in (record, earlier))
+    number, before = (each.attempt if isinstance(each, Settled) else each.planned.attempt for each in (record, earlier))
     if number is None or before is None:
         return True
     if number != before:
@@ -259,27 +259,27 @@ def _replaces(record: RetryRecord, earlier: RetryRecord) -> bool:
     if isinstance(record, Settled):
         return True
     if isinstance(earlier, Settled):
-        return earlier.reason is not SettleReason.LAUNCHED and bool(record.voids)
+        return earlier.reason is not SettleReason.LAUNCHED and bool(record.revoked_tokens)
     # The record that planned an attempt does not undo its takeover.
-    is_plan = isinstance(record, Pending) and record.claimed_from is None and not record.voids
+    is_plan = isinstance(record, Pending) and record.claimed_from is None and not record.revoked_tokens
     return not (is_plan and isinstance(earlier, Pending) and earlier.claimed_from is not None)
 
 
-def is_closed(tail: Sequence[RetryRecord], place: PlannedAttempt, tries: Sequence[Settled] = ()) -> bool:
+def is_closed(tail: Sequence[RetryRecord], planned: PlannedAttempt, tries: Sequence[Settled] = ()) -> bool:
     """Return True if the attempt was launched or has ended. ``tries`` are this process's unconfirmed launches."""
-    latest = find_latest(tail, place.first_run_id, tries)
+    latest = find_latest(tail, planned.first_run_id, tries)
     if isinstance(latest, Settled):
-        return latest.attempt is None or latest.attempt >= place.attempt
-    return latest is not None and latest.place.attempt > place.attempt
+        return latest.attempt is None or latest.attempt >= planned.attempt
+    return latest is not None and latest.planned.attempt > planned.attempt
 
 
 def find_last_launch(tail: Sequence[RetryRecord]) -> tuple[PlannedAttempt, Settled] | None:
     """Return the stream's last attempt and its "launched" record, if that record is the last of its sequence."""
-    place = next((record.place for record in reversed(tail) if not isinstance(record, Settled)), None)
-    latest = None if place is None else find_latest(tail, place.first_run_id)
-    if place is None or not isinstance(latest, Settled):
+    planned = next((record.planned for record in reversed(tail) if not isinstance(record, Settled)), None)
+    latest = None if planned is None else find_latest(tail, planned.first_run_id)
+    if planned is None or not isinstance(latest, Settled):
         return None
-    return (place, latest) if (latest.reason, latest.attempt) == (SettleReason.LAUNCHED, place.attempt) else None
+    return (planned, latest) if (latest.reason, latest.attempt) == (SettleReason.LAUNCHED, planned.attempt) else None
 
 
 def list_open(tail: Sequence[RetryRecord]) -> list[OpenRecord]:
@@ -287,7 +287,11 @@ def list_open(tail: Sequence[RetryRecord]) -> list[OpenRecord]:
 
     Version 2.1 ends an attempt by appending any other record. Its records are therefore open only at the stream's end.
     """
-    sequences = dict.fromkeys(record.place.first_run_id for record in reversed(tail) if not isinstance(record, Settled))
+    sequences = dict.fromkeys(
+        record.planned.first_run_id for record in reversed(tail) if not isinstance(record, Settled)
+    )
     latest = (find_latest(tail, first_run_id) for first_run_id in sequences)
-    found = [each for each in latest if isinstance(each, Pending | Handoff) and (each.place.failed or each == tail[-1])]
-    return sorted(found, key=lambda record: (record.place.scheduled_at or 0, record.place.attempt), reverse=True)
+    found = [
+        each for each in latest if isinstance(each, Pending | Handoff) and (each.planned.failed or each == tail[-1])
+    ]
+    return sorted(found, key=lambda record: (record.planned.scheduled_at or 0, record.planned.attempt), reverse=True)

@@ -15,11 +15,11 @@ REPLACE_GRACE: Seconds = 5.0
 """How much longer than ``killTimeout`` a new run waits for the runs that it replaces."""
 
 
-class Start(Struct, frozen=True):
+class StartAlongside(Struct, frozen=True):
     """Start the run, alongside any active runs."""
 
 
-class Skip(Struct, frozen=True):
+class SkipOverlap(Struct, frozen=True):
     """Skip the run. ``reason`` names the active run that blocks it."""
 
     reason: str
@@ -35,13 +35,13 @@ class Enqueue(Struct, frozen=True):
     behind: LiveRun
 
 
-class Full(Struct, frozen=True):
+class QueueFull(Struct, frozen=True):
     """Skip the run, because another is already queued and the queue holds only one."""
 
     waiting: LiveRun
 
 
-Overlap: TypeAlias = Start | Skip | Replace | Enqueue | Full
+Overlap: TypeAlias = StartAlongside | SkipOverlap | Replace | Enqueue | QueueFull
 
 
 def decide_overlap(policy: ConcurrencyPolicy, live: Sequence[LiveRun], *, waiting: LiveRun | None = None) -> Overlap:
@@ -50,13 +50,13 @@ def decide_overlap(policy: ConcurrencyPolicy, live: Sequence[LiveRun], *, waitin
     The caller must decide and register the new run atomically per job, or two simultaneous starts could both pass.
     """
     if not live:
-        return Start()
+        return StartAlongside()
     match policy:
         case ConcurrencyPolicy.ALLOW:
-            return Start()
+            return StartAlongside()
         case ConcurrencyPolicy.FORBID:
-            return Skip(f"concurrencyPolicy=Forbid and run {live[0].key.run_id} is still running")
+            return SkipOverlap(f"concurrencyPolicy=Forbid and run {live[0].key.run_id} is still running")
         case ConcurrencyPolicy.REPLACE:
             return Replace()
         case ConcurrencyPolicy.QUEUE:
-            return Enqueue(live[-1]) if waiting is None else Full(waiting)
+            return Enqueue(live[-1]) if waiting is None else QueueFull(waiting)

@@ -1,7 +1,7 @@
 """Slots, which let only one node at a time run a job with ``concurrencyScope: cluster``.
 
 A slot is the lease ``slots/<job>`` in the state store. A node holds it as long as the job has a run there. Acquiring it
-is a generator that yields requests and receives an ``Answer`` for each.
+is a generator that yields requests and receives an ``SlotAnswer`` for each.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ RENEWALS_PER_TTL: Final = 3
 """The number of renewals per ttl."""
 
 
-class Acquire(Struct, frozen=True):
+class AcquireSlot(Struct, frozen=True):
     """A request to acquire the lease. ``over`` is the record to replace, if its holder is presumed dead."""
 
     over: Seen | None = None
@@ -47,16 +47,16 @@ class RequestCancel(Struct, frozen=True):
     fence: int
 
 
-class Sleep(Struct, frozen=True):
+class SleepRequest(Struct, frozen=True):
     """A request to sleep."""
 
     seconds: Seconds
 
 
-SlotRequest: TypeAlias = Acquire | Adopt | RequestCancel | Sleep
+SlotRequest: TypeAlias = AcquireSlot | Adopt | RequestCancel | SleepRequest
 
 
-class Answer(Struct, frozen=True):
+class SlotAnswer(Struct, frozen=True):
     """The result of a request ``sent`` at that boot time. ``observation`` is None if the store did not answer."""
 
     observation: Observation | None
@@ -78,11 +78,11 @@ class Occupied(Struct, frozen=True):
     holder: str
 
 
-class NoAnswer(Struct, frozen=True):
+class SlotUnknown(Struct, frozen=True):
     """The store gave no usable answer. The slot is neither held nor known to be occupied."""
 
 
-AcquireResult: TypeAlias = Acquired | Occupied | NoAnswer
+AcquireResult: TypeAlias = Acquired | Occupied | SlotUnknown
 
 
 class WhenOccupied(Enum):
@@ -102,7 +102,7 @@ def acquire_slot(
     observed: ObservedRecord | None,
     own_nonces: AbstractSet[str],
     started_at: Instant,
-) -> Generator[SlotRequest, Answer, tuple[AcquireResult, ObservedRecord | None]]:
+) -> Generator[SlotRequest, SlotAnswer, tuple[AcquireResult, ObservedRecord | None]]:
     """Acquire a slot. Return the result and the new ``observed``: the record last seen, and since when.
 
     Only a nonce in ``own_nonces`` proves that this process wrote a record. A live holder is awaited for at most twice
@@ -113,7 +113,7 @@ def acquire_slot(
     cancelled_fence: int | None = None
     limit = 2 * ttl
     while True:
-        answer = yield Acquire(over)
+        answer = yield AcquireSlot(over)
         boot = answer.now.boot
         match answer.observation:
             case Held(grant):
@@ -127,7 +127,7 @@ def acquire_slot(
                 if isinstance(adopted.observation, Held):
                     grant = adopted.observation.grant
                     return Acquired(grant, adopted.sent + min(grant.ttl, ttl)), None
-                return NoAnswer(), None
+                return SlotUnknown(), None
             case Seen(record):
                 refused = over is not None and _is_unchanged(over.record, record)
                 if observed is None or not _is_unchanged(observed.record, record):
@@ -145,13 +145,13 @@ def acquire_slot(
                     cancelled_fence = record.fence
                     yield RequestCancel(record.fence)
             case Unreadable() | None:
-                return NoAnswer(), observed
+                return SlotUnknown(), observed
             case _:
                 assert_never(answer.observation)
         if boot >= started_at.boot + limit:
             return Occupied(holder), observed
         over = None
-        yield Sleep(SLOT_POLL_INTERVAL)
+        yield SleepRequest(SLOT_POLL_INTERVAL)
 
 
 def _is_unchanged(a: LeaseRecord, b: LeaseRecord) -> bool:
@@ -181,7 +181,7 @@ class Unchanged(Struct, frozen=True):
     """The renewal changed nothing that needs reporting."""
 
 
-class Lost(Struct, frozen=True):
+class SlotLost(Struct, frozen=True):
     """The slot was just lost. Local runs continue and may overlap with those of another node."""
 
     holder: str | None
@@ -191,7 +191,7 @@ class Regained(Struct, frozen=True):
     """A slot that seemed lost was renewed, so no other node held it in between."""
 
 
-Renewal: TypeAlias = Unchanged | Lost | Regained
+Renewal: TypeAlias = Unchanged | SlotLost | Regained
 
 
 def add_run(slot: Slot, entered: Acquired | None) -> Slot:
@@ -219,14 +219,14 @@ def apply_renewal(
             return kept, Regained() if slot.lost else Unchanged()
         case Seen(record) if grant is not None and not grant.owns(record):
             gone = replace(slot, grant=None, lost=True, holder=record.holder.name)
-            return gone, Unchanged() if slot.lost and slot.holder == gone.holder else Lost(gone.holder)
+            return gone, Unchanged() if slot.lost and slot.holder == gone.holder else SlotLost(gone.holder)
         case Vacant():
-            return replace(slot, grant=None, lost=True), Unchanged() if slot.lost else Lost(None)
+            return replace(slot, grant=None, lost=True), Unchanged() if slot.lost else SlotLost(None)
         case Seen() | Unreadable() | None:
             if slot.lost or boot < slot.until:
                 return slot, Unchanged()
             # Another node may hold the slot by now. Keep the grant, because a later renewal may still succeed.
-            return replace(slot, lost=True), Lost(None)
+            return replace(slot, lost=True), SlotLost(None)
 
 
 class _CancelRecord(Struct):

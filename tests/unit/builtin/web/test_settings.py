@@ -12,7 +12,7 @@ from cronstable.api import InvalidSettings, Problem, ServiceProvider, Severity
 from cronstable.builtin import web
 from cronstable.builtin.web.settings import (
     ALL_SCOPES,
-    Metrics,
+    MetricsSettings,
     NodeHistory,
     Secret,
     Tcp,
@@ -283,24 +283,24 @@ def test_the_plugin_provides_one_service_for_the_key_web() -> None:
 @pytest.mark.parametrize(
     ("extra", "metrics", "history"),
     [
-        ({}, Metrics(), NodeHistory()),
-        ({"metrics": True, "nodeHistory": True}, Metrics(), NodeHistory()),
-        ({"metrics": False, "nodeHistory": False}, Metrics(enabled=False), NodeHistory(enabled=False)),
-        ({"metrics": {}, "nodeHistory": {}}, Metrics(), NodeHistory()),
+        ({}, MetricsSettings(), NodeHistory()),
+        ({"metrics": True, "nodeHistory": True}, MetricsSettings(), NodeHistory()),
+        ({"metrics": False, "nodeHistory": False}, MetricsSettings(enabled=False), NodeHistory(enabled=False)),
+        ({"metrics": {}, "nodeHistory": {}}, MetricsSettings(), NodeHistory()),
         (
             {"metrics": {"public": True, "durationBuckets": [1, 2.5]}, "nodeHistory": {"interval": 2, "points": 10}},
-            Metrics(public=True, buckets=(1.0, 2.5)),
+            MetricsSettings(public=True, buckets=(1.0, 2.5)),
             NodeHistory(interval=2.0, points=10),
         ),
         (
             {"metrics": {"enabled": False}, "nodeHistory": {"enabled": False}},
-            Metrics(enabled=False),
+            MetricsSettings(enabled=False),
             NodeHistory(enabled=False),
         ),
     ],
 )
 def test_metrics_and_node_history_are_enabled_by_default(
-    extra: dict[str, Any], metrics: Metrics, history: NodeHistory
+    extra: dict[str, Any], metrics: MetricsSettings, history: NodeHistory
 ) -> None:
     settings = parse({"listen": HTTP, **extra})
     assert (settings.metrics, settings.node_history) == (metrics, history)

@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from cronstable.builtin.web.documents import planning
 from cronstable.builtin.web.documents.as_json import describe_key, describe_runs, format_time
 from cronstable.cli.remote import backfill, node_options
-from cronstable.cli.remote.client import ApiError, ConnectionLost
+from cronstable.cli.remote.client import ConnectionLost, ErrorResponse
 from cronstable.cli.remote.run import run_command
 from cronstable.cron.expression import Schedule
 from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
@@ -73,7 +73,7 @@ class FakeNode:
             case "/jobs/a/runs":
                 kept, limit = self.rows[-self.state.get("max_runs_per_job", 20) :], int(query["limit"])
                 return describe_runs("a", kept[-limit:], "n") | {"truncated": len(kept) > limit}
-        raise ApiError("not found", 404, {})
+        raise ErrorResponse("not found", 404, {})
 
     def post(self, path, body=None, key=None):
         duplicate = key in self.by_key
@@ -135,7 +135,7 @@ def test_it_waits_for_a_full_pool_without_end(node):
 
     def post_if_room(*arguments):
         if node.time < full_until:
-            raise ApiError("refused", 409, {"error": "pool db is full: b; force it", "admission": "wait"})
+            raise ErrorResponse("refused", 409, {"error": "pool db is full: b; force it", "admission": "wait"})
         return post(*arguments)
 
     node.post = post_if_room

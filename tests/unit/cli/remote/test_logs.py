@@ -15,7 +15,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from cronstable.cli.remote import client, logs
-from cronstable.cli.remote.client import NODE_TIMEOUT, STREAM_TIMEOUT, Node
+from cronstable.cli.remote.client import NODE_TIMEOUT, STREAM_TIMEOUT, NodeClient
 from cronstable.cli.remote.logs import logs_command
 
 AT = "2026-11-30T19:50:00+00:00"
@@ -161,7 +161,7 @@ def test_the_stream_timeout_applies_to_a_response_that_closes_the_connection(
             def connect(self) -> None:
                 self.sock = wire
 
-        node = Node("node", lambda timeout: Connection("node", timeout=timeout))
+        node = NodeClient("node", lambda timeout: Connection("node", timeout=timeout))
         with closing(node.stream("/events", idle=then)) as stream:
             assert [message.event for message in stream] == ["end"]
         wire.close()

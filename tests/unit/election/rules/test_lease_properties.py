@@ -17,18 +17,18 @@ from cronstable.election.rules.lease_state import (
     Acquire,
     Answered,
     Command,
+    DriverIdle,
     Event,
-    Failed,
     Gained,
     LeaseState,
     LeaseTiming,
     Observe,
-    Ready,
     Release,
     Renew,
     Request,
+    RequestFailed,
     Stop,
-    Wait,
+    WaitUntil,
     make_initial_state,
 )
 from cronstable.model.clock import Instant
@@ -153,10 +153,12 @@ class World:
             self.at(node.frozen_until, lambda: self.ready(node))
             return
         node.asked += 1
-        commands = self.feed(node, Ready(f"{node.name}-{node.asked}", f"{node.name}-t{node.asked}", self.rng.random()))
+        commands = self.feed(
+            node, DriverIdle(f"{node.name}-{node.asked}", f"{node.name}-t{node.asked}", self.rng.random())
+        )
         for command in commands:
             match command:
-                case Wait(until):
+                case WaitUntil(until):
                     delay = max(0.0, until - node.clock.now().boot) / node.clock.rate
                     self.at(self.now + delay + 0.001, lambda: self.ready(node))
                 case Acquire() | Renew() | Observe() | Release():
@@ -196,7 +198,7 @@ class World:
         if not lost:
             self.at(self.now + request_delay + answer_delay, lambda: arrive(lambda: Answered(answer[0])))
         timeout = (request.by - node.clock.now().boot) / node.clock.rate
-        self.at(self.now + timeout + 0.001, lambda: arrive(lambda: Failed("timed out")))
+        self.at(self.now + timeout + 0.001, lambda: arrive(lambda: RequestFailed("timed out")))
 
     def commit(self, node: Node, request: Request) -> Observation | None:
         match request:
@@ -267,13 +269,13 @@ def test_a_node_asks_a_failing_store_at_most_twice_a_second(seed: int) -> None:
     state = node.state
     asked: list[float] = []
     for number in range(200):
-        state, commands = step(state, Ready(f"n{number}", "t", world.rng.random()), Instant(boot, boot))
+        state, commands = step(state, DriverIdle(f"n{number}", "t", world.rng.random()), Instant(boot, boot))
         command = commands[-1]
-        if isinstance(command, Wait):
+        if isinstance(command, WaitUntil):
             boot = max(boot, command.until)
             continue
         asked.append(boot)
-        state, _ = step(state, Failed("down"), Instant(boot, boot))
+        state, _ = step(state, RequestFailed("down"), Instant(boot, boot))
     gaps = [later - earlier for earlier, later in itertools.pairwise(asked)]
     assert min(gaps) >= 0.5
     assert len({round(gap, 6) for gap in gaps}) > 3, "the retries are jittered"
@@ -288,7 +290,7 @@ def test_a_stopped_machine_never_leads_or_asks_again(seed: int) -> None:
         world.feed(node, Stop())
         assert not is_leader(node.state, node.clock.now().boot)
         for number in range(4):
-            for command in world.feed(node, Ready(f"s{number}", "t")):
+            for command in world.feed(node, DriverIdle(f"s{number}", "t")):
                 assert not isinstance(command, Acquire | Renew)
                 if isinstance(command, Observe | Release):
                     world.feed(node, Answered(world.commit(node, command)))

@@ -7,19 +7,19 @@ from dataclasses import replace
 from cronstable.election.rules.lease import step
 from cronstable.election.rules.lease_state import (
     Answered,
-    Failed,
+    DriverIdle,
     LeaseState,
     LeaseTiming,
     Observe,
-    Ready,
-    Wait,
+    RequestFailed,
+    WaitUntil,
     make_initial_state,
 )
 from cronstable.model.clock import Instant
 from cronstable.model.lease import Holder, LeaseRecord, Seen
 
 TIMING = replace(LeaseTiming.for_ttl(15), watch=5.0)
-READY = Ready("nonce", "token")
+READY = DriverIdle("nonce", "token")
 
 
 def run_to_observe(state: LeaseState, boot: float) -> tuple[LeaseState, Observe]:
@@ -29,7 +29,7 @@ def run_to_observe(state: LeaseState, boot: float) -> tuple[LeaseState, Observe]
         command = commands[-1]
         if isinstance(command, Observe):
             return state, command
-        assert isinstance(command, Wait)
+        assert isinstance(command, WaitUntil)
         boot = command.until
 
 
@@ -46,8 +46,8 @@ def test_a_watch_is_cancelled_at_the_takeover_time() -> None:
 
 def test_a_watch_after_a_failure_is_not_cancelled() -> None:
     state, _ = run_to_observe(make_follower(), 14.0)
-    state, _ = step(state, Failed("refused"), Instant(14.5, 14.5))
+    state, _ = step(state, RequestFailed("refused"), Instant(14.5, 14.5))
     for boot in (15.0, 16.0, 20.0):
         asked, observe = run_to_observe(state, boot)
         assert observe.cut is None, "every watch would be cancelled before the store could answer"
-        state, _ = step(asked, Failed("refused"), Instant(boot + 0.2, boot + 0.2))
+        state, _ = step(asked, RequestFailed("refused"), Instant(boot + 0.2, boot + 0.2))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cronstable.election.rules.lease_state import Acquire, Answered, Event, Failed, Observe, Renew, Request
+from cronstable.election.rules.lease_state import Acquire, Answered, Event, Observe, Renew, Request, RequestFailed
 from cronstable.election.rules.returned_claims import ReturnedClaims
 from cronstable.model.lease import Grant, Held, Holder, LeaseRecord, Seen, Unreadable, Vacant
 
@@ -33,14 +33,16 @@ def test_the_term_after_a_release_inherits_the_run_ids() -> None:
     assert get_inherited(replay(RELEASED, (ACQUIRE, Answered(Held(GRANT))))) == RUN_IDS
 
 
-@pytest.mark.parametrize("between", [(), ((OBSERVE, Failed("no answer")),), ((OBSERVE, Answered(Unreadable("torn"))),)])
+@pytest.mark.parametrize(
+    "between", [(), ((OBSERVE, RequestFailed("no answer")),), ((OBSERVE, Answered(Unreadable("torn"))),)]
+)
 def test_an_adopted_acquisition_inherits_the_run_ids(between: tuple[tuple[Request, Event]]) -> None:
     adopted = (OBSERVE, Answered(Seen(LeaseRecord(ME, 7, "n1", 15.0))))
     renewed = (Renew(GRANT, "n2", 20.0), Answered(Held(GRANT)))
-    assert get_inherited(replay(RELEASED, (ACQUIRE, Failed("no answer")), *between, adopted, renewed)) == RUN_IDS
+    assert get_inherited(replay(RELEASED, (ACQUIRE, RequestFailed("no answer")), *between, adopted, renewed)) == RUN_IDS
 
 
 def test_nothing_is_inherited_after_another_node_held_the_lease() -> None:
     others = (OBSERVE, Answered(Seen(LeaseRecord(OTHER, 7, "x1", 15.0))))
     later = (ACQUIRE, Answered(Held(GRANT)))
-    assert get_inherited(replay(RELEASED, (ACQUIRE, Failed("no answer")), others, later)) == ()
+    assert get_inherited(replay(RELEASED, (ACQUIRE, RequestFailed("no answer")), others, later)) == ()

@@ -3,7 +3,7 @@
 import pytest
 
 from cronstable.api import ActiveAttempt, Admission, AdmissionRequest, OccurrenceStatus, RuleScope, Trigger
-from cronstable.engine.admission.rules.queue import Line, Waiter
+from cronstable.engine.admission.rules.queue import AdmissionQueue, Waiter
 from cronstable.model.admission import MAX_WAITING, AppliedRule, JobRules
 from tests.daemons import make_job
 
@@ -13,14 +13,14 @@ class Bench:
 
     def __init__(self, count, decide):
         self.calls, self.errors, self.answers, self._decide = 0, [], {}, decide
-        self.line = Line(lambda job, at: OccurrenceStatus.PENDING, lambda *error: self.errors.append(error))
+        self.queue = AdmissionQueue(lambda job, at: OccurrenceStatus.PENDING, lambda *error: self.errors.append(error))
         jobs = {f"job-{number}": make_job(f"job-{number}") for number in range(count)}
         applied = [AppliedRule("test", self, RuleScope(("parent",), "db", 1))]
-        self.line.load(JobRules(dict.fromkeys(jobs, applied)), jobs, {})
+        self.queue.load(JobRules(dict.fromkeys(jobs, applied)), jobs, {})
         for name, job in jobs.items():
             request = AdmissionRequest(job, 100, 0, Trigger.SCHEDULE)
-            self.line.enter(Waiter(ActiveAttempt(name, 100), request, self._note, False, 100.0))
-        self.line.decide(100.0)
+            self.queue.enter(Waiter(ActiveAttempt(name, 100), request, self._note, False, 100.0))
+        self.queue.decide(100.0)
 
     def decide(self, request, view):
         self.calls += 1
@@ -37,11 +37,11 @@ def one_at_a_time(view):
 def test_a_long_queue_drains_in_order_with_a_few_questions_for_each_attempt():
     bench = Bench(1000, one_at_a_time)
     for number in range(1000):
-        assert bench.line.describe_pools()["db"].active == (f"job-{number}",)
-        bench.line.withdraw(ActiveAttempt(f"job-{number}", 100))
-        bench.line.decide(100.0)
+        assert bench.queue.describe_pools()["db"].active == (f"job-{number}",)
+        bench.queue.withdraw(ActiveAttempt(f"job-{number}", 100))
+        bench.queue.decide(100.0)
     assert bench.calls < 4 * 1000
-    assert not bench.line.waiters
+    assert not bench.queue.waiters
 
 
 def test_the_attempt_past_the_limit_is_missed():
@@ -52,8 +52,8 @@ def test_the_attempt_past_the_limit_is_missed():
 
 def test_a_rule_is_asked_again_at_the_time_that_it_names():
     bench = Bench(1, lambda view: Admission.start() if view.now >= 103 else Admission.wait("early", ask_at=103))
-    assert bench.line.compute_delay(100.0) == 3
-    bench.line.decide(103.0)
+    assert bench.queue.compute_delay(100.0) == 3
+    bench.queue.decide(103.0)
     assert bench.answers["job-0"][0] == "run"
 
 

@@ -8,8 +8,7 @@ import anyio
 import pytest
 
 from cronstable.api import CancelRun, Pause, Resume, StartRun
-from cronstable.engine.claims.rules import handover_notes
-from cronstable.engine.claims.rules import metadata as memos
+from cronstable.engine.claims.rules import handover_notes, metadata
 from cronstable.engine.claims.rules import records as claim_records
 from cronstable.engine.claims.rules.handover import NOTE_POLL_INTERVAL
 from cronstable.engine.claims.rules.pending import PendingClaims
@@ -442,13 +441,13 @@ def limit_log(monkeypatch, is_full):
 @pytest.mark.slow
 @pytest.mark.parametrize(("room", "whole"), [(250, True), (30, False)])
 @virtual
-async def test_a_full_log_advances_its_floor_to_make_room(room, whole, monkeypatch):
+async def test_a_full_log_advances_its_floor_to_make_room(capacity, whole, monkeypatch):
     """Two windows at one run per second need 240 records.
 
     A larger log loses nothing. A much smaller log still makes progress, and delayed occurrences are claimed together.
     """
     async with Cluster().running() as f:
-        limit_log(monkeypatch, lambda record: record.starts and len(f.lease.records) >= room)
+        limit_log(monkeypatch, lambda record: record.starts and len(f.lease.records) >= capacity)
         await f.start()
         await f.wait_until(300)
         f.assert_once_each([])
@@ -786,11 +785,11 @@ async def miss_an_occurrence(f):
     assert f.starts == []
 
 
-def list_owed(f):
+def list_backlog(f):
     ledger = Ledger()
     for number, record in zip(sorted(f.lease.records), f.records(), strict=True):
         ledger = claim_records.apply(ledger, number, record)
-    return [at - DUE for at in memos.list_owed(ledger, "job")]
+    return [at - DUE for at in metadata.list_backlog(ledger, "job")]
 
 
 @virtual
@@ -803,7 +802,7 @@ async def test_backlog_rule_claims_a_missed_occurrence_once_as_attempt_zero():
         (start,) = f.starts
         assert (start.at, start.attempt, start.trigger) == (DUE, 0, Trigger.CATCHUP)
         assert start.fence is not None
-        assert (f.claims(), list_owed(f)) == ([(0, 0)], [])
+        assert (f.claims(), list_backlog(f)) == ([(0, 0)], [])
         # The state store forgets the run. The claim log does not.
         await node.stop()
         f.get_contents().streams = backup
@@ -818,17 +817,17 @@ async def test_backlog_rule_leaves_a_missed_run_to_the_next_leader(is_logged):
     async with Cluster(DAILY, state="shared").running() as f:
         await miss_an_occurrence(f)
         first = await f.start("a", wait=0)
-        first.refuses = lambda _: bool(list_owed(f) if is_logged else first.logged("missed runs are caught up"))
+        first.refuses = lambda _: bool(list_backlog(f) if is_logged else first.logged("missed runs are caught up"))
         await until(lambda: first.logged("missed runs are caught up"), within=5)
         second = await f.start("b")
         await until(lambda: not first.leads, within=15)
-        assert (f.starts, list_owed(f)) == ([], [0] * is_logged)
+        assert (f.starts, list_backlog(f)) == ([], [0] * is_logged)
         await until(lambda: second.leads, within=15)
         first.refuses = lambda operation: False
         await anyio.sleep(5)
         await second.stop()
         await anyio.sleep(20)
-        assert (f.places(), list_owed(f)) == ([("b", 0)], [])
+        assert (f.places(), list_backlog(f)) == ([("b", 0)], [])
 
 
 @virtual
@@ -840,7 +839,7 @@ async def test_a_forbidden_missed_run_waits():
         await node.do(StartRun("job"))
         await anyio.sleep(15)
         assert node.logged("missed runs are caught up")
-        assert (f.times(), list_owed(f)) == ([], [0])
+        assert (f.times(), list_backlog(f)) == ([], [0])
         await anyio.sleep(30)
-        assert (f.times(), list_owed(f)) == ([0], [])
+        assert (f.times(), list_backlog(f)) == ([0], [])
         assert [row.outcome for row in node.get_rows() if row.key.trigger is Trigger.CATCHUP] == [Outcome.SUCCESS]

@@ -39,7 +39,7 @@ async def read_skips(node, name="job"):
 # -- changed jobs -----------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("others", [0, known_jobs.ROSTER_LIMIT + 50])
+@pytest.mark.parametrize("others", [0, known_jobs.JOB_SNAPSHOT_LIMIT + 50])
 @virtual
 async def test_known_since_rule_keeps_the_catch_up_of_unchanged_jobs_in_a_deployment(others):
     async with Cluster(job(TEN), *make_many(others)).running() as f:
@@ -55,7 +55,7 @@ async def test_known_since_rule_keeps_the_catch_up_of_unchanged_jobs_in_a_deploy
 
 @virtual
 async def test_known_since_rule_records_the_skip_of_a_job_that_the_log_has_no_room_for(monkeypatch):
-    monkeypatch.setattr("cronstable.engine.claims.rules.session.ROSTER_LIMIT", 1)
+    monkeypatch.setattr("cronstable.engine.claims.rules.session.JOB_SNAPSHOT_LIMIT", 1)
     async with Cluster(job(name="listed"), job(TEN), at=DUE - 18.5).running() as f:
         node = await f.start()
         await f.wait_until(5)
@@ -493,11 +493,11 @@ async def test_bounded_records_rule_trims_a_full_log_although_a_catch_up_waits(m
         await node.stop()
         await f.wait_until(300.5)
         await f.start(wait=10)
-        room, append = len(f.lease.records), MemoryLeaseStore.commit_append
+        capacity, append = len(f.lease.records), MemoryLeaseStore.commit_append
         monkeypatch.setattr(
             MemoryLeaseStore,
             "commit_append",
-            lambda self, *rest: Full(self.wall()) if len(self.lease.records) >= room else append(self, *rest),
+            lambda self, *rest: Full(self.wall()) if len(self.lease.records) >= capacity else append(self, *rest),
         )
         await f.wait_until(365)
         assert max(f.times()) > 335
@@ -565,7 +565,7 @@ async def test_memos_rule_keeps_the_list_of_jobs_readable_after_trims():
         await f.wait_until(200)
         assert f.lease.low > 1
         needed = [data for number, data in f.lease.records.items() if number >= f.records()[-1].head.low]
-        assert 1 <= sum("jobs" in claim_records.decode(data).changes.memos for data in needed) <= 2
+        assert 1 <= sum("jobs" in claim_records.decode(data).changes.metadata for data in needed) <= 2
 
 
 @virtual

@@ -426,7 +426,7 @@ async def test_a_leader_that_was_lost_after_an_orderly_stop_voids_the_proof():
 @virtual
 async def test_a_job_that_the_log_does_not_remember_needs_the_state_store(state, caught_up, gaps, monkeypatch):
     for module in ("known_jobs", "session"):
-        monkeypatch.setattr(f"cronstable.engine.claims.rules.{module}.ROSTER_LIMIT", 1)
+        monkeypatch.setattr(f"cronstable.engine.claims.rules.{module}.JOB_SNAPSHOT_LIMIT", 1)
     jobs = [job("5 * * * *", name="soon"), job("10,20 * * * *", onMissed="run-once")]
     async with World(*jobs, state=state, **LOGGED).after_first_life() as world:
         world.jobs = [*jobs, job("0 0 1 1 *", name="new")]
@@ -446,7 +446,7 @@ async def test_a_job_that_the_log_does_not_remember_needs_the_state_store(state,
 @virtual
 async def test_a_job_that_the_log_lacks_keeps_its_gap(limit, is_new, state, caught_up, gaps, is_cut_short, monkeypatch):
     for module in ("known_jobs", "session"):
-        monkeypatch.setattr(f"cronstable.engine.claims.rules.{module}.ROSTER_LIMIT", limit)
+        monkeypatch.setattr(f"cronstable.engine.claims.rules.{module}.JOB_SNAPSHOT_LIMIT", limit)
     soon, lacking = job("5 * * * *", name="soon"), job("10,20,24 * * * *", onMissed="run-once")
     async with World(soon, *[lacking] * (not is_new), state=state, **LOGGED).after_first_life() as world:
         world.jobs = [soon, lacking, job("0 0 1 1 *", name="new")]

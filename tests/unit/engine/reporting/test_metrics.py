@@ -17,7 +17,7 @@ from cronstable.engine.reporting.metrics import (
     MetricsCollector,
     parse_duration_bounds,
 )
-from cronstable.engine.reporting.reports import Counts
+from cronstable.engine.reporting.reports import NotifierCounts
 from cronstable.model.clock import Instant
 from cronstable.model.decision import Decision, DecisionRecord, Reason, Verdict
 from cronstable.model.hooks import JobEvent, Lateness
@@ -109,7 +109,7 @@ def test_decisions_are_counted_by_verdict_reason_and_whether_they_are_final() ->
 
 
 def test_retries_catch_ups_hooks_claims_and_messages_are_counted() -> None:
-    counts = {"mail": Counts(sent=3, failed=1, dropped=2)}
+    counts = {"mail": NotifierCounts(sent=3, failed=1, dropped=2)}
     metrics = make_collector()
     for trigger in (Trigger.RETRY, Trigger.CATCHUP, Trigger.SCHEDULE):
         metrics.on_started(JOB, LiveRun(RunKey("r", "a", None, 1, trigger), 7, NOON))

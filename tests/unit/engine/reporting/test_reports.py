@@ -14,7 +14,14 @@ import pytest
 from cronstable.config.current import Current
 from cronstable.cron.expression import Schedule
 from cronstable.engine.journal.observer import Observers
-from cronstable.engine.reporting.reports import ATTEMPTS, QUEUE_LIMIT, SEND_TIMEOUT, SHUTDOWN_GRACE, Counts, Reports
+from cronstable.engine.reporting.reports import (
+    ATTEMPTS,
+    QUEUE_LIMIT,
+    SEND_TIMEOUT,
+    SHUTDOWN_GRACE,
+    NotifierCounts,
+    Reports,
+)
 from cronstable.engine.reporting.rules import resending as backlog
 from cronstable.model.events import LeaderChanged, QuorumChanged
 from cronstable.model.finding import Problem
@@ -320,7 +327,7 @@ def test_an_exception_in_longest_send_loses_only_that_message() -> None:
             await until(lambda: not reports.waiting, within=400, every=1)
         return reports
 
-    assert run_virtual(run).counts["post"] == Counts(failed=1)
+    assert run_virtual(run).counts["post"] == NotifierCounts(failed=1)
 
 
 def test_messages_of_one_job_keep_their_order_though_their_sections_differ() -> None:
@@ -436,7 +443,7 @@ def test_a_failure_report_is_tried_until_the_receiver_is_back() -> None:
     assert done.reported == [("fine", "job onFailure 1"), ("a", "job onFailure 1")]
     times = [at for whom, at in done.tries if whom == "a"][ATTEMPTS - 1 :]
     assert [round(later - at) for at, later in pairwise(times)] == [5, 10, 20, 30, 30, 30]
-    assert done.reports.counts["post"] == Counts(sent=1, failed=1)
+    assert done.reports.counts["post"] == NotifierCounts(sent=1, failed=1)
 
 
 def test_a_failure_report_is_given_up_after_a_day_or_a_refusal() -> None:

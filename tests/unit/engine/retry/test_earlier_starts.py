@@ -3,7 +3,7 @@
 import anyio
 import pytest
 
-from cronstable.engine.claims.rules import metadata as memos
+from cronstable.engine.claims.rules import metadata
 from cronstable.testing.clock import until
 from tests.daemons import virtual
 from tests.unit.engine.retry.test_ends import World, count_cancelled, job
@@ -52,7 +52,7 @@ async def test_the_next_leader_finds_the_run(names, outage, is_running):
 @pytest.mark.slow
 @virtual
 async def test_a_retry_is_given_up_if_the_log_had_no_room_for_its_row(monkeypatch):
-    monkeypatch.setattr(memos, "DUTY_BYTES", 200)
+    monkeypatch.setattr(metadata, "DUTY_BYTES", 200)
     async with World(job(), TICK, **FENCED).running() as world:
         (successor,) = await lose_the_leader_in_an_outage(world, "ab")
         successor.state_down = False

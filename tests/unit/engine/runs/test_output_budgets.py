@@ -99,7 +99,7 @@ async def test_a_slow_subscriber_gets_every_run_with_the_end_of_its_output():
 async def test_a_write_queue_full_of_output_still_takes_other_records():
     queue, data = WriteQueue(), bytes(1 << 20)
     assert sum(queue.add(Write(WriteKind.LOG, "logs", data)) for _ in range(100)) == 64
-    queue.settle(queue.take_batch(1, 1)[0], landed=True)
+    queue.settle(queue.take_batch(1, 1)[0], is_stored=True)
     assert queue.add(Write(WriteKind.LOG, "logs", data))
     assert queue.add(Write(WriteKind.RUN_RECORD, "runs", b"{}"))
 

@@ -255,19 +255,19 @@ def test_writes_refused_by_a_full_disk_are_dropped_and_counted() -> None:
 
 
 @pytest.mark.parametrize("room", [True, False])
-def test_shutdown_flushes_queued_writes_after_disk_space_is_freed(room: bool) -> None:
+def test_shutdown_flushes_queued_writes_after_disk_space_is_freed(capacity: bool) -> None:
     async def scenario(world: World) -> None:
         world.store.down = True
         world.client.write(RUNS, "runs/a", {"n": 0})
         await anyio.sleep(300)
         world.client.write(RUNS, "runs/b", {"n": 1})
         await anyio.sleep(0.2)
-        world.store.down = not room
+        world.store.down = not capacity
         began = world.clock.now().boot
         await world.client.finish()
         assert world.clock.now().boot - began <= 5.0
-        assert world.store.of("runs/b") == ([encode({"n": 1})] if room else [])
-        assert bool(world.host.logged("are lost")) is not room
+        assert world.store.of("runs/b") == ([encode({"n": 1})] if capacity else [])
+        assert bool(world.host.logged("are lost")) is not capacity
 
     play(scenario)
 
@@ -490,9 +490,9 @@ async def test_the_next_write_of_a_stream_waits_for_the_one_before() -> None:
     queue.put_back(first)
     assert queue.take_batch(10, 10) == []
     assert queue.take() is first
-    queue.settle(first, landed=True)
+    queue.settle(first, is_stored=True)
     assert queue.take_batch(10, 10) == [second]
-    assert first.landed
+    assert first.is_stored
     assert len(queue) == 2
 
 

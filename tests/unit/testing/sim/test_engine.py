@@ -12,9 +12,9 @@ from cronstable.testing.sim.engine import (
     Engine,
     Fiber,
     FiberClock,
+    FiberLock,
     FiberWakeup,
     Livelock,
-    Lock,
     Signal,
     Sleep,
     Steps,
@@ -76,7 +76,7 @@ def test_a_sleep_ends_in_time_or_by_its_signal() -> None:
 
 
 def test_lock_is_fifo_even_if_a_waiter_is_cancelled() -> None:
-    harness, lock = Harness(), Lock()
+    harness, lock = Harness(), FiberLock()
 
     def holder(name: str, seconds: float) -> Steps[None]:
         yield from pause(harness.machine, seconds)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from cronstable.testing.sim import Setup
 from cronstable.testing.sim.engine import Sleep, Steps
-from cronstable.testing.sim.node import Process
+from cronstable.testing.sim.node import DaemonProcess
 from cronstable.testing.sim.simulation import Simulation
 
 
@@ -16,7 +16,7 @@ def test_killed_process_starts_no_new_fiber() -> None:
         entered.append(name)
         yield Sleep(0.0)
 
-    alive, dead = (Process(world.nodes[0], number, send=lambda *_: None) for number in (1, 2))
+    alive, dead = (DaemonProcess(world.nodes[0], number, send=lambda *_: None) for number in (1, 2))
     dead.end()
     alive.start(steps("alive"))
     dead.start(steps("dead"))

@@ -16,14 +16,14 @@ from cronstable.election.rules import lease
 from cronstable.election.rules.lease_state import (
     Acquire,
     Answered,
+    DriverIdle,
     Event,
-    Failed,
     LeaseState,
     LeaseTiming,
     Observe,
-    Ready,
     Release,
     Renew,
+    RequestFailed,
     Resign,
     Stop,
     WatchCancelled,
@@ -198,7 +198,7 @@ def _answer(draw: Callable[[st.SearchStrategy[str]], str], state: LeaseState, wa
     expires = {"none": None, "ahead": wall + 15.0, "past": wall - 1.0}[draw(st.sampled_from(["none", "ahead", "past"]))]
     kind = draw(st.sampled_from(["held", "seen", "seen", "vacant", "failed", "cut"]))
     if kind == "failed":
-        return Failed("lost")
+        return RequestFailed("lost")
     if isinstance(request, Release):
         return Answered(None)
     if kind == "held" and isinstance(request, Acquire | Renew):
@@ -225,7 +225,7 @@ def test_shifted_lease_state_behaves_the_same(data: st.DataObject, expires_itsel
             event = _answer(data.draw, state, now.wall)
         else:
             kind = data.draw(st.sampled_from(["ready", "ready", "ready", "ready", "stop", "resign"]))
-            ready = Ready(f"n{number}", "t", data.draw(st.sampled_from([0.0, 0.5])))
+            ready = DriverIdle(f"n{number}", "t", data.draw(st.sampled_from([0.0, 0.5])))
             event = Stop() if kind == "stop" else Resign(60.0) if kind == "resign" else ready
         state, commands = lease.step(state, event, now)
         moved, others = lease.step(moved, _move(event, by), Instant(now.wall + by, now.boot + by))

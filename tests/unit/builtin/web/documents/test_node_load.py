@@ -11,7 +11,13 @@ import pytest
 from msgspec.structs import replace
 
 from cronstable.api import Instant, OpCount, Outcome, RunKey, RunRecord, StateStatus, StoreInfo, Topology
-from cronstable.builtin.web.documents.node_load import Cgroup, Usage, compute_cpu_percent, measure_quickly, read_cgroup
+from cronstable.builtin.web.documents.node_load import (
+    Cgroup,
+    LoadSample,
+    compute_cpu_percent,
+    measure_quickly,
+    read_cgroup,
+)
 
 pytestmark = pytest.mark.anyio
 
@@ -61,7 +67,7 @@ PROC = {
     "/proc/stat": "cpu  100 20 30 4000 500 6 7 8 90 9\ncpu0 1 2 3 4 5 6 7 8 9 0\n",
     "/proc/meminfo": "MemTotal:  1000 kB\nMemFree:  1 kB\nMemAvailable:  400 kB\n",
 }
-LAST = Usage(Instant(NOON, 999.0), "host", 1.0, 2.0, 1, 1000 * 1024, quick_until=1001.0)
+LAST = LoadSample(Instant(NOON, 999.0), "host", 1.0, 2.0, 1, 1000 * 1024, quick_until=1001.0)
 
 
 def test_quick_samples_read_proc_until_a_full_sample_is_due(host):
@@ -90,7 +96,7 @@ async def test_only_the_kernels_own_proc_is_read_on_the_event_loop(serve, host, 
 
 
 def test_cpu_percent_needs_two_comparable_measurements() -> None:
-    first = Usage(Instant(NOON, 100.0), "host", 50.0, 2.0, 1, 4)
+    first = LoadSample(Instant(NOON, 100.0), "host", 50.0, 2.0, 1, 4)
     later = replace(first, at=Instant(NOON + 10, 110.0), cpu=60.0)
     assert compute_cpu_percent(first, later) == 50.0
     assert compute_cpu_percent(None, later) is None

@@ -32,7 +32,7 @@ from cronstable.api import (
     RunStarted,
     Verdict,
 )
-from cronstable.builtin.web.endpoints.log_streams import MAX_PENDING_BYTES, LineCache, Position, Tail
+from cronstable.builtin.web.endpoints.log_streams import MAX_PENDING_BYTES, LineCache, OutputTail, Position
 from cronstable.builtin.web.server import connection_limit, event_log, streams
 from cronstable.engine.journal.capture import LineBatch
 from cronstable.engine.journal.recent_output import LINES_PER_RUN
@@ -491,7 +491,7 @@ async def test_an_event_stream_resumes_or_sends_reset(
 
 async def test_the_buffer_of_a_slow_reader_is_bounded(host: Any) -> None:
     host.hub.open("r1")
-    tail = Tail(host, LineCache(), Position("r1", 0), None)
+    tail = OutputTail(host, LineCache(), Position("r1", 0), None)
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(tail.follow)
         for first in range(1, 5_001, 100):

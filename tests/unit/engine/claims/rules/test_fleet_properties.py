@@ -38,21 +38,21 @@ from cronstable.engine.claims.rules.types import (
     JobsLoaded,
     Ledger,
     Logged,
-    Phase,
     Read,
     ReadSpan,
     Ready,
     RecordReceived,
-    Refused,
     SpanReceived,
     Spawn,
     Spawned,
     StandDown,
     Start,
+    StartsRefused,
     SweepResult,
     Term,
     TermBegan,
     TermEnded,
+    TermPhase,
 )
 from cronstable.model.clock import Instant
 from cronstable.model.lease import Appended, Fenced, Full, Span, Taken, Unknown, Won
@@ -239,7 +239,7 @@ class World:
 
     def wants(self, node: Node) -> SweepResult:
         term = node.state.term
-        if term is None or term.phase is not Phase.OPEN:
+        if term is None or term.phase is not TermPhase.OPEN:
             return SweepResult()
         rules = CatchUpRules(
             rerun=frozenset(job.name for job in self.options.jobs) if self.options.rerun else frozenset()
@@ -276,7 +276,7 @@ class World:
             case StandDown():
                 self.until, node.term = self.t, 0
                 self.feed(node, TermEnded())
-            case Refused() | Alarm():
+            case StartsRefused() | Alarm():
                 pass
 
     def spawn(self, node: Node, claim: Claim) -> None:
@@ -514,7 +514,7 @@ def starts_without_an_open_record(patch: pytest.MonkeyPatch) -> Options:
     def opens_in_memory(state: ClaimState, term: Term, nonce: str, now: Instant) -> claim_log.Result:
         fence, state = max(state.ledger.fence, state.fence) + 1, known_jobs.compare_with_log(state, now, ())
         return structs.replace(
-            state, term=structs.replace(term, phase=Phase.OPEN, nonce=nonce, fence=fence, opened_at=now.wall)
+            state, term=structs.replace(term, phase=TermPhase.OPEN, nonce=nonce, fence=fence, opened_at=now.wall)
         ), ()
 
     substitute(patch, claim_log._open, opens_in_memory)

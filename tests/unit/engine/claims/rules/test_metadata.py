@@ -4,7 +4,14 @@ import pytest
 
 from cronstable.engine.claims.rules import records
 from cronstable.engine.claims.rules.handover import Handover
-from cronstable.engine.claims.rules.metadata import ANNOUNCEMENTS, DONE, DUTY, DUTY_BYTES, MEMO_BYTES_PER_NOTE, Duties
+from cronstable.engine.claims.rules.metadata import (
+    ANNOUNCEMENTS,
+    DONE,
+    METADATA_BYTES_PER_NOTE,
+    OUTBOX,
+    OUTBOX_BYTES,
+    LoggedOutbox,
+)
 from cronstable.engine.claims.rules.open_claims import describe_changes, keep_readable
 from cronstable.engine.claims.rules.types import CLAIMS_PER_APPEND, Head, KnownSince, Ledger, Record, SweepResult
 
@@ -28,19 +35,19 @@ class Store:
 
     @property
     def logged(self):
-        return {key.removeprefix(DUTY): memo.value for key, memo in self.read().memos.items()}
+        return {key.removeprefix(OUTBOX): item.value for key, item in self.read().metadata.items()}
 
 
 class Process:
     def __init__(self, store, token):
         self.store, self.token = store, token
-        self.duties, self.handover, self.ledger = Duties(), Handover(token, TTL), Ledger()
+        self.outbox, self.handover, self.ledger = LoggedOutbox(), Handover(token, TTL), Ledger()
         self.refreshes = 0
 
     def lead(self):
         self.ledger = self.store.read()
         self.handover.begin(self.store.now)
-        self.duties.begin_term()
+        self.outbox.begin_term()
         return self
 
     def work(self, after=0.0, *, trims=False):
@@ -48,10 +55,10 @@ class Process:
         store = self.store
         store.now += after
         self.handover.record_notes(store.notes.values(), store.now, store.now)
-        inherited = self.duties.inherit(self.ledger, self.handover)
-        wants = SweepResult(memos=self.duties.plan_changes(self.ledger, self.handover))
+        inherited = self.outbox.inherit(self.ledger, self.handover)
+        wants = SweepResult(metadata=self.outbox.plan_changes(self.ledger, self.handover))
         changes = describe_changes({}, wants, (), CLAIMS_PER_APPEND)
-        if changes.memos or trims:
+        if changes.metadata or trims:
             number = store.last = store.last + 1
             low = number if trims else max(1, self.ledger.low)
             head = Head(f"n{number}", "term", 1, "node", self.token, 0, 0, low, KnownSince())
@@ -63,12 +70,12 @@ class Process:
 
     def write_note(self):
         self.refreshes += 1
-        self.duties.count_announcement()
-        listed, kept = self.duties.announce(self.ledger)
-        self.store.notes[self.token] = self.handover.encode_note(str(self.refreshes), {}, active=kept, duties=listed)
+        self.outbox.count_announcement()
+        listed, kept = self.outbox.announce(self.ledger)
+        self.store.notes[self.token] = self.handover.encode_note(str(self.refreshes), {}, active=kept, outbox=listed)
 
     def exit(self):
-        self.duties.release_all()
+        self.outbox.release_all()
         self.write_note()
 
 
@@ -79,7 +86,7 @@ def store():
 
 def lead_with_duty(store):
     a = Process(store, "a").lead()
-    a.duties.add("key", VALUE)
+    a.outbox.add("key", VALUE)
     a.work()
     assert store.logged == {"key": VALUE}
     return a
@@ -87,19 +94,19 @@ def lead_with_duty(store):
 
 def test_a_duty_that_is_finished_before_it_was_sent_costs_no_write(store):
     a = Process(store, "a").lead()
-    a.duties.add("key", VALUE)
-    assert not a.duties.finish("key")
+    a.outbox.add("key", VALUE)
+    assert not a.outbox.finish("key")
     a.work()
-    assert (store.last, a.duties.is_idle) == (0, True)
+    assert (store.last, a.outbox.is_idle) == (0, True)
 
 
 def test_a_finished_duty_leaves_the_log(store):
     a = lead_with_duty(store)
     assert a.work(2 * TTL) == {}
-    assert a.duties.finish("key")
+    assert a.outbox.finish("key")
     a.work()
     a.work()
-    assert (store.logged, store.last, a.duties.is_idle) == ({}, 2, True)
+    assert (store.logged, store.last, a.outbox.is_idle) == ({}, 2, True)
 
 
 def test_the_duty_of_a_dead_leader_is_inherited_once_after_one_ttl(store):
@@ -120,8 +127,8 @@ def test_a_former_leader_keeps_its_duty_while_its_note_changes(store):
 def test_a_former_leader_adds_and_finishes_duties_through_its_note(store):
     a = lead_with_duty(store)
     b = Process(store, "b").lead()
-    a.duties.finish("key")
-    a.duties.add("new", VALUE)
+    a.outbox.finish("key")
+    a.outbox.add("new", VALUE)
     a.write_note()
     assert b.work(TTL) == {}
     assert store.logged == {"new": VALUE}
@@ -129,28 +136,28 @@ def test_a_former_leader_adds_and_finishes_duties_through_its_note(store):
 
 def test_a_finished_duty_is_announced_for_a_limited_time(store):
     a = lead_with_duty(store)
-    a.duties.finish("key")
+    a.outbox.finish("key")
     for _ in range(ANNOUNCEMENTS):
         a.write_note()
         assert store.notes["a"]
     a.write_note()
-    assert (store.notes["a"], a.duties.is_idle) == (b"", True)
+    assert (store.notes["a"], a.outbox.is_idle) == (b"", True)
 
 
 def test_a_released_duty_is_left_to_the_next_term(store):
     a = lead_with_duty(store)
-    a.duties.release("key")
+    a.outbox.release("key")
     assert [a.work(2 * TTL), a.work(2 * TTL)] == [{}, {}]
     assert a.lead().work(TTL) == {"key": VALUE}
 
 
 def test_a_stale_final_note_is_inherited_by_only_one_of_two_successive_leaders(store):
     a = Process(store, "a")
-    a.duties.add("key", VALUE)
+    a.outbox.add("key", VALUE)
     a.exit()
     b = Process(store, "b").lead()
     assert [b.work(), b.work()] == [{}, {"key": VALUE}]
-    b.duties.finish("key")
+    b.outbox.finish("key")
     assert [b.work(), b.work(TTL), b.work(trims=True)] == [{}, {}, {}]
     assert store.logged == {"key": DONE}
     c = Process(store, "c").lead()
@@ -170,29 +177,29 @@ def test_an_unfinished_duty_of_a_final_note_passes_on_again(store):
 @pytest.mark.parametrize("count", [1, 40])
 def test_duties_are_carried_across_trims(store, count):
     a = Process(store, "a").lead()
-    owed = {f"key{number}": LARGE for number in range(count)}
-    for key, value in owed.items():
-        a.duties.add(key, value)
+    backlog = {f"key{number}": LARGE for number in range(count)}
+    for key, value in backlog.items():
+        a.outbox.add(key, value)
     for _ in range(5):
         a.work()
     before = store.last
     for _ in range(12):
         a.work(trims=True)
-        assert store.logged == owed
+        assert store.logged == backlog
     assert min(store.records) > before
-    assert Process(store, "b").lead().work(TTL) == owed
+    assert Process(store, "b").lead().work(TTL) == backlog
 
 
 def test_duties_beyond_the_room_wait_in_their_process(store):
     a = Process(store, "a").lead()
     for number in range(60):
-        a.duties.add(f"key{number}", LARGE)
+        a.outbox.add(f"key{number}", LARGE)
     for _ in range(10):
         a.work()
     first = store.logged
-    assert DUTY_BYTES - 1100 < sum(memo.size for memo in store.read().memos.values()) <= DUTY_BYTES
+    assert OUTBOX_BYTES - 1100 < sum(item.size for item in store.read().metadata.values()) <= OUTBOX_BYTES
     for key in first:
-        a.duties.finish(key)
+        a.outbox.finish(key)
     for _ in range(10):
         a.work()
     assert store.logged.keys() == {f"key{number}" for number in range(60)} - first.keys()
@@ -201,9 +208,9 @@ def test_duties_beyond_the_room_wait_in_their_process(store):
 def test_a_final_note_prefers_the_duties_that_the_log_lacks(store):
     a = Process(store, "a").lead()
     for number in range(12):
-        a.duties.add(f"key{number}", LARGE)
+        a.outbox.add(f"key{number}", LARGE)
         a.work()
-    a.duties.add("last", LARGE)
+    a.outbox.add("last", LARGE)
     a.exit()
     b = Process(store, "b").lead()
     assert len(b.work(TTL) | b.work()) == 13
@@ -211,4 +218,4 @@ def test_a_final_note_prefers_the_duties_that_the_log_lacks(store):
 
 def test_a_duty_that_no_note_could_hold_is_refused():
     with pytest.raises(ValueError, match="too large"):
-        Duties().add("key", {"text": "x" * MEMO_BYTES_PER_NOTE})
+        LoggedOutbox().add("key", {"text": "x" * METADATA_BYTES_PER_NOTE})

@@ -10,7 +10,7 @@ from cronstable.cron.expression import Schedule
 from cronstable.engine.claims.rules.handover import Handover
 from cronstable.engine.claims.rules.pending import PendingClaims
 from cronstable.engine.claims.rules.session import Session
-from cronstable.engine.claims.rules.types import Claim, Phase, Start, Term
+from cronstable.engine.claims.rules.types import Claim, Start, Term, TermPhase
 from cronstable.model.clock import Instant
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import ClusterPolicy, Job, JobOptions
@@ -46,7 +46,7 @@ def test_growing_fence_rule_defers_a_launch_with_an_old_fence() -> None:
     session, now, run = make_session_with_old_claim(), Instant(AT + 30.0, 30.0), Decision(Verdict.RUN, Reason.LEADER)
     launching = session.state.pending[0]
     carried = replace(launching, fence=9)
-    session.state = replace(session.state, term=Term(phase=Phase.OPEN, fence=9), pending=(carried,))
+    session.state = replace(session.state, term=Term(phase=TermPhase.OPEN, fence=9), pending=(carried,))
     refused = PendingClaims().permit(session, launching, run, True, now)
     assert (refused.verdict, refused.reason) == (Verdict.DEFER, Reason.FENCED)
     assert session.state.pending == (carried,)

@@ -13,9 +13,9 @@ from cronstable.engine.claims.rules.types import (
     ReadSpan,
     Ready,
     RecordReceived,
-    Refused,
     SpanReceived,
     Start,
+    StartsRefused,
     SweepResult,
     TermBegan,
 )
@@ -65,7 +65,7 @@ class Leader:
 def test_a_full_log_refuses_the_first_try_of_an_append() -> None:
     leader = Leader()
     leader.run_to_append(DUE)
-    assert any(isinstance(command, Refused) for command in leader.answer(Full()))
+    assert any(isinstance(command, StartsRefused) for command in leader.answer(Full()))
     assert leader.state.pending_append is None
 
 
@@ -74,7 +74,7 @@ def test_a_full_log_does_not_settle_a_resent_append() -> None:
     first = leader.run_to_append(DUE)
     # The driver was cancelled before the answer came, so the append is resent.
     assert leader.run_to_append(DUE) == first
-    assert not any(isinstance(command, Refused) for command in leader.answer(Full()))
+    assert not any(isinstance(command, StartsRefused) for command in leader.answer(Full()))
     assert leader.run_to_append(DUE) == first
     leader.answer(Taken(first.data))
     assert [claim.start for claim in leader.state.pending] == list(DUE.starts)
@@ -91,7 +91,7 @@ def test_each_unanswered_try_restarts_the_late_write_limit() -> None:
     leader.answer(Full())
     assert leader.run_to_append(DUE) == first
     leader.now += 2
-    assert any(isinstance(command, Refused) for command in leader.answer(Full()))
+    assert any(isinstance(command, StartsRefused) for command in leader.answer(Full()))
     assert leader.state.pending_append is None
 
 

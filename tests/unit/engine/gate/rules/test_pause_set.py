@@ -1,12 +1,12 @@
 import random
 
-from cronstable.engine.gate.rules.pause_set import BOOK_BYTES, KEPT_FOR, Book, applies_to, measure, merge
-from cronstable.engine.gate.rules.pauses import Change, Interval
+from cronstable.engine.gate.rules.pause_set import KEPT_FOR, PAUSE_SET_BYTES, PauseSet, applies_to, measure, merge
+from cronstable.engine.gate.rules.pauses import PauseChange, PauseInterval
 
 
 def make_change(order, job, until=None):
-    pause = None if until is None else Interval(order, until, "x" * 500)
-    return Change(f"id-{order}", order, order, pause, *(((), (job,)) if "*" in job else ((job,), ())))
+    pause = None if until is None else PauseInterval(order, until, "x" * 500)
+    return PauseChange(f"id-{order}", order, order, pause, *(((), (job,)) if "*" in job else ((job,), ())))
 
 
 def is_paused(changes, job, now):
@@ -15,26 +15,26 @@ def is_paused(changes, job, now):
 
 
 def test_making_room_and_stale_copies_never_change_what_is_paused():
-    rng, book, everything, copies = random.Random(1), Book(), [], []
+    rng, pause_set, everything, copies = random.Random(1), PauseSet(), [], []
     for now in range(1, 200):
         job = rng.choice([f"job-{now}", f"job-{now - 1}", f"job-{rng.randrange(now)}", f"job-{now // 10}*"])
         everything.append(make_change(now, job, rng.choice([None, None, now + 5, now + 10_000])))
-        book = merge(book, Book((everything[-1],)), now)
-        copies.append(book)
-        book = merge(book, rng.choice(copies), now)
-    assert book.floor
+        pause_set = merge(pause_set, PauseSet((everything[-1],)), now)
+        copies.append(pause_set)
+        pause_set = merge(pause_set, rng.choice(copies), now)
+    assert pause_set.floor
     for job in (f"job-{index}" for index in range(200)):
-        assert is_paused(book.changes, job, now) == is_paused(everything, job, now), job
+        assert is_paused(pause_set.changes, job, now) == is_paused(everything, job, now), job
 
 
 def test_the_history_of_one_job_stays_within_the_room():
-    book = Book()
+    pause_set = PauseSet()
     for now in range(1, 100):
-        book = merge(book, Book((make_change(now, "job", now + 10_000 if now % 2 else None),)), now)
-    assert (sum(map(measure, book.changes)) <= BOOK_BYTES, book.floor) == (True, 0)
+        pause_set = merge(pause_set, PauseSet((make_change(now, "job", now + 10_000 if now % 2 else None),)), now)
+    assert (sum(map(measure, pause_set.changes)) <= PAUSE_SET_BYTES, pause_set.floor) == (True, 0)
 
 
 def test_an_old_resume_stays_as_long_as_the_pause_that_it_ended():
-    book = Book((make_change(1, "job", 3 * KEPT_FOR), make_change(2, "job"), make_change(3, "other")))
-    assert merge(book, Book(), 2 * KEPT_FOR).changes == book.changes[:2]
-    assert merge(book, Book(), 4 * KEPT_FOR) == Book()
+    pause_set = PauseSet((make_change(1, "job", 3 * KEPT_FOR), make_change(2, "job"), make_change(3, "other")))
+    assert merge(pause_set, PauseSet(), 2 * KEPT_FOR).changes == pause_set.changes[:2]
+    assert merge(pause_set, PauseSet(), 4 * KEPT_FOR) == PauseSet()

@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 
 from cronstable.cron.expression import Schedule
 from cronstable.engine.gate.rules.pauses import (
-    Change,
-    Interval,
+    PauseChange,
+    PauseInterval,
     apply_change,
     drop_ended,
     encode_change,
@@ -31,7 +31,7 @@ from cronstable.engine.missed.rules.missed import (
     plan_gap,
     read_missed_policy,
 )
-from cronstable.engine.occurrences.ranges import Past, Stretch, TimeRange, subtract
+from cronstable.engine.occurrences.ranges import KnownOccurrences, Stretch, TimeRange, subtract
 from cronstable.model.job import Job, JobOptions, Json
 
 NOON = 1_800_000_000 - 1_800_000_000 % 86_400 + 12 * 3600
@@ -111,16 +111,16 @@ def test_a_second_gap_pushes_out_what_exceeds_the_limit() -> None:
 
 def test_times_whose_rows_may_be_trimmed_are_not_open() -> None:
     rows = (TimeRange.of(50), TimeRange.of(70))
-    assert Past(rows, rows).split(TimeRange(40, 90), None, is_proven=False) == (
+    assert KnownOccurrences(rows, rows).split(TimeRange(40, 90), None, is_proven=False) == (
         [TimeRange(40, 49), TimeRange(50, 69)],
         [TimeRange(70, 90)],
     )
-    assert Past(rows, rows, 50.5).split(TimeRange(40, 90), None, is_proven=False) == (
+    assert KnownOccurrences(rows, rows, 50.5).split(TimeRange(40, 90), None, is_proven=False) == (
         [TimeRange(50, 69)],
         [TimeRange(70, 90)],
     )
-    assert Past(rows, rows, 50.5).find_open(TimeRange(10, 20), is_proven=False) == []
-    assert Past(rows, rows, 50.5).find_open(TimeRange(10, 20), is_proven=True) == [TimeRange(10, 20)]
+    assert KnownOccurrences(rows, rows, 50.5).find_open(TimeRange(10, 20), is_proven=False) == []
+    assert KnownOccurrences(rows, rows, 50.5).find_open(TimeRange(10, 20), is_proven=True) == [TimeRange(10, 20)]
 
 
 def test_a_checkpoint_of_another_schedule_or_from_the_future_is_ignored() -> None:
@@ -132,7 +132,7 @@ def test_a_checkpoint_of_another_schedule_or_from_the_future_is_ignored() -> Non
 
 
 def test_an_unfinished_catch_up_is_stored_in_both_forms() -> None:
-    for open_ in (Checkpoint("a", NOON, TimeRange(NOON - 600, NOON)), Checkpoint("a", NOON, owed=(NOON - 60, NOON))):
+    for open_ in (Checkpoint("a", NOON, TimeRange(NOON - 600, NOON)), Checkpoint("a", NOON, backlog=(NOON - 60, NOON))):
         assert Checkpoint.decode(open_.encode(1.5)) == open_
 
 
@@ -168,9 +168,9 @@ def test_the_policy_of_a_job_is_in_its_keys() -> None:
 
 
 def test_resume_keeps_the_elapsed_part_of_a_pause() -> None:
-    intervals = apply_change((), 100, Interval(100, 1000, "tea"))
+    intervals = apply_change((), 100, PauseInterval(100, 1000, "tea"))
     intervals = apply_change(intervals, 400, None)
-    assert intervals == (Interval(100, 400, "tea"),)
+    assert intervals == (PauseInterval(100, 400, "tea"),)
     assert find_pause_start(intervals, 100) == 100
     assert find_pause_start(intervals, 399) == 100
     assert find_pause_start(intervals, 400) is None
@@ -180,16 +180,16 @@ def test_resume_keeps_the_elapsed_part_of_a_pause() -> None:
 
 
 def test_a_second_pause_takes_the_place_of_the_first() -> None:
-    intervals = apply_change(apply_change((), 100, Interval(100, 1000)), 200, Interval(200, 300))
-    assert intervals == (Interval(100, 200), Interval(200, 300))
+    intervals = apply_change(apply_change((), 100, PauseInterval(100, 1000)), 200, PauseInterval(200, 300))
+    assert intervals == (PauseInterval(100, 200), PauseInterval(200, 300))
     assert find_pause_start(intervals, 500) is None
 
 
 def test_replay_restores_the_same_intervals() -> None:
-    intervals: tuple[Interval, ...] = ()
+    intervals: tuple[PauseInterval, ...] = ()
     records = []
-    for at, pause in [(10.0, Interval(10, 99, "a", "ann", "api")), (20.0, None), (30.0, Interval(30, 40))]:
+    for at, pause in [(10.0, PauseInterval(10, 99, "a", "ann", "api")), (20.0, None), (30.0, PauseInterval(30, 40))]:
         intervals = apply_change(intervals, at, pause)
-        records.append(encode_change(Change("", at, at, pause)))
+        records.append(encode_change(PauseChange("", at, at, pause)))
     assert replay(records) == (30.0, intervals)
     assert replay([{"kind": "pause"}, {"at": "x"}, {"kind": "pause", "at": 5.0}]) == (5.0, ())

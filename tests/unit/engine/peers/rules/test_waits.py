@@ -6,7 +6,7 @@ import pytest
 
 from cronstable.api import PoolUse, WaitingAttempt
 from cronstable.engine.peers.rules import waits
-from cronstable.engine.peers.rules.messages import WAITS_BYTES, Waits, decode, encode
+from cronstable.engine.peers.rules.messages import WAITS_BYTES, WaitsUpdate, decode, encode
 from cronstable.engine.peers.rules.waits import WaitCopy, WaitLog
 
 
@@ -21,9 +21,9 @@ def make_view(queue, active, others=()):
 
 def send(log, since):
     """Return the pages after ``since``, as they arrive."""
-    pages = [decode(encode(log.build(since)), Waits)]
+    pages = [decode(encode(log.build(since)), WaitsUpdate)]
     while pages[-1].more:
-        pages.append(decode(encode(log.build(pages[-1].upto)), Waits))
+        pages.append(decode(encode(log.build(pages[-1].upto)), WaitsUpdate))
     return pages
 
 

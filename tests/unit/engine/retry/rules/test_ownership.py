@@ -27,16 +27,16 @@ from cronstable.engine.retry.rules.decisions import (
 from cronstable.engine.retry.rules.ownership import (
     LOCK_TTL,
     REQUEST_TIMEOUT,
+    ChangeResult,
     LaunchVerdict,
-    Lock,
+    LockRequest,
     LockResult,
     ReadTail,
-    Result,
     StoreAnswer,
     StoreRequest,
     Tail,
-    Unlock,
-    Write,
+    UnlockRequest,
+    WriteRequest,
     WriteResult,
     close,
     hand_over,
@@ -100,14 +100,14 @@ TAKES: list[tuple[tuple[StoreAnswer, ...], bool, LaunchVerdict]] = [
 def test_launch_requires_stored_ownership(
     answers: tuple[StoreAnswer, ...], fail_closed: bool, expected: LaunchVerdict
 ) -> None:
-    asked, taken = drive(take(OWN, LAUNCHED, tries=(), landed=True, fail_closed=fail_closed), *answers)
+    asked, taken = drive(take(OWN, LAUNCHED, tries=(), is_stored=True, fail_closed=fail_closed), *answers)
     assert taken is expected
-    assert (Unlock() in asked) == (answers[0] is LockResult.YES)
+    assert (UnlockRequest() in asked) == (answers[0] is LockResult.YES)
 
 
 def test_unconfirmed_attempt_is_owned_unless_another_node_wrote_later() -> None:
     def taken(*records: RetryRecord) -> LaunchVerdict:
-        move = take(OWN, LAUNCHED, tries=(), landed=False, fail_closed=False)
+        move = take(OWN, LAUNCHED, tries=(), is_stored=False, fail_closed=False)
         answers = (LockResult.YES, Tail(records), WriteResult.YES, None)
         ours = THEIRS not in records
         found = drive(move, *(answers if ours else (*answers[:2], None)))[1]
@@ -129,46 +129,46 @@ def test_unconfirmed_attempt_is_owned_unless_another_node_wrote_later() -> None:
 )
 def test_unshared_store_needs_no_lock(written: WriteResult, fail_closed: bool, expected: LaunchVerdict) -> None:
     asked, taken = drive(take_without_lock(LAUNCHED, fail_closed=fail_closed), written)
-    assert (asked, taken) == ([Write(LAUNCHED, locked=False)], expected)
+    assert (asked, taken) == ([WriteRequest(LAUNCHED, locked=False)], expected)
 
 
-def change(move: Any, *records: RetryRecord) -> tuple[list[RetryRecord], Result]:
+def change(move: Any, *records: RetryRecord) -> tuple[list[RetryRecord], ChangeResult]:
     """Run an operation against a store with ``records``. Return what it appends, and its result."""
     asked, result = drive(move, LockResult.YES, Tail(records), *[WriteResult.YES] * 3)
-    return [ask.record for ask in asked if isinstance(ask, Write)], result
+    return [ask.record for ask in asked if isinstance(ask, WriteRequest)], result
 
 
 def test_takeover_requires_an_unchanged_sequence() -> None:
-    assert change(take_over(OWN, THEIRS, ()), OWN) == ([THEIRS], Result.DONE)
-    assert change(take_over(OWN, THEIRS, ()), OWN, LAUNCHED) == ([], Result.GONE)
-    assert change(take_over(HANDOFF, THEIRS, (HANDOFF,))) == ([THEIRS], Result.DONE)
-    assert change(take_over(HANDOFF, THEIRS, (HANDOFF,)), LAUNCHED) == ([], Result.GONE)
-    assert drive(take_over(OWN, THEIRS, ()), LockResult.YES, None, None)[1] is Result.UNKNOWN
-    assert drive(take_over(OWN, THEIRS, ()), LockResult.BUSY)[1] is Result.BUSY
-    assert drive(take_over(OWN, THEIRS, ()), LockResult.UNKNOWN)[1] is Result.UNKNOWN
+    assert change(take_over(OWN, THEIRS, ()), OWN) == ([THEIRS], ChangeResult.DONE)
+    assert change(take_over(OWN, THEIRS, ()), OWN, LAUNCHED) == ([], ChangeResult.GONE)
+    assert change(take_over(HANDOFF, THEIRS, (HANDOFF,))) == ([THEIRS], ChangeResult.DONE)
+    assert change(take_over(HANDOFF, THEIRS, (HANDOFF,)), LAUNCHED) == ([], ChangeResult.GONE)
+    assert drive(take_over(OWN, THEIRS, ()), LockResult.YES, None, None)[1] is ChangeResult.UNKNOWN
+    assert drive(take_over(OWN, THEIRS, ()), LockResult.BUSY)[1] is ChangeResult.BUSY
+    assert drive(take_over(OWN, THEIRS, ()), LockResult.UNKNOWN)[1] is ChangeResult.UNKNOWN
 
 
 def test_late_write_does_not_revive_a_launched_attempt() -> None:
-    assert change(take_over(OWN, THEIRS, ()), LAUNCHED, OWN) == ([], Result.GONE)
-    move = take(OWN, replace(LAUNCHED, token="a9"), tries=(), landed=False, fail_closed=False)
+    assert change(take_over(OWN, THEIRS, ()), LAUNCHED, OWN) == ([], ChangeResult.GONE)
+    move = take(OWN, replace(LAUNCHED, token="a9"), tries=(), is_stored=False, fail_closed=False)
     assert drive(move, LockResult.YES, Tail((LAUNCHED, OWN)), None)[1] is LaunchVerdict.GONE
-    again = replace(OWN, token="a8", voids=("a2",))
-    assert change(take_over(again, THEIRS, ()), OWN, LAUNCHED, again)[1] is Result.DONE
-    assert change(take_over(OWN, THEIRS, ()), replace(LAUNCHED, first_run_id="another"), OWN)[1] is Result.DONE
+    again = replace(OWN, token="a8", revoked_tokens=("a2",))
+    assert change(take_over(again, THEIRS, ()), OWN, LAUNCHED, again)[1] is ChangeResult.DONE
+    assert change(take_over(OWN, THEIRS, ()), replace(LAUNCHED, first_run_id="another"), OWN)[1] is ChangeResult.DONE
 
 
 def test_only_the_owner_can_hand_over() -> None:
-    assert change(hand_over(OWN, HANDOFF, (), landed=True), OWN) == ([HANDOFF], Result.DONE)
-    assert change(hand_over(OWN, HANDOFF, (), landed=False)) == ([HANDOFF], Result.DONE)
-    assert change(hand_over(OWN, HANDOFF, (), landed=True), OWN, THEIRS) == ([], Result.GONE)
-    assert change(hand_over(OWN, HANDOFF, (), landed=False), THEIRS) == ([], Result.GONE)
-    assert drive(hand_over(OWN, HANDOFF, (), landed=True), LockResult.UNKNOWN)[1] is Result.UNKNOWN
+    assert change(hand_over(OWN, HANDOFF, (), is_stored=True), OWN) == ([HANDOFF], ChangeResult.DONE)
+    assert change(hand_over(OWN, HANDOFF, (), is_stored=False)) == ([HANDOFF], ChangeResult.DONE)
+    assert change(hand_over(OWN, HANDOFF, (), is_stored=True), OWN, THEIRS) == ([], ChangeResult.GONE)
+    assert change(hand_over(OWN, HANDOFF, (), is_stored=False), THEIRS) == ([], ChangeResult.GONE)
+    assert drive(hand_over(OWN, HANDOFF, (), is_stored=True), LockResult.UNKNOWN)[1] is ChangeResult.UNKNOWN
 
 
 def test_an_attempt_is_closed_once() -> None:
-    assert change(close(PLACE, OVER, (), ()), OWN, THEIRS) == ([OVER], Result.DONE)
-    assert change(close(PLACE, OVER, (), ()), OWN, LAUNCHED) == ([], Result.GONE)
-    assert change(close(PLACE, OVER, (), ()), OVER, OWN) == ([], Result.GONE)
+    assert change(close(PLACE, OVER, (), ()), OWN, THEIRS) == ([OVER], ChangeResult.DONE)
+    assert change(close(PLACE, OVER, (), ()), OWN, LAUNCHED) == ([], ChangeResult.GONE)
+    assert change(close(PLACE, OVER, (), ()), OVER, OWN) == ([], ChangeResult.GONE)
 
 
 # -- the model --------------------------------------------------------------------------------------------------------
@@ -218,7 +218,7 @@ class Node:
     choose: Any
     own: Pending | None = None
     due: float = 0.0
-    landed: bool = True
+    is_stored: bool = True
     tries: tuple[Settled, ...] = ()
     unsure: Pending | None = None
     doing: Generator[None, None, None] | None = None
@@ -248,7 +248,7 @@ class Node:
             while True:
                 sent = store.now
                 match ask:
-                    case Lock():
+                    case LockRequest():
                         free = store.owner is None or store.now >= store.until
                         if free:
                             store.owner, store.until = me, store.now + LOCK_TTL
@@ -261,12 +261,12 @@ class Node:
                         yield
                         if self.world.loses_answers and self.choose(5) == 0:
                             answer = None
-                    case Write(record, locked):
+                    case WriteRequest(record, locked):
                         if locked and store.now + REQUEST_TIMEOUT > until:
                             answer = WriteResult.NOT_SENT
                         else:
                             answer = yield from self._write(record)
-                    case Unlock():
+                    case UnlockRequest():
                         if store.owner is me:
                             store.owner = None
                         answer = None
@@ -297,7 +297,7 @@ class Node:
             if isinstance(record, Pending) and record.host == self.name:
                 action = decide_at_startup(record, FACTS, boot_id=None, now=store.now)
                 assert isinstance(action, Rearm)
-                self.own, self.landed, self.due = record, True, store.now + action.delay
+                self.own, self.is_stored, self.due = record, True, store.now + action.delay
 
     def _next(self) -> Generator[None, None, None]:
         if self.own is None:
@@ -309,22 +309,24 @@ class Node:
 
     def _take(self, own: Pending) -> Generator[None, None, None]:
         world, store = self.world, self.world.store
-        launched = Settled(SettleReason.LAUNCHED, self.name, world.token(), store.now, own.place.attempt, "run0")
+        launched = Settled(SettleReason.LAUNCHED, self.name, world.token(), store.now, own.planned.attempt, "run0")
         self.taken = True
         taken = yield from self._drive(
-            take(own, launched, tries=self.tries, landed=self.landed, fail_closed=world.fail_closed)
+            take(own, launched, tries=self.tries, is_stored=self.is_stored, fail_closed=world.fail_closed)
         )
         self.tries = (*self.tries, launched)
         match taken:
             case LaunchVerdict.GO if self.choose(6) == 0:
                 # The launch is blocked, so the attempt is recorded as pending again.
-                again = replace(own, token=world.token(), voids=(*own.voids, *(one.token for one in self.tries)))
+                again = replace(
+                    own, token=world.token(), revoked_tokens=(*own.revoked_tokens, *(one.token for one in self.tries))
+                )
                 self.own, self.tries, self.due = again, (), store.now + 1
-                self.landed = (yield from self._write(again)) is WriteResult.YES
+                self.is_stored = (yield from self._write(again)) is WriteResult.YES
                 self.taken = False
             case LaunchVerdict.GO:
                 yield
-                world.launches.append((own.place.attempt, self.name))
+                world.launches.append((own.planned.attempt, self.name))
                 yield from self._fail(own)
             case LaunchVerdict.GONE:
                 self.own, self.tries = None, ()
@@ -338,11 +340,13 @@ class Node:
         world, store = self.world, self.world.store
         yield
         self.own, self.tries = None, ()
-        if own.place.attempt < LAST:
-            place = replace(own.place, attempt=own.place.attempt + 1, not_before=store.now + 5, armed_at=store.now)
-            armed = Pending(place, self.name, world.token(), store.now)
-            self.own, self.due = armed, place.not_before
-            self.landed = (yield from self._write(armed)) is WriteResult.YES
+        if own.planned.attempt < LAST:
+            planned = replace(
+                own.planned, attempt=own.planned.attempt + 1, not_before=store.now + 5, armed_at=store.now
+            )
+            armed = Pending(planned, self.name, world.token(), store.now)
+            self.own, self.due = armed, planned.not_before
+            self.is_stored = (yield from self._write(armed)) is WriteResult.YES
         self.taken = False
 
     def _scan(self) -> Generator[None, None, None]:
@@ -355,17 +359,17 @@ class Node:
         if not isinstance(found, TakeOver):
             assert isinstance(found, Leave)
             return
-        record = Pending(found.place, self.name, world.token(), store.now, claimed_from=found.claimed_from)
+        record = Pending(found.planned, self.name, world.token(), store.now, claimed_from=found.claimed_from)
         match (yield from self._drive(take_over(seen, record, ()))):
-            case Result.DONE:
-                self.own, self.landed, self.due, self.tries = record, True, store.now, ()
-            case Result.UNKNOWN:
+            case ChangeResult.DONE:
+                self.own, self.is_stored, self.due, self.tries = record, True, store.now, ()
+            case ChangeResult.UNKNOWN:
                 self.unsure = record
 
     def _give(self, own: Pending) -> Generator[None, None, None]:
         world, store = self.world, self.world.store
-        handoff = Handoff(own.place, self.name, world.token(), store.now)
-        yield from self._drive(hand_over(own, handoff, self.tries, landed=self.landed))
+        handoff = Handoff(own.planned, self.name, world.token(), store.now)
+        yield from self._drive(hand_over(own, handoff, self.tries, is_stored=self.is_stored))
         self.own, self.tries, self.taken = None, (), False
 
 
@@ -375,7 +379,7 @@ def attempts(world: World) -> list[int]:
 
 def model(chance: Random, world: World) -> list[Node]:
     """Run three nodes in random order, with stalls and crashes at any step."""
-    nodes = [Node(world, f"node-{letter}", chance.randrange) for letter in "abc"]
+    nodes = [Node(world, f"node-{envelope}", chance.randrange) for envelope in "abc"]
     armed = Pending(PLACE, "node-a", world.token(), START - 10)
     nodes[0].own, nodes[0].due = armed, PLACE.not_before
     world.store.records.append(armed)

@@ -16,23 +16,23 @@ from cronstable.engine.retry.rules.policy import (
     Action,
     Admitted,
     AlreadyClaimed,
-    Answer,
     Arm,
     Defer,
-    Dropped,
-    Due,
     Failed,
+    GateAnswer,
     GiveUp,
     Nothing,
-    Refused,
     Relaunch,
     Resumed,
+    RetryDue,
     RetryEvent,
     RetryPolicy,
+    RetryRefused,
     RetrySequence,
-    Settled,
+    RetryWait,
+    RunDropped,
+    SequenceEnded,
     Succeeded,
-    Wait,
     read_retry_policy,
     step,
 )
@@ -122,7 +122,7 @@ def test_a_failure_arms_the_next_attempt_after_its_delay() -> None:
 def test_a_sequence_ends_with_exactly_one_final_failure() -> None:
     events: list[RetryEvent] = [Admitted(FIRST, THREE), Failed(FIRST)]
     for n in (1, 2, 3):
-        events += [Due(Answer.GO), Admitted(retry(n), THREE), Failed(retry(n))]
+        events += [RetryDue(GateAnswer.GO), Admitted(retry(n), THREE), Failed(retry(n))]
     sequence: RetrySequence | None = None
     actions = []
     for event in events:
@@ -135,7 +135,7 @@ def test_a_sequence_ends_with_exactly_one_final_failure() -> None:
 
 
 def test_success_ends_the_sequence() -> None:
-    sequence, _ = walk(Admitted(FIRST, THREE), Failed(FIRST), Due(Answer.GO), Admitted(retry(1), THREE))
+    sequence, _ = walk(Admitted(FIRST, THREE), Failed(FIRST), RetryDue(GateAnswer.GO), Admitted(retry(1), THREE))
     assert walk(Succeeded(retry(1)), sequence=sequence) == (None, Nothing())
 
 
@@ -152,11 +152,11 @@ def test_a_scheduled_fire_resets_the_sequence_and_the_older_run_counts_no_more()
 
 def test_a_scheduled_fire_drops_an_attempt_that_was_waited_for() -> None:
     sequence, _ = walk(Admitted(FIRST, THREE), Failed(FIRST), Admitted(RunKey("n", "job", 120), THREE))
-    assert walk(Due(Answer.GO), sequence=sequence) == (sequence, Nothing())
+    assert walk(RetryDue(GateAnswer.GO), sequence=sequence) == (sequence, Nothing())
 
 
 def test_a_manual_start_shares_the_state_and_does_not_reset_it() -> None:
-    sequence, _ = walk(Admitted(FIRST, THREE), Failed(FIRST), Due(Answer.GO), Admitted(retry(1), THREE))
+    sequence, _ = walk(Admitted(FIRST, THREE), Failed(FIRST), RetryDue(GateAnswer.GO), Admitted(retry(1), THREE))
     sequence, action = walk(Admitted(manual(), THREE), Failed(manual()), sequence=sequence)
     assert isinstance(action, Arm)
     assert action.wait.attempt == 2
@@ -178,47 +178,47 @@ def test_a_run_that_was_cancelled_or_replaced_is_never_tried_again(attempt: int)
     key = FIRST
     if attempt:
         key = retry(1)
-        events += [Failed(FIRST), Due(Answer.GO), Admitted(key, THREE)]
-    assert walk(*events, Dropped(key)) == (None, Nothing())
+        events += [Failed(FIRST), RetryDue(GateAnswer.GO), Admitted(key, THREE)]
+    assert walk(*events, RunDropped(key)) == (None, Nothing())
 
 
 def test_denied_attempt_is_deferred_at_least_a_second_and_reported_once() -> None:
     quick = RetryPolicy(3, 0.0, 300.0, 2.0)
-    sequence, action = walk(Admitted(FIRST, quick), Failed(FIRST), Due(Answer.NOT_NOW))
+    sequence, action = walk(Admitted(FIRST, quick), Failed(FIRST), RetryDue(GateAnswer.NOT_NOW))
     assert isinstance(action, Defer)
     assert (action.wait.due, action.again) == (101.0, False)
-    sequence, action = walk(Due(Answer.NOT_NOW), sequence=sequence, now=101.0)
+    sequence, action = walk(RetryDue(GateAnswer.NOT_NOW), sequence=sequence, now=101.0)
     assert isinstance(action, Defer)
     assert (action.wait.due, action.wait.attempt, action.again) == (102.0, 1, True)
 
 
 def test_an_attempt_that_overlap_refuses_is_waited_for_again() -> None:
-    sequence, _ = walk(Admitted(FIRST, THREE), Failed(FIRST), Due(Answer.GO))
-    sequence, action = walk(Refused(None, Answer.NOT_NOW), sequence=sequence)
+    sequence, _ = walk(Admitted(FIRST, THREE), Failed(FIRST), RetryDue(GateAnswer.GO))
+    sequence, action = walk(RetryRefused(None, GateAnswer.NOT_NOW), sequence=sequence)
     assert isinstance(action, Defer)
     assert (action.wait.attempt, action.wait.due) == (1, 102.0)
-    assert walk(Due(Answer.GO), sequence=sequence)[1] == Relaunch(1)
+    assert walk(RetryDue(GateAnswer.GO), sequence=sequence)[1] == Relaunch(1)
 
 
 def test_an_attempt_stopped_before_its_spawn_is_waited_for_again_or_abandoned() -> None:
-    sequence, _ = walk(Admitted(FIRST, THREE), Failed(FIRST), Due(Answer.GO), Admitted(retry(1), THREE))
-    assert isinstance(walk(Refused(retry(1), Answer.NOT_NOW), sequence=sequence)[1], Defer)
-    assert walk(Refused(retry(1), Answer.MOVED), sequence=sequence) == (None, Abandon(1))
+    sequence, _ = walk(Admitted(FIRST, THREE), Failed(FIRST), RetryDue(GateAnswer.GO), Admitted(retry(1), THREE))
+    assert isinstance(walk(RetryRefused(retry(1), GateAnswer.NOT_NOW), sequence=sequence)[1], Defer)
+    assert walk(RetryRefused(retry(1), GateAnswer.MOVED), sequence=sequence) == (None, Abandon(1))
 
 
 def test_ownership_that_moved_ends_the_sequence_without_a_final_failure() -> None:
-    assert walk(Admitted(FIRST, THREE), Failed(FIRST), Due(Answer.MOVED)) == (None, Abandon(1))
+    assert walk(Admitted(FIRST, THREE), Failed(FIRST), RetryDue(GateAnswer.MOVED)) == (None, Abandon(1))
 
 
 def test_resumed_sequence_continues_with_the_next_attempt() -> None:
     sequence, action = walk(Resumed(FIRST, THREE, 2, 30.0))
     assert action == Nothing()
     assert sequence is not None
-    assert (sequence.first, sequence.waiting) == (FIRST, Wait(2, 130.0, 4.0))
-    sequence, action = walk(Due(Answer.GO), sequence=sequence, now=130.0)
+    assert (sequence.first, sequence.waiting) == (FIRST, RetryWait(2, 130.0, 4.0))
+    sequence, action = walk(RetryDue(GateAnswer.GO), sequence=sequence, now=130.0)
     assert action == Relaunch(2)
     sequence, action = walk(Admitted(retry(2), THREE), Failed(retry(2)), sequence=sequence, now=140.0)
-    assert action == Arm(Wait(3, 148.0, 8.0))
+    assert action == Arm(RetryWait(3, 148.0, 8.0))
 
 
 def test_active_sequence_wins_over_a_resumed_one() -> None:
@@ -227,10 +227,10 @@ def test_active_sequence_wins_over_a_resumed_one() -> None:
 
 
 def test_already_claimed_attempt_number_is_skipped() -> None:
-    sequence, _ = walk(Resumed(FIRST, THREE, 2, 0.0), Due(Answer.GO))
+    sequence, _ = walk(Resumed(FIRST, THREE, 2, 0.0), RetryDue(GateAnswer.GO))
     sequence, action = walk(AlreadyClaimed(), sequence=sequence)
-    assert action == Arm(Wait(3, 108.0, 8.0))
-    assert walk(Due(Answer.GO), AlreadyClaimed(), sequence=sequence) == (None, GiveUp())
+    assert action == Arm(RetryWait(3, 108.0, 8.0))
+    assert walk(RetryDue(GateAnswer.GO), AlreadyClaimed(), sequence=sequence) == (None, GiveUp())
     assert walk(AlreadyClaimed()) == (None, Nothing())
 
 
@@ -249,10 +249,12 @@ EVENTS = st.one_of(
     st.sampled_from(KEYS).map(lambda key: Admitted(key, THREE)),
     st.sampled_from(KEYS).map(Failed),
     st.sampled_from(KEYS).map(Succeeded),
-    st.sampled_from(KEYS).map(Dropped),
-    st.sampled_from(list(Answer)).map(Due),
-    st.sampled_from([None, *KEYS]).flatmap(lambda key: st.sampled_from(list(Answer)).map(lambda a: Refused(key, a))),
-    st.just(Settled()),
+    st.sampled_from(KEYS).map(RunDropped),
+    st.sampled_from(list(GateAnswer)).map(RetryDue),
+    st.sampled_from([None, *KEYS]).flatmap(
+        lambda key: st.sampled_from(list(GateAnswer)).map(lambda a: RetryRefused(key, a))
+    ),
+    st.just(SequenceEnded()),
 )
 
 
@@ -275,7 +277,7 @@ def test_in_any_order_of_events_no_budget_is_exceeded_and_one_attempt_at_most_is
         if isinstance(action, Arm | Defer):
             assert sequence is not None
             assert sequence.waiting == action.wait
-        if isinstance(action, GiveUp | Abandon) and isinstance(event, Due | Settled):
+        if isinstance(action, GiveUp | Abandon) and isinstance(event, RetryDue | SequenceEnded):
             assert sequence is None
 
 

@@ -136,7 +136,7 @@ def boot(record: Pending = MINE, facts: JobFacts = FACTS, now: float = NOW, boot
 
 @pytest.mark.parametrize(("ahead", "delay"), [(5.0, 5.0), (0.0, 0.0), (-3600.0, 0.0), (3600.0, FACTS.policy.longest)])
 def test_own_attempt_resumes_at_its_time_capped_by_the_policy(ahead: float, delay: float) -> None:
-    assert boot(replace(MINE, place=replace(PLACE, not_before=NOW + ahead))) == Rearm(delay)
+    assert boot(replace(MINE, planned=replace(PLACE, not_before=NOW + ahead))) == Rearm(delay)
 
 
 SETTLED_BY = [
@@ -176,7 +176,7 @@ def test_a_failed_manual_run_an_older_run_and_a_run_from_the_future_end_no_attem
 
 def test_an_own_attempt_older_than_the_starting_deadline_is_settled() -> None:
     facts = replace(FACTS, deadline=60.0)
-    assert boot(replace(MINE, place=replace(PLACE, not_before=NOW - 61)), facts) == Settle(
+    assert boot(replace(MINE, planned=replace(PLACE, not_before=NOW - 61)), facts) == Settle(
         SettleReason.STARTING_DEADLINE
     )
     assert isinstance(boot(MINE, facts, NOW + 64), Rearm)
@@ -218,7 +218,7 @@ def test_takeover_without_grace_happens_at_the_due_time() -> None:
 
 
 def test_an_attempt_from_the_future_keeps_only_its_delay() -> None:
-    ahead = replace(MINE, place=replace(PLACE, not_before=NOW + 3610, armed_at=NOW + 3600))
+    ahead = replace(MINE, planned=replace(PLACE, not_before=NOW + 3610, armed_at=NOW + 3600))
     assert scan(ahead) == TakeOver(replace(PLACE, not_before=NOW + 10, armed_at=NOW), "node-a")
 
 
@@ -232,8 +232,8 @@ def test_an_attempt_waits_for_a_manual_sequence_and_for_one_of_its_own_occurrenc
 LAUNCHED = Settled(SettleReason.LAUNCHED, "node-a", "t", NOW, 2, "run0")
 ENDED = replace(LAUNCHED, reason=SettleReason.SUPERSEDED, token="e")
 THEIRS = replace(MINE, host="node-b", token="other", claimed_from="node-a")
-AGAIN = replace(MINE, token="again", voids=("t",))
-NEXT = replace(MINE, place=replace(PLACE, attempt=3))
+AGAIN = replace(MINE, token="again", revoked_tokens=("t",))
+NEXT = replace(MINE, planned=replace(PLACE, attempt=3))
 OTHER = Pending(replace(PLACE, first_run_id="older", scheduled_at=0, failed=FAILED), "node-c", "o", NOW)
 
 

@@ -4,7 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from cronstable.engine.runs.rules.overlap import Enqueue, Full, Replace, Skip, Start, decide_overlap
+from cronstable.engine.runs.rules.overlap import (
+    Enqueue,
+    QueueFull,
+    Replace,
+    SkipOverlap,
+    StartAlongside,
+    decide_overlap,
+)
 from cronstable.model.job import ConcurrencyPolicy
 from cronstable.model.runs import LiveRun, RunKey
 
@@ -14,15 +21,15 @@ NEW = LiveRun(RunKey("new", "j", 120), 11, 120.0)
 
 @pytest.mark.parametrize("policy", list(ConcurrencyPolicy))
 def test_a_job_with_no_living_run_starts_under_every_policy(policy: ConcurrencyPolicy) -> None:
-    assert decide_overlap(policy, []) == Start()
+    assert decide_overlap(policy, []) == StartAlongside()
 
 
 def test_allow_starts_beside_others() -> None:
-    assert decide_overlap(ConcurrencyPolicy.ALLOW, [OLD, NEW]) == Start()
+    assert decide_overlap(ConcurrencyPolicy.ALLOW, [OLD, NEW]) == StartAlongside()
 
 
 def test_forbid_skips_and_names_the_run_in_the_way() -> None:
-    assert decide_overlap(ConcurrencyPolicy.FORBID, [OLD]) == Skip(
+    assert decide_overlap(ConcurrencyPolicy.FORBID, [OLD]) == SkipOverlap(
         "concurrencyPolicy=Forbid and run old is still running"
     )
 
@@ -33,4 +40,4 @@ def test_replace_cancels_the_active_runs() -> None:
 
 def test_queue_waits_behind_the_newest_and_only_one_waits() -> None:
     assert decide_overlap(ConcurrencyPolicy.QUEUE, [OLD]) == Enqueue(OLD)
-    assert decide_overlap(ConcurrencyPolicy.QUEUE, [OLD, NEW], waiting=NEW) == Full(NEW)
+    assert decide_overlap(ConcurrencyPolicy.QUEUE, [OLD, NEW], waiting=NEW) == QueueFull(NEW)

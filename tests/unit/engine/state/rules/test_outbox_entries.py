@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from cronstable.engine.claims.rules.metadata import DUTY, measure
+from cronstable.engine.claims.rules.metadata import OUTBOX, measure
 from cronstable.engine.state.rules.outbox_entries import (
     ALERT,
     ROW,
@@ -35,7 +35,7 @@ def test_a_duty_gives_back_its_row_and_recipients(record, recipients):
 
 
 def test_a_duty_is_small_and_has_no_output():
-    assert measure(DUTY + ROW + identify(SUCCESS), pack(SUCCESS, "a")) <= 120
+    assert measure(OUTBOX + ROW + identify(SUCCESS), pack(SUCCESS, "a")) <= 120
     value = pack(replace(FAILURE, stdout="sesame", stderr="sesame", fail_reason="x" * 9000), "a")
     assert "sesame" not in str(value)
     assert measure("", value) < 500

@@ -11,18 +11,18 @@ import pytest
 
 from cronstable.election.rules.lease_state import ObservedRecord
 from cronstable.engine.state.rules.slots import (
-    Acquire,
     Acquired,
+    AcquireSlot,
     Adopt,
-    Answer,
-    Lost,
-    NoAnswer,
     Occupied,
     Regained,
     RequestCancel,
-    Sleep,
+    SleepRequest,
     Slot,
+    SlotAnswer,
+    SlotLost,
     SlotRequest,
+    SlotUnknown,
     Unchanged,
     WhenOccupied,
     acquire_slot,
@@ -66,16 +66,16 @@ class ScriptedStore:
             self.asked.append(ask)
             observation = None
             match ask:
-                case Sleep(seconds):
+                case SleepRequest(seconds):
                     self.boot += seconds
-                case Acquire(over):
+                case AcquireSlot(over):
                     observation = self._now(over)
                 case Adopt(grant):
                     observation = Held(grant)
                 case RequestCancel():
                     pass
             try:
-                ask = move.send(Answer(observation, self.boot, at(self.boot)))
+                ask = move.send(SlotAnswer(observation, self.boot, at(self.boot)))
             except StopIteration as end:
                 entry, self.observed = end.value
                 return entry
@@ -93,7 +93,7 @@ def test_forbid_gives_up_at_once_before_a_living_holder_and_names_it() -> None:
     store = ScriptedStore((0, Seen(record())))
     assert store.enter(FORBID) == Occupied("node-b")
     assert store.boot == 0
-    assert store.asked == [Acquire()]
+    assert store.asked == [AcquireSlot()]
 
 
 def test_forbid_takes_over_an_expired_record_that_stays_unchanged() -> None:
@@ -140,7 +140,7 @@ def test_replace_gives_up_after_twice_the_ttl() -> None:
 @pytest.mark.parametrize("policy", [FORBID, REPLACE])
 @pytest.mark.parametrize("observation", [None, Unreadable("torn")])
 def test_unavailable_store_neither_grants_nor_denies(policy: WhenOccupied, observation: Observation | None) -> None:
-    assert ScriptedStore((0, observation)).enter(policy) == NoAnswer()
+    assert ScriptedStore((0, observation)).enter(policy) == SlotUnknown()
 
 
 def test_survivor_waits_for_its_old_slot_without_cancelling() -> None:
@@ -183,7 +183,7 @@ def test_a_renewal_counts_from_before_it_was_sent() -> None:
 
 def test_lost_slot_is_reported_once_and_runs_continue() -> None:
     slot, result = apply_renewal(Slot(1, MINE, 30.0), Seen(record()), TTL, 10.0, 10.0)
-    assert result == Lost("node-b")
+    assert result == SlotLost("node-b")
     assert (slot.refs, slot.grant, slot.lost, slot.holder) == (1, None, True, "node-b")
     assert remove_run(slot)[1] is None
 
@@ -194,7 +194,7 @@ def test_unanswered_renewal_loses_the_slot_after_the_ttl_and_can_recover() -> No
         slot, result = apply_renewal(slot, None, TTL, boot, boot)
         assert result == Unchanged()
     slot, result = apply_renewal(slot, None, TTL, 30.0, 30.0)
-    assert result == Lost(None)
+    assert result == SlotLost(None)
     slot, result = apply_renewal(slot, None, TTL, 40.0, 40.0)
     assert result == Unchanged()
     slot, result = apply_renewal(slot, Held(MINE), TTL, 50.0, 50.0)
@@ -202,7 +202,7 @@ def test_unanswered_renewal_loses_the_slot_after_the_ttl_and_can_recover() -> No
 
 
 def test_a_vanished_slot_is_lost() -> None:
-    assert apply_renewal(Slot(1, MINE, 30.0), Vacant(9), TTL, 10.0, 10.0)[1] == Lost(None)
+    assert apply_renewal(Slot(1, MINE, 30.0), Vacant(9), TTL, 10.0, 10.0)[1] == SlotLost(None)
 
 
 def test_only_the_holder_of_the_named_fence_is_asked_to_end() -> None:
@@ -307,16 +307,16 @@ class Node:
         while True:
             sent, found = self.boot, None
             match ask:
-                case Acquire(over):
+                case AcquireSlot(over):
                     me = Holder(self.name, self.name)
                     found = self._lossy(self.lease.try_for(me, self._nonce(), over, self._now().wall))
                 case Adopt(grant):
                     found = self._lossy(self.lease.renew(grant, self._nonce(), self._now().wall))
-                case Sleep() | RequestCancel():
+                case SleepRequest() | RequestCancel():
                     pass
             yield
             try:
-                ask = move.send(Answer(found, sent, self._now()))
+                ask = move.send(SlotAnswer(found, sent, self._now()))
             except StopIteration as end:
                 entry, self.observed = end.value
                 if isinstance(entry, Acquired):
