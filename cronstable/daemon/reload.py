@@ -7,6 +7,7 @@ import math
 from collections.abc import Callable
 
 import anyio
+from attrs import define
 
 from cronstable.config import LoadResult, format_findings
 from cronstable.config.watch import FileSnapshot, take_snapshot
@@ -23,28 +24,23 @@ CALENDAR_REFRESH: Seconds = 7 * 86_400.0
 """How often a configuration with calendars is loaded unasked, to extend them and to warn of dates that run out."""
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class Reloader:
     """Checks the configuration for changes once a minute and on request."""
 
-    def __init__(
-        self,
-        *,
-        first: LoadResult,
-        load: Callable[[], LoadResult],
-        clock: Clock,
-        threads: Threads,
-        log: logging.Logger,
-    ) -> None:
-        self._load = load
-        self._clock = clock
-        self._threads = threads
-        self._log = log
+    _first: LoadResult
+    _load: Callable[[], LoadResult]
+    _clock: Clock
+    _threads: Threads
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
         self._seen: FileSnapshot | None = None
-        self._watched = first.watched
+        self._watched = self._first.watched
         self._forced = False
-        self._refresh_at = self._plan_refresh(first)
+        self._refresh_at = self._plan_refresh(self._first)
         self._sleep = anyio.CancelScope()
-        at = clock.now().wall
+        at = self._clock.now().wall
         self.health = ReloadHealth(ok=True, at=at, last_success=at)
         self._previous_success = at
         self._postponed: ReloadHealth | None = None

@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 
 import anyio
 from anyio.abc import TaskGroup
+from attrs import define
 from msgspec import Struct
 
 from cronstable.model.clock import Seconds
@@ -26,23 +27,17 @@ class _RunningService(Struct, eq=False):
     ended: anyio.Event
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class Services:
     """Keeps one task per configured service. A failed service is logged, and the next ``reconcile`` restarts it."""
 
-    def __init__(
-        self,
-        *,
-        tasks: TaskGroup,
-        providers: Mapping[str, Provided[ServiceProvider]],
-        make: MakeService,
-        host: Host,
-        log: logging.Logger,
-    ) -> None:
-        self._providers = providers
-        self._make = make
-        self._host = host
-        self._log = log
-        self._tasks = tasks
+    _tasks: TaskGroup
+    _providers: Mapping[str, Provided[ServiceProvider]]
+    _make: MakeService
+    _host: Host
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
         self._running: dict[str, _RunningService] = {}
 
     async def reconcile(self, settings: Mapping[str, object]) -> None:

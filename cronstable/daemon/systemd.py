@@ -7,29 +7,25 @@ import socket
 from collections.abc import Callable, MutableMapping
 from typing import Final
 
+from attrs import define
+
 from cronstable.daemon.dependencies import Phase
 from cronstable.model.clock import Clock, Seconds
 
 STATUS_INTERVAL: Final[Seconds] = 5.0
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class SystemdNotifier:
     """Sends phase changes, a status line and watchdog pings. ``watchdog`` is systemd's timeout, if it has one."""
 
-    def __init__(
-        self,
-        *,
-        send: Callable[[str], None],
-        watchdog: Seconds | None,
-        clock: Clock,
-        read_monotonic: Callable[[], Seconds],
-        log: logging.Logger,
-    ) -> None:
-        self._send = send
-        self._watchdog = watchdog
-        self._clock = clock
-        self._read_monotonic = read_monotonic
-        self._log = log
+    _send: Callable[[str], None]
+    _watchdog: Seconds | None
+    _clock: Clock
+    _read_monotonic: Callable[[], Seconds]
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
         self._phase: Phase = "starting"
         self._pending: list[str] = []
         self._failing = False

@@ -6,6 +6,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Protocol
 
+from attrs import define
+
 from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.gate.gate import Gate, make_final
@@ -23,27 +25,17 @@ class RemoteOverlap(Protocol):
         """Return True if this object will call ``launch`` or record a skip. Otherwise the caller launches."""
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class Dispatcher:
     """Takes the attempts of the scheduler, the retries, the catch-ups and the operators."""
 
-    def __init__(
-        self,
-        *,
-        gate: Gate,
-        admissions: Admissions,
-        claims: LocalClaims,
-        overlap: RemoteOverlap,
-        launcher: Launcher,
-        active: ActiveRuns,
-        journal: Journal,
-    ) -> None:
-        self._gate = gate
-        self._admissions = admissions
-        self._claims = claims
-        self._overlap = overlap
-        self._launcher = launcher
-        self._active = active
-        self._journal = journal
+    _gate: Gate
+    _admissions: Admissions
+    _claims: LocalClaims
+    _overlap: RemoteOverlap
+    _launcher: Launcher
+    _active: ActiveRuns
+    _journal: Journal
 
     def start(self, attempt: Attempt, *, is_last_try: bool = False) -> Decision:
         """Send an attempt on its way. Return RUN if nothing has refused it so far, or else the recorded refusal.

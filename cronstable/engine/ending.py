@@ -7,6 +7,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 
+from attrs import define
+
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.reporting.outbox import Outbox
 from cronstable.engine.reporting.outcomes import Outcomes
@@ -16,25 +18,16 @@ from cronstable.model.job import Job
 from cronstable.model.runs import Outcome, RunRecord
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class RunEnding:
     """Makes the calls that follow the end of a run. None of them waits: each queues its work."""
 
-    def __init__(
-        self,
-        *,
-        journal: Journal,
-        retries: Retries,
-        scan: RetryScan,
-        outcomes: Outcomes,
-        outbox: Outbox,
-        log: logging.Logger,
-    ) -> None:
-        self._journal = journal
-        self._retries = retries
-        self._scan = scan
-        self._outcomes = outcomes
-        self._outbox = outbox
-        self._log = log
+    _journal: Journal
+    _retries: Retries
+    _scan: RetryScan
+    _outcomes: Outcomes
+    _outbox: Outbox
+    _log: logging.Logger
 
     def finish(self, job: Job, record: RunRecord, *, has_result: bool) -> None:
         """End a run of this daemon. Without ``has_result``, as for an adopted process, it only gets its row."""

@@ -109,7 +109,10 @@ class NodeClient:
         return body
 
     def post(self, path: str, body: dict[str, Json] | None = None, key: str | None = None) -> dict[str, Json]:
-        """Post an action with the idempotency ``key``. Return the JSON response, or raise ``ErrorResponse`` if it fails."""
+        """Post an action with the idempotency ``key``.
+
+        Return the JSON response, or raise ``ErrorResponse`` if it fails.
+        """
         content = b"" if body is None else json.dumps(body).encode("ascii")
         return self._parse_object(*self._exchange("POST", path, content, ACTION_TIMEOUT, key=key))
 

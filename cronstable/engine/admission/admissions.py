@@ -8,6 +8,7 @@ from functools import partial
 from types import MappingProxyType
 from typing import TypeAlias
 
+from attrs import define
 from msgspec.structs import replace
 
 from cronstable.engine.admission.logged import LoggedWaits
@@ -31,29 +32,23 @@ Proceed: TypeAlias = Callable[[Attempt, Decision], Decision]
 """Takes an attempt on from its admission. It returns the given decision, or a recorded refusal."""
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class Admissions(RunObserver):
     """The door to the waiting line. Jobs without a rule pass it at once.
 
     ``woken`` is set when the line has work, and ``lookup_wakeup`` when a status has to be looked up.
     """
 
-    def __init__(
-        self,
-        *,
-        daemon: AdmissionContext,
-        claims: LocalClaims,
-        woken: Wakeup,
-        lookup_wakeup: Wakeup,
-        log: logging.Logger,
-    ) -> None:
-        self._daemon = daemon
-        self._claims = claims
-        self._woken = woken
-        self.lookup_wakeup = lookup_wakeup
-        self._log = log
-        self.statuses = Statuses(claims.results)
+    _daemon: AdmissionContext
+    _claims: LocalClaims
+    _woken: Wakeup
+    lookup_wakeup: Wakeup
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
+        self.statuses = Statuses(self._claims.results)
         self.queue = AdmissionQueue(self.statuses.find, self._report_error)
-        self.logged = LoggedWaits(queue=self.queue, statuses=self.statuses, claims=claims, daemon=daemon)
+        self.logged = LoggedWaits(queue=self.queue, statuses=self.statuses, claims=self._claims, daemon=self._daemon)
         self._unlogged: dict[Waiter, Attempt] = {}  # the waiting attempts that only this process knows
         self._shown: tuple[int, Mapping[str, tuple[WaitingAttempt, ...]], Mapping[str, PoolUse]] = (-1, {}, {})
 

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import Final, Protocol
 
 import anyio
+from attrs import define
 
 from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.admission.rules.queue import Occurrence
@@ -56,34 +57,24 @@ class RetryReader(Protocol):
         """Return True if the state store may have a retry after the attempt ``failed``."""
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class StatusLookups:
     """Gives each wanted occurrence its final status."""
 
-    def __init__(
-        self,
-        *,
-        admissions: Admissions,
-        claims: LocalClaims,
-        gate: Gate,
-        active: ActiveRuns,
-        journal: Journal,
-        past: OccurrenceReader,
-        repeats: RetryReader,
-        clock: Clock,
-        log: logging.Logger,
-    ) -> None:
-        self._admissions = admissions
-        self._queue = admissions.queue
-        self._statuses = admissions.statuses
-        self._claims = claims
-        self._gate = gate
-        self._active = active
-        self._journal = journal
-        self._past = past
-        self._repeats = repeats
-        self._woken = admissions.lookup_wakeup
-        self._clock = clock
-        self._log = log
+    _admissions: Admissions
+    _claims: LocalClaims
+    _gate: Gate
+    _active: ActiveRuns
+    _journal: Journal
+    _past: OccurrenceReader
+    _repeats: RetryReader
+    _clock: Clock
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
+        self._queue = self._admissions.queue
+        self._statuses = self._admissions.statuses
+        self._woken = self._admissions.lookup_wakeup
         self._reading: set[Occurrence] = set()
         self._next_read: dict[Occurrence, tuple[float, Seconds]] = {}  # boot time, and the pause before it
         self._readers = anyio.CapacityLimiter(READERS)

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Protocol
 
+from attrs import define
+
 from cronstable.config.current import Current
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.gate.pauses import Pauses
@@ -30,15 +32,15 @@ class AdmissionContext(Protocol):
     def record(self, job: Job, at: EpochSeconds | None, decision: Decision, rerun: int) -> None: ...
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class DaemonAdmissionContext:
     """Implements ``AdmissionContext`` in a daemon."""
 
-    def __init__(self, *, current: Current, gate: Gate, pauses: Pauses, active: ActiveRuns, journal: Journal) -> None:
-        self._current = current
-        self._gate = gate
-        self._pauses = pauses
-        self._active = active
-        self._journal = journal
+    _current: Current
+    _gate: Gate
+    _pauses: Pauses
+    _active: ActiveRuns
+    _journal: Journal
 
     @property
     def jobs(self) -> Mapping[str, Job]:

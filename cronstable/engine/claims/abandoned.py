@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Final, Protocol
 
 import anyio
+from attrs import define
 
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.claims.rules import open_claims, records
@@ -39,26 +40,19 @@ class Resolver(Protocol):
     async def find_orphans(self) -> frozenset[str]: ...
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class AbandonedClaims:
     """Resolves abandoned claims one at a time. It also has the ``skips`` checked at the start of each term."""
 
-    def __init__(
-        self,
-        *,
-        resolver: Resolver,
-        skips: LoggedSkips,
-        claims: LocalClaims,
-        journal: Journal,
-        clock: Clock,
-        log: logging.Logger,
-    ) -> None:
-        self._resolver = resolver
-        self._skips = skips
+    _resolver: Resolver
+    _skips: LoggedSkips
+    _claims: LocalClaims
+    _journal: Journal
+    _clock: Clock
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
         self._term = ""  # nonce of the term whose skips were checked
-        self._claims = claims
-        self._journal = journal
-        self._clock = clock
-        self._log = log
         self._found = EventWakeup()
         self._expects_reviews = False
         self._presumed: dict[str, OpenRun] = {}

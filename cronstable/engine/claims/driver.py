@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager
 from typing import Final
 
 import anyio
+from attrs import define
 
 from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
@@ -40,6 +41,7 @@ STOP_TIMEOUT: Final[Seconds] = 3.0
 ROUND_POLL_INTERVAL: Final[Seconds] = 0.02
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class ClaimsDriver:
     """The task that writes the claim log. It stays idle on a backend without one.
 
@@ -47,45 +49,33 @@ class ClaimsDriver:
     ``on_append`` receives the duration and result of each append.
     """
 
-    def __init__(
-        self,
-        *,
-        current: Current,
-        cluster: ClusterManager,
-        claims: LocalClaims,
-        launch: ClaimLauncher,
-        abandoned: AbandonedClaims,
-        admissions: Admitter,
-        take_over: Callable[[], frozenset[str]],
-        gate: Gate,
-        pauses: Pauses,
-        runners: RunnerFactories,
-        runs: ActiveRuns,
-        journal: Journal,
-        observers: Observers,
-        on_append: Callable[[Seconds, str], None],
-        clock: Clock,
-        ids: Ids,
-        log: logging.Logger,
-    ) -> None:
-        self._current = current
-        self._cluster = cluster
-        self._claims = claims
-        self._launch = launch
-        self._abandoned = abandoned
-        self._admissions = admissions
-        self._take_over = take_over
-        self._gate = gate
-        self._pauses = pauses
-        self._runners = runners
-        self._runs = runs
-        self._observers = observers
+    _current: Current
+    _cluster: ClusterManager
+    _claims: LocalClaims
+    _launch: ClaimLauncher
+    _abandoned: AbandonedClaims
+    _admissions: Admitter
+    _take_over: Callable[[], frozenset[str]]
+    _gate: Gate
+    _pauses: Pauses
+    _runners: RunnerFactories
+    _runs: ActiveRuns
+    _journal: Journal
+    _observers: Observers
+    _on_append: Callable[[Seconds, str], None]
+    _clock: Clock
+    _ids: Ids
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
         self._reports = ClaimReports(
-            gate=gate, journal=journal, abandoned=abandoned, on_append=on_append, clock=clock, log=log
+            gate=self._gate,
+            journal=self._journal,
+            abandoned=self._abandoned,
+            on_append=self._on_append,
+            clock=self._clock,
+            log=self._log,
         )
-        self._clock = clock
-        self._ids = ids
-        self._log = log
         self._writer: LogWriter | None = None
         self._started_unlogged: tuple[str, ...] = ()
         """Runs that an earlier session started but did not log. The next session must not treat them as lost."""

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Protocol
 
+from attrs import define
+
 from cronstable.engine.claims.handover import LocalRuns
 from cronstable.engine.claims.local import NOT_NOW, LocalClaims
 from cronstable.engine.claims.rules.pending import LAUNCH_BATCH_SIZE, LAUNCH_TIMEOUT, explain_launch
@@ -32,26 +34,19 @@ class RunStarter(Protocol):
     def launch(self, attempt: Attempt, decision: Decision, claim: HeldClaim | None) -> Decision: ...
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class ClaimLauncher:
     """Launches claims, and the occurrences that may start without one because the store has stopped answering."""
 
-    def __init__(
-        self,
-        *,
-        claims: LocalClaims,
-        gate: JobGate,
-        launcher: RunStarter,
-        active: LocalRuns,
-        progress: Wakeup,
-        clock: Clock,
-    ) -> None:
-        self._claims = claims
-        self._pending = claims.pending
-        self._gate = gate
-        self._launcher = launcher
-        self._active = active
-        self._clock = clock
-        self._progress = progress
+    _claims: LocalClaims
+    _gate: JobGate
+    _launcher: RunStarter
+    _active: LocalRuns
+    _progress: Wakeup
+    _clock: Clock
+
+    def __attrs_post_init__(self) -> None:
+        self._pending = self._claims.pending
 
     async def launch_all(self, session: Session, claims: tuple[Claim, ...]) -> None:
         """Launch the claims in order, in batches. Each run checks the lease deadline again before its spawn."""

@@ -7,6 +7,8 @@ from collections.abc import Callable
 from types import MappingProxyType
 from typing import Final
 
+from attrs import define
+
 from cronstable.engine.claims.abandoned import AbandonedClaims
 from cronstable.engine.claims.rules.types import Skip
 from cronstable.engine.gate.gate import Gate
@@ -20,25 +22,18 @@ LOG_INTERVAL: Final[Seconds] = 60.0
 """The shortest time between two warnings of the same kind."""
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class ClaimReports:
     """Implements the log writer's ``Reports``."""
 
-    def __init__(
-        self,
-        *,
-        gate: Gate,
-        journal: Journal,
-        abandoned: AbandonedClaims,
-        on_append: Callable[[Seconds, str], None],
-        clock: Clock,
-        log: logging.Logger,
-    ) -> None:
-        self._gate = gate
-        self._journal = journal
-        self._abandoned = abandoned
-        self._on_append = on_append
-        self._clock = clock
-        self._log = log
+    _gate: Gate
+    _journal: Journal
+    _abandoned: AbandonedClaims
+    _on_append: Callable[[Seconds, str], None]
+    _clock: Clock
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
         self._warned_at: dict[str, float] = {}
 
     def record(self, name: str, at: EpochSeconds, decision: Decision) -> None:

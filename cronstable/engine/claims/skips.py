@@ -7,6 +7,7 @@ from collections import defaultdict
 from typing import Final
 
 from anyio.abc import TaskGroup
+from attrs import define
 
 from cronstable.config.current import Current
 from cronstable.engine.claims.rules.types import Ledger, LoggedDecision, OccurrenceState
@@ -25,27 +26,19 @@ DELAY: Final[Seconds] = 3.0
 _WITHOUT_ROW: Final = frozenset({Reason.STARTED_UNCLAIMED, *SILENT_SKIPS})
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class LoggedSkips:
     """Compares the last skips of the log with the shared history at the start of each term."""
 
-    def __init__(
-        self,
-        *,
-        tasks: TaskGroup,
-        current: Current,
-        state: StateClient,
-        history: RunHistory,
-        journal: Journal,
-        clock: Clock,
-        log: logging.Logger,
-    ) -> None:
-        self._tasks = tasks
-        self._current = current
-        self._state = state
-        self._history = history
-        self._journal = journal
-        self._clock = clock
-        self._log = log
+    _tasks: TaskGroup
+    _current: Current
+    _state: StateClient
+    _history: RunHistory
+    _journal: Journal
+    _clock: Clock
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
         self._unchecked: dict[str, dict[EpochSeconds, LoggedDecision]] = defaultdict(dict)
 
     def check(self, ledger: Ledger) -> None:

@@ -8,6 +8,7 @@ from dataclasses import replace
 from functools import partial
 
 import anyio
+from attrs import define
 
 from cronstable.config.current import Current
 from cronstable.config.validation.params import InvalidParams, accept_values
@@ -51,39 +52,25 @@ SPAWN_WAIT: Seconds = 5.0
 """How long an idempotent start waits for a refusal, such as a slot that another node holds."""
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class Commands(RunObserver):
     """Executes commands on the running daemon."""
 
-    def __init__(
-        self,
-        *,
-        current: Current,
-        gate: Gate,
-        dispatcher: Dispatcher,
-        permits: PoolPermits,
-        rerunning: Rerunning,
-        pausing: Pausing,
-        draining: Draining,
-        cancelling: Cancelling,
-        active: ActiveRuns,
-        idempotent: IdempotentStarts,
-        shutdown: Callable[[], None],
-        ids: Ids,
-        log: logging.Logger,
-    ) -> None:
-        self._current = current
-        self._gate = gate
-        self._dispatcher = dispatcher
-        self._permits = permits
-        self._rerunning = rerunning
-        self._pausing = pausing
-        self._draining = draining
-        self._cancelling = cancelling
-        self._active = active
-        self._idempotent = idempotent
-        self._shutdown = shutdown
-        self._ids = ids
-        self._log = log
+    _current: Current
+    _gate: Gate
+    _dispatcher: Dispatcher
+    _permits: PoolPermits
+    _rerunning: Rerunning
+    _pausing: Pausing
+    _draining: Draining
+    _cancelling: Cancelling
+    _active: ActiveRuns
+    _idempotent: IdempotentStarts
+    _shutdown: Callable[[], None]
+    _ids: Ids
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
         self._awaited: dict[str, Callable[[Decision | None], None]] = {}  # by run id
 
     async def do(self, command: Command, by: Actor) -> CommandOutcome:

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Final
 
 import anyio
+from attrs import define
 
 from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
@@ -24,27 +25,19 @@ CHECK_INTERVAL: Final[Seconds] = 0.1
 _FORCE: Final = "force the drain to leave the cluster without a leader"
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class Draining:
     """Executes ``Drain`` and ``Undrain``, one at a time."""
 
-    def __init__(
-        self,
-        *,
-        current: Current,
-        cluster: ClusterManager,
-        driver: ClaimsDriver,
-        guard: LeaseGuard,
-        status_exchange: StatusExchange,
-        clock: Clock,
-        ids: Ids,
-    ) -> None:
-        self._current = current
-        self._cluster = cluster
-        self._driver = driver
-        self._guard = guard
-        self._status_exchange = status_exchange
-        self._clock = clock
-        self._ids = ids
+    _current: Current
+    _cluster: ClusterManager
+    _driver: ClaimsDriver
+    _guard: LeaseGuard
+    _status_exchange: StatusExchange
+    _clock: Clock
+    _ids: Ids
+
+    def __attrs_post_init__(self) -> None:
         self._turn = anyio.Lock()
         self._released: int | None = None  # the fence of the term that the last drain ended
 

@@ -9,6 +9,7 @@ from functools import partial
 from typing import Final, TypeAlias
 
 import anyio
+from attrs import define
 
 from cronstable.engine.commands.idempotency_stores import Scope
 from cronstable.engine.commands.rules import idempotency_keys as keys
@@ -31,23 +32,17 @@ Launch: TypeAlias = Callable[[str], Awaitable[CommandOutcome]]
 """Starts the run under the given run id."""
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class IdempotentStarts:
     """Executes start commands that have an idempotency key or a scheduled time."""
 
-    def __init__(
-        self,
-        *,
-        choose_store: Callable[[], tuple[StartKeys, Scope]],
-        background: BackgroundTasks,
-        clock: Clock,
-        ids: Ids,
-        log: logging.Logger,
-    ) -> None:
-        self._choose_store = choose_store
-        self._background = background
-        self._clock = clock
-        self._ids = ids
-        self._log = log
+    _choose_store: Callable[[], tuple[StartKeys, Scope]]
+    _background: BackgroundTasks
+    _clock: Clock
+    _ids: Ids
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
         self._locks: defaultdict[int, anyio.Lock] = defaultdict(anyio.Lock)
 
     async def start(self, command: StartRun, launch: Launch) -> CommandOutcome:

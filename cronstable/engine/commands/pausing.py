@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Final
 
 import anyio
+from attrs import define
 
 from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
@@ -37,29 +38,18 @@ NOT_CONNECTED: Final = "not confirmed: this holds on this node only, because not
 THROUGH_STORE: Final = f"the other nodes follow through the state store within {POLL_INTERVAL:g} s while it works"
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class Pausing:
     """Executes the commands that pause and resume jobs. A change is in force on this node at once."""
 
-    def __init__(
-        self,
-        *,
-        current: Current,
-        cluster: ClusterManager,
-        claims: LocalClaims,
-        state: StateClient,
-        pauses: Pauses,
-        status_exchange: StatusExchange,
-        clock: Clock,
-        ids: Ids,
-    ) -> None:
-        self._current = current
-        self._cluster = cluster
-        self._claims = claims
-        self._state = state
-        self._pauses = pauses
-        self._status_exchange = status_exchange
-        self._clock = clock
-        self._ids = ids
+    _current: Current
+    _cluster: ClusterManager
+    _claims: LocalClaims
+    _state: StateClient
+    _pauses: Pauses
+    _status_exchange: StatusExchange
+    _clock: Clock
+    _ids: Ids
 
     async def do(self, command: Pause | Resume | PauseJobs | ResumeJobs) -> CommandOutcome:
         """Apply the command, and wait for a bounded time until the cluster has it."""

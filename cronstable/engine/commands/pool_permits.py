@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from attrs import define
 from msgspec import Struct
 
 from cronstable.config.current import Current
@@ -35,25 +36,20 @@ class PoolPermit(Struct, frozen=True, omit_defaults=True):
     may_pass: bool = False
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class PoolPermits:
     """Asks the admission rules about manual starts, here or on the leader. The run stays on the node that was asked."""
 
-    def __init__(
-        self,
-        *,
-        current: Current,
-        claims: LocalClaims,
-        admissions: Admissions,
-        status_exchange: StatusExchange,
-        calls: LeaderCalls,
-    ) -> None:
-        self._current = current
-        self._claims = claims
-        self._admissions = admissions
-        self._calls = calls
+    _current: Current
+    _claims: LocalClaims
+    _admissions: Admissions
+    _status_exchange: StatusExchange
+    _calls: LeaderCalls
+
+    def __attrs_post_init__(self) -> None:
         self._granted: set[str] = set()  # run ids
-        calls.serve(AskPermit, self._answer, acts=False)
-        status_exchange.readers.append(self._count)
+        self._calls.serve(AskPermit, self._answer, acts=False)
+        self._status_exchange.readers.append(self._count)
 
     # -- on the node that starts the run
 

@@ -10,6 +10,7 @@ import logging
 from collections.abc import Sequence
 from typing import Final
 
+from attrs import define
 from msgspec import Struct
 
 from cronstable.config.current import Current
@@ -56,33 +57,23 @@ class RerunPlan(Struct, frozen=True, omit_defaults=True):
     is_temporary: bool = False
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class Rerunning:
     """Executes ``RerunOccurrence``: on the leader if the job's occurrences are claimed, and otherwise here."""
 
-    def __init__(
-        self,
-        *,
-        current: Current,
-        gate: Gate,
-        claims: LocalClaims,
-        admissions: Admissions,
-        lookups: StatusLookups,
-        dispatcher: Dispatcher,
-        calls: LeaderCalls,
-        clock: Clock,
-        log: logging.Logger,
-    ) -> None:
-        self._current = current
-        self._gate = gate
-        self._claims = claims
-        self._admissions = admissions
-        self._lookups = lookups
-        self._dispatcher = dispatcher
-        self._calls = calls
-        self._clock = clock
-        self._log = log
-        calls.serve(AskPlan, self._plan, acts=False)
-        calls.serve(AskRerun, self._add, acts=True)
+    _current: Current
+    _gate: Gate
+    _claims: LocalClaims
+    _admissions: Admissions
+    _lookups: StatusLookups
+    _dispatcher: Dispatcher
+    _calls: LeaderCalls
+    _clock: Clock
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
+        self._calls.serve(AskPlan, self._plan, acts=False)
+        self._calls.serve(AskRerun, self._add, acts=True)
 
     async def do(self, command: RerunOccurrence, by: str) -> CommandOutcome:
         """Return once the attempts wait or run. With a claim log, the next leader then knows them."""

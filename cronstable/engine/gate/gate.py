@@ -9,6 +9,7 @@ from types import MappingProxyType
 from typing import Final
 
 import anyio
+from attrs import define
 from msgspec import Struct
 
 from cronstable.config.current import Current
@@ -48,25 +49,18 @@ _STOPPING: Final = Decision(Verdict.SKIP, Reason.STOPPING)
 _MANUAL: Final = Decision(Verdict.RUN, Reason.MANUAL)
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class Gate:
     """Holds the jobs that may start, and checks each attempt."""
 
-    def __init__(
-        self,
-        *,
-        current: Current,
-        cluster: ClusterManager,
-        pauses: Pauses,
-        history: RunHistory,
-        clock: Clock,
-        log: logging.Logger,
-    ) -> None:
-        self._current = current
-        self._cluster = cluster
-        self._pauses = pauses
-        self._history = history
-        self._clock = clock
-        self._log = log
+    _current: Current
+    _cluster: ClusterManager
+    _pauses: Pauses
+    _history: RunHistory
+    _clock: Clock
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
         self._loaded = anyio.Event()
         self.jobs: Mapping[str, Job] = MappingProxyType({})
         """The jobs that may start. During a reload they lag behind ``Current.jobs`` until the election has changed."""

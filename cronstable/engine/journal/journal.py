@@ -8,6 +8,8 @@ from dataclasses import replace
 from types import MappingProxyType
 from typing import Final
 
+from attrs import define
+
 from cronstable.config.current import Current
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.journal.recent_runs import RecentRuns
@@ -20,26 +22,19 @@ DETAILED_SKIPS: Final = RULE_SKIPS | {Reason.STARTING_DEADLINE, Reason.CANCELLED
 """The skips whose row keeps the words of their evidence."""
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class Journal:
     """Holds the latest ``decisions``, and the ``recent`` rows of each job. ``store_row`` puts a row into the outbox."""
 
-    def __init__(
-        self,
-        *,
-        current: Current,
-        recent: RecentRuns,
-        store_row: Callable[[RunRecord], None],
-        observers: Observers,
-        clock: Clock,
-        log: logging.Logger,
-    ) -> None:
-        self._current = current
-        self._store_row = store_row
-        self._observers = observers
-        self._clock = clock
-        self._log = log
+    _current: Current
+    recent: RecentRuns
+    _store_row: Callable[[RunRecord], None]
+    _observers: Observers
+    _clock: Clock
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
         self.decisions = DecisionRing()
-        self.recent = recent
 
     def record(
         self,

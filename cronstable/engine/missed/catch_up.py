@@ -11,6 +11,7 @@ from types import MappingProxyType
 from typing import Final
 
 import anyio
+from attrs import define
 
 from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.claims.local import LocalClaims
@@ -35,33 +36,22 @@ BLOCKED_INTERVAL: Final[Seconds] = 5.0
 """How often a backlog is checked whose job is paused or not this node's to run."""
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class CatchUp(RunObserver):
     """Starts each job's backlog after its jitter, oldest first and one at a time."""
 
-    def __init__(
-        self,
-        *,
-        gate: Gate,
-        claims: LocalClaims,
-        checkpoints: Checkpoints,
-        admissions: Admissions,
-        dispatcher: Dispatcher,
-        active: ActiveRuns,
-        journal: Journal,
-        woken: Wakeup,
-        clock: Clock,
-        log: logging.Logger,
-    ) -> None:
-        self._gate = gate
-        self._claims = claims
-        self._checkpoints = checkpoints
-        self._admissions = admissions
-        self._dispatcher = dispatcher
-        self._active = active
-        self._journal = journal
-        self._woken = woken
-        self._clock = clock
-        self._log = log
+    _gate: Gate
+    _claims: LocalClaims
+    _checkpoints: Checkpoints
+    _admissions: Admissions
+    _dispatcher: Dispatcher
+    _active: ActiveRuns
+    _journal: Journal
+    _woken: Wakeup
+    _clock: Clock
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
         self._ready_at: dict[str, float] = {}  # boot time, by job
         self._ready: deque[str] = deque()
         self._busy: set[str] = set()  # the jobs that are in `_ready` or catching up

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
+from attrs import define
 from msgspec.structs import replace
 
 from cronstable.config.current import Current
@@ -33,28 +34,21 @@ def has_checkpoint(job: Job) -> bool:
     return job.options.on_missed is not OnMissed.SKIP and job.schedule.timed
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class Checkpoints(RunObserver):
     """Advances each checkpoint to the job's last decided occurrence. Without a state store, they stay in memory.
 
     A checkpoint is written only after ``adopt``. Until then it is unread, or may belong to another node.
     """
 
-    def __init__(
-        self,
-        *,
-        current: Current,
-        state: StateClient,
-        scopes: JobScopes,
-        gate: Gate,
-        journal: Journal,
-        clock: Clock,
-    ) -> None:
-        self._current = current
-        self._state = state
-        self._scopes = scopes
-        self._gate = gate
-        self._journal = journal
-        self._clock = clock
+    _current: Current
+    _state: StateClient
+    _scopes: JobScopes
+    _gate: Gate
+    _journal: Journal
+    _clock: Clock
+
+    def __attrs_post_init__(self) -> None:
         self._held: dict[str, tuple[Job, Checkpoint]] = {}
         self._adopting: str | None = None
         self.unwritten: dict[str, EpochSeconds] = {}

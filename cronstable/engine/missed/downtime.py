@@ -9,6 +9,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from attrs import define
 from msgspec.structs import replace
 
 from cronstable.election.manager import ClusterManager
@@ -40,46 +41,29 @@ ELECTION_PERIOD: Final[Seconds] = 60.0
 LATE_GAPS_KEPT: Final = 8
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class Downtime:
     """Settles each job's gaps as soon as the state store answers and the job is this node's to run."""
 
-    def __init__(
-        self,
-        *,
-        state: StateClient,
-        cluster: ClusterManager,
-        scopes: JobScopes,
-        claims: LocalClaims,
-        gate: Gate,
-        pauses: Pauses,
-        due: DueQueue,
-        snapshots: JobSetSnapshots,
-        waits: SavedWaits,
-        checkpoints: Checkpoints,
-        history_reader: HistoryReader,
-        missed: MissedRuns,
-        catch_up: CatchUp,
-        woken: Wakeup,
-        clock: Clock,
-        log: logging.Logger,
-    ) -> None:
-        self._state = state
-        self._cluster = cluster
-        self._scopes = scopes
-        self._claims = claims
-        self._gate = gate
-        self._pauses = pauses
-        self._due = due
-        self._snapshots = snapshots
-        self._waits = waits
-        self._checkpoints = checkpoints
-        self._history_reader = history_reader
-        self._missed = missed
-        self._catch_up = catch_up
-        self._woken = woken
-        self._clock = clock
-        self._log = log
-        self._boot = clock.now().boot
+    _state: StateClient
+    _cluster: ClusterManager
+    _scopes: JobScopes
+    _claims: LocalClaims
+    _gate: Gate
+    _pauses: Pauses
+    _due: DueQueue
+    _snapshots: JobSetSnapshots
+    _waits: SavedWaits
+    _checkpoints: Checkpoints
+    _history_reader: HistoryReader
+    _missed: MissedRuns
+    _catch_up: CatchUp
+    _woken: Wakeup
+    _clock: Clock
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
+        self._boot = self._clock.now().boot
         self._down: set[str] | None = None  # the jobs whose downtime is not settled
         self._late: dict[str, list[TimeRange]] = {}
         self._waiting: dict[str, None] = {}  # the jobs to visit

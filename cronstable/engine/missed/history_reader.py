@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping, Sequence
 
+from attrs import define
 from msgspec import Struct
 
 from cronstable.config.current import Current
@@ -36,31 +37,19 @@ class RunsSnapshot(Struct, frozen=True):
     has_lists: bool
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class HistoryReader:
     """Reads what is known of a job's past."""
 
-    def __init__(
-        self,
-        *,
-        current: Current,
-        state: StateClient,
-        scopes: JobScopes,
-        snapshots: JobSetSnapshots,
-        lists: RunLists,
-        active: ActiveRuns,
-        journal: Journal,
-        due: DueQueue,
-        clock: Clock,
-    ) -> None:
-        self._current = current
-        self._state = state
-        self._scopes = scopes
-        self._snapshots = snapshots
-        self._lists = lists
-        self._active = active
-        self._journal = journal
-        self._due = due
-        self._clock = clock
+    _current: Current
+    _state: StateClient
+    _scopes: JobScopes
+    _snapshots: JobSetSnapshots
+    _lists: RunLists
+    _active: ActiveRuns
+    _journal: Journal
+    _due: DueQueue
+    _clock: Clock
 
     async def read_runs(self) -> RunsSnapshot:
         """Read the run lists, if the store answers."""

@@ -8,6 +8,7 @@ from typing import Final
 
 import anyio
 import anyio.lowlevel
+from attrs import define
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -58,38 +59,33 @@ def _find_added_at(loaded_at: EpochSeconds, stored: JobSetSnapshot | None, now: 
 
 
 def _find_set_back(stored: JobSetSnapshot | None, started_at: EpochSeconds, now: float) -> TimeRange | None:
-    """Return ``JobSetSnapshot.set_back`` for a daemon that has found ``stored``. It ends when the clock has passed it."""
+    """Return ``JobSetSnapshot.set_back`` for a daemon that has found ``stored``.
+
+    It ends when the clock has passed it.
+    """
     if stored is None:
         return None
     found = stored.set_back or (TimeRange(started_at, int(stored.at)) if started_at < stored.began else None)
     return found if found is not None and now < found.until else None
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class JobSetSnapshots:
     """Reads the last roster, and writes one at the start, after a change of the jobs or the clock, and at the stop.
 
     All nodes write the common stream. In a shared store, each node also has its own, for the jobs that it runs alone.
     """
 
-    def __init__(
-        self,
-        *,
-        current: Current,
-        state: StateClient,
-        scopes: JobScopes,
-        gate: Gate,
-        admissions: Admissions,
-        due: DueQueue,
-        clock: Clock,
-    ) -> None:
-        self._current = current
-        self._state = state
-        self._scopes = scopes
-        self._gate = gate
-        self._admissions = admissions
-        self._due = due
-        self._clock = clock
-        self._had_store = current.config.state is not None
+    _current: Current
+    _state: StateClient
+    _scopes: JobScopes
+    _gate: Gate
+    _admissions: Admissions
+    _due: DueQueue
+    _clock: Clock
+
+    def __attrs_post_init__(self) -> None:
+        self._had_store = self._current.config.state is not None
         self._common: JobSetSnapshot | None = None
         self._own: JobSetSnapshot | None = None
         self._written: object = None
@@ -247,7 +243,10 @@ class JobSetSnapshots:
         return [COMMON_STREAM, *own]
 
     async def write(self, through: EpochSeconds | None) -> bool:
-        """Queue the roster if it has changed. Return False if the queue is full. See ``JobSetSnapshot`` for ``through``."""
+        """Queue the roster if it has changed.
+
+        Return False if the queue is full. See ``JobSetSnapshot`` for ``through``.
+        """
         if not self._read.is_set() or not self._state.configured:
             return True
         snapshot = await self._build(through)

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
+from attrs import define
 from msgspec import Struct, field
 from msgspec.structs import replace
 
@@ -65,41 +66,26 @@ class _Term(Struct):
     work: dict[Gap, _Work] = field(default_factory=dict)
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class LogGaps(RunObserver):
     """Settles each open gap for all claimed jobs and closes it. It also takes over their checkpoints for the term."""
 
-    def __init__(
-        self,
-        *,
-        state: StateClient,
-        claims: LocalClaims,
-        gate: Gate,
-        pauses: Pauses,
-        history: RunHistory,
-        due: DueQueue,
-        snapshots: JobSetSnapshots,
-        checkpoints: Checkpoints,
-        last_leader: LastLeader,
-        history_reader: HistoryReader,
-        missed: MissedRuns,
-        woken: Wakeup,
-        clock: Clock,
-        log: logging.Logger,
-    ) -> None:
-        self._state = state
-        self._claims = claims
-        self._gate = gate
-        self._pauses = pauses
-        self._history = history
-        self._due = due
-        self._snapshots = snapshots
-        self._checkpoints = checkpoints
-        self._last_leader = last_leader
-        self._history_reader = history_reader
-        self._missed = missed
-        self._woken = woken
-        self._clock = clock
-        self._log = log
+    _state: StateClient
+    _claims: LocalClaims
+    _gate: Gate
+    _pauses: Pauses
+    _history: RunHistory
+    _due: DueQueue
+    _snapshots: JobSetSnapshots
+    _checkpoints: Checkpoints
+    _last_leader: LastLeader
+    _history_reader: HistoryReader
+    _missed: MissedRuns
+    _woken: Wakeup
+    _clock: Clock
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
         self._term: _Term | None = None
         self._led: OpenLog | None = None  # of the last term
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from attrs import define
+
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.recent_runs import HISTORY_LENGTH
@@ -18,27 +20,17 @@ from cronstable.model.job import Job
 from cronstable.model.runs import RunRecord
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class OccurrenceLookup:
     """Implements ``Past`` of ``engine/admission/lookups.py``."""
 
-    def __init__(
-        self,
-        *,
-        state: StateClient,
-        claims: LocalClaims,
-        due: DueQueue,
-        downtime: Downtime,
-        catch_up: CatchUp,
-        history_reader: HistoryReader,
-        journal: Journal,
-    ) -> None:
-        self._state = state
-        self._claims = claims
-        self._due = due
-        self._downtime = downtime
-        self._catch_up = catch_up
-        self._history_reader = history_reader
-        self._journal = journal
+    _state: StateClient
+    _claims: LocalClaims
+    _due: DueQueue
+    _downtime: Downtime
+    _catch_up: CatchUp
+    _history_reader: HistoryReader
+    _journal: Journal
 
     @property
     def is_store_away(self) -> bool:

@@ -10,6 +10,8 @@ import math
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from attrs import define
+
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.gate.pauses import Pauses
 from cronstable.engine.journal.journal import Journal
@@ -47,31 +49,21 @@ MISSED_SKIPS: Final = RULE_MISSES.union(
 """The reasons for which the skip of a single occurrence counts as missed."""
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class MissedRuns(RunObserver):
     """Settles the gaps of jobs, and tells of the occurrences that are missed."""
 
-    def __init__(
-        self,
-        *,
-        state: StateClient,
-        gate: Gate,
-        pauses: Pauses,
-        catch_up: CatchUp,
-        journal: Journal,
-        observers: Observers,
-        background: BackgroundTasks,
-        clock: Clock,
-        log: logging.Logger,
-    ) -> None:
-        self._state = state
-        self._gate = gate
-        self._pauses = pauses
-        self._catch_up = catch_up
-        self._journal = journal
-        self._observers = observers
-        self._background = background
-        self._clock = clock
-        self._log = log
+    _state: StateClient
+    _gate: Gate
+    _pauses: Pauses
+    _catch_up: CatchUp
+    _journal: Journal
+    _observers: Observers
+    _background: BackgroundTasks
+    _clock: Clock
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
         self._period_began = -math.inf
         self._warnings = 0
         self._unnamed: dict[str, int] = {}  # missed occurrences without a warning, by job

@@ -6,6 +6,8 @@ from collections.abc import Sequence
 from types import MappingProxyType
 from typing import Final
 
+from attrs import define
+
 from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.admission.rules.breaks import is_overtaken
 from cronstable.engine.claims.local import LocalClaims
@@ -28,34 +30,24 @@ from cronstable.system.concurrency import for_each
 RETRY_DELAY: Final[Seconds] = 1.0
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class SavedWaits:
     """Saves the waiting attempts at a stop, and puts them back into the line after the next start.
 
     After a crash they are ordinary occurrences without a fate, which ``Downtime`` settles.
     """
 
-    def __init__(
-        self,
-        *,
-        gate: Gate,
-        claims: LocalClaims,
-        admissions: Admissions,
-        dispatcher: Dispatcher,
-        due: DueQueue,
-        snapshots: JobSetSnapshots,
-        history_reader: HistoryReader,
-        journal: Journal,
-        clock: Clock,
-    ) -> None:
-        self._gate = gate
-        self._claims = claims
-        self._admissions = admissions
-        self._dispatcher = dispatcher
-        self._due = due
-        self._snapshots = snapshots
-        self._history_reader = history_reader
-        self._journal = journal
-        self._clock = clock
+    _gate: Gate
+    _claims: LocalClaims
+    _admissions: Admissions
+    _dispatcher: Dispatcher
+    _due: DueQueue
+    _snapshots: JobSetSnapshots
+    _history_reader: HistoryReader
+    _journal: Journal
+    _clock: Clock
+
+    def __attrs_post_init__(self) -> None:
         self._is_resuming = False
 
     @property

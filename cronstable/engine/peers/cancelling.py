@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final, Protocol, TypeVar
 
 import anyio
+from attrs import define
 from msgspec import Struct
 
 from cronstable.engine.peers.messenger import Messenger, describe_error
@@ -52,29 +53,21 @@ class Leader(Protocol):
     def serve(self, kind: type[R], answer: Callable[[R], Awaitable[object]], *, acts: bool) -> None: ...
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class Cancelling:
     """Executes ``CancelRun``. Its outcome names only what a node has confirmed."""
 
-    def __init__(
-        self,
-        *,
-        own: OwnWork,
-        runs: ClusterRuns,
-        replica: Replica,
-        messenger: Messenger,
-        leader: Leader,
-        clock: Clock,
-        log: logging.Logger,
-    ) -> None:
-        self._own = own
-        self._runs = runs
-        self._replica = replica
-        self._messenger = messenger
-        self._leader = leader
-        self._clock = clock
-        self._log = log
-        leader.serve(AskWork, self.answer, acts=False)
-        leader.serve(AskCancel, self.answer, acts=True)
+    _own: OwnWork
+    _runs: ClusterRuns
+    _replica: Replica
+    _messenger: Messenger
+    _leader: Leader
+    _clock: Clock
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
+        self._leader.serve(AskWork, self.answer, acts=False)
+        self._leader.serve(AskCancel, self.answer, acts=True)
 
     async def answer(self, request: AskWork | AskCancel) -> Work | Cancelled:
         """Answer another node."""

@@ -8,6 +8,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from attrs import define
+
 from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.peers.rules import job_sets
@@ -26,19 +28,19 @@ MAX_JOB_SETS: Final = 4
 SHORT_ID: Final = 16
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class Differences:
     """Compares job sets. It hashes single jobs only while some node has another job-set ID."""
 
-    def __init__(
-        self, *, current: Current, cluster: ClusterManager, threads: Threads, clock: Clock, log: logging.Logger
-    ) -> None:
-        self._current = current
-        self._cluster = cluster
-        self._threads = threads
-        self._clock = clock
-        self._log = log
-        self._job_set = current.config.job_set_id
-        self.loaded_at = clock.now().boot
+    _current: Current
+    _cluster: ClusterManager
+    _threads: Threads
+    _clock: Clock
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
+        self._job_set = self._current.config.job_set_id
+        self.loaded_at = self._clock.now().boot
         """The boot time at which this node loaded its job set."""
         self._summary: tuple[dict[int, str], Sketch] | None = None
         self._missing: dict[str, Names] = {}

@@ -8,6 +8,7 @@ from typing import Any, Final, TypeVar, cast
 
 import anyio
 from anyio.abc import TaskGroup
+from attrs import define
 from msgspec import Struct, to_builtins
 
 from cronstable.config.current import Current
@@ -39,35 +40,26 @@ class _Taken(Struct):
     is_begun: bool = False
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class LeaderCalls:
     """Asks the leader, and answers as the leader. A request is a tagged ``Struct``.
 
     After a failover the next leader may get the same request, so a second execution must change nothing.
     """
 
-    def __init__(
-        self,
-        *,
-        tasks: TaskGroup,
-        current: Current,
-        cluster: ClusterManager,
-        claims: LocalClaims,
-        status_exchange: StatusExchange,
-        clock: Clock,
-        ids: Ids,
-        log: logging.Logger,
-    ) -> None:
-        self._tasks = tasks
-        self._current = current
-        self._cluster = cluster
-        self._claims = claims
-        self._status_exchange = status_exchange
-        self._clock = clock
-        self._ids = ids
-        self._log = log
+    _tasks: TaskGroup
+    _current: Current
+    _cluster: ClusterManager
+    _claims: LocalClaims
+    _status_exchange: StatusExchange
+    _clock: Clock
+    _ids: Ids
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
         self._handlers: dict[type[Struct], _Handler] = {}
         self._taken: dict[str, _Taken] = {}
-        status_exchange.readers.append(self._take_calls)
+        self._status_exchange.readers.append(self._take_calls)
 
     # -- asking -------------------------------------------------------------------------------------------------------
 

@@ -10,6 +10,7 @@ from typing import Final
 from urllib.parse import quote, urlencode
 
 import anyio
+from attrs import define
 from msgspec import Struct, structs
 
 from cronstable.engine.peers.messenger import Messenger, describe_error
@@ -55,18 +56,18 @@ class _Archived(Struct, rename="camel"):
     stderr: str | None = None
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class RunOutput:
     """Reads output page by page, for this node's clients and for other nodes."""
 
-    def __init__(
-        self, *, host: Host, state: StateClient, replica: Replica, messenger: Messenger, archive: Archive, own: OwnWork
-    ) -> None:
-        self._host = host
-        self._state = state
-        self._replica = replica
-        self._messenger = messenger
-        self._archive = archive
-        self._own = own
+    _host: Host
+    _state: StateClient
+    _replica: Replica
+    _messenger: Messenger
+    _archive: Archive
+    _own: OwnWork
+
+    def __attrs_post_init__(self) -> None:
         self._searches = anyio.Lock()
         self._requests = anyio.Semaphore(MAX_REQUESTS)
         self._definitions: dict[str, Job] = BoundedDict(DEFINITIONS_KEPT)  # by run id

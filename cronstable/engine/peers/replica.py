@@ -6,6 +6,7 @@ from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
+from attrs import define
 from msgspec import structs
 
 from cronstable.config.current import Current
@@ -23,32 +24,25 @@ KEPT_FROM_FUTURE: Final = 32
 """More rows than the table keeps of one job on one node."""
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class Replica:
     """Holds the run ``table``, the other ``members`` by name, and the log of this node's ``own_waits``."""
 
-    def __init__(
-        self,
-        *,
-        clock: Clock,
-        current: Current,
-        sender: Callable[[], Sender],
-        live: Callable[[], Mapping[str, Sequence[LiveRun]]],
-        is_busy: Callable[[], bool],
-        own_waits: WaitLog,
-    ) -> None:
-        self.own_waits = own_waits
+    _clock: Clock
+    _current: Current
+    sender: Callable[[], Sender]
+    live: Callable[[], Mapping[str, Sequence[LiveRun]]]
+    _is_busy: Callable[[], bool]
+    own_waits: WaitLog
+
+    def __attrs_post_init__(self) -> None:
         self.table = RunTable()
         self.members: dict[str, Member] = {}
-        self._current = current
-        self.sender = sender
-        self.live = live
-        self._is_busy = is_busy
-        self._clock = clock
         self._updates: dict[str, Update] = {}  # each member's latest update, without its changes
         self._waits: dict[str, WaitCopy] = {}
         self._deadlines: dict[str, float] = {}  # the boot time at which a member becomes silent
         self._own_name = ""
-        self._started_at = clock.now()
+        self._started_at = self._clock.now()
         self._days: dict[str, dict[str, Day]] = {}  # the other nodes' outcome counts by job, then node
         self._future_rows: dict[str, list[RunRecord]] = {}  # by job: the latest rows, if they were dated in the future
 

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import cached_property
 
+from attrs import define
 from msgspec import to_builtins
 from msgspec.structs import replace
 
@@ -44,34 +45,24 @@ from cronstable.plugin.contract.system import Ids
 from cronstable.system.wakeup import EventWakeup
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class StatusExchange:
     """The exchange of bulletins. Nodes that agree write nothing."""
 
-    def __init__(
-        self,
-        *,
-        current: Current,
-        cluster: ClusterManager,
-        claims: LocalClaims,
-        state: StateClient,
-        exchange: Callable[[], PeerExchange | None],
-        pauses: Pauses,
-        differences: Differences,
-        clock: Clock,
-        ids: Ids,
-        log: logging.Logger,
-    ) -> None:
-        self._current = current
-        self._cluster = cluster
-        self._claims = claims
-        self._state = state
-        self._pauses = pauses
-        self._differences = differences
-        self._clock = clock
-        self._ids = ids
-        self._log = log
-        self.peers = PeerTransport(exchange, self._receive, clock)
-        self._store = StoreTransport(state, self._receive, clock)
+    _current: Current
+    _cluster: ClusterManager
+    _claims: LocalClaims
+    _state: StateClient
+    _exchange: Callable[[], PeerExchange | None]
+    _pauses: Pauses
+    _differences: Differences
+    _clock: Clock
+    _ids: Ids
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
+        self.peers = PeerTransport(self._exchange, self._receive, self._clock)
+        self._store = StoreTransport(self._state, self._receive, self._clock)
         self._woken = EventWakeup()
         self._heard: dict[str, ReceivedStatus] = {}
         self._asks: dict[str, None] = {}
@@ -85,7 +76,7 @@ class StatusExchange:
         """``LeaderCalls`` fills these two fields of the bulletin."""
         self.readers: list[Callable[[], None]] = []
         """The functions to call after each read."""
-        claims.status_readers.append(self._receive)
+        self._claims.status_readers.append(self._receive)
 
     @cached_property
     def _token(self) -> str:

@@ -8,6 +8,7 @@ from itertools import islice
 from typing import Final
 
 import anyio.lowlevel
+from attrs import define
 from msgspec import Struct, structs, to_builtins
 
 from cronstable.config.current import Current
@@ -40,33 +41,26 @@ class _Expected(Struct):
     delay: Seconds = 1.0
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class StoreFeed:
     """Appends this node's updates to the stream, and applies those of the other nodes."""
 
-    def __init__(
-        self,
-        *,
-        state: StateClient,
-        replica: Replica,
-        clock: Clock,
-        current: Current,
-        listening: Listening,
-        ends: DeferredEnds,
-        share_call: Callable[[Work], SharedCall],
-    ) -> None:
-        self._state = state
-        self._replica = replica
-        self._clock = clock
-        self._current = current
-        self._listening = listening
-        self._ends = ends
+    _state: StateClient
+    _replica: Replica
+    _clock: Clock
+    _current: Current
+    _listening: Listening
+    _ends: DeferredEnds
+    _share_call: Callable[[Work], SharedCall]
+
+    def __attrs_post_init__(self) -> None:
         self.replacements = 0
         """How often the store has turned out to be a new one."""
         self._calls: set[str] = set()
         self._announced_busy = False
-        self.reader = share_call(self._read)
-        self._writer = share_call(self._write)
-        self._loader = share_call(self._load_outdated)
+        self.reader = self._share_call(self._read)
+        self._writer = self._share_call(self._write)
+        self._loader = self._share_call(self._load_outdated)
         self._answered = True
         self._written = Cursor()
         self._waits_written = 0

@@ -13,6 +13,7 @@ from typing import Final, TypeAlias
 
 import anyio
 from anyio.abc import TaskGroup
+from attrs import define
 from msgspec import to_builtins
 
 from cronstable.engine.peers.listening import AFTER_REQUEST, Listening
@@ -41,28 +42,20 @@ SWEEP_AGE: Final[Seconds] = 300.0
 Answer: TypeAlias = Callable[[Request], Awaitable[bytes]]
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class StoreRequests:
     """Asks other nodes, and answers them. ``is_used`` says whether another node could ask through the store."""
 
-    def __init__(
-        self,
-        *,
-        tasks: TaskGroup,
-        host: Host,
-        state: StateClient,
-        replica: Replica,
-        feed: StoreFeed,
-        listening: Listening,
-        is_used: Callable[[], bool],
-    ) -> None:
-        self.is_used = is_used
-        self._tasks = tasks
-        self._host = host
-        self._clock = host.clock
-        self._state = state
-        self._replica = replica
-        self._feed = feed
-        self._listening = listening
+    _tasks: TaskGroup
+    _host: Host
+    _state: StateClient
+    _replica: Replica
+    _feed: StoreFeed
+    _listening: Listening
+    is_used: Callable[[], bool]
+
+    def __attrs_post_init__(self) -> None:
+        self._clock = self._host.clock
         self._slots: set[int] = set()
         self._heard_at: dict[str, float] = {}  # by node: the boot time of its latest answer
         self._after = ""

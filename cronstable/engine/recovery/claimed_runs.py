@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from attrs import define
+
 from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.claims.local import LocalClaims
@@ -29,29 +31,20 @@ def _depends_on_last_run(job: Job) -> bool:
     return options.concurrency_policy is not ConcurrencyPolicy.ALLOW or options.only_if_last_succeeded
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class ClaimedRuns(RunObserver):
     """The claim log as a ``Registry``, which documents the methods."""
 
-    def __init__(
-        self,
-        *,
-        current: Current,
-        runs: DurableRuns,
-        launcher: Launcher,
-        claims: LocalClaims,
-        cluster: ClusterManager,
-        gate: Gate,
-        runners: RunnerFactories,
-        clock: Clock,
-    ) -> None:
-        self._runs = runs
-        self._claims = claims
-        self._cluster = cluster
-        self._current = current
-        self._launcher = launcher
-        self._gate = gate
-        self._runners = runners
-        self._clock = clock
+    _current: Current
+    _runs: DurableRuns
+    _launcher: Launcher
+    _claims: LocalClaims
+    _cluster: ClusterManager
+    _gate: Gate
+    _runners: RunnerFactories
+    _clock: Clock
+
+    def __attrs_post_init__(self) -> None:
         self._term = ""  # nonce of the term whose log was compared with the local runs
         self._unlogged: set[str] = set()  # run ids that a deleted or damaged log has lost
         self._adopted_at: dict[str, float] = {}

@@ -10,6 +10,7 @@ from types import MappingProxyType
 from typing import Final, Protocol
 
 import anyio
+from attrs import define
 from msgspec import Struct, field
 from msgspec.structs import replace
 
@@ -70,29 +71,20 @@ class DurableRun(Struct, eq=False):
         return self.request.key.run_id
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class DurableRuns(RunObserver):
     """The durable runs of this daemon."""
 
-    def __init__(
-        self,
-        *,
-        current: Current,
-        remote: RemoteRuns,
-        lists: RunLists,
-        history: RunHistory,
-        guard: LeaseGuard,
-        journal: Journal,
-        clock: Clock,
-        log: logging.Logger,
-    ) -> None:
-        self._current = current
-        self._remote = remote
-        self._lists = lists
-        self._history = history
-        self._guard = guard
-        self._journal = journal
-        self._clock = clock
-        self._log = log
+    _current: Current
+    _remote: RemoteRuns
+    _lists: RunLists
+    _history: RunHistory
+    _guard: LeaseGuard
+    _journal: Journal
+    _clock: Clock
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
         self._readers = anyio.Semaphore(READERS)
         self._registries: dict[str, Registry] = {}  # by run id, until the run is tracked
         self.active: dict[str, DurableRun] = {}

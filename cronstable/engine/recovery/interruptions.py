@@ -6,6 +6,7 @@ import logging
 from collections.abc import Collection
 
 import anyio
+from attrs import define
 from msgspec.structs import replace
 
 from cronstable.config.current import Current
@@ -34,39 +35,25 @@ def needs_rerun(job: Job, run: OpenRun) -> bool:
     return is_scheduled and job.options.enabled and job.options.rerun_unfinished
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class Interruptions:
     """Decides the fate of an open run, and records and reports it once if it was interrupted."""
 
-    def __init__(
-        self,
-        *,
-        current: Current,
-        state: StateClient,
-        lists: RunLists,
-        history: RunHistory,
-        survivors: Survivors,
-        once: OncePerCluster,
-        claims: LocalClaims,
-        outbox: OutboxStore,
-        journal: Journal,
-        ending: RunEnding,
-        observers: Observers,
-        clock: Clock,
-        log: logging.Logger,
-    ) -> None:
-        self._current = current
-        self._state = state
-        self._lists = lists
-        self._history = history
-        self._survivors = survivors
-        self._once = once
-        self._claims = claims
-        self._outbox = outbox
-        self._journal = journal
-        self._ending = ending
-        self._observers = observers
-        self._clock = clock
-        self._log = log
+    _current: Current
+    _state: StateClient
+    _lists: RunLists
+    _history: RunHistory
+    _survivors: Survivors
+    _once: OncePerCluster
+    _claims: LocalClaims
+    _outbox: OutboxStore
+    _journal: Journal
+    _ending: RunEnding
+    _observers: Observers
+    _clock: Clock
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
         self._resolving = anyio.Lock()
         self._inherited: set[str] = set()  # names of run lists
         self._presumed: set[str] = set()  # the runs whose interrupted row is only in memory

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from attrs import define
 from msgspec.structs import replace
 
 from cronstable.election.manager import ClusterManager
@@ -33,34 +34,23 @@ def _make_key(run: OpenRun) -> str:
     return f"{run.key.run_id}/{run.takeovers}"
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class ListedRuns(RunObserver):
     """The run lists as a ``Registry``, which documents the methods."""
 
-    def __init__(
-        self,
-        *,
-        runs: DurableRuns,
-        launcher: Launcher,
-        state: StateClient,
-        lists: RunLists,
-        once: OncePerCluster,
-        claims: LocalClaims,
-        cluster: ClusterManager,
-        gate: Gate,
-        runners: RunnerFactories,
-        clock: Clock,
-    ) -> None:
-        self._runs = runs
-        self._launcher = launcher
-        self._state = state
-        self._lists = lists
-        self._once = once
-        self._claims = claims
-        self._cluster = cluster
-        self._gate = gate
-        self._runners = runners
-        self._clock = clock
-        self._won_keys = SharedRead(once.read_keys)
+    _runs: DurableRuns
+    _launcher: Launcher
+    _state: StateClient
+    _lists: RunLists
+    _once: OncePerCluster
+    _claims: LocalClaims
+    _cluster: ClusterManager
+    _gate: Gate
+    _runners: RunnerFactories
+    _clock: Clock
+
+    def __attrs_post_init__(self) -> None:
+        self._won_keys = SharedRead(self._once.read_keys)
         self._wanted: dict[str, tuple[Job, OpenRun]] = {}  # by key; listed here, but its winner is not known
         self._decided: set[str] = set()  # keys
         self.gone: dict[str, OpenRun] = {}

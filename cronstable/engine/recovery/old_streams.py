@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 import anyio
+from attrs import define
 from msgspec import Struct, to_builtins
 
 from cronstable.config.current import Current
@@ -67,25 +68,18 @@ def _decode_open_run(job: str, record: Mapping[str, Json]) -> OpenRun | None:
     return OpenRun(key, run.node, run.started_at, run.claimed, (run.pid, run.process_start), daemon=daemon)
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class OldStreams:
     """Copies each open run into a run list and closes its record. ``RunListWatch`` resolves the runs."""
 
-    def __init__(
-        self,
-        *,
-        current: Current,
-        state: StateClient,
-        lists: RunLists,
-        watch: RunListWatch,
-        once: OncePerCluster,
-        clock: Clock,
-    ) -> None:
-        self._current = current
-        self._state = state
-        self._lists = lists
-        self._watch = watch
-        self._once = once
-        self._clock = clock
+    _current: Current
+    _state: StateClient
+    _lists: RunLists
+    _watch: RunListWatch
+    _once: OncePerCluster
+    _clock: Clock
+
+    def __attrs_post_init__(self) -> None:
         self._restored = anyio.Event()
 
     async def wait_restored(self) -> None:

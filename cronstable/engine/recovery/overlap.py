@@ -7,6 +7,7 @@ from types import MappingProxyType
 from typing import Final
 
 from anyio.abc import TaskGroup
+from attrs import define
 
 from cronstable.config.current import Current
 from cronstable.engine.journal.journal import Journal
@@ -27,31 +28,21 @@ REPLACE_WAIT: Final[Seconds] = 3 * DEAD_AFTER
 """How long a ``Replace`` job waits for the takeover. After that, the run's daemon is evidently alive."""
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class ListedOverlap:
     """Implements the dispatcher's ``RemoteOverlap``: reads the run lists before a scheduled start."""
 
-    def __init__(
-        self,
-        *,
-        tasks: TaskGroup,
-        current: Current,
-        state: StateClient,
-        scopes: JobScopes,
-        lists: RunLists,
-        listed: ListedRuns,
-        runners: RunnerFactories,
-        journal: Journal,
-        clock: Clock,
-    ) -> None:
-        self._tasks = tasks
-        self._current = current
-        self._state = state
-        self._scopes = scopes
-        self._lists = lists
-        self._listed = listed
-        self._runners = runners
-        self._journal = journal
-        self._clock = clock
+    _tasks: TaskGroup
+    _current: Current
+    _state: StateClient
+    _scopes: JobScopes
+    _lists: RunLists
+    _listed: ListedRuns
+    _runners: RunnerFactories
+    _journal: Journal
+    _clock: Clock
+
+    def __attrs_post_init__(self) -> None:
         self._elsewhere = SharedRead(self._read_scheduled_runs)
         self._waiting: set[str] = set()  # job names
 

@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from anyio.abc import TaskGroup
+from attrs import define
 
 from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
@@ -41,44 +42,29 @@ def make_rerun_key(run_id: str) -> str:
     return f"{run_id}/rerun"
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class RunListWatch(RunObserver):
     """Reads the run lists at startup, when the cluster changes and when this node starts runs.
 
     The leader then polls until the runs that it found have ended. ``ListedRuns`` handles the durable runs.
     """
 
-    def __init__(
-        self,
-        *,
-        tasks: TaskGroup,
-        current: Current,
-        state: StateClient,
-        cluster: ClusterManager,
-        scopes: JobScopes,
-        lists: RunLists,
-        listed: ListedRuns,
-        interruptions: Interruptions,
-        once: OncePerCluster,
-        gate: Gate,
-        dispatcher: Dispatcher,
-        active: ActiveRuns,
-        clock: Clock,
-        log: logging.Logger,
-    ) -> None:
-        self._tasks = tasks
-        self._current = current
-        self._state = state
-        self._cluster = cluster
-        self._scopes = scopes
-        self._lists = lists
-        self._listed = listed
-        self._interruptions = interruptions
-        self._once = once
-        self._gate = gate
-        self._dispatcher = dispatcher
-        self._active = active
-        self._clock = clock
-        self._log = log
+    _tasks: TaskGroup
+    _current: Current
+    _state: StateClient
+    _cluster: ClusterManager
+    _scopes: JobScopes
+    _lists: RunLists
+    _listed: ListedRuns
+    _interruptions: Interruptions
+    _once: OncePerCluster
+    _gate: Gate
+    _dispatcher: Dispatcher
+    _active: ActiveRuns
+    _clock: Clock
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
         self._wake = EventWakeup()
         self._situation: object = None
         self._imported = 0  # the number of imported runs

@@ -9,6 +9,7 @@ from functools import partial
 from typing import Final
 
 import anyio
+from attrs import define
 from msgspec.structs import replace
 
 from cronstable.config.current import Current
@@ -76,31 +77,21 @@ class _SurvivorRunner(GroupRunner):
         return RunEnd(1, LOST)
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class Survivors:
     """Finds and adopts surviving processes. Only a parent learns an exit code, so their runs have no result."""
 
-    def __init__(
-        self,
-        *,
-        current: Current,
-        launcher: Launcher,
-        guard: LeaseGuard,
-        lists: RunLists,
-        table: ProcessTable,
-        sink: LineSink,
-        threads: Threads,
-        clock: Clock,
-        log: logging.Logger,
-    ) -> None:
-        self._current = current
-        self._launcher = launcher
-        self._guard = guard
-        self._lists = lists
-        self._table = table
-        self._sink = sink
-        self._threads = threads
-        self._clock = clock
-        self._log = log
+    _current: Current
+    _launcher: Launcher
+    _guard: LeaseGuard
+    _lists: RunLists
+    _table: ProcessTable
+    _sink: LineSink
+    _threads: Threads
+    _clock: Clock
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
         self._orphans: Mapping[str, Orphan] = {}
         self._following: dict[str, anyio.CancelScope] = {}
 

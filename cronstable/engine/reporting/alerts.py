@@ -13,6 +13,7 @@ from typing import Final
 
 import anyio
 from anyio.abc import TaskGroup
+from attrs import define
 
 from cronstable.config.current import Current
 from cronstable.engine.gate.gate import Gate
@@ -53,30 +54,24 @@ SEARCHED_ROWS: Final = (20, 1000)
 """How many history rows are searched for the last success, first and at most."""
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class Alerts(RunObserver):
     """Turns the results of runs into alerts. The updates of one job are applied in order, in the background."""
 
-    def __init__(
-        self,
-        *,
-        tasks: TaskGroup,
-        current: Current,
-        recent: RecentRuns,
-        host: Host,
-        state: StateClient,
-        gate: Gate,
-        scopes: JobScopes,
-        reports: Reports,
-    ) -> None:
-        self._queue = DeliveryQueue("alert", tasks=tasks, log=host.log, deadline=UPDATE_TIMEOUT, limit=QUEUE_LIMIT)
-        self._incidents = Incidents(state=state, clock=host.clock)
-        self._host = host
-        self._state = state
-        self._gate = gate
-        self._scopes = scopes
-        self._reports = reports
-        self._current = current
-        self._recent = recent
+    _tasks: TaskGroup
+    _current: Current
+    _recent: RecentRuns
+    _host: Host
+    _state: StateClient
+    _gate: Gate
+    _scopes: JobScopes
+    _reports: Reports
+
+    def __attrs_post_init__(self) -> None:
+        self._queue = DeliveryQueue(
+            "alert", tasks=self._tasks, log=self._host.log, deadline=UPDATE_TIMEOUT, limit=QUEUE_LIMIT
+        )
+        self._incidents = Incidents(state=self._state, clock=self._host.clock)
 
     async def finish(self) -> None:
         """Wait briefly for queued updates at shutdown."""

@@ -6,6 +6,8 @@ import logging
 from collections.abc import Mapping, Sequence
 from types import MappingProxyType
 
+from attrs import define
+
 from cronstable.config.current import Current
 from cronstable.cron.expression import Schedule
 from cronstable.engine.gate.gate import Gate
@@ -25,6 +27,7 @@ CHECK_OFFSET: Seconds = 0.5
 """The delay of the check after each full minute, so that it sees the runs that start on the minute."""
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class LatenessWatch(RunObserver):
     """Checks the SLA limits of the jobs that this node owns.
 
@@ -32,24 +35,15 @@ class LatenessWatch(RunObserver):
     that the job does not run. Pauses and the time before this node owned the job do not count as lateness.
     """
 
-    def __init__(
-        self,
-        *,
-        current: Current,
-        gate: Gate,
-        pauses: Pauses,
-        active: ActiveRuns,
-        observers: Observers,
-        clock: Clock,
-        log: logging.Logger,
-    ) -> None:
-        self._current = current
-        self._gate = gate
-        self._pauses = pauses
-        self._active = active
-        self._observers = observers
-        self._clock = clock
-        self._log = log
+    _current: Current
+    _gate: Gate
+    _pauses: Pauses
+    _active: ActiveRuns
+    _observers: Observers
+    _clock: Clock
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
         self._owned: set[str] = set()
         self._since: dict[str, tuple[Schedule, float]] = {}
         self._started: dict[str, float] = {}

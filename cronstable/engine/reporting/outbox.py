@@ -13,6 +13,7 @@ from functools import partial
 from typing import Final
 
 from anyio.abc import TaskGroup
+from attrs import define
 from msgspec import Struct, field
 
 from cronstable.config.current import Current
@@ -59,29 +60,20 @@ class _PendingResult(Struct, eq=False):
         return bool(self.recipients) or self.record.outcome in (Outcome.FAILURE, Outcome.UNKNOWN)
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class Outbox(RunObserver):
     """Keeps the claim of an ended run open until its row and its reports are acknowledged or saved as entries."""
 
-    def __init__(
-        self,
-        *,
-        tasks: TaskGroup,
-        current: Current,
-        claims: LocalClaims,
-        state: StateClient,
-        history: RunHistory,
-        store: OutboxStore,
-        clock: Clock,
-        log: logging.Logger,
-    ) -> None:
-        self._tasks = tasks
-        self._current = current
-        self._claims = claims
-        self._state = state
-        self._history = history
-        self._store = store
-        self._clock = clock
-        self._log = log
+    _tasks: TaskGroup
+    _current: Current
+    _claims: LocalClaims
+    _state: StateClient
+    _history: RunHistory
+    _store: OutboxStore
+    _clock: Clock
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
         self._pending: dict[str, _PendingResult] = {}  # by name
         self._recent: dict[_PendingResult, None] = {}  # not due yet
         self._uncovered: dict[_PendingResult, None] = {}  # due, but without room for their duties

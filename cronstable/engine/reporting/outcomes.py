@@ -12,6 +12,7 @@ from typing import Final
 
 import anyio
 from anyio.abc import TaskGroup
+from attrs import define
 
 from cronstable.config.current import Current
 from cronstable.engine.claims.local import LocalClaims
@@ -48,38 +49,25 @@ GIVEN_UP: Final = "given-up/"
 """Precedes the id of another daemon's run whose retry ended here, while its open claim still asked for a report."""
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class Outcomes(RunObserver):
     """Passes each event to ``on_report`` of the observers. It also sends the reports of lost daemons."""
 
-    def __init__(
-        self,
-        *,
-        tasks: TaskGroup,
-        current: Current,
-        claims: LocalClaims,
-        state: StateClient,
-        history: RunHistory,
-        once: OncePerCluster,
-        outbox: Outbox,
-        reports: Reports,
-        alerts: Alerts,
-        observers: Observers,
-        clock: Clock,
-        log: logging.Logger,
-    ) -> None:
-        self._tasks = tasks
-        self._current = current
-        self._claims = claims
-        self._state = state
-        self._history = history
-        self._once = once
-        self._once_keys = SharedRead(once.read_keys)
-        self._outbox = outbox
-        self._reports = reports
-        self._alerts = alerts
-        self._observers = observers
-        self._clock = clock
-        self._log = log
+    _tasks: TaskGroup
+    _current: Current
+    _claims: LocalClaims
+    _state: StateClient
+    _history: RunHistory
+    _once: OncePerCluster
+    _outbox: Outbox
+    _reports: Reports
+    _alerts: Alerts
+    _observers: Observers
+    _clock: Clock
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
+        self._once_keys = SharedRead(self._once.read_keys)
         self._turns: dict[str, anyio.Event] = {}  # by job: set when its latest delayed events are published
         self._uncounted: dict[str, deque[RunRecord]] = {}  # by job: failures that its alert may not have kept
         self._taken: dict[str, None] = BoundedDict(NAMES_KEPT)  # ids of other daemons' runs that are reported here

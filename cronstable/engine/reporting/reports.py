@@ -16,6 +16,7 @@ from functools import partial
 
 import anyio
 from anyio.abc import TaskGroup
+from attrs import define
 from msgspec import Struct, field
 
 from cronstable.config.current import Current
@@ -94,38 +95,30 @@ class _Target(Struct, eq=False):
         return self.key[0]
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class Reports(RunObserver):
     """Queues and delivers reports. Submitting a report neither blocks nor raises."""
 
-    def __init__(
-        self,
-        *,
-        tasks: TaskGroup,
-        current: Current,
-        notifiers: Mapping[str, Provided[NotifierBackend]],
-        make: MakeNotifier,
-        host: Host,
-        bus: EventBus,
-        observers: Observers,
-    ) -> None:
-        self._observers = observers
-        self._notifiers = notifiers
-        self._make = make
-        self._host = host
-        self._bus = bus
-        self._clock = host.clock
-        self._rng = host.rng
-        self._log = host.log
-        self._hostname = current.hostname
-        self._current = current
-        self._tasks = tasks
+    _tasks: TaskGroup
+    _current: Current
+    _notifiers: Mapping[str, Provided[NotifierBackend]]
+    _make: MakeNotifier
+    _host: Host
+    _bus: EventBus
+    _observers: Observers
+
+    def __attrs_post_init__(self) -> None:
+        self._clock = self._host.clock
+        self._rng = self._host.rng
+        self._log = self._host.log
+        self._hostname = self._current.hostname
         self._targets: dict[tuple[str, str], _Target] = {}
         self._chains: dict[Chain, deque[_QueuedMessage]] = {}
         self._settings: dict[tuple[str, str], object] = {}
         self._idle = anyio.Event()
         self._is_finishing = False
         self._undelivered = Undelivered()
-        self.counts: dict[str, NotifierCounts] = {name: NotifierCounts() for name in notifiers}
+        self.counts: dict[str, NotifierCounts] = {name: NotifierCounts() for name in self._notifiers}
 
     def load(self) -> None:
         """Forget the parsed reporter sections, after a reload."""

@@ -10,6 +10,7 @@ from functools import partial
 from typing import Final, TypeAlias
 
 import anyio
+from attrs import define
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -81,31 +82,23 @@ class _SavedRetry(Struct, eq=False):
     taken: bool = False
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class SavedRetries:
     """Mirrors waiting attempts in the state store, and in duties while another leader could not find them there.
 
     Without a store it allows every attempt. Only ``settle`` and ``finish`` block.
     """
 
-    def __init__(
-        self,
-        *,
-        retry_log: RetryLog,
-        claims: LocalClaims,
-        scopes: JobScopes,
-        outbox: OutboxStore,
-        earlier: EarlierStarts,
-        background: BackgroundTasks,
-        clock: Clock,
-    ) -> None:
-        self._retry_log = retry_log
-        self._state = retry_log.state
-        self._claims = claims
-        self._scopes = scopes
-        self._outbox = outbox
-        self._earlier = earlier
-        self._background = background
-        self._clock = clock
+    _retry_log: RetryLog
+    _claims: LocalClaims
+    _scopes: JobScopes
+    _outbox: OutboxStore
+    _earlier: EarlierStarts
+    _background: BackgroundTasks
+    _clock: Clock
+
+    def __attrs_post_init__(self) -> None:
+        self._state = self._retry_log.state
         self._entries: dict[str, _SavedRetry] = {}
         self._ends: dict[tuple[str, int], Settled] = BoundedDict(ENDS_KEPT)
         self._unsaved: dict[_SavedRetry, Report] = {}

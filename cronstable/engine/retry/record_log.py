@@ -7,6 +7,7 @@ from collections.abc import Callable, Generator, Sequence
 from typing import Final, TypeVar, assert_never
 
 import anyio
+from attrs import define
 
 from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
@@ -50,27 +51,22 @@ MOVABLE_RECORDS_KEPT: Final = 32
 T = TypeVar("T")
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class RetryLog:
     """Accesses the streams ``retries/<job>``, and knows which jobs' retries can move between nodes."""
 
-    def __init__(
-        self,
-        *,
-        current: Current,
-        state: StateClient,
-        cluster: ClusterManager,
-        scopes: JobScopes,
-        clock: Clock,
-        ids: Ids,
-        log: logging.Logger,
-    ) -> None:
-        self.state = state
-        self._cluster = cluster
-        self._scopes = scopes
-        self._current = current
-        self._clock = clock
-        self._ids = ids
-        self._leases = StoreLeases(find=state.lease, current=current, clock=clock, ids=ids, log=log)
+    _current: Current
+    state: StateClient
+    _cluster: ClusterManager
+    _scopes: JobScopes
+    _clock: Clock
+    _ids: Ids
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
+        self._leases = StoreLeases(
+            find=self.state.lease, current=self._current, clock=self._clock, ids=self._ids, log=self._log
+        )
         self._locks: dict[str, anyio.Lock] = {}
 
     @property

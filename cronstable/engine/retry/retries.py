@@ -9,6 +9,7 @@ from types import MappingProxyType
 from typing import assert_never
 
 import anyio
+from attrs import define
 
 from cronstable.config.current import Current
 from cronstable.engine.claims.local import LocalClaims
@@ -66,6 +67,7 @@ _END_REASONS: Mapping[type, SettleReason] = MappingProxyType(
 """The reason to store when the end of a run ends its sequence."""
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class Retries(RunObserver):
     """Holds this node's retry sequences, at most one per job.
 
@@ -73,34 +75,20 @@ class Retries(RunObserver):
     the loop in ``run`` while it waits, and the launcher while an attempt runs.
     """
 
-    def __init__(
-        self,
-        *,
-        current: Current,
-        gate: Gate,
-        claims: LocalClaims,
-        scopes: JobScopes,
-        saved: SavedRetries,
-        reservations: Reservations,
-        active: ActiveRuns,
-        journal: Journal,
-        ends: RetryEnds,
-        observers: Observers,
-        clock: Clock,
-        log: logging.Logger,
-    ) -> None:
-        self._current = current
-        self._gate = gate
-        self._claims = claims
-        self._scopes = scopes
-        self._saved = saved
-        self._reservations = reservations
-        self._active = active
-        self._journal = journal
-        self._ends = ends
-        self._observers = observers
-        self._clock = clock
-        self._log = log
+    _current: Current
+    _gate: Gate
+    _claims: LocalClaims
+    _scopes: JobScopes
+    _saved: SavedRetries
+    _reservations: Reservations
+    _active: ActiveRuns
+    _journal: Journal
+    _ends: RetryEnds
+    _observers: Observers
+    _clock: Clock
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
         self._sequences: dict[str, RetrySequence] = {}
         self._jobs: dict[str, Job] = {}
         self._failed: dict[str, RunRecord] = {}  # the last failed run of each sequence

@@ -9,6 +9,7 @@ from functools import partial
 from typing import Final, assert_never
 
 import anyio
+from attrs import define
 from msgspec.structs import replace
 
 from cronstable.election.manager import ClusterManager
@@ -78,43 +79,27 @@ LONGEST_OVERLAP: Final[Seconds] = 3600.0
 PREFIX: Final = "retries/"
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class RetryScan(RunObserver):
     """Reads the saved attempts at the start, and about once a minute if retries can move between nodes."""
 
-    def __init__(
-        self,
-        *,
-        retry_log: RetryLog,
-        saved: SavedRetries,
-        claims: LocalClaims,
-        outbox: OutboxStore,
-        earlier: EarlierStarts,
-        retries: Retries,
-        ends: RetryEnds,
-        gate: Gate,
-        cluster: ClusterManager,
-        scopes: JobScopes,
-        history: RunHistory,
-        active: ActiveRuns,
-        read_boot_id: Callable[[], Awaitable[str | None]],
-        rng: Rng,
-        log: logging.Logger,
-    ) -> None:
-        self._retry_log = retry_log
-        self._saved = saved
-        self._claims = claims
-        self._outbox = outbox
-        self._earlier = earlier
-        self._retries = retries
-        self._ends = ends
-        self._gate = gate
-        self._cluster = cluster
-        self._scopes = scopes
-        self._history = history
-        self._active = active
-        self._read_boot_id = read_boot_id
-        self._rng = rng
-        self._log = log
+    _retry_log: RetryLog
+    _saved: SavedRetries
+    _claims: LocalClaims
+    _outbox: OutboxStore
+    _earlier: EarlierStarts
+    _retries: Retries
+    _ends: RetryEnds
+    _gate: Gate
+    _cluster: ClusterManager
+    _scopes: JobScopes
+    _history: RunHistory
+    _active: ActiveRuns
+    _read_boot_id: Callable[[], Awaitable[str | None]]
+    _rng: Rng
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
         self._inherited: dict[str, dict[str, Handoff]] = {}  # by job and duty key
         self._undecided: set[str] = set()  # jobs with an attempt that this node saved before its restart
         self._has_other_names: set[str] = set()  # jobs whose retries stay on a node, with one under another name

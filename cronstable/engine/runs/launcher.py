@@ -11,6 +11,7 @@ from typing import Protocol, TypeAlias
 
 import anyio
 from anyio.abc import TaskGroup
+from attrs import define
 from msgspec import Struct
 
 from cronstable.config.current import Current
@@ -91,39 +92,26 @@ class RunLeft(Exception):
     """This daemon has stopped following a run that goes on without it, and records nothing about it."""
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class Launcher:
     """Starts and adopts runs, and tells the observers how each one goes."""
 
-    def __init__(
-        self,
-        *,
-        tasks: TaskGroup,
-        current: Current,
-        gate: Gate,
-        active: ActiveRuns,
-        slots: Slots,
-        execute: Execute,
-        journal: Journal,
-        ending: Ending,
-        observers: Observers,
-        output: RecentOutput,
-        clock: Clock,
-        ids: Ids,
-        log: logging.Logger,
-    ) -> None:
-        self._tasks = tasks
-        self._current = current
-        self._gate = gate
-        self._active = active
-        self._slots = slots
-        self._execute = execute
-        self._journal = journal
-        self._ending = ending
-        self._notify = observers.notify
-        self._output = output
-        self._clock = clock
-        self._ids = ids
-        self._log = log
+    _tasks: TaskGroup
+    _current: Current
+    _gate: Gate
+    _active: ActiveRuns
+    _slots: Slots
+    _execute: Execute
+    _journal: Journal
+    _ending: Ending
+    _observers: Observers
+    _output: RecentOutput
+    _clock: Clock
+    _ids: Ids
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
+        self._notify = self._observers.notify
 
     def launch(self, attempt: Attempt, decision: Decision, claim: HeldClaim | None) -> Decision:
         """Make an active run of an attempt that ``decision`` allows. Return that decision, or the recorded refusal.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 
 import anyio
+from attrs import define
 from msgspec import Struct
 
 from cronstable.election.manager import ClusterManager
@@ -38,17 +39,17 @@ class _GuardedRun(Struct):
     ending: bool = False
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class LeaseGuard(RunObserver):
     """Watches the lease deadline and ends guarded runs before it passes."""
 
-    def __init__(
-        self, *, gate: Gate, cluster: ClusterManager, active: ActiveRuns, clock: Clock, log: logging.Logger
-    ) -> None:
-        self._clock = clock
-        self._gate = gate
-        self._cluster = cluster
-        self._active = active
-        self._log = log
+    _gate: Gate
+    _cluster: ClusterManager
+    _active: ActiveRuns
+    _clock: Clock
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
         self._runs: dict[str, _GuardedRun] = {}
         self._term: Seconds = 0.0
         self._deadline: float | None = None

@@ -7,6 +7,7 @@ from functools import partial
 from typing import Final
 
 import anyio
+from attrs import define
 from msgspec.structs import replace
 
 from cronstable.engine.journal.active import ActiveRuns
@@ -162,17 +163,15 @@ class RemoteRun:
         return None if end is None or end.lost else supervisor.make_record(supervisor.judge(end), started)
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class RemoteRuns:
     """Creates the ``RemoteRun`` of each run whose job has a runner."""
 
-    def __init__(
-        self, *, factories: RunnerFactories, active: ActiveRuns, lost: LostRuns, host: Host, sink: LineSink
-    ) -> None:
-        self._factories = factories
-        self._active = active
-        self._lost = lost
-        self._host = host
-        self._sink = sink
+    _factories: RunnerFactories
+    _active: ActiveRuns
+    _lost: LostRuns
+    _host: Host
+    _sink: LineSink
 
     async def prepare(self, request: RunRequest) -> RemoteRun:
         """Load the job's runner and return the run, which has not started yet. Raise ``PluginError`` on failure."""

@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 from typing import Final
 
+from attrs import define
+
 from cronstable.config.current import Current
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.schedule.rules.reboot import BOOT_ID_PATH, Marker, RebootDecision, decide_start, parse_boot_id
@@ -20,25 +22,18 @@ SHARED_MARKERS_KEPT: Final = 4 * RECORDS_KEPT[WriteKind.REBOOT_MARKER]
 READ_TIMEOUT: Final[Seconds] = 5.0
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class BootMarkers:
     """Reads and writes @reboot markers."""
 
-    def __init__(
-        self,
-        *,
-        current: Current,
-        state: StateClient,
-        active: ActiveRuns,
-        fs: FileSystem,
-        threads: Threads,
-        clock: Clock,
-    ) -> None:
-        self._state = state
-        self._clock = clock
-        self._fs = fs
-        self._threads = threads
-        self._current = current
-        self._active = active
+    _current: Current
+    _state: StateClient
+    _active: ActiveRuns
+    _fs: FileSystem
+    _threads: Threads
+    _clock: Clock
+
+    def __attrs_post_init__(self) -> None:
         self._boot_id: str | None = None
 
     @property

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 import anyio
+from attrs import define
 
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.gate.gate import Gate
@@ -29,25 +30,18 @@ SEARCH_TIMEOUT: Final[Seconds] = 2.0
 """How long the scheduler waits for the history after the clock was set back."""
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class EarlyStarts(RunObserver):
     """Tells the queue of due occurrences which times have been handled, by this daemon or by an earlier one."""
 
-    def __init__(
-        self,
-        *,
-        gate: Gate,
-        claims: LocalClaims,
-        due: DueQueue,
-        snapshots: JobSetSnapshots,
-        history_reader: HistoryReader,
-        journal: Journal,
-    ) -> None:
-        self._gate = gate
-        self._claims = claims
-        self._due = due
-        self._snapshots = snapshots
-        self._history_reader = history_reader
-        self._journal = journal
+    _gate: Gate
+    _claims: LocalClaims
+    _due: DueQueue
+    _snapshots: JobSetSnapshots
+    _history_reader: HistoryReader
+    _journal: Journal
+
+    def __attrs_post_init__(self) -> None:
         self._suspects: dict[str, None] = {}  # the jobs whose stored history may hold more early rows
         self._wake = EventWakeup()
 

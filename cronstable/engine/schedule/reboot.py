@@ -7,6 +7,7 @@ from types import MappingProxyType
 from typing import assert_never
 
 import anyio
+from attrs import define
 
 from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
@@ -28,6 +29,7 @@ RECHECK_INTERVAL: Seconds = 1.0
 MARK_TIMEOUT: Seconds = 30.0
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class RebootJobs:
     """Runs each @reboot job once: at once if it is local to this node, or else when this node owns it.
 
@@ -39,28 +41,17 @@ class RebootJobs:
     is retried until the election accepts it, so that a node that joins later does not repeat the run.
     """
 
-    def __init__(
-        self,
-        *,
-        current: Current,
-        cluster: ClusterManager,
-        scopes: JobScopes,
-        gate: Gate,
-        pauses: Pauses,
-        dispatcher: Dispatcher,
-        markers: BootMarkers,
-        journal: Journal,
-        log: logging.Logger,
-    ) -> None:
-        self._current = current
-        self._cluster = cluster
-        self._scopes = scopes
-        self._gate = gate
-        self._pauses = pauses
-        self._dispatcher = dispatcher
-        self._markers = markers
-        self._journal = journal
-        self._log = log
+    _current: Current
+    _cluster: ClusterManager
+    _scopes: JobScopes
+    _gate: Gate
+    _pauses: Pauses
+    _dispatcher: Dispatcher
+    _markers: BootMarkers
+    _journal: Journal
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
         self._pending: list[str] = []
         self._local: list[str] = []
         self._unmarked: dict[str, str] = {}  # the job-set id under which each job ran without a mark

@@ -8,6 +8,7 @@ from types import MappingProxyType
 
 import anyio
 import anyio.lowlevel
+from attrs import define
 
 from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
@@ -33,41 +34,26 @@ CLOCK_STEP_THRESHOLD: Seconds = 1.0
 """A wall clock that moves this far against the boot clock is logged as stepped."""
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class Scheduler:
     """Passes due occurrences to the dispatcher, then sleeps until the next one is due, for at most a minute."""
 
-    def __init__(
-        self,
-        *,
-        current: Current,
-        gate: Gate,
-        dispatcher: Dispatcher,
-        claims: LocalClaims,
-        cluster: ClusterManager,
-        scopes: JobScopes,
-        due: DueQueue,
-        downtime: Downtime,
-        early: EarlyStarts,
-        snapshots: JobSetSnapshots,
-        journal: Journal,
-        ends: DeferredEnds,
-        clock: Clock,
-        log: logging.Logger,
-    ) -> None:
-        self._current = current
-        self._gate = gate
-        self._dispatcher = dispatcher
-        self._claims = claims
-        self._cluster = cluster
-        self._scopes = scopes
-        self._journal = journal
-        self._ends = ends
-        self._clock = clock
-        self._log = log
-        self._due = due
-        self._downtime = downtime
-        self._early = early
-        self._snapshots = snapshots
+    _current: Current
+    _gate: Gate
+    _dispatcher: Dispatcher
+    _claims: LocalClaims
+    _cluster: ClusterManager
+    _scopes: JobScopes
+    _due: DueQueue
+    _downtime: Downtime
+    _early: EarlyStarts
+    _snapshots: JobSetSnapshots
+    _journal: Journal
+    _ends: DeferredEnds
+    _clock: Clock
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
         self._sleep = anyio.CancelScope()
         self._before: Instant | None = None
 

@@ -14,6 +14,7 @@ from types import MappingProxyType
 from typing import Final, Literal, TypeAlias, TypeVar
 
 import anyio
+from attrs import define
 from msgspec import Struct
 
 from cronstable.config.model import StateConfig
@@ -79,17 +80,19 @@ class Unavailable(Struct, frozen=True):
     """The store did not answer. A write may have taken effect anyway, or may do so later."""
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class StateClient:
     """Queues, throttles and times out calls to the state store, if one is configured. Only ``call`` raises."""
 
-    def __init__(self, *, make: MakeStore, host: Host, clock: Clock, rng: Rng, log: logging.Logger) -> None:
-        self._make = make
-        self._host = host
-        self._clock = clock
-        self._rng = rng
-        self._log = log
+    _make: MakeStore
+    _host: Host
+    _clock: Clock
+    _rng: Rng
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
         self._queue = WriteQueue()
-        self._throttle = Throttle(clock)
+        self._throttle = Throttle(self._clock)
         self._operations = Operations()
         self._dropped: Counter[str] = Counter()
         self._changed = anyio.Event()

@@ -9,6 +9,7 @@ from types import MappingProxyType
 from typing import Final
 
 import anyio
+from attrs import define
 
 from cronstable.config.current import Current
 from cronstable.engine.journal.observer import Observers, RunObserver
@@ -43,25 +44,18 @@ POLL_INTERVAL: Final[Seconds] = 5.0
 """How often missing history is requested from the store."""
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class RunHistory:
     """Writes new history rows and reads stored ones, both in the background."""
 
-    def __init__(
-        self,
-        *,
-        current: Current,
-        state: StateClient,
-        recent: RecentRuns,
-        observers: Observers,
-        clock: Clock,
-        log: logging.Logger,
-    ) -> None:
-        self._state = state
-        self._recent = recent
-        self._observers = observers
-        self._clock = clock
-        self._current = current
-        self._log = log
+    _current: Current
+    _state: StateClient
+    _recent: RecentRuns
+    _observers: Observers
+    _clock: Clock
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
         self._known: set[str] = set()
         self._read_at: dict[str, float] = {}
         self._restored = anyio.Event()

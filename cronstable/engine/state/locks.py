@@ -12,6 +12,7 @@ from dataclasses import replace
 from typing import Final, TypeVar
 
 import anyio
+from attrs import define
 from msgspec import Struct
 
 from cronstable.config.current import Current
@@ -45,16 +46,18 @@ class Busy(Struct, frozen=True):
     """The lock appears to be held by another process."""
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class StoreLeases:
     """Acquires, renews and releases leases of the state store for this process. No method raises."""
 
-    def __init__(self, *, find: FindLease, current: Current, clock: Clock, ids: Ids, log: logging.Logger) -> None:
-        self._find = find
-        self._clock = clock
-        self._ids = ids
-        self._log = log
-        self._current = current
-        self._token = ids.token(8)
+    _find: FindLease
+    _current: Current
+    _clock: Clock
+    _ids: Ids
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
+        self._token = self._ids.token(8)
         self._nonces: dict[str, tuple[str, ...]] = {}
         self._observed: dict[str, ObservedRecord] = {}
 

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from anyio.abc import TaskGroup
+from attrs import define
 
 from cronstable.config import Config
 from cronstable.config.current import Current
@@ -28,25 +29,20 @@ MAX_ARCHIVED_BYTES: Final = 384 * 1024
 READ_TIMEOUT: Final[Seconds] = 10.0
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class Archive(RunObserver):
     """Archives the output of finished runs. Output is not stored if the secrets to redact cannot be read."""
 
-    def __init__(
-        self,
-        *,
-        tasks: TaskGroup,
-        state: StateClient,
-        host: Host,
-        current: Current,
-        output: RecentOutput,
-        environ: Mapping[str, str],
-    ) -> None:
-        self._state = state
-        self._threads = host.threads
-        self._current = current
-        self._output = output
-        self._environ = environ
-        self._queue = DeliveryQueue("archived output", tasks=tasks, log=host.log, deadline=READ_TIMEOUT + 1)
+    _tasks: TaskGroup
+    _state: StateClient
+    _host: Host
+    _current: Current
+    _output: RecentOutput
+    _environ: Mapping[str, str]
+
+    def __attrs_post_init__(self) -> None:
+        self._threads = self._host.threads
+        self._queue = DeliveryQueue("archived output", tasks=self._tasks, log=self._host.log, deadline=READ_TIMEOUT + 1)
         self._secrets_at_start: dict[str, frozenset[str] | None] = {}
         self._live: dict[str, tuple[Job, int]] = {}  # by run id: the job, and the last line that was prepared
 

@@ -8,6 +8,7 @@ from itertools import islice
 from typing import Any, Final
 
 import anyio
+from attrs import define
 from msgspec import Struct, field, to_builtins
 from msgspec.structs import replace
 
@@ -61,33 +62,24 @@ def _with_output(run: OpenRun, output: Mapping[str, str], length: int) -> OpenRu
     return replace(run, output={stream: text[-length:] for stream, text in output.items()})
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class RunLists(RunObserver):
     """Writes this daemon's run list and reads those of the others. A daemon without runs and duties has no list.
 
     ``is_claimed`` takes a run id.
     """
 
-    def __init__(
-        self,
-        *,
-        state: StateClient,
-        table: ProcessTable,
-        clock: Clock,
-        me: DaemonId,
-        current: Current,
-        is_claimed: Callable[[str], bool],
-        archive: Archive,
-        ends: DeferredEnds,
-    ) -> None:
-        self.me = me
-        self._state = state
-        self._table = table
-        self._clock = clock
-        self._current = current
-        self._is_claimed = is_claimed
-        self._archive = archive
-        self._ends = ends
-        self._name = PREFIX + me.token
+    _state: StateClient
+    _table: ProcessTable
+    _clock: Clock
+    me: DaemonId
+    _current: Current
+    _is_claimed: Callable[[str], bool]
+    _archive: Archive
+    _ends: DeferredEnds
+
+    def __attrs_post_init__(self) -> None:
+        self._name = PREFIX + self.me.token
         self._runs: dict[str, OpenRun] = {}
         self._unidentified: set[str] = set()  # run ids
         self._outbox: dict[str, dict[str, Json]] = {}

@@ -13,6 +13,7 @@ from typing import Final, assert_never
 
 import anyio
 from anyio.abc import TaskGroup
+from attrs import define
 from msgspec.structs import replace
 
 from cronstable.config.current import Current
@@ -71,29 +72,21 @@ def _choose_wait_policy(job: Job, key: RunKey) -> WhenOccupied:
     return WhenOccupied.CANCEL_HOLDER if replaces else WhenOccupied.GIVE_UP
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class Slots:
     """Holds this node's slots."""
 
-    def __init__(
-        self,
-        *,
-        tasks: TaskGroup,
-        current: Current,
-        state: StateClient,
-        leases: StoreLeases,
-        runs: ActiveRuns,
-        observers: Observers,
-        background: BackgroundTasks,
-        clock: Clock,
-        log: logging.Logger,
-    ) -> None:
-        self._state = state
-        self._leases = leases
-        self._runs = runs
-        self._background = background
-        self._clock = clock
-        self._log = log
-        self._current = current
+    _tasks: TaskGroup
+    _current: Current
+    _state: StateClient
+    _leases: StoreLeases
+    _runs: ActiveRuns
+    _observers: Observers
+    _background: BackgroundTasks
+    _clock: Clock
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
         self._slots: dict[str, Slot] = {}
         self._observed: dict[str, ObservedRecord | None] = {}
         self._locks: dict[str, anyio.Lock] = {}
@@ -101,9 +94,7 @@ class Slots:
         self._adopted: set[str] = set()
         self._cancelled_fences: dict[str, int] = {}
         self._seen: dict[str, tuple[str, float]] = {}
-        self._tasks = tasks
         self._outage_logged = False
-        self._observers = observers
 
     def view(self) -> Mapping[str, SlotView]:
         """Return the known slots by job. Another node's slot is shown for one ttl after it was seen."""

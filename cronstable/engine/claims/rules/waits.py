@@ -142,7 +142,8 @@ class Waits:
         return self._released.values()
 
     def find_oldest_unlogged(self, metadata: Container[str]) -> EpochSeconds | None:
-        """Return the oldest time that the next leader could only find by its own sweep, once ``metadata`` are logged."""
+        """Return the oldest time that the next leader could only find by its own sweep, once ``metadata`` are
+        logged."""
         left = (wait for (job, _), wait in self._unlogged.items() if not (wait.is_kept and WAIT + job in metadata))
         return min((wait.start.at for wait in left if wait.is_open), default=None)
 

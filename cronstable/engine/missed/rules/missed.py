@@ -50,7 +50,8 @@ def compute_catch_up_delay(job: str, jitter: Seconds) -> Seconds:
 class Checkpoint(Struct, frozen=True):
     """A job's progress: all occurrences up to ``through`` are decided, except for an unfinished catch-up.
 
-    ``backlog`` lists the times of that catch-up. Version 2.1 writes a ``gap`` instead, from which nothing is picked yet.
+    ``backlog`` lists the times of that catch-up. Version 2.1 writes a ``gap`` instead, from which nothing is picked
+    yet.
     """
 
     definition: str

@@ -121,7 +121,8 @@ class Pending(Struct, frozen=True, rename="camel"):
     """A record that ``host`` is waiting to launch an attempt. ``token`` is unique to the record.
 
     ``claimed_from``: the previous owner. ``boot_id``: the host's operating system boot, if known.
-    ``revoked_tokens``: tokens of "launched" records that this record revokes, because the attempt did not start after all.
+    ``revoked_tokens``: tokens of "launched" records that this record revokes, because the attempt did not start after
+    all.
     ``logged_in``: the fence of a term in which the claim log had the attempt's duty. Only a local store has it.
     """
 
