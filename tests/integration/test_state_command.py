@@ -170,6 +170,23 @@ def test_gc_deletes_only_streams_of_removed_jobs(place: StoreDirectory) -> None:
     assert "garbage collection is turned off" in run("gc", "-c", place.config).output
 
 
+def test_gc_deletes_the_streams_and_documents_of_a_former_node(place: StoreDirectory) -> None:
+    now = time.time()
+
+    async def work(store: StateStore) -> None:
+        for node, number in (("old", 99), *(("a", number) for number in range(32, -1, -1))):
+            manifest = Manifest(node, "id", frozenset(), now - number * MANIFEST_INTERVAL)
+            await store.append(f"manifests/{node}", encode(manifest.encode()))
+        await store.append("catchup/gone/old", encode({"at": 1.0}))
+        await store.put("fleet/answers/old/0", encode({"at": 1.0}), None)
+
+    place.do(work)
+    planned = run("gc", "--dry-run", "-c", place.config).output
+    assert planned.endswith("2 streams and 1 document would go\n")
+    assert run("gc", "-c", place.config).output == planned.replace("would go", "dropped")
+    assert list(place.contents()) == [("s", "manifests/a")]
+
+
 def test_a_backup_restores_completely_into_another_store(
     place: StoreDirectory, other: StoreDirectory, tmp_path: Path
 ) -> None:

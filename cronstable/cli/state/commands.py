@@ -6,7 +6,7 @@ import json
 import logging
 import os
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 from typing import Final, TypeAlias, cast
@@ -20,10 +20,11 @@ from cronstable.cli.registry import DEFAULT_CONFIG
 from cronstable.cli.state import archive
 from cronstable.cli.state import copy as copying
 from cronstable.cli.state.check import find_damage
-from cronstable.cli.state.collect import collect, read_retention
 from cronstable.config.model import StateConfig
 from cronstable.daemon.host import DaemonHost, Seams
 from cronstable.engine.journal.recent_output import RecentOutput
+from cronstable.engine.state.garbage_collection import Deleted, GarbageScan
+from cronstable.engine.state.rules.retention import Retention, find_former_nodes
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import StoreUnavailable
 from cronstable.model.printable import format_count
@@ -120,33 +121,44 @@ def check_command(config: str, as_json: bool, repair: bool) -> None:
 
 @state_command.command("gc")
 @_config
-@click.option("--dry-run", is_flag=True, help="List the streams without deleting them.")
+@click.option("--dry-run", is_flag=True, help="List the streams and documents without deleting them.")
 @_json
 def gc_command(config: str, dry_run: bool, as_json: bool) -> None:
-    """Delete the records of removed jobs.
+    """Delete the records of removed jobs and former nodes.
 
-    A job counts as removed when no node has had it for gcGraceSeconds. Daemons also do this once a day.
+    A job counts as removed when no node has had it for gcGraceSeconds. A node's records are deleted when other nodes
+    have run that long without it. Daemons also do this once a day.
     """
 
-    def report(names: list[str], text: str) -> None:
-        click.echo(json.dumps({"streams": names, "dry_run": dry_run, "message": text}) if as_json else text)
+    def report(deleted: Iterable[Deleted], text: str) -> None:
+        names: dict[str, list[str]] = {"streams": [], "documents": []}
+        for kind, name in deleted:
+            names[f"{kind}s"].append(name)
+        click.echo(json.dumps({**names, "dry_run": dry_run, "message": text}) if as_json else text)
 
     async def work(store: StateStore, info: StoreInfo, state: StateConfig) -> None:
         if state.gc_grace is None:
             report([], "garbage collection is turned off by gcGraceSeconds")
             return
-        retention = await read_retention(store, state.gc_grace, SystemClock().now().wall)
-        if not retention.covered:
+        scan = GarbageScan(lambda op, call: call(store), dry_run=dry_run)
+        manifests, now = await scan.read_manifests(), SystemClock().now().wall
+        retention = Retention.from_manifests(manifests, state.gc_grace, now)
+        former = find_former_nodes(manifests, state.gc_grace, now)
+        if not retention.covered and not former:
             days = state.gc_grace / 86_400
             span = "day" if days == 1 else f"{days:g} days"
             report([], f"nothing can be deleted yet: the nodes' job lists do not cover the last {span}")
             return
-        names, verb = [], "would go" if dry_run else "dropped"
-        async for name in collect(store, retention, dry_run=dry_run):
-            names.append(name)
-            if not as_json:
-                click.echo(f"{verb}  {name}")
-        report(names, f"{format_count(len(names), 'stream')} {verb}")
+        verb = "would go" if dry_run else "dropped"
+        deleted: dict[Deleted, None] = {}  # a dry run can find a checkpoint twice, by its job and by its node
+        for step in (scan.delete_jobs(retention), scan.delete_nodes(former, manifests, retention)):
+            async for kind, name in step:
+                if not as_json and (kind, name) not in deleted:
+                    click.echo(f"{verb}  {name}")
+                deleted[kind, name] = None
+        counts = Counter(kind for kind, _ in deleted)
+        documents = f" and {format_count(counts['document'], 'document')}" if counts["document"] else ""
+        report(deleted, f"{format_count(counts['stream'], 'stream')}{documents} {verb}")
 
     _run_on_store(config, work)
 

@@ -1,64 +1,127 @@
-"""Deletes the stored records of removed jobs after their grace period."""
+"""Deletes the stored records of removed jobs and former nodes after their grace period."""
 
 from __future__ import annotations
 
 import logging
-from typing import Final
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from typing import Final, Literal, Protocol, TypeVar
 
 from cronstable.engine.state.client import StateClient
-from cronstable.engine.state.rules.retention import Manifest, Retention, decode_manifest
+from cronstable.engine.state.queue_writer import NoAnswer
+from cronstable.engine.state.rules import retention as rules
+from cronstable.engine.state.rules.records import decode
 from cronstable.model.clock import Clock, Seconds
+from cronstable.model.job import Json
 from cronstable.model.printable import format_count
+from cronstable.plugin.contract.state_store import Document, StateStore
 from cronstable.plugin.contract.system import Rng
 
 FIRST_DELAY: Final[Seconds] = 3600.0
 """The minimum delay of the first collection. Jitter of the same size keeps nodes from collecting together."""
 COLLECT_INTERVAL: Final[Seconds] = 86_400.0
 
+T = TypeVar("T")
+Deleted = tuple[Literal["stream", "document"], str]
+
+
+class StoreCall(Protocol):
+    """Makes one store call, as ``StateClient.call`` does."""
+
+    def __call__(self, op: str, call: Callable[[StateStore], Awaitable[T]]) -> Awaitable[T]: ...
+
+
+class GarbageScan:
+    """One collection, by a daemon or by ``cronstable state gc``. A failed call ends it, and it is safe to repeat."""
+
+    def __init__(self, call: StoreCall, *, dry_run: bool) -> None:
+        self._call = call
+        self._dry_run = dry_run
+
+    async def read_manifests(self) -> list[rules.Manifest]:
+        """Return the manifests of all nodes."""
+        names = await self._call("list", lambda store: store.streams("manifests/"))
+        return [found for name in names for row in await self._read(name) if (found := rules.decode_manifest(row))]
+
+    async def delete_jobs(self, retention: rules.Retention) -> AsyncIterator[Deleted]:
+        """Delete and yield the streams of removed jobs. Each is read first, in case its job has returned."""
+        for name in filter(retention.is_candidate, await self._call("list", lambda store: store.streams())):
+            if any(map(retention.is_expired, await self._read(name, limit=1))):
+                await self._delete_stream(name)
+                yield "stream", name
+
+    async def delete_nodes(
+        self, former: set[str], manifests: Sequence[rules.Manifest], retention: rules.Retention
+    ) -> AsyncIterator[Deleted]:
+        """Delete and yield the streams and documents of ``former`` nodes. A node with a recent record keeps all."""
+        if not former:
+            return
+        all_streams = set(await self._call("list", lambda store: store.streams()))
+        all_names = sorted(all_streams.union(await self._call("list", lambda store: store.documents())))
+        for _, names in sorted(rules.group_by_former_node(all_names, former, manifests).items()):
+            # The manifests go last, because the next collection needs them if this one is interrupted.
+            streams = sorted(all_streams.intersection(names), key=lambda name: (name.startswith("manifests/"), name))
+            documents = {name: found for name in names if name not in all_streams and (found := await self._get(name))}
+            records = [decode(document.data) or {} for document in documents.values()]
+            records += [record for name in streams for record in await self._read(name, limit=1)]
+            if any(map(retention.is_recent, records)):
+                continue
+            for name, document in documents.items():
+                if await self._delete_document(name, document.version):
+                    yield "document", name
+            for name in streams:
+                await self._delete_stream(name)
+                yield "stream", name
+
+    async def _read(self, name: str, limit: int | None = None) -> list[Mapping[str, Json]]:
+        return [
+            decode(each.data) or {} for each in await self._call("read", lambda store: store.read(name, limit=limit))
+        ]
+
+    async def _get(self, name: str) -> Document | None:
+        return await self._call("get", lambda store: store.get(name))
+
+    async def _delete_stream(self, name: str) -> None:
+        if not self._dry_run:
+            await self._call("trim", lambda store: store.trim(name, 0))
+
+    async def _delete_document(self, name: str, version: str) -> bool:
+        return self._dry_run or await self._call("delete", lambda store: store.delete(name, version))
+
 
 class GarbageCollector:
-    """Deletes the streams that no node's manifest needs. It is safe to run on every node."""
+    """Runs a daemon's daily collection. It is safe to run on every node."""
 
     def __init__(self, *, state: StateClient, clock: Clock, rng: Rng, log: logging.Logger) -> None:
         self._state = state
         self._clock = clock
         self._rng = rng
         self._log = log
+        self._seen: set[tuple[str, float]] = set()  # node and time of each manifest at the last collection
 
     async def run(self) -> None:
         """Collect once a day until cancelled."""
         await self._clock.sleep(FIRST_DELAY * (1 + self._rng.random()))
         while True:
             await self._state.wait_open()
-            await self.collect()
+            if self._state.policy is not None and self._state.policy.gc_grace is not None:
+                with suppress(NoAnswer):
+                    await self._collect(self._state.policy.gc_grace)
             await self._clock.sleep(COLLECT_INTERVAL)
 
-    async def collect(self) -> int:
-        """Collect once, and return the number of deleted streams. Stop early if the store does not answer."""
-        grace = self._state.policy.gc_grace if self._state.policy is not None else None
-        manifests = await self._read_manifests() if grace is not None else None
-        names = await self._state.streams() if manifests else None
-        if grace is None or not manifests or names is None:
-            return 0
-        retention = Retention.from_manifests(manifests, grace, self._clock.now().wall)
-        deleted = 0
-        for name in filter(retention.is_candidate, names):
-            newest = await self._state.newest(name)
-            if newest is None:
-                break
-            if retention.is_expired(newest.record):
-                deleted += await self._state.trim(name, 0)
-        if deleted:
-            self._log.info("state: deleted %s of removed jobs", format_count(deleted, "stream"))
-        return deleted
+    async def _collect(self, grace: Seconds) -> None:
+        scan = GarbageScan(self._state.call, dry_run=False)
+        manifests, now = await scan.read_manifests(), self._clock.now().wall
+        retention = rules.Retention.from_manifests(manifests, grace, now)
+        former = rules.find_former_nodes(manifests, grace, now)
+        before, self._seen = self._seen, {(each.host, each.at) for each in manifests}
+        if before:
+            # A node with a new manifest is alive, even if its clock or ours is wrong.
+            former -= {node for node, _ in self._seen - before}
+        await self._log_deleted(scan.delete_jobs(retention), "removed jobs")
+        await self._log_deleted(scan.delete_nodes(former, manifests, retention), "former nodes")
 
-    async def _read_manifests(self) -> list[Manifest] | None:
-        found: list[Manifest] = []
-        names = await self._state.streams("manifests/")
-        for name in names or ():
-            rows = await self._state.read(name)
-            if rows is None:
-                # An unreadable manifest may list any job, so nothing can be deleted.
-                return None
-            found += [manifest for row in rows if (manifest := decode_manifest(row)) is not None]
-        return found
+    async def _log_deleted(self, deleted: AsyncIterator[Deleted], owners: str) -> None:
+        for kind, count in Counter([kind async for kind, _ in deleted]).items():
+            self._log.info("state: deleted %s of %s", format_count(count, kind), owners)

@@ -1,4 +1,4 @@
-"""Decides when the records of a removed job may be deleted.
+"""Decides when the records of a removed job or a former node may be deleted.
 
 Every six hours, each node lists its jobs in ``manifests/<host>``. A job's records are deleted when neither a manifest
 nor a record within the grace period mentions it. The manifests must also cover that whole period. Otherwise the first
@@ -8,12 +8,14 @@ node back after a long shutdown would delete the jobs of nodes that have not sta
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
+from itertools import pairwise
 from typing import Final
 
 from msgspec import Struct
 
+from cronstable.engine.state.rules.counters import SHARD_COUNT
 from cronstable.engine.state.rules.records import make_stream_name
 from cronstable.model.clock import Seconds
 from cronstable.model.decoding import decode_as
@@ -48,8 +50,8 @@ def decode_manifest(row: Mapping[str, Json]) -> Manifest | None:
 
 
 def count_manifests_to_keep(grace: Seconds | None) -> int:
-    """Return how many manifests a node must keep to cover the grace period."""
-    return 4 + math.ceil((grace or 0.0) / MANIFEST_INTERVAL)
+    """Return how many manifests a node must keep to cover the grace period. Each restart uses a spare one."""
+    return 12 + math.ceil((grace or 0.0) / MANIFEST_INTERVAL)
 
 
 class Retention(Struct, frozen=True):
@@ -85,12 +87,67 @@ class Retention(Struct, frozen=True):
         at = None if newest is None else find_latest_time(newest)
         return at is not None and at <= self.now - self.grace
 
+    def is_recent(self, record: Mapping[str, Json]) -> bool:
+        """Return True if a record or an incident has a time within the grace period, or in the future."""
+        at = find_latest_time({"at": record.get("changedAt"), **record})
+        return at is not None and at > self.now - self.grace
+
     def _find_possible_owners(self, rest: str) -> Iterable[str]:
         """Return the listed jobs that could own a stream whose name ends in ``rest``. A hash could belong to any."""
         if rest.startswith("~"):
             return self.named
         parts = rest.split("/")
         return [job for end in range(1, len(parts) + 1) if (job := "/".join(parts[:end])) in self.named]
+
+
+def find_former_nodes(manifests: Sequence[Manifest], grace: Seconds, now: float) -> set[str]:
+    """Return the nodes that have been silent while others ran for the grace period. Long gaps do not count.
+
+    The manifest at the start of that period always stays, so ``Retention.covered`` does not change.
+    """
+    remaining = grace + MANIFEST_INTERVAL  # a node runs for up to one interval after its last manifest
+    for later, at in pairwise(sorted((each.at for each in manifests if each.at <= now), reverse=True)):
+        remaining -= later - at if later - at <= MAX_MANIFEST_GAP else 0
+        if remaining <= 0:
+            return {each.host for each in manifests} - {each.host for each in manifests if each.at >= at}
+    return set()
+
+
+def group_by_former_node(names: Iterable[str], former: set[str], manifests: Iterable[Manifest]) -> dict[str, list[str]]:
+    """Return the stream or document names of each ``former`` node. Omit those that another node could also own."""
+    jobs: dict[str, set[str]] = {}
+    for manifest in manifests:
+        jobs.setdefault(manifest.host, set()).update(manifest.names)
+    # A name can be a hash, or ambiguous because of slashes. So the names are built, and those of present nodes win.
+    owners = {name: node for node in sorted(former) for name in _list_names(node, jobs[node])}
+    for node in jobs.keys() - former:
+        common = [make_stream_name("catchup", job) for job in jobs[node]]
+        owners |= dict.fromkeys(common + _list_names(node, jobs[node]), node)
+    groups: dict[str, list[str]] = {node: [] for node in former}
+    for name in names:
+        if found := former.intersection([owners[name]] if name in owners else _parse_nodes(name)):
+            groups[min(found)].append(name)
+    return groups
+
+
+def _list_names(node: str, jobs: set[str]) -> list[str]:
+    """Return the names of the streams and documents that a node with these jobs writes for itself."""
+    return [
+        *(make_stream_name(prefix, node) for prefix in ("manifests", "roster/node")),
+        *(make_stream_name("counters", node, str(shard)) for shard in range(SHARD_COUNT)),
+        *(make_stream_name("catchup", job, node) for job in jobs),
+        *(make_stream_name("alerts/node", node, job) for job in jobs),
+    ]
+
+
+def _parse_nodes(name: str) -> list[str]:
+    """Return the possible nodes in a name that no manifest explains, as when a reload has added its job."""
+    match name.split("/"):
+        case ["catchup", *parts]:
+            return ["/".join(parts[start:]) for start in range(1, len(parts))]
+        case ["alerts", "node", *parts] | ["fleet", "answers", *parts]:
+            return ["/".join(parts[:end]) for end in range(1, len(parts))]
+    return []
 
 
 def find_latest_time(data: Mapping[str, Json]) -> float | None:

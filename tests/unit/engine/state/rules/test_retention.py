@@ -14,7 +14,9 @@ from cronstable.engine.state.rules.retention import (
     Retention,
     count_manifests_to_keep,
     decode_manifest,
+    find_former_nodes,
     find_latest_time,
+    group_by_former_node,
 )
 from cronstable.model.job import Json
 
@@ -113,6 +115,30 @@ def test_a_manifest_from_the_future_names_its_jobs_and_fills_no_hole() -> None:
 def test_only_streams_of_unlisted_jobs_are_candidates(name: str, may: bool) -> None:
     retention = make_retention(*history(frozenset({"kept", "team/kept", "long" * 200})))
     assert retention.is_candidate(name) is may
+
+
+@pytest.mark.parametrize(("days", "former"), [(7.25, set()), (7.3, {"b"}), (-90, set())])
+def test_a_node_is_former_after_the_grace_and_one_interval(days: float, former: set[str]) -> None:
+    manifests = history(frozenset()) + history(frozenset(), until=NOW - days * DAY, host="b")
+    assert find_former_nodes(manifests, GRACE, NOW) == former
+
+
+def test_deleting_the_manifests_of_former_nodes_changes_nothing_for_jobs() -> None:
+    manifests = [Manifest(f"pod-{n}", "id", frozenset({f"job-{n}"}), NOW - n * 0.9 * DAY) for n in range(12)]
+    former = find_former_nodes(manifests, GRACE, NOW)
+    assert former == {"pod-10", "pod-11"}
+    assert make_retention(*(each for each in manifests if each.host not in former)) == make_retention(*manifests)
+
+
+@pytest.mark.parametrize("node", ["a", "a/b/c", "x/a/b", "b", "a/b/0", "a//", "~", "ü *", "n" * 600])
+def test_similar_names_of_present_nodes_and_jobs_stay(node: str) -> None:
+    def list_names(owner: str) -> list[str]:
+        parts = [("counters", owner, "0"), ("roster/node", owner), ("catchup", "j", owner), ("alerts/node", owner, "j")]
+        return [make_stream_name(*each) for each in parts]
+
+    manifests = [Manifest(each, "id", frozenset({"j", f"k/{node}"}), 0) for each in (node, "a/b")]
+    others = [*list_names("a/b"), make_stream_name("catchup", f"k/{node}"), f"runs/{node}", "roster/all"]
+    assert group_by_former_node(list_names(node) + others, {node}, manifests) == {node: list_names(node)}
 
 
 def test_record_without_a_time_is_kept() -> None:
