@@ -473,3 +473,40 @@ occurrences wait through drains and repeated restarts of all nodes:
     - {kind: all-down, at: 34.65, length: 0.81, target: follower, cue: failed, variant: true}
     - {kind: all-down, at: 44.31, length: 13.51, cue: failed}
     - {kind: all-down, at: 72.79, length: 42.46, cue: failing, variant: true}
+
+a run that a fast clock started early is open when its daemon returns under a new name:
+  setup: single-renamed
+  seed: 39
+  machines: a
+  jobs:
+    - {name: tick, period: 2}
+    - {name: once, period: 60, offset: 53, on_missed: run-once, alert: true, alert_on_missed: true}
+    - {name: long, period: 5, offset: 4, lasts: 4.5}
+    - {name: flaky, period: 30, offset: 20, lasts: 1.5, fails: first, retries: 2, delay: 7.0}
+    - {name: broken, period: 6, offset: 5, fails: always, alert: true}
+    - {name: each, period: 15, offset: 3, on_missed: run-all}
+    - {name: rare, period: 60, offset: 16, alert: true, alert_on_missed: true}
+    - {name: plot, period: 300, offset: 24, lasts: 0.5, fails: first, retries: 1, delay: 8.0}
+  faults:
+    - {kind: kill, at: 25.35, length: 14}
+    - {kind: clock, at: 19.79, length: 8.24, target: follower, amount: 25}
+    - {kind: clock, at: 47.63, length: 3.21, amount: 7}
+    - {kind: clock, at: 65.54, length: 3.35, amount: 31536000, variant: true}
+
+a fast clock planned the retry of a daemon that is killed and renamed:
+  setup: single-renamed
+  seed: 45
+  machines: a
+  jobs:
+    - {name: tick, period: 2}
+    - {name: outlast, period: 10, offset: 5, fails: always, retries: 3, delay: 4.0}
+    - {name: broken, period: 10, offset: 2, lasts: 3.0, fails: always, alert: true}
+    - {name: doomed, period: 15, offset: 12, lasts: 1.0, fails: always, retries: 2, delay: 4.0}
+    - {name: local, period: 10, offset: 9, policy: EveryNode}
+    - {name: gated, period: 5, offset: 3, gated: true}
+    - {name: plot, period: 300, offset: 22, lasts: 0.5, fails: first, retries: 1, delay: 8.0}
+  faults:
+    - {kind: kill, at: 24.01, length: 14}
+    - {kind: clock, at: 14.75, length: 8.7, amount: 3600, variant: true}
+    - {kind: kill, at: 18.23, length: 7.51, cue: append, variant: true}
+    - {kind: freeze, at: 31.31, length: 33.52, cue: failing, variant: true}

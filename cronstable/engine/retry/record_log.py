@@ -119,9 +119,10 @@ class RetryLog:
 
     def _get_retention(self, name: str) -> int:
         job = self._current.jobs.get(name)
-        if job is None or not self.state.shared:
+        if not self.state.shared:
             return RECORDS_KEPT[WriteKind.RETRY]
-        return MOVABLE_RECORDS_KEPT if self._scopes.can_move_retry(job) else SHARED_RECORDS_KEPT
+        # A removed job may have run on every node.
+        return MOVABLE_RECORDS_KEPT if job is not None and self._scopes.can_move_retry(job) else SHARED_RECORDS_KEPT
 
     def make_closing_record(self, reason: SettleReason, planned: PlannedAttempt) -> Settled:
         """Build a record that closes an attempt."""

@@ -285,10 +285,13 @@ class RetryScan(RunObserver):
         return min(filter(None, [await self._check_other_name(job, each) for each in found]), default=None)
 
     async def _check_other_name(self, job: Job, record: OpenRecord) -> Seconds | None:
-        name, planned, inherits = job.name, record.planned, self._scopes.get_retry_rule(job) is OtherRetry.INHERIT
+        name, planned, now = job.name, record.planned, self._retry_log.read_time()
+        inherits = self._scopes.get_retry_rule(job) is OtherRetry.INHERIT
         if inherits and (isinstance(record, Handoff) or record == self._unconfirmed.get(name)):
             return await self._decide(name, record, (), is_stored=True)
-        if (left := planned.not_before + TAKEOVER_GRACE - self._retry_log.read_time()) > 0:
+        # A fast clock may have planned the attempt for a time that is far away.
+        is_misdated = inherits and planned.armed_at > now + TAKEOVER_GRACE
+        if not is_misdated and (left := planned.not_before + TAKEOVER_GRACE - now) > 0:
             # The other daemon may be alive. It then makes the attempt, or leaves it when it stops.
             return min(left, RETRY_DELAY if inherits and left < 2 * SCAN_INTERVAL else SCAN_INTERVAL)
         if not inherits:
@@ -300,7 +303,7 @@ class RetryScan(RunObserver):
         if (runs := await self._history.read_latest(name)) is None:
             return RETRY_DELAY
         # The attempt is never started here, because a frozen daemon would start it again.
-        action = decide_in_scan(record, self._collect_facts(name, runs), grace=None, now=self._retry_log.read_time())
+        action = decide_in_scan(record, self._collect_facts(name, runs), grace=None, now=now)
         reason = action.reason if isinstance(action, Settle) else SettleReason.OWNER_MOVED
         return None if await self._settle(name, planned, reason, runs, check=True) else RETRY_DELAY
 

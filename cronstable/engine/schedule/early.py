@@ -120,7 +120,16 @@ class EarlyStarts(RunObserver):
 
     async def _search(self) -> None:
         if self._suspects:
+            await self._mark_open_runs()
             await for_each(list(self._suspects), self._search_job)
+
+    async def _mark_open_runs(self) -> None:
+        """Mark the future times of other daemons' runs. Such a run has no row until its daemon counts as dead."""
+        for name, runs in (await self._history_reader.read_runs()).listed.items():
+            for run in runs:
+                job, at = self._gate.jobs.get(name), run.key.scheduled_at or 0
+                if job is not None and at > self._get_position() and self._history_reader.is_own(job, run):
+                    self._due.mark(name, TimeRange.of(at))
 
     async def _search_job(self, name: str) -> None:
         job = self._gate.jobs.get(name)
