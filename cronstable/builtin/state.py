@@ -34,7 +34,7 @@ def cronstable_config_fragments() -> Iterable[ConfigFragment]:
             "state.gcGraceSeconds": {
                 "type": "integer",
                 "default": 604800,
-                "description": "How long to keep the records of a removed job. 0 or less means forever.",
+                "description": "How long to keep the records of a removed job or node. 0 or less means forever.",
                 "examples": [604800],
             },
             "state.maxOpsPerSecond": {

@@ -1,4 +1,8 @@
-"""The one entrance for every attempt to run a job. docs/design/life-of-a-run.md follows an attempt from here."""
+"""Passes an attempt through the gate and the admission rules to its claim or the launcher.
+
+Not every start passes here: with a claim log, the leader's sweep claims due occurrences by itself. A check that must
+hold for every start belongs in ``Gate``, which the launcher calls. See docs/design/life-of-a-run.md.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +42,7 @@ class Dispatcher:
     _journal: Journal
 
     def start(self, attempt: Attempt, *, is_last_try: bool = False) -> Decision:
-        """Send an attempt on its way. Return RUN if nothing has refused it so far, or else the recorded refusal.
+        """Check an attempt and pass it on. Return RUN if nothing has refused it so far, or else the recorded refusal.
 
         After a DEFER, the caller may try once more with ``is_last_try``, which turns a second DEFER into a skip.
         """
@@ -60,7 +64,7 @@ class Dispatcher:
         if attempt.cause is not Cause.DUE and self._claims.offer(attempt):
             return decision
 
-        # Started and ended in `Launcher._run`. Stored and reported by the observers of `Launcher._finish`.
+        # Started and ended in `Launcher._run`. Stored and reported by `RunEnding.finish`.
         launch = partial(self._launcher.launch, attempt, decision, None)
         return decision if self._overlap.postpone(attempt, launch) else launch()
 

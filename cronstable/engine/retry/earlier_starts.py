@@ -31,11 +31,11 @@ class Trace(Enum):
     UNREADABLE = auto()
     """The store that could tell does not answer."""
     LOST = auto()
-    """A daemon may have taken the row of the run with it, because the log had no room for the row."""
+    """The run's row may have been lost with its daemon, because the outbox in the log was full."""
 
 
 class EarlierStarts:
-    """Follows a run from its open claim to the duty of its row, and from there to the state store."""
+    """Looks for a run among the open claims, then in the outbox, and then in the state store."""
 
     def __init__(self, *, claims: LocalClaims, outbox: OutboxStore, history: RunHistory, clock: Clock) -> None:
         self._claims = claims
@@ -45,7 +45,7 @@ class EarlierStarts:
         self._lost_until = 0
 
     def note_full_outbox(self) -> None:
-        """Remember that the log is short of room, because that no longer shows once its duties are done."""
+        """Remember that the outbox in the log is nearly full, because that no longer shows once it has emptied."""
         if (log := self._claims.open_log) is not None and self._outbox.is_nearly_full:
             self._lost_until = max(self._lost_until, log.floor)
 

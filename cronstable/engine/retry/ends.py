@@ -1,4 +1,4 @@
-"""Tells of retry sequences that end before their last attempt."""
+"""Records and reports the retry sequences that end before their last attempt."""
 
 from __future__ import annotations
 

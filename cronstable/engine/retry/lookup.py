@@ -1,4 +1,4 @@
-"""Tells whether a failed occurrence will be retried, on this node or on another."""
+"""Finds out whether a failed occurrence will be retried, on this node or on another."""
 
 from __future__ import annotations
 

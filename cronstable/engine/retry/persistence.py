@@ -51,7 +51,7 @@ LOCK_RETRY_DELAY: Final[Seconds] = 1.0
 LOCK_TRIES: Final = 35
 """How often an operation is tried while another node holds its lock. The tries outlast the lock."""
 LOG_CHECKS: Final[Sequence[Seconds]] = (0.1, 0.2, 0.4, 0.8, 1.6, 3.2)
-"""The pauses between the checks of whether the claim log has a new duty."""
+"""The pauses between the checks of whether the claim log has a new outbox entry."""
 ENDS_KEPT: Final = 10_000
 _VERDICTS: Final = {
     Trace.STARTED: LaunchVerdict.GONE,
@@ -84,7 +84,7 @@ class _SavedRetry(Struct, eq=False):
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class SavedRetries:
-    """Mirrors waiting attempts in the state store, and in duties while another leader could not find them there.
+    """Mirrors waiting attempts in the state store, and in the outbox while another leader could not find them there.
 
     Without a store it allows every attempt. Only ``settle`` and ``finish`` block.
     """
@@ -175,7 +175,7 @@ class SavedRetries:
         return entry is not None and entry.pending.planned.identity == planned.identity
 
     def needs_outbox_entry(self, name: str, key: str) -> bool:
-        """Return True if the duty ``key`` is the only trace of an attempt that this process holds."""
+        """Return True if the outbox entry ``key`` is the only trace of an attempt that this process holds."""
         entry = self._entries.get(name)
         return entry is not None and not entry.is_stored and make_entry_key(entry.pending) == key
 
@@ -200,7 +200,7 @@ class SavedRetries:
             self._remove_from_outbox(entry)
 
     async def _mark_as_logged(self, entry: _SavedRetry) -> None:
-        """Note in a local store that the log has the duty. After a restart, a missing duty then shows a handover."""
+        """Store that the log has the outbox entry. If it is gone after a restart, another leader has ended it."""
         for pause in LOG_CHECKS if entry.pending.logged_in is None else ():
             await self._clock.sleep(pause)
             if self._entries.get(entry.job.name) is not entry or entry.taking or entry.taken:
@@ -320,7 +320,7 @@ class SavedRetries:
         self._ends.pop(record.planned.identity, None)
         entry.over = True
         if self._claims.covers(entry.job):
-            # The duty tells the leader at once. Its next scan may be a minute away.
+            # The outbox entry tells the leader at once. Its next scan may be a minute away.
             self._remove_from_outbox(entry)
             self._outbox.release(make_entry_key(record), encode_entry(name, record))
         offered = _SavedRetry(
@@ -394,7 +394,7 @@ class SavedRetries:
             entry.adopted or self._outbox.find_fence(make_entry_key(pending)) is not None
         )
         if report is not None and not is_owner and is_logged and not self._scopes.can_move_retry(job):
-            # The leader may have inherited the duty already. Only the leader knows, so it reports.
+            # The leader may have inherited the outbox entry already. Only the leader knows, so it reports.
             self._outbox.release(make_entry_key(pending), encode_entry(name, pending))
         else:
             self._ends[pending.planned.identity] = record

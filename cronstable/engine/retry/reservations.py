@@ -16,7 +16,7 @@ ASK_AGAIN_AFTER: Final[Seconds] = 0.2
 
 
 class Reservations:
-    """Holds each job's place in the waiting line, from the time that its retry is due until it is launched."""
+    """Holds each job's place in the admission queue, from the time that its retry is due until it is launched."""
 
     def __init__(self, admissions: Admissions, clock: Clock) -> None:
         self._admissions = admissions
@@ -44,7 +44,7 @@ class Reservations:
         on_answer(answer)
 
     def cancel(self, job: str) -> bool:
-        """Give up the job's place or room. Return True if it had one."""
+        """Give up the job's place in the queue, or its permit. Return True if it had one."""
         self._held_until.pop(job, None)
         if (attempt := self._attempts.pop(job, None)) is not None:
             self._admissions.withdraw(attempt)

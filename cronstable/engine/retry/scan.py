@@ -1,4 +1,4 @@
-"""Finds the waiting attempts that no process holds, in the state store or in duties, and resumes or ends them."""
+"""Finds the waiting attempts that no process holds, in the state store or the outbox, and resumes or ends them."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ JITTER: Final = 0.1
 RETRY_DELAY: Final[Seconds] = 5.0
 """The delay before a failed read or takeover is tried again."""
 LEADER_POLL_INTERVAL: Final[Seconds] = 1.0
-"""How often a restarted node checks who leads, while that determines the fate of an attempt in its local store."""
+"""How often a restarted node checks who leads, while that decides whether it resumes an attempt from its local store."""
 LAUNCH_GRACE: Final[Seconds] = 10.0
 """How long a launched attempt may be without a trace, before it counts as lost."""
 LONGEST_OVERLAP: Final[Seconds] = 3600.0
@@ -100,7 +100,7 @@ class RetryScan(RunObserver):
     _log: logging.Logger
 
     def __attrs_post_init__(self) -> None:
-        self._inherited: dict[str, dict[str, Handoff]] = {}  # by job and duty key
+        self._inherited: dict[str, dict[str, Handoff]] = {}  # by job and outbox entry key
         self._undecided: set[str] = set()  # jobs with an attempt that this node saved before its restart
         self._has_other_names: set[str] = set()  # jobs whose retries stay on a node, with one under another name
         self._warned: set[str] = set()  # tokens of records
@@ -245,7 +245,7 @@ class RetryScan(RunObserver):
             if (is_abandoned := self._was_abandoned(pending)) is None:
                 return False
             if is_abandoned:
-                # The leader that inherited the duty has reported the failure, or will.
+                # The leader that inherited the outbox entry has reported the failure, or will.
                 self._ends.abandon(name, planned.scheduled_at, planned.attempt, END_MESSAGES[SettleReason.OWNER_MOVED])
                 retry_log.write(name, retry_log.make_closing_record(SettleReason.OWNER_MOVED, planned))
                 return True
@@ -263,9 +263,9 @@ class RetryScan(RunObserver):
         return True
 
     def _was_abandoned(self, record: Pending) -> bool | None:
-        """Return whether another leader has inherited the attempt's duty, or None if that is not known yet."""
+        """Return whether another leader has inherited the attempt's outbox entry, or None if that is not known yet."""
         if (log := self._claims.open_log) is not None:
-            # A lower fence belongs to a new log, which never had the duty.
+            # A lower fence belongs to a new log, which never had the outbox entry.
             return self._outbox.find_fence(make_entry_key(record)) is None and log.fence > (record.logged_in or 0)
         view = self._cluster.view()
         return True if view is not None and view.quorate and view.leader not in (None, view.node_name) else None
@@ -408,7 +408,7 @@ class RetryScan(RunObserver):
         """Make an attempt this node's. ``offers`` is None if the state store does not answer."""
         retry_log, name, planned = self._retry_log, job.name, action.planned
         token, now = retry_log.make_token(), retry_log.read_time()
-        # A duty may be all that revokes a launch, and it ends with the takeover.
+        # Keep the revoked launches of the outbox entries, because the takeover removes those entries.
         same = (each for each in (seen, *(offers or ())) if each.planned.identity == planned.identity)
         revoked_tokens = tuple(dict.fromkeys(revoked for each in same for revoked in each.revoked_tokens))
         pending = Pending(planned, retry_log.node, token, now, action.claimed_from, self._saved.boot_id, revoked_tokens)

@@ -63,13 +63,13 @@ class EarlyStarts(RunObserver):
         return self._due.since if self._due.through is None else self._due.through
 
     def _mark(self, job: Job, rows: Iterable[RunRecord]) -> bool:
-        """Mark the future times that have a row. Return True if one of them is news."""
+        """Mark the future times that have a row. Return True if one of them was not marked yet."""
         now = self._get_position()
         ahead = (row for row in rows if (row.key.scheduled_at or 0) > now and self._history_reader.is_own(job, row))
-        is_news = sum(self._due.mark(job.name, TimeRange.of(at)) for at in list_early(ahead, now)) > 0
-        if is_news:
+        is_new = sum(self._due.mark(job.name, TimeRange.of(at)) for at in list_early(ahead, now)) > 0
+        if is_new:
             self._snapshots.wake()
-        return is_news
+        return is_new
 
     async def restore(self) -> None:
         """Before the first start, search the history if the last daemon's clock was ahead."""

@@ -87,7 +87,7 @@ class Scheduler:
                 await self._wait()
 
     async def finish(self) -> None:
-        """At the stop, store up to when all occurrences have their fate. The clock may have just jumped."""
+        """At the stop, store up to when all occurrences have a run or a row. The clock may have just jumped."""
         self._follow_clock(self._clock.now())
         await self._downtime.finish()
 
@@ -151,7 +151,7 @@ class Scheduler:
         if step > BACKWARD_LIMIT:
             self._due.follow_step_forward(now.wall)
         if step < -BACKWARD_LIMIT:
-            # The step happened during the sleep, so what came due in the sleep needs a fate too.
+            # The step happened during the sleep, so what came due in the sleep needs a run or a row too.
             self._downtime.follow_step_back(before.wall + step, step)
             self._due.reseed(before.wall + step)
         return step < -BACKWARD_LIMIT

@@ -16,7 +16,7 @@ PREFIX: Final = "retry/"
 
 
 class _RetryEntry(Struct, array_like=True):
-    """The form of an attempt in the claim log, which has little room."""
+    """The form of an attempt in the claim log, which must stay small."""
 
     job: str
     node: str
@@ -34,12 +34,12 @@ class _RetryEntry(Struct, array_like=True):
 
 
 def make_entry_key(record: OpenRecord) -> str:
-    """Return the key of a record's duty. It changes when a launch is revoked, because a duty's value cannot."""
+    """Return the key of a record's entry. It changes when a launch is revoked, because an entry's value cannot."""
     return PREFIX + "/".join((record.planned.first_run_id, str(record.planned.attempt), *record.revoked_tokens[-1:]))
 
 
 def decode_entry(entry: Mapping[str, Json]) -> tuple[str, Handoff] | None:
-    """Return the job's name and the attempt that a duty offers, or None if it is damaged."""
+    """Return the job's name and the attempt that an outbox entry offers, or None if it is damaged."""
     found = decode_as(_RetryEntry, entry.get("v"))
     if found is None or found.attempt < 1:
         return None

@@ -42,7 +42,7 @@ class RetryPolicy(Struct, frozen=True):
     def count_retries(self, attempt: int) -> int:
         """Return the place of ``attempt`` in its round. An operator's rerun begins a round, which has all retries.
 
-        The last number of a round is left for the rerun of an interrupted run. So the number alone tells the place.
+        The last number of a round is left for the rerun of an interrupted run. So a number identifies its round.
         """
         return attempt % (self.maximum + 2) if self.maximum > 0 else attempt
 

@@ -123,7 +123,7 @@ class Pending(Struct, frozen=True, rename="camel"):
     ``claimed_from``: the previous owner. ``boot_id``: the host's operating system boot, if known.
     ``revoked_tokens``: tokens of "launched" records that this record revokes, because the attempt did not start after
     all.
-    ``logged_in``: the fence of a term in which the claim log had the attempt's duty. Only a local store has it.
+    ``logged_in``: the fence of a term in which the claim log had the outbox entry. Only a local store has it.
     """
 
     planned: PlannedAttempt
