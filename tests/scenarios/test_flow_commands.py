@@ -83,7 +83,7 @@ async def test_a_start_into_a_full_pool_is_refused_unless_it_is_forced(setup):
 @everywhere
 @pytest.mark.parametrize("force", [False, True])
 @virtual
-async def test_a_manual_run_takes_room_until_it_ends(setup, force):
+async def test_a_manual_run_takes_a_permit_until_it_ends(setup, force):
     y = job("y", "@manual", pool="db", params={"P": {"default": ""}})
     async with running(setup, job("x", HOURLY, pool="db"), y, lasts=30) as (fleet, node):
         assert isinstance(await node.do(StartRun("y", params=(("P", "value"),), force=force)), Done)
@@ -95,7 +95,7 @@ async def test_a_manual_run_takes_room_until_it_ends(setup, force):
 
 @pytest.mark.parametrize("policy", ["Allow", "Replace"])
 @virtual
-async def test_three_nodes_that_start_at_once_get_one_room(policy):
+async def test_three_nodes_that_start_at_once_get_one_permit(policy):
     async with running("cluster", job("y", "@manual", pool="db", concurrencyPolicy=policy), lasts=8) as (fleet, _):
         for nodes in (fleet.nodes[1:], fleet.nodes):
             before = len(fleet.starts)
@@ -121,7 +121,7 @@ async def test_the_next_leader_counts_the_manual_run_of_a_follower(how):
 
 
 @virtual
-async def test_a_stopping_follower_keeps_its_room():
+async def test_a_stopping_follower_keeps_its_permit():
     async with running("cluster", job("x", HOURLY, pool="db"), job("y", "@manual", pool="db"), lasts=40) as (
         fleet,
         node,
@@ -136,7 +136,7 @@ async def test_a_stopping_follower_keeps_its_room():
 
 @pytest.mark.slow
 @virtual
-async def test_the_retry_of_a_followers_manual_run_waits_for_room():
+async def test_the_retry_of_a_followers_manual_run_waits_for_a_permit():
     retry = {"retry": {"maximumRetries": 1, "initialDelay": 14, "maximumDelay": 14, "backoffMultiplier": 1}}
     jobs = job("x", HOURLY, pool="db"), job("y", "@manual", pool="db", onFailure=retry)
     async with running("cluster with a store", *jobs, failing={"y"}, lasts=3) as (fleet, node):
@@ -149,7 +149,7 @@ async def test_the_retry_of_a_followers_manual_run_waits_for_room():
 
 
 @virtual
-async def test_a_killed_follower_loses_its_room():
+async def test_a_killed_follower_loses_its_permit():
     async with running("cluster", job("x", HOURLY, pool="db"), job("y", "@manual", pool="db"), lasts=600) as (
         fleet,
         node,
@@ -337,7 +337,7 @@ async def test_cancel_reaches_an_idle_leader(setup):
 
 @everywhere
 @virtual
-async def test_cancel_does_not_let_the_next_occurrence_into_the_freed_room(setup):
+async def test_cancel_does_not_let_the_next_occurrence_into_the_freed_permit(setup):
     async with running(setup, job("x", "0,5,10 0 * * * * *", pool="db"), lasts=600) as (fleet, node):
         await fleet.wait_until(12)
         done = await node.do(CancelRun("x"))

@@ -140,7 +140,7 @@ async def test_a_failure_that_is_only_in_the_history_is_reported(setup):
 
 
 @virtual
-async def test_failures_beyond_the_room_for_duties_keep_their_claims_open(monkeypatch):
+async def test_failures_beyond_the_capacity_of_the_outbox_keep_their_claims_open(monkeypatch):
     monkeypatch.setattr(outbox_store, "FAILURE_BYTES", 600)
     async with Cluster(*(JOB | {"name": f"job{n}"} for n in range(8))).running() as f:
         a, _ = await f.start_two()
@@ -389,7 +389,7 @@ async def test_a_row_that_the_store_refused_is_written_again():
 
 @pytest.mark.slow
 @virtual
-async def test_a_burst_of_successes_needs_no_duty_and_no_more_appends():
+async def test_a_burst_of_successes_needs_no_outbox_entry_and_no_more_appends():
     sizes = []
     for state in (None, "shared"):
         jobs = (JOB | {"name": f"job{n}", "onFailure": {}} for n in range(200))

@@ -71,7 +71,7 @@ JITTER: Final = 0.1
 RETRY_DELAY: Final[Seconds] = 5.0
 """The delay before a failed read or takeover is tried again."""
 LEADER_POLL_INTERVAL: Final[Seconds] = 1.0
-"""How often a restarted node checks who leads, while that decides whether it resumes an attempt from its local store."""
+"""How often a restarted node checks who leads, if that decides whether it resumes an attempt from its local store."""
 LAUNCH_GRACE: Final[Seconds] = 10.0
 """How long a launched attempt may be without a trace, before it counts as lost."""
 LONGEST_OVERLAP: Final[Seconds] = 3600.0

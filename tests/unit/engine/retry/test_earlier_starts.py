@@ -51,8 +51,8 @@ async def test_the_next_leader_finds_the_run(names, outage, is_running):
 
 @pytest.mark.slow
 @virtual
-async def test_a_retry_is_given_up_if_the_log_had_no_room_for_its_row(monkeypatch):
-    monkeypatch.setattr(metadata, "DUTY_BYTES", 200)
+async def test_a_retry_is_given_up_if_the_log_had_no_capacity_for_its_row(monkeypatch):
+    monkeypatch.setattr(metadata, "OUTBOX_BYTES", 200)
     async with World(job(), TICK, **FENCED).running() as world:
         (successor,) = await lose_the_leader_in_an_outage(world, "ab")
         successor.state_down = False
