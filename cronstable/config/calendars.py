@@ -137,13 +137,13 @@ class Calendars(Struct):
 
 
 class FreeDays(Struct):
-    """Spares most of the jobs that share calendars the search for an occurrence that is not excluded."""
+    """Caches which schedules are due on a day without exclusions, so that most jobs need no search of their own."""
 
     now: int
     _known: dict[Hashable, bool] = field(default_factory=dict)
 
     def has_one(self, schedule: Schedule) -> bool:
-        """Return True if a plain cron line is due on a day without exclusions in two years. False proves nothing."""
+        """Return True if a plain cron line is due on such a day within two years. False means unknown."""
         if schedule.terms or not schedule.calendars:
             return False
         line = schedule.calendar

@@ -126,7 +126,7 @@ class _Loader(Struct):
         return LoadResult(config, findings, watched)
 
     def _build_rules(self, path: str) -> JobRules:
-        """Build the admission rules that the configuration uses. After an error they would miss jobs or sections."""
+        """Build the admission rules that the configuration uses. Build none after an error: jobs may be missing."""
         providers = [
             provided
             for provided in self.plugins.rules.values()

@@ -268,7 +268,7 @@ class Schedule:
             yield from lint_schedule(self) if thorough else find_mistakes(self)
 
     def review_calendars(self, now: int | None) -> Iterator[Remark]:
-        """Yield a remark if the calendars exclude all occurrences after ``now``, or those of years."""
+        """Yield a remark if the calendars exclude all occurrences after ``now``, or those of more than two years."""
         first = self._find_next(EARLIEST - 1 if now is None else now) if self.calendars else None
         if first is None or (at := self._skip_excluded(first, forward=True)) == first:
             return

@@ -56,7 +56,7 @@ def lint_schedule(schedule: Lintable) -> Iterator[Remark]:
 
 
 def find_mistakes(schedule: Lintable) -> Sequence[Remark]:
-    """Return the remarks about a cron line that are worth showing unasked."""
+    """Return the remarks about a cron line that validation reports."""
     if "/" not in schedule.text and schedule.text.count(" ") != 5:
         return ()
     return [*map(Remark, _check_six_columns(schedule)), *_check_steps(schedule)]

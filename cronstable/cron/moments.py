@@ -46,7 +46,7 @@ class DateOrTime(Struct, frozen=True):
     last: int
 
     def describe(self, before_time: str, before_date: str) -> str:
-        """Return the text behind the word that suits it."""
+        """Return the text, prefixed by ``before_time`` if it is a time and by ``before_date`` if it is a date."""
         return f"{before_time if 'T' in self.text else before_date} {self.text.replace('T', ' ').replace('Z', ' UTC')}"
 
 

@@ -108,7 +108,7 @@ class LeaseBackend:
             expires_itself=Capability.EXPIRES_ITSELF in capabilities,
         )
         self._log = ElectionLog(host, context.backend)
-        self.__view: tuple[object, ClusterView] | None = None  # private, because plugins have subclasses
+        self.__view: tuple[object, ClusterView] | None = None  # name-mangled, so no subclass can clash with it
         self._change: anyio.Event | None = None
         self._rescheduled = anyio.Event()
         self._sleep = anyio.CancelScope()
@@ -146,7 +146,7 @@ class LeaseBackend:
         error = self._health.error or (self._claims.error if self._claims is not None else None)
         quorate, leader = lease.is_quorate(state, boot), lease.get_leader_name(state, boot)
         is_leader, available = lease.is_leader(state, boot), lease.is_available(state, boot)
-        # Each run asks several times, and building the view takes longer than comparing its sources.
+        # Cache the view. Each run reads it several times, and building it is slower than comparing its sources.
         sources = (state, fields, job_set_id, warning, error, quorate, leader, is_leader, available)
         if self.__view is not None and self.__view[0] == sources:
             return self.__view[1]

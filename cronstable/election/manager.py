@@ -60,7 +60,7 @@ class _RunningElection(Struct, eq=False):
     election: Election
     scope: anyio.CancelScope
     ended: anyio.Event
-    with_claims: HasClaimLog | None  # the election again; checking the protocol for each occurrence would be slow
+    with_claims: HasClaimLog | None  # `election`, if it has this protocol; a check per occurrence would be slow
     is_leader: bool = False
     quorate: bool = False
     leaseless: bool = False
@@ -113,7 +113,7 @@ class ClusterManager:
         self._postponed: str | None = None
         self._memories: dict[str, dict[str, str]] = {}
         self.is_drained = False
-        """Whether this node stays out of the election. That outlasts a reload, but not the process."""
+        """Whether this node stays out of the election. A reload keeps this setting, and a restart clears it."""
         self.leader_transitions = 0
         self.quorum_transitions = 0
 
@@ -188,7 +188,7 @@ class ClusterManager:
 
     @property
     def can_drain(self) -> bool:
-        """True if the running election can stay out of the competition."""
+        """True if the running election supports draining this node."""
         return self._running is not None and isinstance(self._running.election, SupportsDrain)
 
     @property
@@ -388,7 +388,7 @@ class ClusterManager:
         if view.stale:
             # A stale view is not yet a loss of leadership. Jobs are deferred until it is refreshed.
             return
-        # A leader's deadline passes before its quorum does.
+        # A failing store ends leadership before it ends quorum, so name the store's error in both cases.
         if (running.quorate and not view.quorate) or (running.is_leader and not view.is_leader and view.store_error):
             reason = explain_quorum_loss(view) or reason
         self._publish_changes(running, leader=view.is_leader, quorate=view.quorate, name=view.leader, reason=reason)

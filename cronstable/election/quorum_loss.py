@@ -1,4 +1,4 @@
-"""Words the cause of a lost quorum for the log and for reports."""
+"""Describes the cause of a lost quorum for the log and for reports."""
 
 from __future__ import annotations
 

@@ -18,9 +18,9 @@ if TYPE_CHECKING:
 MAX_WAITING: Final = 2000
 """The most attempts that may wait on one node. Further ones are missed."""
 MAX_WAITING_PER_JOB: Final = 300
-"""The most of them for one job. They share a memo, which must fit into one claim record."""
+"""The most waiting attempts of one job. They share a metadata item, which must fit into one claim record."""
 WAIT_BYTES: Final = 64 * 1024
-"""The room for waiting occurrences in the claim log."""
+"""The most bytes that waiting occurrences may take in the claim log."""
 MAX_REASON_LENGTH: Final = 300
 """The most characters of a rule's reason that the host keeps."""
 
@@ -72,10 +72,10 @@ class Admission:
     def wait(
         cls, reason: str, *, pool: str | None = None, timeout: Seconds | None = None, ask_at: float | None = None
     ) -> Admission:
-        """Let the attempt wait. The host asks again when an answer of the view changes, and at Unix time ``ask_at``.
+        """Let the attempt wait. The host asks again when what the view returns changes, and at Unix time ``ask_at``.
 
-        ``pool``: it waits for room in that pool. Only the oldest attempt in a pool's queue is asked again.
-        ``timeout``: it is missed after so many seconds. They count from the first answer that had a timeout.
+        ``pool``: it waits for a permit in that pool. Only the oldest attempt in a pool's queue is asked again.
+        ``timeout``: the seconds after which it is missed, counted from the first answer that had a timeout.
         """
         return cls(Verdict.DEFER, reason, pool, timeout, ask_at)
 
@@ -116,7 +116,7 @@ class AdmissionView(Protocol):
         ...
 
     def list_pool(self, pool: str) -> Sequence[ActiveAttempt]:
-        """Return the attempts that take room in a pool. Runs of one job that cannot overlap count as one."""
+        """Return the attempts that hold a permit in a pool. Runs of one job that cannot overlap count as one."""
         ...
 
     def list_active(self, job: str) -> Sequence[ActiveAttempt]:
@@ -155,7 +155,7 @@ class WaitingAttempt:
 
 @dataclass(frozen=True, slots=True)
 class PoolUse:
-    """The use of a pool, as one node sees it. ``active`` names the job of each run that takes room.
+    """The use of a pool, as one node sees it. ``active`` names the job of each run that holds a permit.
 
     ``waits`` counts the attempts that have left the pool's queue on this node, and ``waited`` their seconds in it.
     ``queued_since`` is the Unix time at which the longest current wait in the queue began.

@@ -46,7 +46,7 @@ class Attempt(Struct, frozen=True):
     ``number`` counts the attempts of an occurrence from 0. ``first_run_id`` is the run id of attempt 0, for a retry.
     ``requested_for`` is the scheduled time that the caller of a manual start gave.
     ``params`` and ``started_by`` are that caller's parameters and label.
-    ``run_id`` is set if the id must be known before the start. ``late`` is set if the claim log caught the attempt up.
+    ``run_id`` is set if the id must be known before the start. ``late`` is set for a late start through the claim log.
     ``is_forced`` lets a manual start ignore the admission rules. ``deadline`` ends a wait that an earlier daemon began.
     ``on_over`` is called once: with the decision that refused the attempt, or with None when its run has ended.
     """

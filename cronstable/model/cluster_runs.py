@@ -17,7 +17,7 @@ class JobRuns:
 
     ``history``: the latest 20 runs and skips, oldest first. ``running``: (node, run) pairs, oldest first.
     ``streak``: the failures since the last success, up to 1,000. ``failing_since``: the end of the first of them.
-    ``nodes``: the runs by node, for a job that runs on every node. If a node fails, ``last`` and the streak are its.
+    ``nodes``: the runs by node, for a job that runs on every node. A failing node supplies ``last`` and the streak.
     ``usual_duration``: the median seconds of the latest successful runs, or None if there are too few.
     """
 
@@ -36,7 +36,7 @@ class Member:
     """A node of the cluster. ``address`` is the URL of its web API, and ``last_contact`` is a Unix time.
 
     ``waiting``: the attempts that admission rules hold back there, by job, oldest first. ``pools``: the pools that it
-    sees in use, without their counters. Both are empty unless the node is another one and is up.
+    sees in use, without their counters. Both are empty for this node, and for a node that is not up.
     """
 
     name: str

@@ -111,7 +111,7 @@ RULE_MISSES = frozenset(
 )
 """The skips of admission rules that count as missed."""
 RULE_SKIPS = RULE_MISSES | {Reason.NOT_ADMITTED}
-"""All skips of admission rules. Their evidence has the rule's words as ``detail``."""
+"""All skips of admission rules. Their evidence has the rule's explanation as ``detail``."""
 
 VERDICT_TEXTS: Final[Mapping[str, str]] = MappingProxyType(
     {Verdict.RUN.value: "ran", Verdict.SKIP.value: "skipped", Verdict.DEFER.value: "waits"}
@@ -124,7 +124,7 @@ REASON_TEXTS: Final[Mapping[str, str]] = MappingProxyType({reason.value: reason.
 def because(reason: str, detail: str | None = None) -> str:
     """Return the clause that explains a reason code, or a generic one if the code is unknown.
 
-    ``detail`` holds an admission rule's words. They replace a clause that says no more than that a rule has decided.
+    ``detail`` is an admission rule's explanation. It replaces a clause that only says that a rule has decided.
     """
     if detail and reason in (Reason.WAITING, Reason.NOT_ADMITTED, Reason.MISSED_BY_RULE):
         return detail
@@ -171,7 +171,7 @@ def finalise_old_skip(record: DecisionRecord, wall: float, window: Seconds) -> D
     return replace(record, provisional=False)
 
 
-def _gives_way(old: DecisionRecord, new: DecisionRecord) -> bool:
+def _may_replace(old: DecisionRecord, new: DecisionRecord) -> bool:
     starts_after_all = old.decision.verdict is Verdict.SKIP and new.decision.verdict is Verdict.RUN
     return old.provisional or starts_after_all or new.rerun > old.rerun
 
@@ -203,7 +203,7 @@ class DecisionRing:
         else:
             key = (record.job, record.scheduled_at, 0)
             old = self._records.get(key)
-            if old is not None and not _gives_way(old, record):
+            if old is not None and not _may_replace(old, record):
                 return False
         if key not in self._records:
             self._keys_by_job.setdefault(record.job, []).append(key)

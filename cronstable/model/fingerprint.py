@@ -63,7 +63,7 @@ def compute_job_set_id(jobs: Iterable[Job], env_names: EnvNames | None = None) -
 
 
 def list_digests(jobs: Iterable[Job], env_names: EnvNames | None = None) -> list[str]:
-    """Return each job's part in the ID. It equals ``hash_job`` unless the job has an admission rule."""
+    """Return each job's digest for the job-set ID. It equals ``hash_job`` unless the job has an admission rule."""
     cache: dict[int, tuple[JobOptions, str]] = {}
     digests = []
     for job in jobs:

@@ -32,7 +32,7 @@ class Lateness:
 
 @dataclass(frozen=True, slots=True)
 class Alert:
-    """The news that a job has started failing, is still failing, or has recovered.
+    """A notification that a job has started failing, is still failing, or has recovered.
 
     ``streak``: the number of failed runs in a row. ``since``: wall time of the first of them.
     ``last_success_at``: wall time of the last success before them, if one is known.

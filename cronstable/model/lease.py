@@ -21,7 +21,7 @@ class StoreUnavailable(Exception):
 
 
 class StoreFull(StoreUnavailable):
-    """The store refused a write for its size or for lack of room. The write has not taken effect and never will.
+    """The store refused a write for its size or for lack of space. The write has not taken effect and never will.
 
     Raise it from ``CasStore.swap``, with the cause and the remedy as the message. An append then returns ``Full``.
     """
@@ -158,7 +158,7 @@ class Fenced:
 
 @dataclass(frozen=True, slots=True)
 class Full:
-    """The append was rejected for its size or for lack of room, and will never take effect.
+    """The append was rejected for its size or for lack of space, and will never take effect.
 
     ``at``: as in ``Won``. ``detail``: the cause and the remedy, for the operator.
     """

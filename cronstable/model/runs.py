@@ -237,7 +237,7 @@ def _pick_row(old: RunRecord, new: RunRecord) -> RunRecord:
     else:
         wins = rank_certainty(new) > rank_certainty(old)
     kept, other = (new, old) if wins else (old, new)
-    # A row from the future is dated by the time of each read. The first read is nearest to the truth.
+    # A row with a future timestamp sorts at the time it was read. Keep the earliest read, which is the most accurate.
     is_dated_better = other.sorts_at is not None and (kept.sorts_at is None or other.sorts_at < kept.sorts_at)
     return replace(kept, sorts_at=other.sorts_at) if is_dated_better and other.finished_at == kept.finished_at else kept
 

@@ -36,7 +36,7 @@ class CalendarContext(Protocol):
 class CalendarDates:
     """The times that a source excludes.
 
-    ``horizon``: the first day that an endless source has not worked out, or None if the list is complete. No job that
+    ``horizon``: the first day that an endless source has not computed, or None if the list is complete. No job that
     uses the calendar is due from that day on, so it must lie years ahead.
     ``advisories``: warnings, with paths that start below the source's key.
     """

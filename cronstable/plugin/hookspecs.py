@@ -94,7 +94,7 @@ def cronstable_runners() -> Iterable[RunnerBackend]:
 
 @hookspec
 def cronstable_run_observers() -> Iterable[ObserverProvider]:
-    """Yield observers, which hear of the start and the end of each run.
+    """Yield observers, which are notified of the start and the end of each run.
 
     A whole plugin::
 

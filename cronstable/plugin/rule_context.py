@@ -16,7 +16,7 @@ class RuleContext(Protocol):
 
     @property
     def keys(self) -> frozenset[str]:
-        """The provider's ``keys``, without those that it has yielded to another plugin."""
+        """The provider's ``keys``, without those that another plugin owns instead."""
 
     @property
     def jobs(self) -> Mapping[str, Job]:

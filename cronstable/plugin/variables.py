@@ -169,11 +169,11 @@ def _describe_missed(record: RunRecord) -> str:
 def _format_subject(report: Report) -> str:
     name = report.job.name
     if report.alert is not None:
-        news = {"failing": "is failing", "reminder": "is still failing", "recovered": "has recovered"}
+        phrases = {"failing": "is failing", "reminder": "is still failing", "recovered": "has recovered"}
         if report.record.outcome is Outcome.SKIPPED:
-            news["failing"] = f"missed {_count_runs(report.record)}"
-            news["reminder"] = "has not succeeded since it missed a run"
-        return f"Cron job '{name}' {news[report.alert.kind]}"
+            phrases["failing"] = f"missed {_count_runs(report.record)}"
+            phrases["reminder"] = "has not succeeded since it missed a run"
+        return f"Cron job '{name}' {phrases[report.alert.kind]}"
     match report.event:
         case "onSuccess":
             return f"Cron job '{name}' succeeded"

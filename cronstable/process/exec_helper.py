@@ -2,7 +2,7 @@
 
 ``subprocess`` cannot switch users with vfork, and forking a large daemon is slow. This script costs about 10 ms.
 
-PLAN is a descriptor that holds a ``ExecPlan`` as JSON. The job's environment is passed there, so that variables such as
+PLAN is a descriptor with an ``ExecPlan`` as JSON. The job's environment is passed there, so that variables such as
 LD_PRELOAD cannot affect this script while it is root. The script writes ``ok`` to the descriptor STATUS just before the
 exec, and an error message if any step fails.
 """

@@ -49,7 +49,7 @@ class DeliveryQueue:
         self.dropped = 0
 
     def submit(self, key: str, delivery: Delivery, size: int = 0) -> None:
-        """Queue a delivery for ``key`` without waiting. ``size`` is the bytes that it holds, if they are many."""
+        """Queue a delivery for ``key`` without waiting. ``size`` is its bytes; a small one may leave it out."""
         if self._waiting >= self._limit or self._bytes + size > MAX_QUEUED_BYTES:
             self.dropped += 1
             if self.dropped == 1 or self.dropped % QUEUE_LIMIT == 0:

@@ -14,7 +14,7 @@ from cronstable.model.clock import Clock, Seconds
 
 MIN_INTERVAL: Final[Seconds] = 0.4
 MAX_WAIT: Final[Seconds] = 1.0
-"""How long after the start of a call its result is still waited for. A hung store must not hang the API."""
+"""How long ``refresh`` waits, counted from the start of the call. A hung store must not hang the API."""
 
 Work: TypeAlias = Callable[[], Awaitable[None]]
 

@@ -74,7 +74,7 @@ class _Lane:
                     self._alive += 1
 
     def _retire_hung_thread(self, now: float) -> bool:
-        """Make room for a new thread, if one hangs and the limits allow it."""
+        """Stop counting one hung thread, if the limits allow it. Return True if a new thread may replace it."""
         hung = next((call for call in self._running if call.run is None), None)
         count = len(self._replaced)
         too_soon = count >= PROMPT_REPLACEMENTS and now < self._replaced_at + count

@@ -14,7 +14,7 @@ from cronstable.config.document import YamlDocument
 from cronstable.config.job_options import digest
 from cronstable.config.jobs import JobCollector
 from cronstable.config.model import LoadAborted
-from cronstable.config.validation.crowds import check_crowds
+from cronstable.config.validation.queue_capacity import check_capacity
 from cronstable.config.validation.validate import NO_SCHEDULE
 from cronstable.cron.expression import Schedule
 from cronstable.model.admission import AppliedRule, JobRules, RuleScope
@@ -64,7 +64,7 @@ class RuleBuilder(Struct):
                 if name in self.job_set.by_name and name not in self.refused:
                     self.job_set.report_at(name, NO_SCHEDULE, "cronstable")
         rules, has_claims = JobRules(applied), Capability.OCCURRENCE_CLAIMS in (self.election or ())
-        for name, problem in check_crowds(rules, self.job_set.by_name, has_claims=has_claims):
+        for name, problem in check_capacity(rules, self.job_set.by_name, has_claims=has_claims):
             self.job_set.report_at(name, problem, "cronstable")
         return rules
 
@@ -111,7 +111,7 @@ class _RuleContext:
         self._job_set.supply_schedule(replace(target, schedule=_detach(schedule), options=options))
 
     def set_definition(self, job: str, keys: Mapping[str, Json]) -> None:
-        dump_canonical(dict(keys))  # Raises here, where the plugin gets the blame, if they are not JSON.
+        dump_canonical(dict(keys))  # Raise now if they are not JSON, so that the error names the plugin.
         self._definitions[self.jobs[job].name] = keys
 
     def report(self, problem: Problem, job: str | None = None) -> None:

@@ -83,7 +83,7 @@ def decode(key: str, value: bytes, kind: type[T]) -> T:
 
 
 def decode_lease(value: bytes | None) -> tuple[Lease | None, Seen | Vacant | Unreadable]:
-    """Return the lease, or None if it is absent or unreadable, and the observation that it amounts to."""
+    """Return the lease, or None if it is absent or unreadable, and the matching observation."""
     if value is None:
         return None, Vacant()
     try:

@@ -96,7 +96,7 @@ class CasStore(ABC):
 
         Otherwise change nothing and return False. None means absent in ``old``, and delete in ``also``. ``also`` has
         at most 50 keys, which need no lock of their own. Raise if the outcome is unknown; do not send the write again.
-        Raise ``StoreFull`` if the store refused the write for its size or for lack of room. A full store should still
+        Raise ``StoreFull`` if the store refused the write for its size or for lack of space. A full store should still
         accept a write whose ``also`` creates no record below ``log/``, so that the leader can renew and trim.
         """
 
@@ -161,7 +161,7 @@ class CasStore(ABC):
         if before is None or not self.timing.watch:
             _, current = self.__decode((await self.__get(LEASE)).get(LEASE))
         else:
-            # Ask the store at least once. A value that another call has read meanwhile is not waited for.
+            # Ask the store at least once. Do not wait if another call has already read a changed lease.
             wait = self.timing.watch if self.__decode(self.__lease)[1] == before else 0.0
             current = await self.__watch_lease(wait)
             while current == before and (wait := end - clock.now().boot) > self.timing.poll:
@@ -244,7 +244,7 @@ class CasStore(ABC):
             try:
                 await self.__write(value, shorter, {**deleted, **_copy_counters(shorter)})
             except StoreFull:
-                # A store that keeps old versions may have room for only one. The next append updates the counters.
+                # A store that keeps old versions may have space for only one. The next append updates the counters.
                 await self.__write(value, shorter, deleted)
 
     async def put_entry(self, entry: bytes) -> None:

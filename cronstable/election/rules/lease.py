@@ -1,8 +1,7 @@
 """The lease state machine of one process: ``step(state, event, now) -> (state, commands)``.
 
 The driver sends ``DriverIdle``, carries out the resulting store request and feeds the answer back. Times are seconds on
-the
-boot clock, which counts suspend, unless they are called wall times. docs/design/election.md explains the rules that
+the boot clock, which counts suspend, unless they are called wall times. docs/design/election.md explains the rules that
 prevent two leaders.
 """
 
@@ -144,7 +143,7 @@ def step(state: LeaseState, event: Event, now: Instant) -> Result:
     """Apply one event. Only ``DriverIdle`` produces a ``Request``, ``WaitUntil`` or ``Finished``, and at most one."""
     match event:
         case DriverIdle():
-            after, commands = _handle_ready(state, event, now)
+            after, commands = _handle_idle(state, event, now)
         case Answered(observation):
             after, commands = _handle_answer(state, observation, now)
         case RequestFailed(detail):
@@ -161,11 +160,11 @@ def step(state: LeaseState, event: Event, now: Instant) -> Result:
             after, commands = structs.replace(state, is_drained=is_drained), ()
         case _:
             assert_never(event)
-    return _announce(_follow_drain(after), commands, now)
+    return _announce(_apply_drain(after), commands, now)
 
 
-def _follow_drain(state: LeaseState) -> LeaseState:
-    """Resign from any term of a drained node, also one that a request in flight has won or lost meanwhile."""
+def _apply_drain(state: LeaseState) -> LeaseState:
+    """Make a drained node resign its term, even one won after the drain. Stop resigning once the term is gone."""
     if state.is_drained and state.grant is not None and not state.resigning:
         return structs.replace(state, resigning=True, deadline=None, retry_due=False, loss=Loss.DRAINED)
     return structs.replace(state, resigning=False) if state.resigning and state.grant is None else state
@@ -185,15 +184,15 @@ def _announce(state: LeaseState, commands: tuple[Command, ...], now: Instant) ->
     return structs.replace(state, leading=leading, quorate=quorate, loss=None), (*notices, *commands)
 
 
-def _handle_ready(state: LeaseState, event: DriverIdle, now: Instant) -> Result:
+def _handle_idle(state: LeaseState, event: DriverIdle, now: Instant) -> Result:
     if state.in_flight is not None:
         raise ValueError("Ready while a request is in flight: the driver must send one request at a time")
     if state.phase is not LeasePhase.RUNNING:
-        return _wind_down(state, now)
+        return _continue_stopping(state, now)
     if state.needs_new_token:
         state = structs.replace(state, me=Holder(state.me.name, event.token), needs_new_token=False, unsettled=())
     if state.retry_due:
-        # The delay is computed here, once per failure, because only `Ready` carries jitter.
+        # The delay is computed here, once per failure, because only `DriverIdle` carries jitter.
         state = structs.replace(state, retry_due=False, next_at=now.boot + _compute_retry_delay(state, event.jitter))
     request = _choose_request(state, event.nonce, now)
     if isinstance(request, WaitUntil):
@@ -499,7 +498,7 @@ def _stop(state: LeaseState, now: Instant) -> Result:
     return structs.replace(state, phase=LeasePhase.STOPPING, deadline=None, loss=Loss.STOPPED, stop_by=stop_by), ()
 
 
-def _wind_down(state: LeaseState, now: Instant) -> Result:
+def _continue_stopping(state: LeaseState, now: Instant) -> Result:
     """Release the lease after ``Stop``. If an acquisition went unanswered, first read the lease once to check."""
     by = min(now.boot + state.timing.op_timeout, state.stop_by)
     request: Request

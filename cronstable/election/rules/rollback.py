@@ -67,8 +67,8 @@ class RollbackWatch(Struct, frozen=True):
     def apply(self, observation: Observation | None, boot: float, *, renewing: bool) -> RollbackWatch:
         """Return the state after an answer of the store.
 
-        An older write is proof at once in the answer to a renewal. A read may merely lag. It is proof if it lasts, or
-        if the newest term never appears again, because a holder gives up a term whose writes were lost.
+        An older write in the answer to a renewal proves a rollback. A read may merely lag, so it proves one only after
+        ``LAG_LIMIT``, or if another term follows it: a holder gives up a term whose writes were lost.
         """
         match observation:
             case Held(grant):

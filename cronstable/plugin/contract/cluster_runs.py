@@ -35,7 +35,7 @@ class ClusterRuns(Protocol):
         ...
 
     async def refresh(self, job: str | None = None) -> None:
-        """Fetch the other nodes' news, and the stored history of ``job``. Wait at most a second for each."""
+        """Fetch the other nodes' latest runs, and the stored history of ``job``. Wait at most a second for each."""
         ...
 
     def get_job(self, job: Job, node: str | None = None) -> JobRuns:

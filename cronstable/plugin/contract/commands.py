@@ -27,7 +27,7 @@ class StartRun:
     ``params`` holds (name, value) pairs for parameters that the job declares. A key that is repeated with other values
     is refused.
 
-    ``force`` starts the job even if an admission rule objects, as that of a full pool does.
+    ``force`` starts the job even if an admission rule objects, for example because a pool is full.
     """
 
     job: str
@@ -55,7 +55,7 @@ class RerunOccurrence:
 class Rerun:
     """An occurrence that a ``RerunOccurrence`` covers. ``attempt`` is the number of the attempt that repeats it.
 
-    ``status`` is how the occurrence stood before the command.
+    ``status`` is the occurrence's status before the command.
     """
 
     job: str
@@ -68,7 +68,7 @@ class Rerun:
 class CancelRun:
     """A command to end a job's active runs, waiting retry and waiting attempts. They are neither reported nor retried.
 
-    It reaches whichever node has them. For a job that each node runs for itself, that takes ``all_nodes``.
+    It applies on any node. For a job that each node runs for itself, it reaches other nodes only with ``all_nodes``.
     """
 
     job: str
@@ -147,8 +147,8 @@ class Done:
     After an idempotent start, ``duplicate`` is True if an earlier command started the run. ``idempotency_scope`` says
     where a repetition is recognised. After a cancellation, ``cancelled`` names the nodes that have confirmed it.
 
-    After a pause or resume in a cluster, ``confirmed`` tells whether the leader has acknowledged it. For several jobs,
-    ``detail`` is their number. ``message`` tells people what holds.
+    After a pause or resume in a cluster, ``confirmed`` says whether the leader has acknowledged it. For several jobs,
+    ``detail`` is their number. ``message`` describes the result for people.
 
     After a ``RerunOccurrence``, ``reruns`` lists the occurrences, the named one first. In a dry run, ``message`` says
     why the command would be refused.
@@ -172,9 +172,9 @@ class NoSuchJob:
 
 @dataclass(frozen=True, slots=True)
 class Refused:
-    """The command was refused. ``reason`` may be shown to the caller. ``temporary`` blames a store, not the job.
+    """The command was refused. ``reason`` may be shown to the caller. ``temporary``: a store caused it, not the job.
 
-    ``invalid`` blames the command, as for a wrong parameter. ``admission`` is set if ``StartRun.force`` would override
+    ``invalid``: the command or a parameter is wrong. ``admission`` is set if ``StartRun.force`` would override
     the refusal. It is ``wait`` if the cause may pass, as with a full pool.
     """
 

@@ -147,7 +147,7 @@ class HostSnapshot:
     days: Mapping[str, Day] = field(default_factory=lambda: MappingProxyType({}))
     cluster_runs: ClusterRuns | None = None
     blocked: Blocked | None = None
-    """Why this node cannot start jobs, while it leads or has just given way."""
+    """Why this node cannot start jobs, while it leads or has just resigned."""
     calendars: tuple[NamedCalendar, ...] = ()
     """The entries of the section ``calendars``."""
     clock_ahead: float | None = None

@@ -185,7 +185,7 @@ class StartKeys(Protocol):
 
     @property
     def start_keys_limit(self) -> int:
-        """The most bytes in one shard. Use 32 KiB unless the store lacks the room."""
+        """The most bytes in one shard. Use 32 KiB unless the store lacks the space."""
         ...
 
     async def read_start_keys(self, shard: int) -> bytes:

@@ -1,4 +1,4 @@
-"""What a plugin needs to hear of runs."""
+"""The observer of runs, and the context that its factory receives."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from cronstable.plugin.contract.host import Host
 
 
 class Observer:
-    """Hears of the runs on this node. A subclass overrides the methods that it needs.
+    """Receives the events of the runs on this node. A subclass overrides the methods that it needs.
 
     The methods run on the event loop and must not block. An exception is logged with its text, and affects nothing
     else. A run that another daemon started has neither ``on_starting`` nor ``on_started`` here.
     """
 
     def on_starting(self, job: Job, key: RunKey, variables: MutableMapping[str, str]) -> None:
-        """Handle a run that has nothing left to wait for. Additions to ``variables`` go into its environment."""
+        """Handle a run just before it starts. Additions to ``variables`` go into its environment."""
 
     def on_started(self, job: Job, run: LiveRun) -> None:
         """Handle the start of a run's process."""
@@ -31,7 +31,7 @@ class Observer:
         """Handle the last event of every run, even one that never started. ``record`` is None if it has no row here."""
 
     def on_interrupted(self, job: Job, record: RunRecord, will_rerun: bool) -> None:
-        """Handle a run that lost its daemon before it had a result. Only one node hears of it."""
+        """Handle a run that lost its daemon before it had a result. Only one node is notified."""
 
 
 class Deliveries(Protocol):

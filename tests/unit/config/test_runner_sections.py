@@ -49,7 +49,7 @@ def test_a_mistake_gets_one_finding(load_files, keys, path, message):
     assert "hunter2" not in repr(finding)
 
 
-def test_a_job_without_work_is_told_about_the_runners(load_files):
+def test_the_hint_for_a_missing_command_lists_the_runners(load_files):
     (finding,) = load_files(write()).findings
     assert finding.hint.startswith("add `command` or ")
     assert "`http`" in finding.hint

@@ -258,7 +258,7 @@ async def test_any_node_swaps_start_keys_without_the_lease(server):
 
 
 @virtual
-async def test_a_store_with_room_for_the_lease_alone_can_be_read_and_trimmed(server):
+async def test_a_store_with_space_for_the_lease_alone_can_be_read_and_trimmed(server):
     store, grant = await lead(server)
     for number in (1, 2, 3):
         await store.append(grant, number, b"record")

@@ -96,7 +96,7 @@ async def test_an_observer_is_ready_for_the_first_run_and_flushes_after_the_last
 
 
 @virtual
-async def test_a_slow_observer_hears_of_the_run_that_a_crash_interrupted(install):
+async def test_a_slow_observer_is_notified_of_the_run_that_a_crash_interrupted(install):
     module = install("acme-ear", make_plugin("await anyio.sleep(2)\nyield Ear()"))
     async with make_fleet(state="local").running() as fleet:
         # The fixtures hide the installed plugins, and a state section needs that of the file system.
@@ -138,7 +138,7 @@ async def test_a_faulty_observer_harms_neither_the_daemon_nor_other_observers(in
 
 
 @virtual
-async def test_a_late_observer_hears_of_later_runs(install):
+async def test_a_late_observer_is_notified_of_later_runs(install):
     module = install("acme-ear", make_plugin("await anyio.sleep(30)\nyield Ear()"))
     async with make_fleet().running() as fleet:
         await fleet.start()

@@ -145,7 +145,7 @@ async def test_a_lane_recovers_from_a_failed_thread_start(monkeypatch: pytest.Mo
                 await lanes.run(ran.set, timeout=10, lane=lane)
     for n in range(3):
         assert await lanes.run(partial(abs, -n), timeout=10, lane=lane) == n
-    assert not ran.is_set(), "whoever asked for it was told that it failed"
+    assert not ran.is_set(), "its caller has already received an error"
 
 
 async def test_a_call_uses_an_existing_thread_if_none_can_be_started(

@@ -1,4 +1,4 @@
-"""Warns when more jobs of one schedule would wait for pools and parents than the waiting line holds."""
+"""Warns when more jobs of one schedule would wait for pools and parents than the admission queue holds."""
 
 from __future__ import annotations
 
@@ -12,30 +12,30 @@ from cronstable.model.finding import Problem, Severity
 from cronstable.model.job import ClusterPolicy, Job
 
 _BYTES_BESIDE_NAME: Final = 31
-"""What a wait with a deadline takes in the claim log, besides the job's name."""
+"""The bytes that a wait with a deadline takes in the claim log, besides the job's name."""
 
 
-def check_crowds(rules: JobRules, jobs: Mapping[str, Job], *, has_claims: bool) -> Iterator[tuple[str, Problem]]:
-    """Yield a warning for each such schedule, with the first job that finds no room to wait."""
+def check_capacity(rules: JobRules, jobs: Mapping[str, Job], *, has_claims: bool) -> Iterator[tuple[str, Problem]]:
+    """Yield a warning for each such schedule, with the first job that does not fit into the queue."""
     by_schedule: dict[tuple[str, str], list[Job]] = {}
     for job in (jobs[name] for name in rules.by_job if name in jobs):
         if job.options.enabled and job.schedule.timed:
             by_schedule.setdefault((job.schedule.resolved, str(job.schedule.zone)), []).append(job)
-    for crowd in by_schedule.values():
-        waiting = _list_waiting(rules, crowd)
-        if (room := _count_fitting(waiting, has_claims)) < len(waiting):
+    for due_together in by_schedule.values():
+        waiting = _list_waiting(rules, due_together)
+        if (capacity := _count_fitting(waiting, has_claims)) < len(waiting):
             message = (
                 f"{len(waiting):,} jobs with this schedule wait for a pool or a parent at once, but only about "
-                f"{room:,} can wait; the others are missed"
+                f"{capacity:,} can wait; the others are missed"
             )
             hint = "spread the schedules, for example with `H`, or raise the pool's `limit`"
-            yield waiting[room].name, Problem(("schedule",), message, Severity.ADVISORY, hint=hint)
+            yield waiting[capacity].name, Problem(("schedule",), message, Severity.ADVISORY, hint=hint)
 
 
-def _list_waiting(rules: JobRules, crowd: Sequence[Job]) -> list[Job]:
+def _list_waiting(rules: JobRules, due_together: Sequence[Job]) -> list[Job]:
     """Return the jobs that cannot start when all are due together."""
     started, waiting = Counter[str](), []
-    for job in crowd:
+    for job in due_together:
         pools = rules.list_pools(job.name)
         is_full = any(started[pool] >= (rules.limits[pool] or math.inf) for pool in pools)
         if is_full or any(applied.scope.parents for applied in rules.by_job[job.name]):
@@ -46,10 +46,10 @@ def _list_waiting(rules: JobRules, crowd: Sequence[Job]) -> list[Job]:
 
 
 def _count_fitting(waiting: Sequence[Job], has_claims: bool) -> int:
-    room = WAIT_BYTES
+    free_bytes = WAIT_BYTES
     for count, job in enumerate(waiting[:MAX_WAITING]):
         if has_claims and job.options.cluster_policy is not ClusterPolicy.EVERY_NODE:
-            room -= len(job.name) + _BYTES_BESIDE_NAME
-        if room < 0:
+            free_bytes -= len(job.name) + _BYTES_BESIDE_NAME
+        if free_bytes < 0:
             return count
     return min(len(waiting), MAX_WAITING)
