@@ -178,7 +178,7 @@ def _report_missing(name: str, section: Section, chosen: str, plugins: Plugins) 
         hint=f"did you mean `{meant}`?" if meant else plugins.explain_missing(kind, chosen),
     )
     # The backend's keys cannot be checked without its plugin, so do not report them as well.
-    skipped = {chosen, *(key for key in section if hints.find_path_provider(f"{name}.{key}") is not None)}
+    skipped = {chosen, *(key for key in section if f"{name}.{key}" in hints.PATHS)}
     return Selection(None, _omit(section, skipped), [problem])
 
 

@@ -79,9 +79,9 @@ class YamlDocument(Struct):
             steps += 1
         return (*place, steps)
 
-    def add(self, line: int, column: int, message: str, *, path: KeyPath = (), hint: str | None = None) -> None:
+    def add(self, line: int, column: int, message: str, *, hint: str | None = None) -> None:
         """Record an error at a position in the file."""
-        self.findings.append(Finding(self.file, line, column, path, message, hint=hint))
+        self.findings.append(Finding(self.file, line, column, (), message, hint=hint))
 
 
 def pack(line: int, column: int, quoted: bool) -> int:
@@ -386,9 +386,8 @@ class _MapFrame:
         key = self.key
         if key is None:
             if type(value) is not str:
-                line, column = unpack(position)
                 hint = "put a value that starts with {{ in quotes" if isinstance(value, Map) else None
-                self._document.add(line, column, "a key must be text, not a list or a mapping", hint=hint)
+                self._document.add(*unpack(position), "a key must be text, not a list or a mapping", hint=hint)
                 raise _ParseAborted
             self.key = self._keys.setdefault(value, value)
             self._key_position = position
@@ -412,8 +411,7 @@ class _MapFrame:
         for source, position in self._merges:
             for base in source if isinstance(source, Seq) else [source]:
                 if not isinstance(base, Map):
-                    line, column = unpack(position)
-                    self._document.add(line, column, "`<<` takes a mapping or a list of mappings")
+                    self._document.add(*unpack(position), "`<<` takes a mapping or a list of mappings")
                     continue
                 for i, (key, value) in enumerate(base.items()):
                     if key not in self.node:

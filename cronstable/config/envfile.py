@@ -18,7 +18,6 @@ class EnvFileError(ValueError):
 
     def __init__(self, line: int, message: str) -> None:
         super().__init__(f"line {line}: {message}")
-        self.line = line
 
 
 def read_env_file(path: str) -> dict[str, str]:

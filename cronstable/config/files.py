@@ -64,7 +64,7 @@ class Reader(Struct):
         except OSError as error:
             self._report_unreadable(path, error)
             return None
-        if is_crontab(path) or (not path.endswith(_YAML_SUFFIXES) and _looks_like_crontab(text)):
+        if is_crontab(path) or (not path.endswith(_YAML_SUFFIXES) and looks_like_crontab(text)):
             self._sources[key] = Source(path, YamlDocument(path), text)
             return self._sources[key]
         source = self._sources[key] = Source(path, parse(path, text))
@@ -96,7 +96,3 @@ def is_crontab(path: str) -> bool:
     """Return True if the file's name marks it as a crontab."""
     name = os.path.basename(path)
     return name == "crontab" or name.endswith((".crontab", ".cron"))
-
-
-def _looks_like_crontab(text: str) -> bool:
-    return looks_like_crontab(text)

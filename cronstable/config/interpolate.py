@@ -14,14 +14,13 @@ from typing import Final
 from msgspec import Struct, field
 
 from cronstable.config.document import Map, Seq
-from cronstable.config.validation.conversion import Rule
+from cronstable.config.validation.conversion import PATH_KEYS, Rule
 from cronstable.model.finding import KeyPath, Problem
 from cronstable.model.job import Json
 from cronstable.plugin.expanded_text import ExpandedText
 
 _REFERENCE: Final = re.compile(r"\$(?:\$|\{([A-Za-z_][A-Za-z0-9_]*)(:-([^}]*))?\})")
 _SHELL_KEYS: Final = frozenset({"command", "shell"})
-_PATHS: Final = frozenset({"env_file", "fromFile"})
 _UNDECLARED: Final = Rule({}, {}, False)
 
 
@@ -117,7 +116,7 @@ class Interpolator(Struct):
             elif isinstance(value, str):
                 new = self.expand(value, (*path, key))
                 # A runner's section may hold the user's own data, whose keys mean nothing to the host.
-                if key in _PATHS and new and (not in_runner or self._find_rule((*path, key)).path):
+                if key in PATH_KEYS and new and (not in_runner or self._find_rule((*path, key)).path):
                     new = resolve_path(self.directory, new)
                 if new is not value:
                     node[key] = new

@@ -93,7 +93,6 @@ class _Loader(Struct):
     state: StateConfig | None = None
     sections: dict[str, Section] = field(default_factory=dict)
     settings: dict[str, object] = field(default_factory=dict)
-    _section_places: dict[str, tuple[str, int]] = field(default_factory=dict)
     _section_documents: dict[str, YamlDocument] = field(default_factory=dict)
     _done: dict[int, FileDefaults] = field(default_factory=dict)
     _job_count: int = 0
@@ -102,11 +101,11 @@ class _Loader(Struct):
         """Run the checks that span all files and return the result."""
         self.job_set.apply_calendars()
         rules = self._build_rules(path)
-        if "state" not in self._section_places:
+        if "state" not in self._section_documents:
             self._check_jobs_without_state()
         findings = self.findings.sorted()
         watched = tuple(self.reader.watched)
-        if any(finding.severity is Severity.ERROR for finding in findings):
+        if self.findings.has_errors:
             return LoadResult(None, findings, watched)
         self.reader.clear_cache()
         jobs = tuple(self.job_set.jobs)
@@ -275,9 +274,8 @@ class _Loader(Struct):
             for key in root:
                 if key != "jobs":
                     interpolator.expand_section(key, root)
-        jobs = root.get("jobs")
+        jobs = _list_jobs(root)
         for i in checked.jobs_to_interpolate:
-            assert isinstance(jobs, list)
             job = jobs[i]
             assert isinstance(job, Map)
             interpolator.expand_job(job, ("jobs", i))
@@ -331,13 +329,13 @@ class _Loader(Struct):
         for key, value in root.items():
             if key in _NOT_SECTIONS or key not in schemas or (key == CALENDARS and self._has_calendars):
                 continue
-            line, _, _ = source.document.locate((key,))
-            first = self._section_places.setdefault(key, (source.path, line))
-            if first != (source.path, line):
-                message = f"`{key}` is configured in {first[0]}:{first[1]} already; it can be given once"
+            first = self._section_documents.setdefault(key, source.document)
+            if first is not source.document:
+                message = (
+                    f"`{key}` is configured in {first.file}:{first.locate((key,))[0]} already; it can be given once"
+                )
                 self._report(source, [Problem((key,), message)])
                 continue
-            self._section_documents[key] = source.document
             selection = selections.get(key)
             if isinstance(value, dict) and selection is not None and isinstance(selection.backend, ElectionBackend):
                 self._report(source, backends.check_election_mode(value, selection.backend))

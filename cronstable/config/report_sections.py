@@ -60,11 +60,11 @@ def check_observer(
     try:
         yield from prefix_paths(path, provider.check(value)) if provider.check is not None else ()
     except Exception as error:  # noqa: BLE001 - a plugin's failure becomes a finding
-        yield _describe_failure(path, provided.plugin, error)
+        yield describe_plugin_failure(path, provided.plugin, error)
 
 
-def _describe_failure(path: KeyPath, plugin: PluginInfo, error: Exception) -> Problem:
-    # Omit the error's text, which may quote a secret.
+def describe_plugin_failure(path: KeyPath, plugin: PluginInfo, error: Exception) -> Problem:
+    """Describe a plugin's unexpected exception without its text, which may quote a secret."""
     return Problem(path, f"plugin {plugin} failed on this section: {type(error).__name__}")
 
 
@@ -102,4 +102,4 @@ def check_reporters(
         except InvalidSettings as error:
             yield from prefix_paths((*path, name), error.problems)
         except Exception as error:  # noqa: BLE001 - a plugin's failure becomes a finding
-            yield _describe_failure((*path, name), provided.plugin, error)
+            yield describe_plugin_failure((*path, name), provided.plugin, error)

@@ -15,19 +15,11 @@ from msgspec import Struct, field
 from cronstable.model.finding import KeyPath
 from cronstable.model.job import Json
 from cronstable.plugin.descriptors import JsonSchema
+from cronstable.plugin.hints import REPORTING_SECTIONS
 from cronstable.plugin.manager import Plugins
 
 JOB: Final = "jobs[]"
 JOB_REQUIRED: Final = ("name", "command", "schedule")
-REPORT_PATHS: Final = (
-    "jobs[].onFailure.report",
-    "jobs[].onPermanentFailure.report",
-    "jobs[].onSuccess.report",
-    "jobs[].onLate.report",
-    "jobs[].alert.report",
-    "notify.report",
-)
-"""The key paths under which reporter sections are allowed."""
 
 Schema: TypeAlias = dict[str, Any]
 
@@ -180,8 +172,8 @@ def _list_schemas(plugins: Plugins) -> Iterator[tuple[str, JsonSchema, str]]:
         yield f"{JOB}.{name}", runner.descriptor.schema, runner.plugin.distribution
     for name, notifier in plugins.notifiers.items():
         if notifier.descriptor.schema is not None:
-            for path in REPORT_PATHS:
-                yield f"{path}.{name}", notifier.descriptor.schema, notifier.plugin.distribution
+            for section in REPORTING_SECTIONS:
+                yield f"{section}.report.{name}", notifier.descriptor.schema, notifier.plugin.distribution
 
 
 def _walk_to(tree: _PathNode, path: str) -> _PathNode:

@@ -12,23 +12,17 @@ import stat
 from collections.abc import Iterable
 from typing import Final, TypeAlias
 
-from msgspec import Struct
-
 _HASH_LIMIT: Final = 64 * 1024
 """Size in bytes up to which a file's content is hashed."""
 
 _Entry: TypeAlias = tuple[str, str, tuple[int, ...], str]
-
-
-class FileSnapshot(Struct, frozen=True):
-    """A snapshot of the watched paths. Two snapshots are equal if nothing changed between them."""
-
-    entries: tuple[_Entry, ...]
+FileSnapshot: TypeAlias = tuple[_Entry, ...]
+"""A snapshot of the watched paths. Two snapshots are equal if nothing changed between them."""
 
 
 def take_snapshot(paths: Iterable[str]) -> FileSnapshot:
     """Take a snapshot of the paths, including missing and unreadable ones. Blocks on file I/O."""
-    return FileSnapshot(tuple(_inspect_path(path) for path in sorted(set(paths))))
+    return tuple(_inspect_path(path) for path in sorted(set(paths)))
 
 
 def _inspect_path(path: str) -> _Entry:

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable, Mapping
 from types import MappingProxyType
 from typing import TypeAlias
 
+from cronstable.cron.lint import get_zone_name
 from cronstable.model.job import (
     FAILS_WHEN_FIELDS,
     JOB_KEYS,
@@ -75,18 +76,15 @@ def list_digests(jobs: Iterable[Job], env_names: EnvNames | None = None) -> list
         # Keep a reference to the options, so that their id is not reused.
         entry = cache.get(id(options))
         if entry is None:
-            entry = cache[id(options)] = (
-                options,
-                _dump_options(options, _list_env_names(job, None), options.rule_keys),
-            )
+            dumped = _dump_options(options, _list_env_names(job, None), options.rule_keys)
+            entry = cache[id(options)] = (options, dumped)
         digests.append(_hash_document(job, entry[1]))
     return digests
 
 
 def identify_schedule(job: Job) -> str:
     """Identify the job's schedule, zone and names of calendars. A checkpoint for another schedule is ignored."""
-    zone = getattr(job.schedule.zone, "key", None) or str(job.schedule.zone)
-    return f"{job.schedule.text}|{job.schedule.day_match}|{zone}"
+    return f"{job.schedule.text}|{job.schedule.day_match}|{get_zone_name(job.schedule)}"
 
 
 def _hash_document(job: Job, options: str) -> str:

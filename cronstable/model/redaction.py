@@ -132,8 +132,7 @@ def redact(text: str, secrets: Iterable[str]) -> str:
     found: set[str] = set()
     for secret in secrets:
         found.update({secret, secret.strip()})
-        lines = [line.strip() for line in secret.splitlines()]
-        found.update(lines if len(lines) > 1 else ())
+        found.update(line.strip() for line in secret.splitlines())
         if _URL.fullmatch(secret.strip()):
             found.update(part for part in list_secret_parts(secret, keep_words=True) if not part.startswith("/"))
     wanted = sorted((part for part in found if len(part) >= MIN_SECRET_LENGTH), key=lambda part: (-len(part), part))

@@ -6,13 +6,14 @@ distribution, and hides identical entries of two distributions.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from email.parser import HeaderParser
 from importlib.metadata import Distribution, EntryPoint, entry_points
 
 from msgspec import Struct
 from stevedore.extension import ExtensionManager
 
+from cronstable.cron.phrases import join_words
 from cronstable.plugin.hookspecs import ENTRY_POINT_GROUP
 
 
@@ -46,12 +47,6 @@ def format_error(error: BaseException) -> str:
     """Return an exception's type and message on one line."""
     text = " ".join(str(error).split())
     return f"{type(error).__name__}: {text}" if text else type(error).__name__
-
-
-def join_names(names: Iterable[str]) -> str:
-    """Join names as ``a, b and c``."""
-    *most, last = names
-    return f"{', '.join(most)} and {last}" if most else last
 
 
 def discover(disabled: frozenset[str], timer: Callable[[], float] | None = None) -> tuple[DiscoveredPlugin, ...]:
@@ -131,7 +126,7 @@ class _PluginLoader(ExtensionManager[object]):
             by_name.setdefault(entry.name, []).append(entry)
         self.duplicates = {
             name: f"the name {name!r} is claimed by "
-            + join_names(f"{e.plugin.distribution} {e.plugin.version}" for e in same)
+            + join_words(f"{e.plugin.distribution} {e.plugin.version}" for e in same)
             for name, same in by_name.items()
             if len(same) > 1
         }

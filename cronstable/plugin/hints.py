@@ -60,7 +60,7 @@ GOSSIP_KEYS: Final = ("listen", "tls", "peers", "interval", "driftAfter")
 STATE_KEYS: Final = ("path", "topology", "deploymentId")
 """The keys of ``state`` that only the filesystem store uses."""
 
-_REPORTING: Final = (
+REPORTING_SECTIONS: Final = (
     *(f"jobs[].{key}" for key in ("onFailure", "onPermanentFailure", "onSuccess", "onLate", "alert")),
     "notify",
 )
@@ -70,21 +70,11 @@ PATHS: Final[Mapping[str, str]] = MappingProxyType(
     {
         **{f"state.{key}": _FS for key in STATE_KEYS},
         **{f"cluster.{key}": _GOSSIP for key in (*GOSSIP_KEYS, "observability")},
-        **{f"{section}.report.webhook": _WEBHOOK for section in _REPORTING},
-        **{f"{section}.report.apprise": _APPRISE for section in _REPORTING},
+        **{f"{section}.report.webhook": _WEBHOOK for section in REPORTING_SECTIONS},
+        **{f"{section}.report.apprise": _APPRISE for section in REPORTING_SECTIONS},
         "jobs[].kubernetesJob": "cronstable-k8s",
         "jobs[].celery": "cronstable-celery",
         **dict.fromkeys(YIELDING_KEYS, _FLOW),
     }
 )
 """The distribution that owns each dotted key path."""
-
-
-def find_provider(kind: str, name: str) -> str | None:
-    """Return the distribution that provides the backend or notifier ``name``, or None if it is unknown."""
-    return PROVIDERS.get((kind, name))
-
-
-def find_path_provider(path: str) -> str | None:
-    """Return the distribution that owns the dotted key ``path``, or None if it is unknown."""
-    return PATHS.get(path)

@@ -20,6 +20,7 @@ import pluggy
 from msgspec import Struct
 
 from cronstable import __version__
+from cronstable.cron.phrases import join_words
 from cronstable.model.finding import Problem
 from cronstable.model.job import Json
 from cronstable.plugin import hints, hookspecs
@@ -37,7 +38,7 @@ from cronstable.plugin.descriptors import (
     ServiceProvider,
     StateStoreBackend,
 )
-from cronstable.plugin.discovery import DiscoveredPlugin, PluginInfo, discover, format_error, join_names
+from cronstable.plugin.discovery import DiscoveredPlugin, PluginInfo, discover, format_error
 from cronstable.plugin.errors import PluginError
 from cronstable.plugin.validate import check, list_key_paths, validate_schemas
 
@@ -146,7 +147,7 @@ class Plugins(Struct, frozen=True):
 
         ``kind`` is a kind from ``PluginHealth.provides``, or ``KEY`` if ``name`` is a dotted key path.
         """
-        known = hints.find_path_provider(name) if kind == KEY else hints.find_provider(kind, name)
+        known = hints.PATHS.get(name) if kind == KEY else hints.PROVIDERS.get((kind, name))
         broken = [health for health in self.health if health.error is not None]
         for health in broken:
             if f"{kind}:{name}" in health.provides or health.plugin.distribution == known:
@@ -165,7 +166,7 @@ class Plugins(Struct, frozen=True):
         if silent:
             return f"it may come from a plugin that cannot be used: {'; '.join(silent)}"
         if disabled:
-            return f"it may come from a plugin that {DISABLED_VARIABLE} disables: {join_names(map(str, disabled))}"
+            return f"it may come from a plugin that {DISABLED_VARIABLE} disables: {join_words(map(str, disabled))}"
         return None
 
 
@@ -290,7 +291,7 @@ def _find_hooks(catalogue: pluggy.PluginManager, name: str) -> dict[str, list[Ca
     known = (*_YIELDS, _CHECK_CONFIG)
     for hook in callers:
         if hook not in known:
-            raise PluginError(f"it implements an unknown hook {hook}; the hooks are {join_names(known)}")
+            raise PluginError(f"it implements an unknown hook {hook}; the hooks are {join_words(known)}")
     hooks: dict[str, list[Callable[..., object]]] = {}
     for hook in filter(callers.__contains__, known):
         for implementation in callers[hook].get_hookimpls():
@@ -412,7 +413,7 @@ def _refuse_duplicates(loaded: list[_LoadedPlugin]) -> None:
     errors: dict[int, list[str]] = {}
     for (kind, name), claimants in claims.items():
         if len(claimants) > 1:
-            providers = join_names(dict.fromkeys(str(entry.plugin) for entry in claimants))
+            providers = join_words(dict.fromkeys(str(entry.plugin) for entry in claimants))
             twice = " twice" if len({id(entry) for entry in claimants}) == 1 else ""
             for entry in claimants:
                 if not entry.plugin.builtin or twice:

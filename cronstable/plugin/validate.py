@@ -52,6 +52,9 @@ _CONDITIONS = frozenset({"not", "if", "then", "else", "allOf", "anyOf", "oneOf",
 def check(descriptor: Descriptor) -> None:
     """Check a descriptor's structure, API version, names and targets."""
     _check_api(descriptor.api)
+    if not isinstance(descriptor, ConfigFragment | CliCommand):
+        _check_name(descriptor.name)
+        _check_target("factory", descriptor.factory)
     match descriptor:
         case ConfigFragment():
             _check_fragment(descriptor)
@@ -63,12 +66,8 @@ def check(descriptor: Descriptor) -> None:
         case RuleProvider():
             _check_rule(descriptor)
         case CalendarSource():
-            _check_name(descriptor.name)
-            _check_target("factory", descriptor.factory)
             _check_section(descriptor.schema or {})
         case _:
-            _check_name(descriptor.name)
-            _check_target("factory", descriptor.factory)
             _check_parse(descriptor.parse)
             if isinstance(descriptor, ElectionBackend | StateStoreBackend):
                 _check_capabilities(descriptor.capabilities)
@@ -141,8 +140,6 @@ def _check_runner(backend: RunnerBackend) -> None:
 
 
 def _check_observer(provider: ObserverProvider) -> None:
-    _check_name(provider.name)
-    _check_target("factory", provider.factory)
     if provider.key != "":
         _check_name(provider.key)
     if provider.check is not None and not (callable(provider.check) and provider.key):
@@ -150,8 +147,6 @@ def _check_observer(provider: ObserverProvider) -> None:
 
 
 def _check_rule(provider: RuleProvider) -> None:
-    _check_name(provider.name)
-    _check_target("factory", provider.factory)
     keys: object = provider.keys
     if not (isinstance(keys, frozenset) and all(_RULE_KEY.fullmatch(str(key)) for key in keys)):
         raise PluginError(f"keys is {keys!r}; it must be a frozenset of keys such as 'pools' or 'jobs[].pool'")

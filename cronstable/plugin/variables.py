@@ -11,6 +11,7 @@ from typing import Final
 from cronstable.model.decision import because
 from cronstable.model.job import Json
 from cronstable.model.output import truncate_output
+from cronstable.model.printable import format_count
 from cronstable.model.runs import Outcome, RunRecord, explain_failure
 from cronstable.plugin.contract.notifier import LeaderChange, Message, QuorumLoss, Report
 
@@ -156,14 +157,11 @@ def _build_report_variables(report: Report, environ: Mapping[str, str]) -> dict[
     return variables
 
 
-def _count_runs(record: RunRecord) -> str:
-    return "1 run" if record.occurrences == 1 else f"{record.occurrences} runs"
-
-
 def _describe_missed(record: RunRecord) -> str:
     first, last, reason = _format_time(record.key.scheduled_at), _format_time(record.skipped_until), record.skip_reason
     due = f"at {first}" if last in (None, first) else f"from {first} to {last}"
-    return f"missed {_count_runs(record)}, due {due}: {because(reason or '', record.skip_detail)} ({reason})"
+    runs = format_count(record.occurrences, "run")
+    return f"missed {runs}, due {due}: {because(reason or '', record.skip_detail)} ({reason})"
 
 
 def _format_subject(report: Report) -> str:
@@ -171,7 +169,7 @@ def _format_subject(report: Report) -> str:
     if report.alert is not None:
         phrases = {"failing": "is failing", "reminder": "is still failing", "recovered": "has recovered"}
         if report.record.outcome is Outcome.SKIPPED:
-            phrases["failing"] = f"missed {_count_runs(report.record)}"
+            phrases["failing"] = f"missed {format_count(report.record.occurrences, 'run')}"
             phrases["reminder"] = "has not succeeded since it missed a run"
         return f"Cron job '{name}' {phrases[report.alert.kind]}"
     match report.event:

@@ -61,7 +61,6 @@ class EventBus:
                     )
                     subscriber.dropped = 0
                 subscriber.wake = anyio.Event()
-                if not subscriber.queue:
-                    await subscriber.wake.wait()
+                await subscriber.wake.wait()
         finally:
             self._subscribers.remove(subscriber)

@@ -14,16 +14,6 @@ from typing import Final, Protocol, cast
 _MOUNTS: Final = "/proc/self/mounts"
 
 
-class Locks(Protocol):
-    """The platform's exclusive advisory lock on an open file."""
-
-    def lock(self, fd: int) -> bool:
-        """Take the lock without waiting. Return False if another descriptor holds it."""
-
-    def unlock(self, fd: int) -> None:
-        """Release the lock."""
-
-
 class Flock:
     """Locks with flock(2). The lock belongs to the open file, so two opens in one process exclude each other."""
 
@@ -71,7 +61,7 @@ class SystemFiles:
     """Implements ``cronstable.api.FileSystem``, which documents the methods. Any call may block on a hung mount."""
 
     def __init__(self, platform: str = sys.platform, mount_table: str = _MOUNTS) -> None:
-        self._locks: Locks = ByteRange() if platform == "win32" else Flock()
+        self._locks: ByteRange | Flock = ByteRange() if platform == "win32" else Flock()
         self._binary = int(getattr(os, "O_BINARY", 0))
         self._mount_table = mount_table
 

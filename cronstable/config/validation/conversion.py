@@ -15,7 +15,7 @@ from functools import cached_property
 from typing import Any, Final, TypeAlias
 
 from cronstable.config.document import Map, Seq
-from cronstable.model.job import Json
+from cronstable.model.job import SECRET_SOURCES, Json
 from cronstable.plugin.descriptors import JsonSchema
 
 JobShape: TypeAlias = tuple[Hashable, ...]
@@ -42,8 +42,7 @@ _INTEGER: Final = re.compile(r"[-+]?[0-9]{1,30}")
 _GROUPED: Final = re.compile(r"[-+]?[0-9]{1,9}(?:_[0-9]{1,9}){1,9}")
 """An integer with grouped digits, such as ``1_000_000``."""
 _NUMBER: Final = re.compile(r"[-+]?(?:[0-9]{1,30}(?:\.[0-9]{0,30})?|\.[0-9]{1,30})(?:[eE][-+]?[0-9]{1,4})?")
-_SECRET: Final = frozenset({"value", "fromFile", "fromEnvVar"})
-_PATH_KEYS: Final = frozenset({"fromFile", "env_file"})
+PATH_KEYS: Final = frozenset({"fromFile", "env_file"})
 _LIST: Final = 0
 _UNKNOWN: Final = 1
 
@@ -68,7 +67,7 @@ class Rule:
         self.text = mask and "string" in self.types and schema.keys() <= _NON_TEXT_KEYWORDS
         # Keywords such as ``if`` and ``uniqueItems`` inspect nested values, so all text below them matters.
         mask = mask and schema.keys() <= _NON_TEXT_KEYWORDS | _TEXT_KEYWORDS
-        self.path = key in _PATH_KEYS
+        self.path = key in PATH_KEYS
         self.template = schema.get("contentMediaType") == "text/x-jinja2"
         properties: Mapping[str, JsonSchema] = schema.get("properties", {})
         self._properties, self._root, self._mask = properties, root, mask
@@ -76,7 +75,7 @@ class Rule:
         self.extra = Rule(extra, root, mask) if isinstance(extra, Mapping) else None
         items = schema.get("items")
         self.items = Rule(items, root, mask) if isinstance(items, Mapping) else None
-        self.secret = properties.keys() >= _SECRET
+        self.secret = properties.keys() >= SECRET_SOURCES
 
     @cached_property
     def props(self) -> dict[str, Rule]:

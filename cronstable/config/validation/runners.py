@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from cronstable.config.job_options import OptionsBuilder
 from cronstable.config.model import prefix_paths
+from cronstable.config.report_sections import describe_plugin_failure
 from cronstable.config.schema import fill_defaults
 from cronstable.config.validation.secrets import check_secrets
 from cronstable.model.finding import Problem
@@ -46,7 +47,7 @@ def parse_runner(
     except InvalidSettings as error:
         problems += prefix_paths((name,), error.problems)
     except Exception as error:  # noqa: BLE001 - a plugin can raise anything, and the text may quote a secret
-        problems.append(Problem((name,), f"plugin {provided.plugin} failed on this section: {type(error).__name__}"))
+        problems.append(describe_plugin_failure((name,), provided.plugin, error))
     return ParsedRunner(name, name, None), problems
 
 

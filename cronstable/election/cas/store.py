@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import ClassVar, Final, TypeVar
 
 from msgspec.json import encode
@@ -131,9 +131,7 @@ class CasStore(ABC):
 
     async def acquire(self, me: Holder, ttl: Seconds, *, nonce: str, over: Seen | None = None) -> Observation:
         self.__observed = None
-        tries = _count_tries(LEASE)
-        while True:
-            next(tries)
+        for _ in range(MAX_TRIES):
             found = await self.__get(LEASE, COUNTERS)
             lease, current = self.__decode(found.get(LEASE))
             unchanged = over is not None and isinstance(current, Seen) and current.record.mark == over.record.mark
@@ -145,6 +143,7 @@ class CasStore(ABC):
             taken = Lease(1, fence, before.first, before.last, str(me), nonce, ttl)
             if await self.__write(found.get(LEASE), taken, _copy_counters(taken)):
                 return Held(Grant(me, fence, nonce, ttl))
+        raise _make_contention_error(LEASE)
 
     async def renew(self, grant: Grant, *, nonce: str) -> Observation:
         refusal = await self.__update_own(grant, lambda lease: replace(lease, nonce=nonce))
@@ -179,9 +178,8 @@ class CasStore(ABC):
     async def __update_own(self, grant: Grant, change: Callable[[Lease], Lease]) -> Observation | None:
         """Change the lease if ``grant`` owns it. Otherwise return its current state."""
         self.__observed = None
-        tries = _count_tries(LEASE)
-        while True:
-            guess = next(tries) == 0
+        for attempt in range(MAX_TRIES):
+            guess = attempt == 0
             value = self.__lease if guess else (await self.__get(LEASE)).get(LEASE)
             lease, current = self.__decode(value)
             if lease is not None and isinstance(current, Seen) and grant.owns(current.record):
@@ -189,15 +187,15 @@ class CasStore(ABC):
                     return None
             elif not guess:
                 return current
+        raise _make_contention_error(LEASE)
 
     # -- ClaimLog -----------------------------------------------------------------------------------------------------
 
     async def append(self, grant: Grant, number: int, record: bytes) -> Appended:
         key, previous, at = locate_record(number), locate_record(number - 1), await self.__estimate_time()
-        tries = _count_tries(LEASE)
-        while True:
+        for attempt in range(MAX_TRIES):
             # Consecutive appends of one term need no read.
-            guess = next(tries) == 0 and self.__next_number == (grant.fence, number)
+            guess = attempt == 0 and self.__next_number == (grant.fence, number)
             found = {} if guess else await self.__get(LEASE, key, previous)
             value = self.__lease if guess else found.get(LEASE)
             lease = self.__decode_term(value, grant)
@@ -217,6 +215,7 @@ class CasStore(ABC):
                     return Won(at)
             except StoreFull as error:
                 return Full(at, str(error))
+        raise _make_contention_error(LEASE)
 
     async def read(self, number: int) -> bytes | None:
         key = locate_record(number)
@@ -256,9 +255,7 @@ class CasStore(ABC):
 
     async def __update_entries(self, own: Mapping[str, tuple[int, bytes]]) -> Sequence[bytes]:
         """Store ``own``, remove the entries that this handle has seen unchanged for one ttl, and return the rest."""
-        tries = _count_tries(ENTRIES)
-        while True:
-            next(tries)
+        for _ in range(MAX_TRIES):
             dead_before = self.host.clock.now().boot - self.timing.ttl
             value = (await self.__get(ENTRIES)).get(ENTRIES)
             stored = {} if value is None else decode(ENTRIES, value, StoredEntries).entries
@@ -278,6 +275,7 @@ class CasStore(ABC):
                 if own:
                     raise
             return [entry for _, entry in kept.values()]
+        raise _make_contention_error(ENTRIES)
 
     async def __estimate_time(self) -> float:
         clock = self.host.clock
@@ -295,9 +293,7 @@ class CasStore(ABC):
 
     async def mark_reboot(self, grant: Grant, job_set_id: str, job: str, *, nonce: str) -> bool:
         key = locate_mark(job)
-        tries = _count_tries(LEASE)
-        while True:
-            next(tries)
+        for _ in range(MAX_TRIES):
             found = await self.__get(LEASE, key)
             lease = self.__decode_term(found.get(LEASE), grant)
             if lease is None:
@@ -309,6 +305,7 @@ class CasStore(ABC):
             kept = [*sets.items(), (job_set_id, {**jobs, job: nonce})][-KEPT_JOB_SETS:]
             if await self.__write(found[LEASE], lease, {key: encode(Marks(1, dict(kept)))}):
                 return True
+        raise _make_contention_error(LEASE)
 
     # -- StartKeys -----------------------------------------------------------------------------------------------------
 
@@ -367,9 +364,8 @@ class CasStore(ABC):
             raise StoreUnavailable(" ".join(str(error).split()) or fallback, ambiguous=write) from error
 
 
-def _count_tries(key: str) -> Iterator[int]:
-    yield from range(MAX_TRIES)
-    raise StoreUnavailable(f"the key {key!r} keeps being changed by another writer")
+def _make_contention_error(key: str) -> StoreUnavailable:
+    return StoreUnavailable(f"the key {key!r} keeps being changed by another writer")
 
 
 def _decode_counters(found: Mapping[str, bytes]) -> LogCounters:

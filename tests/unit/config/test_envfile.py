@@ -25,5 +25,5 @@ def test_lines_comments_export_and_quotes() -> None:
 def test_a_malformed_line_is_rejected_without_quoting_it(text: str, line: int, says: str) -> None:
     with pytest.raises(EnvFileError, match=says) as caught:
         parse_env_file(text)
-    assert caught.value.line == line
+    assert str(caught.value).startswith(f"line {line}: ")
     assert "secret" not in str(caught.value)

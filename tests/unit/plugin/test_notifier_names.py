@@ -45,7 +45,7 @@ KEY = """
 
 @pytest.mark.parametrize(("code", "owners"), [(STORE, ["acme-store"]), (KEY, [])], ids=["store", "key"])
 def test_a_plugin_keeps_the_state_store_redis_or_its_key(install, monkeypatch, code, owners):
-    assert hints.find_provider(hints.STATE_STORE, "redis") == "cronstable-redis"
+    assert hints.PROVIDERS[hints.STATE_STORE, "redis"] == "cronstable-redis"
     monkeypatch.setattr(hints, "PROVIDERS", {**hints.PROVIDERS, (hints.STATE_STORE, "redis"): "first-party"})
     install("first-party", STORE)
     install("acme-store", code)
