@@ -113,19 +113,15 @@ class AdmissionView(Protocol):
     @property
     def now(self) -> float:
         """The Unix time."""
-        ...
 
     def list_pool(self, pool: str) -> Sequence[ActiveAttempt]:
         """Return the attempts that hold a permit in a pool. Runs of one job that cannot overlap count as one."""
-        ...
 
     def list_active(self, job: str) -> Sequence[ActiveAttempt]:
         """Return the active attempts of one of the scope's ``parents``."""
-        ...
 
     def get_status(self, job: str, scheduled_at: EpochSeconds) -> OccurrenceStatus:
         """Return the status of an occurrence of one of the scope's ``parents``."""
-        ...
 
 
 class AdmissionRule(Protocol):
@@ -133,11 +129,9 @@ class AdmissionRule(Protocol):
 
     def get_scope(self, job: Job) -> RuleScope | None:
         """Return None if the rule does not apply to the job. The host asks once for each load of the configuration."""
-        ...
 
     def decide(self, request: AdmissionRequest, view: AdmissionView) -> Admission:
         """Answer for an attempt of a job in the rule's scope. A manual start that would have to wait is refused."""
-        ...
 
 
 @dataclass(frozen=True, slots=True)

@@ -32,47 +32,36 @@ class ClusterRuns(Protocol):
     @property
     def version(self) -> int:
         """A number that grows whenever a result of ``get_job`` may have changed."""
-        ...
 
     async def refresh(self, job: str | None = None) -> None:
         """Fetch the other nodes' latest runs, and the stored history of ``job``. Wait at most a second for each."""
-        ...
 
     def get_job(self, job: Job, node: str | None = None) -> JobRuns:
         """Return a job's runs on all nodes, or on ``node``."""
-        ...
 
     def get_day(self, job: str, own: Day | None, node: str | None = None) -> Day | None:
         """Return a job's outcome counts on all nodes, or on ``node``. ``own`` holds those of this node."""
-        ...
 
     def get_coverage(self) -> Coverage:
         """Return the source of the other nodes' runs."""
-        ...
 
     def list_members(self) -> Sequence[Member]:
         """Return the known nodes, including this one, sorted by name."""
-        ...
 
     def list_removed(self) -> Sequence[str]:
         """Return the sorted names of the jobs that run on some node and are not in this node's configuration."""
-        ...
 
     def list_changed(self, version: int) -> Sequence[tuple[str, str]]:
         """Return the (job, node) pairs whose runs have changed since ``version``."""
-        ...
 
     def read_output(self, job: str, run_id: str, node: str, after: int, *, saved: bool) -> AsyncIterator[OutputPage]:
         """Yield a run's output after line ``after``, from ``node`` or the archive. See ``OutputPage`` for ``saved``."""
-        ...
 
     async def read_own_output(self, job: str, run_id: str, after: int, *, saved: bool) -> OutputPage:
         """Return the next page of output that this node has in memory, with secrets masked. Do not wait for lines."""
-        ...
 
     async def answer(self, request: bytes) -> bytes:
         """Answer a peer's ``PeerExchange.ask``. Raise ``ValueError`` if the request is malformed."""
-        ...
 
 
 class PeerExchange(Protocol):
@@ -80,8 +69,6 @@ class PeerExchange(Protocol):
 
     def list_peers(self) -> Sequence[str]:
         """Return the names of the other nodes that are in contact."""
-        ...
 
     async def ask(self, node: str, request: bytes) -> bytes:
         """Return the result of ``ClusterRuns.answer`` on ``node``. Raise ``OSError`` on failure or after a timeout."""
-        ...

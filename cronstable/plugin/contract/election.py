@@ -44,7 +44,6 @@ class Election(Protocol):
 
     def view(self) -> ClusterView:
         """Return an immutable snapshot of the cluster. Must not do I/O, wait or raise."""
-        ...
 
     async def run(self, host: Host, *, task_status: Started) -> None:
         """Take part in the election until cancelled, then give up leadership within a bounded time.
@@ -52,7 +51,6 @@ class Election(Protocol):
         Call ``task_status.started()`` after one time-limited round, so that the first view has real data. An exception
         before that call fails the start, and the node then runs no Leader jobs.
         """
-        ...
 
 
 @runtime_checkable
@@ -61,7 +59,6 @@ class Observable(Protocol):
 
     async def wait_change(self) -> None:
         """Wait until the view may have changed. Spurious returns are allowed."""
-        ...
 
 
 @runtime_checkable
@@ -73,7 +70,6 @@ class Refreshable(Protocol):
 
         The host waits at most ``connect_timeout`` seconds, then decides from ``view()``.
         """
-        ...
 
 
 @runtime_checkable
@@ -82,7 +78,6 @@ class Adjustable(Protocol):
 
     def adjust(self, beside: Mapping[str, Json]) -> None:
         """Apply the new values. Must not do I/O, wait or raise."""
-        ...
 
 
 @runtime_checkable
@@ -95,7 +90,6 @@ class SupportsPreflight(Protocol):
         After a configuration edit, the host calls this on the new election, with a timeout, before it stops the old
         one. If it raises, the old election continues, the operator sees the message, and the host retries each minute.
         """
-        ...
 
 
 @runtime_checkable
@@ -104,7 +98,6 @@ class SupportsFastStop(Protocol):
 
     def hurry(self) -> None:
         """Make ``run`` end within about a second once it is cancelled. Must not do I/O, wait or raise."""
-        ...
 
 
 @runtime_checkable
@@ -116,7 +109,6 @@ class SupportsDrain(Protocol):
 
         The view of a drained node is neither ``is_leader`` nor ``available``. The host may call this before ``run``.
         """
-        ...
 
 
 @runtime_checkable
@@ -125,14 +117,12 @@ class RebootLedger(Protocol):
 
     def reboot_ran(self, job: str) -> bool | None:
         """Return whether the job has run, or None if that is not known yet."""
-        ...
 
     async def mark_reboot_ran(self, job: str) -> bool:
         """Record the run before it starts. Return False if another node was first or the write failed.
 
         A PreferLeader run without quorum is recorded after its start.
         """
-        ...
 
 
 # Older public names.

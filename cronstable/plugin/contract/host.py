@@ -188,25 +188,21 @@ class Host(Protocol):
 
     def snapshot(self) -> HostSnapshot:
         """Return the current state of the daemon, without I/O or waiting."""
-        ...
 
     def events(self, *kinds: type[Event]) -> AsyncIterator[Event]:
         """Yield events of the given kinds (default: all) that occur after iteration begins.
 
         A consumer that falls more than 1,000 events behind loses the oldest ones. The loss is logged.
         """
-        ...
 
     def output(self, run_id: str, after: int = 0) -> AsyncIterator[Line]:
         """Yield a run's output lines numbered above ``after`` as they arrive, until the output ends."""
-        ...
 
     def decisions(self, job: str, limit: int = 100) -> Sequence[DecisionRecord]:
         """Return this node's latest decisions to run, skip or defer ``job``, newest first, without I/O.
 
         The node keeps 10,000 decisions in memory across all jobs, including removed jobs. A restart clears them.
         """
-        ...
 
     async def runs(self, job: str, limit: int = 100) -> Sequence[RunRecord]:
         """Return the latest finished runs and skips of ``job``, newest first, without their output.
@@ -214,26 +210,21 @@ class Host(Protocol):
         They come from the state store, which keeps ``maxRunsPerJob`` of them. If there is no store, or it does not
         answer within ten seconds, at most 20 come from memory.
         """
-        ...
 
     async def do(self, command: Command, by: Actor) -> CommandOutcome:
         """Execute a command and log it with its actor."""
-        ...
 
     def publish(self, fleet: FleetReport) -> None:
         """Replace the report on all nodes that ``GET /fleet`` shows."""
-        ...
 
     def certificates(self, use: str, ends: Sequence[tuple[str, float]]) -> None:
         """Set the certificates monitored under the label ``use``, as (file, Unix expiry time) pairs."""
-        ...
 
     async def stored(self, kind: Literal["streams", "documents"], prefix: str = "") -> Sequence[str] | None:
         """Return the sorted names of the stored streams or documents that begin with ``prefix``.
 
         Return None if there is no state store or it does not answer within ten seconds.
         """
-        ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -278,4 +269,3 @@ class Service(Protocol):
 
     async def run(self, host: Host, *, task_status: Started) -> None:
         """Serve until cancelled. Call ``task_status.started()`` when ready. Exceptions are logged, not fatal."""
-        ...

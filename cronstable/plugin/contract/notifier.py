@@ -61,7 +61,6 @@ class Notifier(Protocol):
         The host retries after ``OSError`` and ``NotDelivered(retry=True)``. It logs the text of both exception types,
         so the text must contain no secret. For other exceptions it logs only the type.
         """
-        ...
 
 
 @runtime_checkable
@@ -71,7 +70,6 @@ class HasSendTimeout(Protocol):
     @property
     def longest_send(self) -> Seconds:
         """The longest time that ``send`` can take. The host cancels it 5 seconds later."""
-        ...
 
 
 # Older public name.

@@ -73,7 +73,6 @@ class Runner(Protocol):
 
     async def start(self, request: StartRequest) -> str:
         """Hand a run to the engine and return its handle, or raise ``StartRefused``. The host waits 30 s."""
-        ...
 
     async def follow(self, handle: str, write: WriteOutput) -> RunEnd:
         """Write the run's output from its beginning, and return when it has ended. An unknown handle is a failure.
@@ -81,18 +80,15 @@ class Runner(Protocol):
         After an outage the host calls this again, and drops the output that it already has. Cancelling this call must
         not end a durable run.
         """
-        ...
 
     async def cancel(self, handle: str, grace: Seconds) -> None:
         """Ask the engine to end the run, by force after ``grace`` seconds. ``follow`` then returns.
 
         The call may be repeated, also for a run that has ended. The earliest deadline applies.
         """
-        ...
 
     async def find(self, occurrence: Occurrence) -> str | None:
         """Return the handle of this attempt, even if it has ended, or None if it is unknown. The host waits 5 s."""
-        ...
 
 
 @runtime_checkable
@@ -106,4 +102,3 @@ class SupportsWarmUp(Protocol):
         The run gets a new ``Runner``, so store the client in the object that ``lifespan`` yields.
         A manual run has no warm-up, so ``start`` must be able to load the client too.
         """
-        ...

@@ -76,11 +76,9 @@ class StateStore(Protocol):
 
     async def open(self) -> StoreInfo:
         """Connect to the store and initialize it. The host calls this first, and again after a failure."""
-        ...
 
     async def aclose(self) -> None:
         """Close connections. Best effort."""
-        ...
 
     async def append(self, stream: str, data: bytes) -> str:
         """Add a record durably and return its name.
@@ -88,7 +86,6 @@ class StateStore(Protocol):
         The name must sort after every earlier name in the stream on every node, even if a clock was set back or the
         stream was deleted. A retry after ``StoreUnavailable(ambiguous=True)`` may store the record twice.
         """
-        ...
 
     async def read(self, stream: str, *, limit: int | None = None, after: str = "") -> Sequence[StoredRecord]:
         """Return the newest ``limit`` records with names above ``after``, oldest first. A missing stream is empty.
@@ -96,39 +93,30 @@ class StateStore(Protocol):
         Include every write that was acknowledged to any node before this call. Raise ``RecordsUnreadable`` if some
         records cannot be read at the moment.
         """
-        ...
 
     async def trim(self, stream: str, keep: int) -> None:
         """Delete all but the newest ``keep`` records. A ``keep`` of 0 deletes the stream."""
-        ...
 
     async def put_aside(self, stream: str, name: str) -> None:
         """Quarantine a record: remove it from its stream and keep its bytes for an operator to inspect."""
-        ...
 
     async def get(self, document: str) -> Document | None:
         """Return the document, or None if it does not exist."""
-        ...
 
     async def put(self, document: str, data: bytes, expect: str | None) -> Document | None:
         """Write the document atomically if its version is ``expect`` (None means absent). Otherwise return None."""
-        ...
 
     async def delete(self, document: str, expect: str) -> bool:
         """Delete the document if its version is ``expect``. Otherwise return False."""
-        ...
 
     async def streams(self, prefix: str = "") -> Sequence[str]:
         """Return the sorted names of the streams that begin with ``prefix``."""
-        ...
 
     async def documents(self, prefix: str = "") -> Sequence[str]:
         """Return the sorted names of the documents that begin with ``prefix``."""
-        ...
 
     def lease(self, name: str) -> LeaseStore:
         """Return the named lease, without I/O. Its fence must keep increasing for the lifetime of the store."""
-        ...
 
 
 @runtime_checkable
@@ -145,11 +133,9 @@ class HasBatches(Protocol):
         A stream that is left out of the result must be unchanged. After ``StoreUnavailable``, any of the records may
         have been stored.
         """
-        ...
 
     async def trim_many(self, keep: Mapping[str, int]) -> Collection[str]:
         """Trim each stream to its number of records, as ``trim`` does. Return the streams that are done."""
-        ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -167,7 +153,6 @@ class Inspectable(Protocol):
 
     def inspect(self, *, repair: bool) -> AsyncIterator[Damage]:
         """Scan the whole store and yield each defect. Fix or quarantine defects only if ``repair`` is set."""
-        ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -184,7 +169,6 @@ class HasLockCounts(Protocol):
 
     def locks(self) -> LockCount:
         """Return the lock counts since this object was created, without I/O."""
-        ...
 
 
 @runtime_checkable
@@ -196,7 +180,6 @@ class HasWarning(Protocol):
 
         The host calls this every 30 s while the store is open. After ``StoreUnavailable`` it keeps the last result.
         """
-        ...
 
 
 # Older public name.

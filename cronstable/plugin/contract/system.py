@@ -22,7 +22,6 @@ class Rng(Protocol):
 
     def random(self) -> float:
         """Return a number in [0, 1)."""
-        ...
 
 
 class Ids(Protocol):
@@ -30,7 +29,6 @@ class Ids(Protocol):
 
     def token(self, nbytes: int = 6) -> str:
         """Return ``nbytes`` random bytes as lower-case hex."""
-        ...
 
 
 class Threads(Protocol):
@@ -42,7 +40,6 @@ class Threads(Protocol):
         A call that timed out cannot be stopped and may still take effect. Each ``lane`` is a small pool of threads.
         A limited number of hung threads is replaced. Beyond that, new calls in the lane time out without starting.
         """
-        ...
 
 
 class FileSystem(Protocol):
@@ -55,7 +52,6 @@ class FileSystem(Protocol):
     def close(self, fd: int) -> None: ...
     def lock(self, fd: int) -> bool:
         """Take an exclusive advisory lock without waiting; False when another descriptor has it."""
-        ...
 
     def unlock(self, fd: int) -> None: ...
     def replace(self, source: str, target: str) -> None: ...
@@ -66,11 +62,9 @@ class FileSystem(Protocol):
     def mtime(self, path: str) -> float: ...
     def inode(self, fd: int) -> tuple[int, int]:
         """Return the device and inode number, which identify a file on this machine while it is open."""
-        ...
 
     def mounts(self) -> str | None:
         """Return the text of /proc/self/mounts, or None if the system has no such file."""
-        ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +97,6 @@ class Http(Protocol):
         ``TimeoutError`` means that ``timeout`` expired. ``ConnectionResetError`` means that the connection broke after
         sending began, so the server may have executed the request.
         """
-        ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,7 +139,6 @@ class HttpStreams(Protocol):
         tls: ssl.SSLContext | None = None,
     ) -> AbstractAsyncContextManager[HttpStream]:
         """Open a stream. Entering the context raises ``OSError`` if no response begins within ``timeout`` seconds."""
-        ...
 
 
 class HttpConnection(HttpStreams, Protocol):
@@ -157,7 +149,6 @@ class HttpConnection(HttpStreams, Protocol):
 
     async def close(self) -> None:
         """Close the socket, also in a cancelled task. The next stream opens a new one."""
-        ...
 
 
 @runtime_checkable
@@ -166,7 +157,6 @@ class HttpConnections(Protocol):
 
     def create_connection(self) -> HttpConnection:
         """Return a connection. Its first stream opens the socket."""
-        ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -191,7 +181,6 @@ class Processes(Protocol):
 
         A timeout or cancellation ends the whole process group. Raise ``OSError`` if the program cannot start.
         """
-        ...
 
 
 class Started(Protocol):
@@ -199,4 +188,3 @@ class Started(Protocol):
 
     def started(self, value: None = None) -> None:
         """Signal that the task is ready, so that its caller can continue."""
-        ...
