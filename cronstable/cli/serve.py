@@ -118,7 +118,7 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console) -> int:
 
 
 def _check_process_start(config: Config, log: logging.Logger) -> bool:
-    """Log it if no process can start. Return False if this node would then take commands from nodes that work."""
+    """Log it if no process can start. Return False if the daemon must exit, since as leader it would fail commands."""
     if (error := probe_process_start()) is None:
         return True
     has_commands = any(job.runner is None for job in config.jobs)

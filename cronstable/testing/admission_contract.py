@@ -114,14 +114,14 @@ class AdmissionRuleContract(AsyncContractKit, suite=True):
             assert answer.ask_at is None or case.view.now < answer.ask_at < math.inf, f"ask_at is not ahead for {case}"
 
     async def test_it_reads_only_what_its_scope_declares(self, harness: RuleHarness) -> None:
-        """The host tracks nothing else across a failover."""
+        """Only the declared parents and pool are tracked across a failover."""
         for case, _ in _list_answers(harness):
             for method, name, _ in case.view.reads:
                 declared = (case.scope.pool,) if method == "list_pool" else case.scope.parents
                 assert name in declared, f"{method}({name!r}) is outside the scope of {case}"
 
     async def test_a_new_leader_gives_the_same_scopes_and_answers(self, harness: RuleHarness) -> None:
-        """It builds its own rule, which has seen none of the earlier calls."""
+        """A new leader builds its own rule, which has seen none of the earlier calls."""
         first, second = (load_rule(harness.name, harness.config) for _ in range(2))
         assert first.scopes == second.scopes, "two loads of one configuration give different scopes"
         answers = [(case, case.ask(first)) for case in _list_cases(first)]
@@ -129,7 +129,7 @@ class AdmissionRuleContract(AsyncContractKit, suite=True):
             assert twin.ask(second) == answer == case.ask(first), f"the answer depends on earlier calls for {case}"
 
     async def test_it_uses_no_clock_randomness_or_io(self, harness: RuleHarness) -> None:
-        """It runs on the event loop, and on virtual time in ``simulate``. The time is ``view.now``."""
+        """A rule runs on the event loop, and on virtual time in ``simulate``. The time is ``view.now``."""
         loaded = load_rule(harness.name, harness.config)
         cases = list(_list_cases(loaded))
         with _watch_impure_calls() as called:

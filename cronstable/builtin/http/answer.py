@@ -73,7 +73,7 @@ class _Lines:
         """Return the lines that ``piece`` completes."""
         try:
             decoded = self._decoder.decode(piece, final)
-        except UnicodeError:  # Some codecs raise for a wrong beginning, although they are told to replace.
+        except UnicodeError:  # Some codecs reject invalid first bytes even with errors="replace".
             self._decoder = codecs.getincrementaldecoder("utf-8")("replace")
             decoded = self._decoder.decode(piece, final)
         *whole, rest = decoded.split("\n")

@@ -31,7 +31,7 @@ def check_body(body: Body, content_type: str, secrets: tuple[str, ...]) -> tuple
     environment = _create_environment("text", "utf-8")
     try:
         tree = parse_template(body, environment)
-        environment.compile(parse_template(body, environment))  # finds unknown filters, and changes its tree
+        environment.compile(parse_template(body, environment))  # finds unknown filters, but modifies the tree
     except TemplateSyntaxError as error:
         where = f" in line {error.lineno} of it" if "\n" in body.source.strip() else ""
         return (Problem(("body",), f"the template is not valid{where}: {error.message}"),)

@@ -87,7 +87,7 @@ class HttpRunner:
         return key
 
     def _list_hidden(self) -> Iterator[str]:
-        """Yield what is masked in the answer. Of a URL or header that is written as text, ordinary words are kept."""
+        """Yield the strings to mask in the answer. Ordinary words of a non-secret URL or header stay visible."""
         settings, url = self._settings, urlsplit(self._url)
         for text in (url.path, url.query):
             yield from list_secret_parts(text, keep_words=settings.public_server is not None)

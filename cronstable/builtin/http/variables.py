@@ -112,7 +112,7 @@ def check_variables(body: Body, syntax: Syntax, environment: Environment) -> Ite
 
 
 def _can_break(syntax: Syntax, before: str, value: str) -> bool:
-    """Return True if ``value`` is more than one value after the text ``before``. A whole document is accepted."""
+    """Return True if ``value`` can break the body's syntax after the text ``before``. A whole document passes."""
     match syntax:
         case "json" if _JSON_ESCAPE.sub("", before).count('"') % 2:
             return _JSON_SPECIAL.search(value) is not None

@@ -26,10 +26,10 @@ from cronstable.model.printable import format_count
 from cronstable.system.clock import SystemClock
 
 MAX_OCCURRENCES: Final = 5000
-"""The most occurrences in a range. Each run takes an idempotency key, and a store has room for about 9,000."""
+"""The most occurrences in a range. Each run takes an idempotency key, and a store holds about 9,000."""
 MAX_PARALLEL: Final = 100
 KEPT_BY_DEFAULT: Final = 1000
-"""The ``maxRunsPerJob`` that is assumed for a node of version 2.1, which does not tell it."""
+"""The ``maxRunsPerJob`` that is assumed for a node of version 2.1, which does not report it."""
 INTERRUPTED: Final = 130
 
 _STYLES: Final = {Step.SUCCEEDED: GOOD, Step.FAILED: BAD}
@@ -140,7 +140,7 @@ def _parse_span(text: str, now: float, zone: tzinfo | None) -> tuple[int, int]:
 
 
 def _read_history(node: NodeClient, job: str, entry: Row, *, force: bool) -> tuple[Sequence[Row], int | None]:
-    """Return the job's stored rows, newest first, and the number that can be known. Refuse an unreliable history."""
+    """Return the job's stored rows, newest first, and the limit on their number. Refuse an unreliable history."""
     try:
         before = node.get("/state")
     except ErrorResponse as error:

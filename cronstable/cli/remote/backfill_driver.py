@@ -31,7 +31,7 @@ OUTAGE_TIME: Final[Seconds] = 60.0
 REFUSAL_TIME: Final[Seconds] = 10.0
 """How long a refused start is repeated. The cause may pass, such as a run that has only just started."""
 HELD_POLL: Final[Seconds] = 2.0
-"""The time between starts that an admission rule holds back, as for a full pool. These are repeated without end."""
+"""The delay before a start is retried that an admission rule refused, as for a full pool. There is no retry limit."""
 LOST_TIME: Final[Seconds] = 120.0
 """How long a run may be neither active nor in the history. The row of a lost node's run arrives within this time."""
 
@@ -89,7 +89,7 @@ def fetch_rows(node: NodeClient, job: str, limit: int) -> tuple[list[dict[str, J
 
 
 class Backfill:
-    """One invocation. It keeps nothing that the next one would need."""
+    """Runs one backfill. It saves no state, because a later backfill continues from the job's history."""
 
     def __init__(self, node: NodeClient, plan: BackfillPlan, evidence: SeenRuns, timer: BackfillClock) -> None:
         self._node = node

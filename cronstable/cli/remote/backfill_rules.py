@@ -68,7 +68,7 @@ class SeenRuns:
         self._latest: dict[EpochSeconds, Run] = {}
         self._successes: dict[EpochSeconds, Run] = {}
         self._running: dict[EpochSeconds, str] = {}
-        self._scheduled_start = -math.inf  # the latest, which has ended all earlier retry sequences
+        self._scheduled_start = -math.inf  # the latest scheduled start, which ends earlier retry sequences
         self._retry_seen_at: dict[int, float] = {}  # by attempt
 
     def add(self, entry: Row, rows: Iterable[Row], now: float) -> None:
@@ -146,7 +146,7 @@ class SeenRuns:
         return now < until
 
     def make_key(self, at: EpochSeconds) -> str:
-        """Return the idempotency key of the occurrence's next run. Every backfill with the same evidence derives it."""
+        """Return the idempotency key of the occurrence's next run. Backfills that saw the same runs share it."""
         latest = self._latest.get(at)
         text = json.dumps([at, self.params, None if latest is None else latest.id])
         return f"backfill-{hashlib.sha256(text.encode()).hexdigest()[:32]}"

@@ -132,7 +132,7 @@ def compare(
 
 
 def _compare_calendars(old: Mapping[str, Json], new: Mapping[str, Json]) -> Iterator[tuple[str, CalendarChange]]:
-    """Yield the calendars with other dates. Those from the earlier horizon on are known to only one side."""
+    """Yield the calendars that differ. Dates from the earlier horizon on are ignored: only one side has them."""
     for name in sorted(old.keys() | new.keys()):
         sides = _to_mapping(old.get(name)), _to_mapping(new.get(name))
         end = min((str(side["horizon"]) for side in sides if side.get("horizon")), default="9999-99")

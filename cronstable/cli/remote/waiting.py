@@ -16,7 +16,7 @@ Row: TypeAlias = Mapping[str, Json]
 
 
 def explain_reason(reason: Json, detail: Json) -> str:
-    """Return the clause for a reason code and a rule's words, as the API sends them."""
+    """Return the clause for a reason code and an admission rule's explanation, as the API sends them."""
     return because(str(reason), detail if isinstance(detail, str) else None)
 
 

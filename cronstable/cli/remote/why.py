@@ -173,7 +173,7 @@ def _get_evidence(row: Row) -> Row:
 
 
 def _get_words(row: Row) -> Json:
-    """Return the words of an admission rule. Other decisions may have a ``detail`` too."""
+    """Return an admission rule's explanation. Other decisions may have a ``detail`` too."""
     is_by_rule = str(row["reason"]) in {*RULE_SKIPS, Reason.WAITING, Reason.STARTING_DEADLINE, Reason.CANCELLED}
     return _get_evidence(row).get("detail") if is_by_rule else None
 

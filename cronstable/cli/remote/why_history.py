@@ -1,4 +1,4 @@
-"""Finds in a job's history what became of a time. The history outlives the decisions that a node remembers."""
+"""Finds the outcome of an occurrence in the job's history, which outlives the decisions that a node remembers."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ Spans: TypeAlias = Sequence[tuple[int, int]]
 def add_history(decisions: Sequence[Row], history: Sequence[Row], spans: Spans, *, per_node: bool) -> list[Row]:
     """Return the ``decisions`` about ``spans``, completed by the ``history``, newest first.
 
-    The cluster's verdict leads the rows of each time. With ``per_node``, each node has its own occurrences.
+    For each time, the cluster's verdict comes first. With ``per_node``, each node has its own occurrences.
     """
     runs = [row for row in reversed(history) if _is_run(row) and _find_overlap(row, spans) is not None]
     skips = [row for row in history if row["outcome"] == "skipped" and _find_overlap(row, spans) is not None]
@@ -60,7 +60,7 @@ def find_latest(decisions: Sequence[Row], history: Sequence[Row], *, per_node: b
 
 
 def add_waiting(decisions: Sequence[Row], waiting: Sequence[Row]) -> list[Row]:
-    """Replace the decisions to wait by the attempts that wait now. Those are on any node, and have current words."""
+    """Replace past decisions to wait by the attempts that wait now on any node, with their current reasons."""
     found = [row for row in decisions if row["reason"] != Reason.WAITING]
     if not waiting:
         return found
@@ -82,7 +82,7 @@ def add_waiting(decisions: Sequence[Row], waiting: Sequence[Row]) -> list[Row]:
 
 
 def is_detail(row: Row, group: Sequence[Row]) -> bool:
-    """Return True if the row is a follower's routine skip, and the group also tells what became of the occurrence."""
+    """Return True if the row is a follower's routine skip, and the group also has the occurrence's real verdict."""
     return row["reason"] in SILENT_SKIPS and any(other["reason"] not in SILENT_SKIPS for other in group)
 
 
@@ -114,7 +114,7 @@ def _is_about(gap: Row, decision: Row) -> bool:
 
 
 def _is_told_by(skip: Row, decision: Row) -> bool:
-    """Return True if the decision says all that the row says. It has the better evidence."""
+    """Return True if the decision records the same skip as the row. The decision has more detail."""
     same = (decision["reason"], decision["node"]) == (skip.get("skip_reason"), skip.get("node"))
     return same and "skipped_until" not in skip and decision["scheduled_at"] == skip["scheduled_at"]
 

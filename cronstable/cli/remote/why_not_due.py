@@ -42,7 +42,7 @@ def fetch_not_due_reason(node: NodeClient, job: str, start: int, end: int) -> Ma
 
 
 def fetch_latest_exclusion(node: NodeClient, job: str, after: int, now: int) -> dict[str, Json]:
-    """Return ``{"excluded": ...}`` if the job's last time so far is later than ``after`` and excluded, or else {}."""
+    """Return ``{"excluded": ...}`` if the job's latest past time is excluded and later than ``after``, or else {}."""
     found = node.get(f"/schedule/why?job={quote(job, safe='')}&at={format_rfc3339(now + 1)}").get("previous_excluded")
     return {"excluded": found} if (_parse_time(found) or 0) > after else {}
 

@@ -77,7 +77,10 @@ def add_admission(summary: dict[str, Json], snapshot: HostSnapshot, node: str | 
 
 
 def _describe_pools(snapshot: HostSnapshot, node: str | None) -> list[Json]:
-    """Return an entry for each pool and node that uses it. The leader's stands for all, unless limits are per node."""
+    """Return an entry for each pool and node that uses it.
+
+    The leader's entry replaces the others, because it counts their runs. Pools with limits per node keep all entries.
+    """
     scopes = [(job, scope) for job, each in snapshot.scopes.items() for scope in each if scope.pool is not None]
     limits = {str(scope.pool): scope.limit for _, scope in scopes}
     per_node = {scope.pool for job, scope in scopes if _is_per_node(snapshot, job)}

@@ -31,7 +31,7 @@ class CancelEndpoint:
 
 
 def _describe(report: CancelReport, own_node: str) -> dict[str, Json]:
-    """Return the fields that say more than that runs of this node were cancelled."""
+    """Return the optional fields of the response. ``nodes`` is left out if only local runs were cancelled."""
     fields: dict[str, Json] = {}
     if any(each.node != own_node or each.retry or each.waiting for each in report.nodes):
         fields["nodes"] = [*map(_describe_node, report.nodes)]

@@ -15,7 +15,7 @@ from cronstable.builtin.web.server.routes import Query
 KEY_HEADER: Final = "Idempotency-Key"
 MAX_KEY_LENGTH: Final = 255
 FORCE: Final = Query("force", "Start even if an admission rule objects, as for a full pool", {"type": "boolean"})
-"""It is no key of the body, because a webhook's own payload could have one of that name."""
+"""A query parameter, because a webhook's own payload could have a key of that name."""
 _PARAMS_EXAMPLE: Final = '{"REGION": "us"}'
 
 

@@ -100,7 +100,7 @@ class ApiContext:
         return self.find_job(request)
 
     async def read_cluster(self, request: web.Request, job: Job | None = None) -> tuple[HostSnapshot, str | None]:
-        """Fetch the other nodes' news, and return a snapshot and the value of ``?node=``. Fail with 400 or 404."""
+        """Fetch the other nodes' updates, and return a snapshot and the value of ``?node=``. Fail with 400 or 404."""
         snapshot, node = self.host.snapshot(), request.query.get("node")
         if snapshot.cluster_runs is not None and get_coverage(snapshot).source != "local":
             await snapshot.cluster_runs.refresh(None if job is None else job.name)

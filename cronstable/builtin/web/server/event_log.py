@@ -110,7 +110,7 @@ class EventLog:
             await self._wait_for_client()
 
     def _note_first_client(self) -> None:
-        """Remember which runs are old news. A client may cause a run as soon as it has its greeting."""
+        """Remember which runs predate the first client, which may start a run as soon as it is greeted."""
         if self._first_version is None and (runs := self._host.snapshot().cluster_runs) is not None:
             self._first_version = runs.version
 

@@ -42,7 +42,7 @@ NO_ROOM_REMEDIES: Final = {
     "request is too large": "raise etcd's --max-request-bytes",
     "message larger than max": "raise etcd's --max-request-bytes",
 }
-"""The remedies for a request that etcd refuses for its size or for lack of room, by a part of etcd's message."""
+"""The remedies for a request that etcd refuses for its size or for lack of space, by a part of etcd's message."""
 
 RESEND_INTERVAL: Seconds = 5.0
 
@@ -64,7 +64,7 @@ class Denied(StoreUnavailable):
 
 
 class NoRoom(StoreUnavailable):
-    """etcd refused the only copy of a request for its size or for lack of room.
+    """etcd refused the only copy of a request for its size or for lack of space.
 
     The request cannot take effect later. It may have taken effect already, because etcd applies the write that exceeds
     its quota.

@@ -1,4 +1,4 @@
-"""Measures how full etcd is, and words the warning."""
+"""Measures how full etcd is, and warns before it reaches its quota."""
 
 from __future__ import annotations
 

@@ -266,7 +266,7 @@ class EtcdStateStore:
                 return
 
     async def trim_many(self, keep: Mapping[str, int]) -> Collection[str]:
-        """See ``HasBatches.trim_many``. It finds the streams that have nothing to drop."""
+        """See ``HasBatches.trim_many``. It deletes nothing, and returns the streams that need no trim."""
         done: list[str] = []
         for group in _split(stream for stream in keep if keep[stream] > 0):
             try:

@@ -30,7 +30,7 @@ def build_rule(context: RuleContext) -> FlowRule:
 
 
 def _define(needs: Needs) -> dict[str, Json]:
-    """Return the job's settings in one spelling, with those of its pool."""
+    """Return the job's settings in canonical form, with those of its pool."""
     keys: dict[str, Json] = {}
     if needs.parents:
         keys["after"] = [

@@ -1,4 +1,4 @@
-"""Refuses settings under which the order or a limit cannot be kept, and warns of those that surprise."""
+"""Refuses settings under which the order or a limit cannot be kept, and warns of likely mistakes."""
 
 from __future__ import annotations
 

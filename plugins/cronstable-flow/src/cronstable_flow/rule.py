@@ -1,4 +1,4 @@
-"""The admission rule: an attempt waits first for its parents, and then for room in its pool."""
+"""The admission rule: an attempt waits first for its parents, and then for a permit in its pool."""
 
 from __future__ import annotations
 

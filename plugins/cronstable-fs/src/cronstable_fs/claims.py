@@ -22,7 +22,7 @@ from cronstable_fs.record import MAX_BYTES
 LOW: Final = "low"
 """Name of the file that holds the lowest number not yet trimmed."""
 RESERVE: Final = "reserve"
-"""Name of the file that keeps room for the lease and for ``LOW``. A record is created only while it exists."""
+"""Name of the file that reserves space for the lease and for ``LOW``. A record is created only while it exists."""
 RESERVE_BYTES: Final = 32 * 1024
 DIGITS: Final = 12
 TRIM_BATCH: Final = 200
@@ -83,11 +83,11 @@ class ClaimFiles:
         try:
             self._fs.mtime(path)
         except FileNotFoundError:
-            # Zeros would take no room on a file system that compresses.
+            # Zeros would take no space on a file system that compresses.
             section.put(self._layout.claims, path, hashlib.shake_128().digest(RESERVE_BYTES))
 
     def free_reserve(self) -> bool:
-        """Remove the reserve, so that a full disk has room for the lease and a trim. Return False if there is none."""
+        """Remove the reserve, to free disk space for the lease and a trim. Return False if there is none."""
         try:
             self._fs.unlink(os.path.join(self._layout.claims, RESERVE))
         except OSError:

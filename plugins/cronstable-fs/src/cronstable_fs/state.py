@@ -165,7 +165,7 @@ class FilesystemStateStore:
             await self._access.run_locked(operation, place, lambda section: self._streams.trim(section, stream, keep))
 
     async def trim_many(self, keep: Mapping[str, int]) -> Collection[str]:
-        """See ``HasBatches.trim_many``. It finds the streams that have nothing to drop."""
+        """See ``HasBatches.trim_many``. It deletes nothing, and returns the streams that need no trim."""
         operation = f"trim {_count_streams(keep)}"
         return await self._run_with_recovery(operation, lambda attempt: self._streams.list_trimmed(attempt, keep))
 

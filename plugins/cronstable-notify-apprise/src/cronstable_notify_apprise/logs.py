@@ -31,7 +31,7 @@ _clues: Final[ContextVar[Clues | None]] = ContextVar("clues", default=None)
 
 @contextmanager
 def withhold_logs() -> Iterator[Clues]:
-    """Drop the records that the libraries log in this thread, and collect their clues. Other threads still log."""
+    """Drop the records that the libraries log in this thread, and keep their safe facts. Other threads still log."""
     apprise = logging.getLogger("apprise")
     if not apprise.isEnabledFor(logging.WARNING):
         apprise.setLevel(logging.WARNING)

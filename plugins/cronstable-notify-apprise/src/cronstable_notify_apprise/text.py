@@ -11,7 +11,7 @@ from apprise.conversion import convert_between
 _MAX_BYTES: Final = 4000
 """The longest message for any service. Some servers accept less than Apprise assumes."""
 _TITLE_MARKUP: Final = 16
-"""Room for the characters that Apprise adds when it joins the title and the body."""
+"""The bytes reserved for the characters that Apprise adds when it joins the title and the body."""
 _ALWAYS_MARKDOWN: Final = frozenset({"Discord", "Fluxer", "Guilded", "Mattermost", "Zulip"})
 """Services that render Markdown even in what Apprise sends as plain text."""
 

@@ -94,7 +94,7 @@ class Database:
 
 
 def _describe_lack_of_room(error: BaseException) -> str | None:
-    """Return the cause and the remedy if the server rolled a statement back for its size or for lack of room."""
+    """Return the cause and the remedy if the server rolled a statement back for its size or for lack of space."""
     for kind, remedy in _SIZE_REMEDIES.items():
         # A full WAL disk causes a PANIC with the same code. It leaves the outcome of the commit unknown.
         if isinstance(error, kind) and error.diag.severity_nonlocalized == "ERROR":

@@ -36,9 +36,9 @@ ORDER BY role
 _LOCK_LAYOUT: Final = "SELECT pg_advisory_xact_lock(hashtext('cronstable_layout'));"
 
 _seen: Final[WeakKeyDictionary[Host, set[object]]] = WeakKeyDictionary()
-"""The places at which each daemon has seen tables. A reload replaces the stores, so they cannot keep this."""
+"""The database schemas in which each daemon has seen tables. It is global, because a reload replaces the stores."""
 _roles_checked: Final[WeakKeyDictionary[Host, set[object]]] = WeakKeyDictionary()
-"""The places at which each daemon has checked the rights of ``HTTP_ROLES``."""
+"""The database schemas in which each daemon has checked the rights of ``HTTP_ROLES``."""
 
 
 async def ensure_tables(run: Run, settings: Settings, host: Host) -> None:

@@ -1,4 +1,4 @@
-"""Checks a server's settings and words its errors, for both the election and the state store."""
+"""Checks a server's settings and explains its errors, for both the election and the state store."""
 
 from __future__ import annotations
 

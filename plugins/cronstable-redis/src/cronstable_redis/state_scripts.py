@@ -20,10 +20,10 @@ DIGITS: Final = 16
 RECORD_PERCENT: Final = 90
 """The share of ``maxmemory`` above which records are refused. The rest is left for the election."""
 DOCUMENT_PERCENT: Final = 95
-"""The same for documents. They are few, and they steer active runs."""
+"""The same for documents. They are few, and active runs depend on them."""
 MAX_QUARANTINED: Final = 256
 REFUSAL: Final = "CRONSTABLE "
-"""The start of an error that a script has worded for the user."""
+"""The prefix of a script's error whose text is meant for the user."""
 
 # This deletes nothing. It fails on a replica, whose values may be stale. Above maxmemory, Redis finishes a script whose
 # first write needs no memory.

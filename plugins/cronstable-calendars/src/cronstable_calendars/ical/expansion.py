@@ -36,7 +36,7 @@ class _Series(Struct, frozen=True):
 
 
 class _Pace(Struct, frozen=True):
-    """How much work a rule makes. ``last`` is the estimated year of its end, with a fraction."""
+    """The cost of expanding a recurrence rule. ``last`` is the estimated year of its end, with a fraction."""
 
     per_year: float
     first: float

@@ -55,7 +55,7 @@ def parse_time(text: str, line: Line) -> date:
     try:
         if _TIME.fullmatch(text):
             moment = datetime.fromisoformat(text.removesuffix("Z"))
-            # Some programs write the years 1 and 9999 for "always". They leave no room for an offset.
+            # Some programs write the years 1 and 9999 for "always". An offset would overflow them.
             moment = min(max(moment, datetime(1000, 1, 1)), datetime(8000, 1, 1))
             return moment.date() if len(text) == 8 else moment.replace(tzinfo=UTC if text.endswith("Z") else None)
     except ValueError:

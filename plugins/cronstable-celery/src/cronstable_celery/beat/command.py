@@ -79,7 +79,7 @@ def _collect_signal_errors(errors: list[str]) -> Iterator[None]:
 
 
 def _uses_django_beat(app: Celery) -> bool:
-    """Look for signs of django-celery-beat. The setting is only one, because `--scheduler` can replace it."""
+    """Detect django-celery-beat. The scheduler setting is not enough, because `--scheduler` can replace it."""
     conf = app.conf
     entries = conf.beat_schedule.values() if isinstance(conf.beat_schedule, Mapping) else ()
     return (

@@ -57,7 +57,7 @@ def convert_entry(name: object, entry: object, beat: Beat) -> tuple[dict[str, An
 
 
 def _convert_options(name: str, given: Mapping[Any, Any], beat: Beat, notes: list[str]) -> dict[Any, Any]:
-    """Return the options that give the message of ``beat``, and add each difference to ``notes``."""
+    """Return the options that reproduce the message that ``beat`` sends, and add each difference to ``notes``."""
     options = {key: value for key, value in given.items() if value is not None}
     dropped = [key for key in RETRY_OPTIONS if options.pop(key, None)]
     notes += (f"`{key}` is dropped, because it can publish a task twice; see `onFailure.retry`" for key in dropped)

@@ -1,4 +1,4 @@
-"""Plays the start of beat in memory, to learn what ``beat_init`` handlers and beat itself add. Nothing is published."""
+"""Starts beat in memory, to learn what ``beat_init`` handlers and beat itself add. Nothing is published."""
 
 from __future__ import annotations
 

@@ -29,7 +29,7 @@ _HINTS: Final = {
 _BAD_BYTE: Final = "\U0010fe00"
 """The private-use character that stands for a byte that is not UTF-8. Such bytes are allowed in comments."""
 _SPACES: Final = "\xa0\u2000-\u200a\u202f\u205f\u3000"
-"""The content of a character class for the spaces of web pages, which YAML does not treat as spaces."""
+"""A character class of the Unicode spaces in text copied from web pages. YAML does not treat them as spaces."""
 _LAYOUT: Final = re.compile(rf"(?<![^\r\n])[- {_SPACES}]*(?:[\w./-]+:[ {_SPACES}]*)?")
 _NUMBER_KEY: Final = re.compile(r"\w+(Seconds|Limit|Port|Finished)|runAs(User|Group)|fsGroup|completions|parallelism")
 _FLAG_KEY: Final = re.compile(
@@ -153,7 +153,7 @@ def _fit_numbers(mapping: dict[str, Any]) -> dict[str, Any]:
 
 
 def _parse_yaml(text: str) -> list[Any]:
-    """Parse all documents. If other spaces have broken the structure, read them as plain spaces."""
+    """Parse all documents. If Unicode spaces have broken the structure, read them as plain spaces."""
     if re.search(f"[{_SPACES}]", text):
         with suppress(yaml.MarkedYAMLError):
             if not _has_broken_layout(documents := _load(text)):
@@ -168,7 +168,7 @@ def _load(text: str) -> list[Any]:
 
 
 def _has_broken_layout(value: Any, depth: int = 0) -> bool:
-    """Return True if a space of another kind is in a key, or has turned a document or its section into text."""
+    """Return True if a Unicode space is in a key, or has turned a document or its section into text."""
     if isinstance(value, dict):
         return any(_has_broken_layout(key) or _has_broken_layout(item, depth + 1) for key, item in value.items())
     if isinstance(value, list):

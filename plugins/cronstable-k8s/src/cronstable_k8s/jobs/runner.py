@@ -67,7 +67,7 @@ class JobRunner:
         return self._remember(namespace, job)
 
     async def _create(self, namespace: Namespace, build: Callable[[], Object], deadline: float) -> HttpResponse:
-        """Send the creation, and repeat it after a refusal that may pass. The host repeats only unconfirmed starts."""
+        """Send the creation, and repeat it after a temporary refusal. The host repeats only unconfirmed starts."""
         clock, tries = self._host.clock, 0
         # Without strict validation, the apiserver silently drops a misspelt key.
         path = f"{namespace.jobs.path}?fieldValidation=Strict&fieldManager=cronstable"
@@ -131,7 +131,7 @@ class JobRunner:
 
 
 def _choose_delay(answer: HttpResponse, tries: int) -> Seconds | None:
-    """Return the wait before a creation is sent again, or None if this answer counts."""
+    """Return the wait before a creation is sent again, or None if this answer is final."""
     if (delay := find_delay(answer)) is not None:
         return max(delay, ROLES_DELAY)
     if answer.status == 403 and tries == 1:
