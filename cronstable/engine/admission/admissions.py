@@ -17,6 +17,7 @@ from cronstable.engine.admission.rules.statuses import Statuses, is_repair, read
 from cronstable.engine.admission.surroundings import AdmissionContext, excuse_pause, get_detail
 from cronstable.engine.claims.launch import RunStarter
 from cronstable.engine.claims.local import NOT_NOW, LocalClaims
+from cronstable.engine.claims.values import should_start_unclaimed
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.runs.launcher import HeldClaim
 from cronstable.engine.scope import is_every_node
@@ -24,7 +25,7 @@ from cronstable.model.admission import ActiveAttempt, AdmissionRequest, PoolUse,
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Decision, Reason, Verdict
-from cronstable.model.job import ClusterPolicy, Job
+from cronstable.model.job import Job
 from cronstable.model.runs import MAX_LABEL, LiveRun, Outcome, RunKey, RunRecord, Trigger
 from cronstable.system.wakeup import Wakeup
 
@@ -211,8 +212,9 @@ class Admissions(RunObserver):
         return waiter
 
     def _is_local(self, attempt: Attempt) -> bool:
-        is_unclaimed = attempt.job.options.cluster_policy is ClusterPolicy.PREFER_LEADER and self._claims.has_lost_store
-        return is_unclaimed or is_every_node(attempt.job)
+        return should_start_unclaimed(attempt.job, quorate=not self._claims.has_lost_store) or is_every_node(
+            attempt.job
+        )
 
     def _answer(self, attempt: Attempt, decision: Decision, proceed: Proceed, waiter: Waiter, answer: Decision) -> None:
         attempt = replace(attempt, job=waiter.request.job)

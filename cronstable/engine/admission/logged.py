@@ -13,12 +13,12 @@ from cronstable.engine.admission.rules.statuses import Statuses
 from cronstable.engine.admission.surroundings import AdmissionContext, excuse_pause, get_detail
 from cronstable.engine.claims.local import NOT_NOW, LocalClaims
 from cronstable.engine.claims.open_log import AdmissionLog
-from cronstable.engine.claims.values import OccurrenceResult, Skip, Start, Wait
+from cronstable.engine.claims.values import OccurrenceResult, Skip, Start, Wait, should_start_unclaimed
 from cronstable.model.admission import WAIT_BYTES, ActiveAttempt, AdmissionRequest
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
-from cronstable.model.job import ClusterPolicy, OnMissed
+from cronstable.model.job import OnMissed
 from cronstable.model.runs import Outcome, Trigger
 
 RECENT: Final[Seconds] = 60.0
@@ -54,7 +54,7 @@ class LoggedWaits:
         job = attempt.job
         if attempt.scheduled_at is None or not self._claims.needs_claim(job):
             return False
-        is_unclaimed = job.options.cluster_policy is ClusterPolicy.PREFER_LEADER and self._claims.has_lost_store
+        is_unclaimed = should_start_unclaimed(job, quorate=not self._claims.has_lost_store)
         return attempt.cause is Cause.MISSED or (attempt.cause is Cause.RETRY and not is_unclaimed)
 
     def bind(self, waiter: Waiter) -> None:
@@ -82,9 +82,8 @@ class LoggedWaits:
             return
         for start in log.list_unclaimed():
             key = ActiveAttempt(start.job, start.at, start.attempt)
-            if self._queue.occupancy.is_admitted(key) and any(
-                p in pools for p in self._queue.rules.list_pools(start.job)
-            ):
+            shares_pool = any(pool in pools for pool in self._queue.rules.list_pools(start.job))
+            if shares_pool and self._queue.occupancy.is_admitted(key):
                 self._own.pop(key, None)
                 self._queue.withdraw(key)
                 log.waits.recall(start.job, start.at)

@@ -108,11 +108,8 @@ class StatusLookups:
 
     def _is_open(self, job: Job, at: EpochSeconds) -> bool:
         """Return True if this node knows that the occurrence may still start or be retried."""
-        if (
-            self._claims.needs_claim(job)
-            and not self._claims.has_lost_store
-            and not self._claims.is_settled(job.name, at)
-        ):
+        needs_log = self._claims.needs_claim(job) and not self._claims.has_lost_store
+        if needs_log and not self._claims.is_settled(job.name, at):
             return True
         if self._queue.has_attempt(job.name, at) or self._repeats.is_planned(job, at):
             return True

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from typing import Final
 
@@ -20,10 +20,11 @@ from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.claims.reports import ClaimReports
 from cronstable.engine.claims.rules import pause_metadata
 from cronstable.engine.claims.rules.handover import Handover
+from cronstable.engine.claims.rules.pending import Admitter
 from cronstable.engine.claims.rules.session import SWEEP_INTERVAL, Session
 from cronstable.engine.claims.rules.sweep import CatchUpMode, compute_auto_window
 from cronstable.engine.claims.rules.types import Spawned, TermPhase
-from cronstable.engine.claims.writer import Admitter, LogWriter
+from cronstable.engine.claims.writer import LogWriter
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.gate.pauses import Pauses
 from cronstable.engine.journal.active import ActiveRuns
@@ -72,7 +73,7 @@ class ClaimsDriver:
             gate=self._gate,
             journal=self._journal,
             abandoned=self._abandoned,
-            on_append=self._on_append,
+            record_append=self._on_append,
             clock=self._clock,
             log=self._log,
         )
@@ -172,7 +173,7 @@ class ClaimsDriver:
         )
         self._tokens.append(token)
         self._claims.log, self._claims.session = claims, session
-        entry = self._claims.entry = SharedEntry(claims, self._pass_on_statuses)
+        entry = self._claims.entry = SharedEntry(claims, self._claims.status_readers)
         return LogWriter(
             log=claims,
             entries=entry,
@@ -189,10 +190,6 @@ class ClaimsDriver:
             clock=self._clock,
             ids=self._ids,
         )
-
-    def _pass_on_statuses(self, statuses: Sequence[Json]) -> None:
-        for read in self._claims.status_readers:
-            read(statuses)
 
     def _sync_pauses(self, session: Session) -> Mapping[str, Json]:
         term, ledger = session.state.term, session.state.ledger

@@ -17,12 +17,12 @@ STATUS_KEY: Final = "bulletin"
 class SharedEntry:
     """Writes the bulletin as one more key of the handover note. An entry with only that key is not a note.
 
-    ``on_read`` receives the bulletins of all processes after each read.
+    The ``readers`` receive the bulletins of all processes after each read.
     """
 
-    def __init__(self, log: Claims, on_read: Callable[[Sequence[Json]], None]) -> None:
+    def __init__(self, log: Claims, readers: Sequence[Callable[[Sequence[Json]], None]]) -> None:
         self._log = log
-        self._on_read = on_read
+        self._readers = readers
         self._note = b""
         self._status: Json = None
         self._writing = anyio.Lock(fast_acquire=True)
@@ -59,7 +59,9 @@ class SharedEntry:
         """Return the entries of all processes, or None if the store did not answer."""
         entries = await self._log.entries()
         if entries is not None:
-            self._on_read([found for entry in entries if (found := _find_status(entry)) is not None])
+            statuses = [found for entry in entries if (found := _find_status(entry)) is not None]
+            for read in self._readers:
+                read(statuses)
         return entries
 
 

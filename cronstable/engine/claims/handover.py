@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol
 
+from attrs import define
+
 from cronstable.engine.claims.rules.session import Session
 from cronstable.engine.journal.deferred_ends import DeferredEnds
 from cronstable.model.clock import Clock
@@ -33,42 +35,36 @@ class NoteStore(Protocol):
     async def entries(self) -> Sequence[bytes] | None: ...
 
 
+@define(eq=False, repr=False, slots=False)
 class HandoverNotes:
     """Reads other nodes' handover notes and writes this node's own. ``is_unread`` is true while no node leads."""
 
-    def __init__(
-        self,
-        claims: NoteStore,
-        session: Session,
-        active: LocalRuns,
-        is_unread: Callable[[], bool],
-        clock: Clock,
-        ids: Ids,
-    ) -> None:
-        self._is_unread = is_unread
-        self._claims = claims
-        self._session = session
-        self._handover = session.handover
-        self._active = active
-        self._clock = clock
-        self._ids = ids
+    _store: NoteStore
+    _session: Session
+    _active: LocalRuns
+    _is_unread: Callable[[], bool]
+    _clock: Clock
+    _ids: Ids
+
+    def __attrs_post_init__(self) -> None:
+        self._handover = self._session.handover
 
     async def read_if_due(self) -> bool:
         """Read the notes as leader if a read is due. Return False until they have been read in this term."""
         boot = self._clock.now().boot
         if not self._handover.is_read_due(boot):
             return True
-        notes = await self._claims.entries()
+        notes = await self._store.entries()
         if notes is not None:
             to_end = self._handover.record_notes(notes, boot, self._clock.now().boot)
             if to_end is not None:
-                await self._claims.put_entry(self._handover.encode_note(self._ids.token(8), {}, to_end))
+                await self._store.put_entry(self._handover.encode_note(self._ids.token(8), {}, to_end))
         return self._handover.has_read_notes
 
     async def publish(self) -> None:
         """Write which runs are still active here. Call this before the lease is released, and regularly after."""
         active, boot = self._active.get_jobs(), self._clock.now().boot
-        await self._claims.put_entry(self._session.encode_note(self._ids.token(8), active, boot))
+        await self._store.put_entry(self._session.encode_note(self._ids.token(8), active, boot))
 
     async def drain(self) -> None:
         """Refresh this node's note until cancelled, and end the runs that the new leader wants to replace."""
@@ -82,7 +78,7 @@ class HandoverNotes:
             await self._refresh()
 
     async def _refresh(self) -> None:
-        notes = await self._claims.entries()
+        notes = await self._store.entries()
         if notes is not None:
             for job, run in self._handover.find_cancelled_runs(notes, self._active.get_jobs(), self._clock.now().boot):
                 self._active.end(job.name, run, "replaced by a run of the current leader")

@@ -9,7 +9,7 @@ from attrs import define
 
 from cronstable.engine.claims.handover import LocalRuns
 from cronstable.engine.claims.local import NOT_NOW, LocalClaims
-from cronstable.engine.claims.rules.pending import LAUNCH_BATCH_SIZE, LAUNCH_TIMEOUT, explain_launch
+from cronstable.engine.claims.rules.pending import LAUNCH_BATCH_SIZE, LAUNCH_TIMEOUT, explain_launch, is_retry
 from cronstable.engine.claims.rules.session import STORE_RETRY_DELAY, Session
 from cronstable.engine.claims.rules.types import Claim
 from cronstable.engine.runs.launcher import HeldClaim
@@ -56,11 +56,11 @@ class ClaimLauncher:
         for batch in pending.split_into_batches(claims):
             for claim in batch:
                 self._launch(session, claim)
-            end = self._boot() + LAUNCH_TIMEOUT
+            end = self._claims.boot + LAUNCH_TIMEOUT
             while pending.list_launching(session, batch):
                 self._progress.clear()
-                await self._progress.wait(max(0.0, end - self._boot()))
-                if self._boot() >= end:
+                await self._progress.wait(max(0.0, end - self._claims.boot))
+                if self._claims.boot >= end:
                     pending.stop_waiting(session, batch, self._clock.now())
             if not self._claims.may_work(session):
                 return
@@ -77,26 +77,13 @@ class ClaimLauncher:
         self._active.ends.flush(name)
         attempt = pending.prepare_launch(session, claim, self._gate.jobs.get(name), self._clock.now())
         if attempt is None:
-            if (missed := pending.withdraw_missed(claim.start)) is not None:
+            if not is_retry(claim.start) and (missed := pending.withdraw(claim.start)) is not None:
                 missed.finish(Decision(Verdict.SKIP, Reason.DISABLED))
             return
-        decision = self._launcher.launch(attempt, explain_launch(claim), _HeldClaim(self, session, claim))
+        held = _HeldClaim(claim, session, self._claims, self._progress, self._clock)
+        decision = self._launcher.launch(attempt, explain_launch(claim), held)
         refusal = None if decision.verdict is Verdict.RUN else decision
         pending.record_launch(session, claim, refusal, self._active.is_waiting(name, claim.run_id), self._clock.now())
-
-    def permit(self, session: Session, claim: Claim, decision: Decision) -> Decision:
-        """Add the check of the lease to the gate's last decision."""
-        decision = self._pending.permit(session, claim, decision, self._claims.may_work(session), self._clock.now())
-        if decision.verdict is Verdict.RUN:
-            self._progress.set()
-        return decision
-
-    def release(self, session: Session, claim: Claim, refusal: Decision | None) -> bool:
-        """Handle the end of a launch. Return False if its attempt keeps waiting for the claim."""
-        if self._pending.finish_launch(session, claim, refusal, self._clock.now()):
-            self._claims.wake()
-        self._progress.set()
-        return not self._pending.is_requested(claim.start)
 
     def launch_unclaimed(self, session: Session) -> None:
         """Start PreferLeader occurrences without a claim if the store became unreachable after they were due."""
@@ -113,25 +100,36 @@ class ClaimLauncher:
                 self._pending.record_unclaimed_start(session, job, at, self._clock.now())
                 self._launcher.launch(Attempt(job, Cause.DUE, at), decision, None)
 
-    def _boot(self) -> float:
-        return self._clock.now().boot
 
-
+@define(eq=False, repr=False)
 class _HeldClaim:
     """Implements the launcher's ``HeldClaim``."""
 
-    def __init__(self, owner: ClaimLauncher, session: Session, claim: Claim) -> None:
-        self._owner = owner
-        self._session = session
-        self._claim = claim
-        self.fence = claim.fence
+    _claim: Claim
+    _session: Session
+    _claims: LocalClaims
+    _progress: Wakeup
+    _clock: Clock
+
+    @property
+    def fence(self) -> int:
+        return self._claim.fence
 
     def permit(self, decision: Decision) -> Decision:
-        return self._owner.permit(self._session, self._claim, decision)
+        """Add the check of the lease to the gate's last decision."""
+        may_work = self._claims.may_work(self._session)
+        decision = self._claims.pending.permit(self._session, self._claim, decision, may_work, self._clock.now())
+        if decision.verdict is Verdict.RUN:
+            self._progress.set()
+        return decision
 
     def refuse(self, refusal: Decision) -> Decision:
         is_held = any(claim.run_id == self._claim.run_id for claim in self._session.state.pending)
         return refusal if is_held else NOT_NOW
 
     def release(self, refusal: Decision | None) -> bool:
-        return self._owner.release(self._session, self._claim, refusal)
+        """Handle the end of a launch. Return False if its attempt keeps waiting for the claim."""
+        if self._claims.pending.finish_launch(self._session, self._claim, refusal, self._clock.now()):
+            self._claims.wake()
+        self._progress.set()
+        return not self._claims.pending.is_requested(self._claim.start)

@@ -187,7 +187,7 @@ class LocalClaims(RunObserver):
         # A node that was frozen can win the lease again before the driver has seen the old term end.
         term = None if self.log is None else self.log.term
         is_current = term is not None and session.term is not None and term.fence == session.term.fence
-        return session is self.session and is_current and session.may_work(leads) and not self._current.stopping
+        return session is self.session and is_current and leads and not (session.closing or self._current.stopping)
 
     @property
     def has_lost_store(self) -> bool:
@@ -293,11 +293,8 @@ class LocalClaims(RunObserver):
         """The logged occurrences that this leader has to catch up with ``Cause.MISSED``, by job, oldest first."""
         if (session := self.open_session) is None:
             return {}
-        wall = self.wall
-        due = (
-            (job, tuple(at for at in backlog if at <= wall))
-            for job, backlog in read_backlog(session.state.ledger).items()
-        )
+        wall, logged = self.wall, read_backlog(session.state.ledger)
+        due = ((job, tuple(at for at in times if at <= wall)) for job, times in logged.items())
         return {job: times for job, times in due if times}
 
     def add_to_backlog(self, job: str, times: Iterable[EpochSeconds]) -> bool:
@@ -346,12 +343,12 @@ class LocalClaims(RunObserver):
 
     def end_run(self, record: RunRecord) -> None:
         """Have the end of a claimed run logged, which closes its claim. Other runs are ignored."""
-        run_id = record.key.run_id
+        run_id, session = record.key.run_id, self.session
         if not self.is_claimed(run_id):
             return
-        if self.session is None:
-            self.runs.end(run_id, RunResult.from_record(record))
-        elif self.pending.record_end(self.session, run_id, RunResult.from_record(record)):
+        due = math.inf if session is None else self.runs.compute_flush_time(session.state)
+        self.runs.end(run_id, RunResult.from_record(record))
+        if session is not None and self.runs.compute_flush_time(session.state) < due:
             self.wake()
 
     def hold_end(self, run_id: str) -> bool:

@@ -123,7 +123,8 @@ class OpenLog(TermView):
 
     def list_adoptable(self) -> list[tuple[OpenRun, bool]]:
         """Return the durable runs that this leader does not follow, and whether a former leader still keeps each."""
-        found, notes = self.session.find_adoptable().items(), self.session.handover
+        session, notes = self.session, self.session.handover
+        found = session.runs.find_adoptable(session.state, notes, session.durable).items()
         return [(describe_claim(run, claim, started=True), notes.is_kept(run)) for run, claim in found]
 
     def give_up(self, run_id: str, now: Instant, *, may_repeat: bool) -> None:

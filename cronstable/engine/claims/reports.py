@@ -29,7 +29,7 @@ class ClaimReports:
     _gate: Gate
     _journal: Journal
     _abandoned: AbandonedClaims
-    _on_append: Callable[[Seconds, str], None]
+    record_append: Callable[[Seconds, str], None]
     _clock: Clock
     _log: logging.Logger
 
@@ -55,9 +55,6 @@ class ClaimReports:
             # A removed job has no decisions, but its history is kept.
             key, now = RunKey("", skip.job, skip.at, skip.attempt), self._clock.now().wall
             self._journal.add_row(RunRecord(key, Outcome.SKIPPED, None, None, now, None, None, Reason.DISABLED.value))
-
-    def record_append(self, seconds: Seconds, result: str) -> None:
-        self._on_append(seconds, result)
 
     def warn(self, kind: str, text: str) -> None:
         boot = self._clock.now().boot

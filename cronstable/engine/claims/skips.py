@@ -46,14 +46,11 @@ class LoggedSkips:
         if not self._state.configured:
             return
         was_idle = not self._unchecked
-        last = max(
-            (each for jobs in ledger.decisions.values() for each in jobs.values()), key=_get_number, default=None
-        )
-        for at, jobs in ledger.decisions.items():
-            for job, decision in jobs.items():
-                is_recent = last is not None and abs(last.at - decision.at) <= CHECKED_SECONDS
-                if is_recent and decision.state is OccurrenceState.SKIPPED and decision.reason not in _WITHOUT_ROW:
-                    self._unchecked[job][at] = decision
+        last = max((each for _, _, each in ledger.list_decisions()), key=lambda each: each.number, default=None)
+        for job, at, decision in ledger.list_decisions():
+            is_recent = last is not None and abs(last.at - decision.at) <= CHECKED_SECONDS
+            if is_recent and decision.state is OccurrenceState.SKIPPED and decision.reason not in _WITHOUT_ROW:
+                self._unchecked[job][at] = decision
         if was_idle and self._unchecked:
             self._tasks.start_soon(self._check_all)
 
@@ -83,7 +80,3 @@ class LoggedSkips:
             key, decided_at = RunKey("", job, at), float(decision.at)
             self._journal.add_row(RunRecord(key, Outcome.SKIPPED, None, None, decided_at, None, None, decision.reason))
         return True
-
-
-def _get_number(decision: LoggedDecision) -> int:
-    return decision.number

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, Protocol, assert_never
 
+from attrs import define
 from msgspec.structs import replace
 
 from cronstable.engine.claims.handover import HandoverNotes, LocalRuns, NoteStore
@@ -16,7 +17,7 @@ from cronstable.engine.claims.launch import ClaimLauncher
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.claims.rules import clocks
 from cronstable.engine.claims.rules.health import LOG_FULL, describe_full_log, describe_silence
-from cronstable.engine.claims.rules.pending import LocalFacts
+from cronstable.engine.claims.rules.pending import Admitter, LocalFacts
 from cronstable.engine.claims.rules.session import STAND_DOWN_SECONDS, STORE_RETRY_DELAY, Session
 from cronstable.engine.claims.rules.types import (
     Alarm,
@@ -58,21 +59,14 @@ class LogListener(Protocol):
     def record_skip(self, skip: Skip) -> None:
         """Record a skip that the log has accepted."""
 
-    def record_append(self, seconds: Seconds, result: str) -> None:
+    def record_append(self, seconds: Seconds, result: str, /) -> None:
         """Record the duration and the result of an append."""
 
     def warn(self, kind: str, text: str) -> None:
         """Tell the operator about a problem."""
 
 
-class Admitter(Protocol):
-    """The part of ``Admissions`` that the sweep needs."""
-
-    def covers(self, job: str) -> bool: ...
-    def update(self) -> None: ...
-    def has_capacity(self, job: str, planned: Sequence[str]) -> bool: ...
-
-
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class LogWriter:
     """Writes one election's claim log in rounds, and launches the claims that this node wins.
 
@@ -81,49 +75,28 @@ class LogWriter:
     ``sync_pauses`` applies the pauses in the log, and returns the memos for those that the log lacks.
     """
 
-    def __init__(
-        self,
-        *,
-        log: Claims,
-        entries: NoteStore,
-        session: Session,
-        claims: LocalClaims,
-        launch: ClaimLauncher,
-        runs: LocalRuns,
-        admissions: Admitter,
-        is_paused: Callable[[Job, EpochSeconds], bool],
-        sync_pauses: Callable[[Session], Mapping[str, Json]],
-        take_over: Callable[[], frozenset[str]],
-        check_abandoned: Callable[[Session], None],
-        reports: LogListener,
-        clock: Clock,
-        ids: Ids,
-    ) -> None:
-        self.log = log
-        self.session = session
-        self.notes = HandoverNotes(entries, session, runs, claims.is_lease_lapsed, clock, ids)
-        self._claims = claims
-        self._pending = claims.pending
-        self._launch = launch
-        self._runs = runs
-        self._sync_pauses = sync_pauses
-        self._take_over = take_over
-        self._check_abandoned = check_abandoned
-        self._admissions = admissions
-        self._reports = reports
-        self._clock = clock
-        self._ids = ids
+    log: Claims
+    _entries: NoteStore
+    session: Session
+    _claims: LocalClaims
+    _launch: ClaimLauncher
+    _runs: LocalRuns
+    _admissions: Admitter
+    _is_paused: Callable[[Job, EpochSeconds], bool]
+    _sync_pauses: Callable[[Session], Mapping[str, Json]]
+    _take_over: Callable[[], frozenset[str]]
+    _check_abandoned: Callable[[Session], None]
+    _reports: LogListener
+    _clock: Clock
+    _ids: Ids
+
+    def __attrs_post_init__(self) -> None:
+        is_unread = self._claims.is_lease_lapsed
+        self.notes = HandoverNotes(self._entries, self.session, self._runs, is_unread, self._clock, self._ids)
+        self._pending = self._claims.pending
         self._clock_read_at: Instant | None = None
         self._behind_at: Instant | None = None  # when this node stood down because of its clock
         self._held: frozenset[str] = frozenset()
-        self._local_facts = LocalFacts(
-            runs.is_active,
-            is_paused,
-            lambda job: job in self._held,
-            admissions.covers,
-            admissions.update,
-            admissions.has_capacity,
-        )
 
     # -- a round ------------------------------------------------------------------------------------------------------
 
@@ -142,7 +115,7 @@ class LogWriter:
             self._launch.launch_unclaimed(session)
         if session.term is None:
             if (other := self._claims.other_leader) is not None:
-                session.record_other_leader(other, self._boot(), self.log.worst_handover)
+                session.record_other_leader(other, self._claims.boot, self.log.worst_handover)
             self._take_over()
             await self._come_back_if_corrected()
             # The new leader must learn of runs that outlived this node's term.
@@ -171,12 +144,13 @@ class LogWriter:
             self._held = self._take_over()
             self._check_abandoned(session)
             self._launch.launch_covered(session)
-        elif session.is_opening and (problem := session.health.record_opening(self._boot())) is not None:
+        elif session.is_opening and (problem := session.health.record_opening(self._claims.boot)) is not None:
             self._warn_blocked(problem)
         now = self._clock.now()
         # This also precedes the record that opens a term, so a new leader knows the pauses before its first start.
         pauses = self._sync_pauses(session)
-        wants = self._pending.plan_append(session, self._local_facts, now)
+        facts = LocalFacts(self._runs.is_active, self._is_paused, self._held, self._admissions)
+        wants = self._pending.plan_append(session, facts, now)
         if pauses:
             wants = replace(wants, metadata={**wants.metadata, **pauses})
         commands = session.feed(Ready(self._ids.token(8), wants), now)
@@ -201,15 +175,15 @@ class LogWriter:
         span = await self.log.span()
         if span is None:
             await self._back_off(answered=False)
-        elif self._boot() < asked.boot + clocks.MAX_CLOCK_LEAD / 2:
-            self._clock_read_at = Instant(asked.wall + self._boot() - asked.boot, self._boot())
+        elif self._claims.boot < asked.boot + clocks.MAX_CLOCK_LEAD / 2:
+            self._clock_read_at = Instant(asked.wall + self._claims.boot - asked.boot, self._claims.boot)
             session.feed(ClockRead(span.at), self._clock.now())
         return False
 
     async def _give_way_if_blocked(self) -> bool:
         """Say why this leader cannot start jobs. Return True if it has left the lease to another node."""
         session, health = self.session, self.session.health
-        problem = health.get_problem(self._boot())
+        problem = health.get_problem(self._claims.boot)
         if problem is None or not health.is_failing:
             return False
         self._warn_blocked(problem)
@@ -226,7 +200,7 @@ class LogWriter:
         self._reports.warn(kind, f"this node leads but cannot start jobs: {problem.text}; {problem.remedy}")
 
     async def _stand_down(self, seconds: Seconds) -> None:
-        self.session.health.give_way(self._boot(), seconds)
+        self.session.health.give_way(self._claims.boot, seconds)
         await self.log.stand_down(seconds)
         self._follow_term()
 
@@ -278,7 +252,7 @@ class LogWriter:
                 # Only the repeats of one rollback are held back, and not the next rollback.
                 self._reports.warn(text if kind == "rollback" else kind, text)
             case StandDown(problem):
-                session.health.record_failure(problem, self._boot(), is_definite=True)
+                session.health.record_failure(problem, self._claims.boot, is_definite=True)
                 self._reports.warn(problem.cause, f"{problem.text}: {problem.remedy}")
                 self._behind_at = self._clock.now()
                 await self._stand_down(STAND_DOWN_SECONDS)
@@ -296,9 +270,9 @@ class LogWriter:
             self._reports.record(start.job, start.at, Decision(Verdict.DEFER, reason))
 
     async def _append(self, number: int, data: bytes) -> None:
-        session, sent_at = self.session, self._boot()
+        session, sent_at = self.session, self._claims.boot
         appended = await self.log.append(number, data)
-        self._reports.record_append(self._boot() - sent_at, type(appended).__name__.lower())
+        self._reports.record_append(self._claims.boot - sent_at, type(appended).__name__.lower())
         # The term may have changed during the append. An answer for the old term does not count for the new one.
         self._follow_term()
         if isinstance(appended, Won) and session.is_open:
@@ -313,25 +287,22 @@ class LogWriter:
             await self.log.trim(low)
             session.record_trim(low)
         if isinstance(appended, Full):
-            session.health.record_failure(describe_full_log(appended.detail), self._boot(), is_definite=True)
+            session.health.record_failure(describe_full_log(appended.detail), self._claims.boot, is_definite=True)
             await self._wait(answered=False)
 
     async def _back_off(self, *, answered: bool) -> None:
         if not answered and self.session.term is not None:
             # Only the host's own `Claims` tells its last error.
             problem = describe_silence((getattr(self.log, "error", None) or "").removeprefix("claim log: "))
-            self.session.health.record_failure(problem, self._boot(), is_definite=False)
+            self.session.health.record_failure(problem, self._claims.boot, is_definite=False)
         await self._wait(answered=answered)
 
     async def _wait(self, *, answered: bool) -> None:
         await self._clock.sleep(self.session.compute_retry_delay(int(self._ids.token(1), 16) / 255, answered=answered))
 
-    def _record_skips(self, skips: Iterable[Skip]) -> None:
+    def _record_skips(self, skips: Sequence[Skip]) -> None:
         for skip in self._pending.record_skips(skips):
             self._reports.record_skip(skip)
-
-    def _boot(self) -> float:
-        return self._clock.now().boot
 
     # -- stopping -----------------------------------------------------------------------------------------------------
 
@@ -339,7 +310,9 @@ class LogWriter:
         """Resolve the pending append, log the started runs, and write the handover note. The caller sets a timeout."""
         session = self.session
         session.closing = True
-        session.stopped_with_capacity = session.needs_permit(self._runs.get_jobs())
+        session.stopped_with_capacity = any(
+            job.name in session.runs.announced for job in self._runs.get_jobs().values()
+        )
         # A run that is logged as draining counts as finished unless a note lists it, so the note comes first.
         if is_published := session.is_open and bool(session.runs.running):
             await self.notes.publish()

@@ -99,8 +99,7 @@ class Occupancy:
 
     def has_attempt(self, job: str, at: EpochSeconds) -> bool:
         """Return True if an attempt of the occurrence is active."""
-        here, elsewhere = self._split(job, is_local=False)
-        return any(attempt.scheduled_at == at for attempt in (*here, *elsewhere))
+        return any(attempt.scheduled_at == at for attempt in self.list_job(job, is_local=False))
 
     def list_job(self, job: str, *, is_local: bool) -> list[ActiveAttempt]:
         """Return the job's active attempts in the cluster, or only those on this node."""
@@ -123,6 +122,5 @@ class Occupancy:
         if is_local and not self.counts_admitted:
             admitted = {attempt: True for attempt, needs_no_claim in admitted.items() if needs_no_claim}
         logged = {} if is_local else self._logged.get(job, {})
-        return [*runs.values(), *admitted], [
-            each for run, each in logged.items() if not (run in runs or each in admitted)
-        ]
+        elsewhere = [each for run, each in logged.items() if not (run in runs or each in admitted)]
+        return [*runs.values(), *admitted], elsewhere

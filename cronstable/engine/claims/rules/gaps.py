@@ -87,7 +87,7 @@ class Gaps:
                 after = self.open.pop(self.open.index(self.growing)).after
             self.open.append(Gap(GapKind.MISSED, after, boundary))
             # A gap that keeps records from being trimmed must be settled at once.
-            made = (decision.at for jobs in ledger.decisions.values() for decision in jobs.values())
+            made = (decision.at for _, _, decision in ledger.list_decisions())
             self.growing = self.open[-1] if state.full and max(made, default=0) <= after else None
             self._found_at.setdefault(after, ledger.last)
 
@@ -209,13 +209,9 @@ class Gaps:
 
     def plan_changes(self, ledger: Ledger) -> tuple[dict[str, Json], tuple[Skip, ...]]:
         """Return the memos and the skips that are not logged yet."""
-        metadata = self._metadata = {
-            key: value
-            for key, value in self._metadata.items()
-            if value != (ledger.metadata[key].value if key in ledger.metadata else None)
-        }
+        self._metadata = {key: value for key, value in self._metadata.items() if value != ledger.get_value(key)}
         if not (self._backlog or self._skips):
-            return dict(metadata), ()
+            return dict(self._metadata), ()
         unlogged = (
             (job, {at for at in times.difference(list_backlog(ledger, job)) if ledger.get_decision(job, at) is None})
             for job, times in self._backlog.items()
@@ -224,7 +220,7 @@ class Gaps:
         self._skips = {key: skip for key, skip in self._skips.items() if skip.at in self._list_all(skip.job, ledger)}
         backlog: dict[str, Json] = {BACKLOG + job: [*sorted(self._list_all(job, ledger))] for job in self._backlog}
         # A gap counts as closed only together with the backlog that it leaves.
-        return backlog | metadata, tuple(self._skips.values())
+        return backlog | self._metadata, tuple(self._skips.values())
 
     def _list_all(self, job: str, ledger: Ledger) -> set[EpochSeconds]:
         return {*list_backlog(ledger, job), *self._backlog.get(job, ())}

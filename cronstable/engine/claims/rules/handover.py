@@ -6,14 +6,7 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
 from cronstable.engine.claims.rules import handover_notes
-from cronstable.engine.claims.rules.handover_notes import (
-    HandoverNote,
-    NotesByToken,
-    RunResult,
-    find_active_runs,
-    observe,
-)
-from cronstable.engine.claims.rules.sweep import is_exclusive
+from cronstable.engine.claims.rules.handover_notes import HandoverNote, NotesByToken, RunResult, observe
 from cronstable.model.clock import Seconds
 from cronstable.model.job import ConcurrencyPolicy, Job, Json
 
@@ -71,7 +64,12 @@ class Handover:
 
     def find_remote_runs(self, boot: float) -> Mapping[str, tuple[str, ...]]:
         """Return the run ids that live notes list, by job."""
-        return find_active_runs(self._notes, self.ttl, boot)
+        active: dict[str, tuple[str, ...]] = {}
+        for observed in self._notes.values():
+            if boot < observed.since + self.ttl:
+                for run_id, job in observed.note.runs.items():
+                    active[job] = (*active.get(job, ()), run_id)
+        return active
 
     # -- as leader
 
@@ -171,14 +169,12 @@ class Handover:
 
     @property
     def started_runs(self) -> frozenset[str]:
-        """The run ids that other processes report as started."""
-        return handover_notes.collect_started(self._notes)
+        """The run ids that other processes report as started, including finished runs."""
+        return frozenset(run for each in self._notes.values() for run in (*each.note.runs, *each.note.spawned))
 
     def is_awaiting_cancel(self, job: Job, boot: float) -> bool:
         """Return True while a Replace job waits for its run on another node to end. The first call requests the end."""
-        if job.options.concurrency_policy is not ConcurrencyPolicy.REPLACE or job.name not in self.find_remote_runs(
-            boot
-        ):
+        if job.options.concurrency_policy is not ConcurrencyPolicy.REPLACE or not self.runs_elsewhere(job.name, boot):
             self._cancel_requested_at.pop(job.name, None)
             return False
         since = self._cancel_requested_at.setdefault(job.name, boot)
@@ -195,14 +191,14 @@ class Handover:
         """Seconds between refreshes of this process's note."""
         return min(ACTIVE_NOTE_INTERVAL, self.ttl / 3)
 
-    def begin_refresh_if_due(self, running: Mapping[str, Job], unlogged: bool, boot: float) -> bool:
+    def begin_refresh_if_due(self, has_content: bool, boot: float) -> bool:
         """Return True if a former leader must write or remove its note now, and restart the refresh interval if so.
 
-        ``unlogged`` is True if it has a start, an end or a duty that it cannot log.
+        ``has_content`` is True if it has a run, a result or an outbox entry to list.
         """
         if self._refreshed_at is not None and boot < self._refreshed_at + self.refresh_interval:
             return False
-        if not self._has_note and not unlogged and not runs_to_announce(running):
+        if not self._has_note and not has_content:
             return False
         self._refreshed_at = boot
         return True
@@ -212,13 +208,5 @@ class Handover:
     ) -> list[tuple[Job, str]]:
         """Record the stored notes and return the local runs that a successor asks to end."""
         self._notes = observe(self._notes, stored, self._own_tokens, boot)
-        cancelled = handover_notes.collect_cancelled(self._notes)
+        cancelled = {run for observed in self._notes.values() for run in observed.note.cancel}
         return [(job, run) for run, job in running.items() if run in cancelled]
-
-
-def runs_to_announce(
-    running: Mapping[str, Job], unspawned: Collection[str] = (), pooled: Collection[str] = ()
-) -> dict[str, str]:
-    """Return the job name by run id for the runs of Forbid, Replace and ``pooled`` jobs, except the ``unspawned``."""
-    wanted = ((run, job) for run, job in running.items() if is_exclusive(job) or job.name in pooled)
-    return {run: job.name for run, job in wanted if run not in unspawned}

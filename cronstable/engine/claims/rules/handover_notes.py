@@ -84,23 +84,3 @@ def observe(previous: NotesByToken, stored: Iterable[bytes], own_tokens: Collect
             before = previous.get(note.token)
             notes[note.token] = before if before is not None and before.note == note else ObservedNote(note, boot)
     return notes
-
-
-def find_active_runs(notes: NotesByToken, ttl: Seconds, boot: float) -> Mapping[str, tuple[str, ...]]:
-    """Return the run ids active in other processes, by job. A note unchanged for ``ttl`` is ignored as dead."""
-    active: dict[str, tuple[str, ...]] = {}
-    for observed in notes.values():
-        if boot < observed.since + ttl:
-            for run_id, job in observed.note.runs.items():
-                active[job] = (*active.get(job, ()), run_id)
-    return active
-
-
-def collect_cancelled(notes: NotesByToken) -> frozenset[str]:
-    """Return the run ids that any note asks to end."""
-    return frozenset(run_id for observed in notes.values() for run_id in observed.note.cancel)
-
-
-def collect_started(notes: NotesByToken) -> frozenset[str]:
-    """Return the run ids that any note reports as started, including finished runs."""
-    return frozenset(run_id for observed in notes.values() for run_id in (*observed.note.runs, *observed.note.spawned))

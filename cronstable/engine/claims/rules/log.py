@@ -91,13 +91,9 @@ def give_back(state: ClaimState) -> tuple[ClaimState, tuple[str, ...]]:
 
     The run ids of an unanswered append are included. If that append was never written, the next leader ignores them.
     """
-    pending_append = state.pending_append
-    unknown = (
-        tuple(pending_append.record.derive_run_id(index) for index in range(len(pending_append.record.starts)))
-        if pending_append
-        else ()
-    )
-    ids = _collect_unspawned(state) + unknown
+    ids = _collect_unspawned(state)
+    if (sent := state.pending_append) is not None:
+        ids += tuple(sent.record.derive_run_id(index) for index in range(len(sent.record.starts)))
     return replace(state, term=None, pending_append=None, pending=(), returning=()), ids
 
 
@@ -139,9 +135,8 @@ def step(state: ClaimState, event: Event, now: Instant) -> Result:
             pending = tuple(replace(c, queued=waits) if c.run_id == run_id else c for c in state.pending)
             return replace(state, pending=pending), ()
         case Dropped(run_id, reason):
-            return replace(
-                _remove_pending(state, run_id), dropped=MappingProxyType({**state.dropped, run_id: reason})
-            ), ()
+            dropped = MappingProxyType({**state.dropped, run_id: reason})
+            return replace(_remove_pending(state, run_id), dropped=dropped), ()
         case _:
             assert_never(event)
 
@@ -258,9 +253,8 @@ def _make_head(state: ClaimState, term: Term, nonce: str, floor: EpochSeconds, n
 def _send(state: ClaimState, number: int, record: Record) -> Result:
     changes = record.changes or RunChanges()
     if state.known is not None and state.known.snapshot is not None:
-        record = replace(
-            record, changes=replace(changes, metadata={metadata.JOB_SNAPSHOT: state.known.snapshot, **changes.metadata})
-        )
+        items = {metadata.JOB_SNAPSHOT: state.known.snapshot, **changes.metadata}
+        record = replace(record, changes=replace(changes, metadata=items))
     record = keep_readable(state.ledger, record, is_full=state.full, chunk=state.chunk)
     data = claim_records.encode(record)
     return replace(state, pending_append=PendingAppend(number, record, data)), (Append(number, data),)
@@ -313,20 +307,16 @@ def _flush(state: ClaimState, term: Term, event: Ready, now: Instant) -> Result:
     given_up = _collect_unspawned(state)
     state = replace(state, pending=(), returning=given_up)
     returned = tuple(run for run in given_up if run in unstarted and run not in state.ledger.returned)[:IDS_PER_APPEND]
-    skips = tuple(Skip(*unstarted[run], reason) for run, reason in state.dropped.items() if run in unstarted)[
-        :IDS_PER_APPEND
-    ]
+    dropped = (Skip(*unstarted[run], reason) for run, reason in state.dropped.items() if run in unstarted)
+    skips = tuple(dropped)[:IDS_PER_APPEND]
     # Spawns in progress count as started, because the daemon waits for them before it exits.
     spawned = (*state.spawned, *(run for run in state.spawning if run in unstarted))[:IDS_PER_APPEND]
     changes = describe_changes(state.ledger.open, event.wants, (), state.chunk)
-    if not (spawned or returned or skips or changes.through > state.ledger.decided or _has_news(changes)):
+    has_changes = changes.through > state.ledger.decided or replace(changes, through=0) != RunChanges()
+    if not (spawned or returned or skips or has_changes):
         return state, ()
     head = _make_head(state, term, event.nonce, state.ledger.floor, now)
     return _send(state, state.ledger.last + 1, Record(head, (), skips, spawned, returned, changes))
-
-
-def _has_news(changes: RunChanges) -> bool:
-    return replace(changes, through=0) != RunChanges()
 
 
 def _must_flush(state: ClaimState, wants: SweepResult, now: Instant) -> bool:
@@ -483,20 +473,14 @@ def _handle_won(state: ClaimState, term: Term, pending_append: PendingAppend, no
     ledger = claim_records.apply(state.ledger, pending_append.number, record)
     # A record that only makes room does not show that larger ones fit.
     chunk = state.chunk if state.full and not record.starts else min(CLAIMS_PER_APPEND, 2 * state.chunk)
-    state = replace(state, ledger=ledger, pending_append=None, full=False, chunk=chunk)
     changes = record.changes or RunChanges()
-    state = replace(
-        state, known=state.known and known_jobs.record_append(state.known, changes.metadata.get(metadata.JOB_SNAPSHOT))
-    )
+    known = state.known and known_jobs.record_append(state.known, changes.metadata.get(metadata.JOB_SNAPSHOT))
+    state = replace(state, ledger=ledger, pending_append=None, full=False, chunk=chunk, known=known)
     if record.head.is_opening or changes.rewind:
         state = replace(state, remembered=Remembered())
     if record.head.is_opening:
         opened = replace(
-            term,
-            phase=TermPhase.OPEN,
-            nonce=record.head.nonce,
-            fence=record.head.fence,
-            opened_at=now.wall,
+            term, phase=TermPhase.OPEN, nonce=record.head.nonce, fence=record.head.fence, opened_at=now.wall
         )
         state = _carry_over_claims(replace(state, term=opened), opened.fence)
         return state, (Spawn(waiting),) if (waiting := list_unspawned(state)) else ()

@@ -75,18 +75,17 @@ def list_waits(ledger: Ledger, job: str) -> tuple[LoggedWait, ...]:
 
 def is_waiting(ledger: Ledger, job: str, at: EpochSeconds) -> bool:
     """Return True if the log has the occurrence as waiting."""
-    return (item := ledger.metadata.get(WAIT + job)) is not None and at in _list_times(item)
+    return at in _list_times(ledger.get_value(WAIT + job))
 
 
 def is_set_aside(ledger: Ledger, job: str, at: EpochSeconds) -> bool:
     """Return True if the occurrence waits or is in the backlog. It can then be decided although the floor covers it."""
-    backlog = ledger.metadata.get(BACKLOG + job)
-    return is_waiting(ledger, job, at) or (backlog is not None and at in _list_times(backlog))
+    return is_waiting(ledger, job, at) or at in _list_times(ledger.get_value(BACKLOG + job))
 
 
-def _list_times(item: MetadataItem) -> list[Json]:
+def _list_times(value: Json) -> list[Json]:
     """Return the scheduled time of each entry of a backlog or a list of waits."""
-    entries = item.value if isinstance(item.value, list) else ()
+    entries = value if isinstance(value, list) else ()
     return [entry[0] if isinstance(entry, list) and entry else entry for entry in entries]
 
 
@@ -97,7 +96,7 @@ def remove_decided(
     for job, at in decided:
         for key in (BACKLOG + job, WAIT + job):
             item = metadata.get(key)
-            if item is not None and isinstance(item.value, list) and at in (times := _list_times(item)):
+            if item is not None and isinstance(item.value, list) and at in (times := _list_times(item.value)):
                 rest: Json = [entry for entry, time in zip(item.value, times, strict=True) if time != at] or None
                 metadata = apply_changes(metadata, {key: rest}, item.number)
     return metadata
@@ -259,19 +258,14 @@ class LoggedOutbox:
 
     def announce(self, ledger: Ledger) -> tuple[dict[str, Json], tuple[str, ...]]:
         """Return the duties for the handover note, and the keys of those that this process still works on."""
-        listed = self._list_for_note(ledger)
+        outbox = {**self._ended, **self._own}
+        # Unfinished entries that the log lacks come first, because only the note can pass them on.
+        keys = sorted(outbox, key=lambda key: outbox[key] is None or key in ledger.metadata)
+        listed = take_fitting({key: outbox[key] for key in keys}, METADATA_BYTES_PER_NOTE)
         kept = tuple(key for key in self._own if key in listed or key in ledger.metadata)
         self._shared.update(kept)
         self._noted = {key for key, value in listed.items() if value is not None}
         return listed, kept
-
-    def _list_for_note(self, ledger: Ledger) -> dict[str, Json]:
-        """Return the duties that fit into a note. Those come first that nobody could learn of otherwise."""
-        outbox = {**self._ended, **self._own}
-        is_known = {key: value is None or key in ledger.metadata for key, value in outbox.items()}
-        return take_fitting(
-            {key: outbox[key] for key in sorted(outbox, key=is_known.__getitem__)}, METADATA_BYTES_PER_NOTE
-        )
 
     def measure_unlogged(self, ledger: Ledger) -> int:
         """Return the bytes of this process's duties that only a handover note could pass on."""

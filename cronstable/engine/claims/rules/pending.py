@@ -9,13 +9,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from types import MappingProxyType
-from typing import Final, TypeAlias
+from typing import Final, Protocol, TypeAlias
 
 from msgspec import Struct, structs
 
 from cronstable.engine.claims.rules import log as claim_log
 from cronstable.engine.claims.rules import sweep
-from cronstable.engine.claims.rules.handover_notes import RunResult
 from cronstable.engine.claims.rules.metadata import read_unknown
 from cronstable.engine.claims.rules.session import Session
 from cronstable.engine.claims.rules.sweep import CatchUpRules, LocalChecks, is_claimable
@@ -55,15 +54,21 @@ ClaimKey: TypeAlias = tuple[str, EpochSeconds, int]
 """Job name, scheduled time and attempt number."""
 
 
+class Admitter(Protocol):
+    """The part of ``Admissions`` that the sweep needs."""
+
+    def covers(self, job: str) -> bool: ...
+    def update(self) -> None: ...
+    def has_capacity(self, job: str, planned: Sequence[str]) -> bool: ...
+
+
 class LocalFacts(Struct, frozen=True):
-    """Callbacks through which the sweep reads the state of this daemon."""
+    """What the sweep needs to know about this daemon."""
 
     occupied: Callable[[str], bool]  # whether a run of the job is active or queued here
     paused: Callable[[Job, EpochSeconds], bool]  # whether the scheduled time is in a pause
-    held: Callable[[str], bool]  # whether the job waits for the takeover of its last run
-    has_rules: Callable[[str], bool]  # whether an admission rule applies to the job
-    admit: Callable[[], None]  # lets those rules decide on the session's `waits`
-    has_capacity: Callable[[str, Sequence[str]], bool]  # whether the job's pools have room here, beside those jobs
+    held: frozenset[str]  # the jobs that wait for the takeover of their last run
+    admissions: Admitter
 
 
 class PendingClaims:
@@ -122,15 +127,13 @@ class PendingClaims:
 
     def withdraw_all(self, session: Session | None) -> list[Attempt]:
         """Remove and return the requested attempts that are not launching, when a term ends."""
-        return [self._requested.pop(key) for key in tuple(self._requested) if not self._is_launching(session, key)]
+        claims = session.state.pending if session is not None else ()
+        launching = {make_claim_key(claim.start) for claim in claims if claim.run_id in self._launching}
+        return [self._requested.pop(key) for key in tuple(self._requested) if key not in launching]
 
     def withdraw(self, start: Start) -> Attempt | None:
         """Remove and return the attempt that requested ``start``, if there is one."""
         return self._requested.pop(make_claim_key(start), None)
-
-    def withdraw_missed(self, start: Start) -> Attempt | None:
-        """Like ``withdraw``, but leave a retry in place."""
-        return None if is_retry(start) else self.withdraw(start)
 
     def is_requested(self, start: Start) -> bool:
         """Return True if an attempt waits for ``start``."""
@@ -139,19 +142,11 @@ class PendingClaims:
     def _list_requested(self, cause: Cause) -> list[ClaimKey]:
         return [key for key, attempt in self._requested.items() if attempt.cause is cause]
 
-    def _is_launching(self, session: Session | None, key: ClaimKey) -> bool:
-        """Return True if the claim was passed to the launcher and is not spawned yet."""
-        pending = session.state.pending if session is not None else ()
-        return any(make_claim_key(claim.start) == key and claim.run_id in self._launching for claim in pending)
-
-    def record_skips(self, skips: Iterable[Skip]) -> list[Skip]:
+    def record_skips(self, skips: Sequence[Skip]) -> list[Skip]:
         """Stop tracking occurrences that were logged as skipped. Return the skips to show in the decision history."""
-        reported = []
         for skip in skips:
             self._due.pop((skip.job, skip.at), None)
-            if skip.reason != Reason.STARTED_UNCLAIMED:
-                reported.append(skip)
-        return reported
+        return [skip for skip in skips if skip.reason != Reason.STARTED_UNCLAIMED]
 
     def forget_old(self, since: float) -> None:
         """Stop tracking occurrences scheduled at or before ``since``."""
@@ -192,13 +187,13 @@ class PendingClaims:
         def is_busy(name: str) -> bool:
             if session.jobs[name].options.concurrency_policy is ConcurrencyPolicy.ALLOW:
                 return False
-            is_due = any(start.job == name for start in left.starts)
-            return is_due or facts.occupied(name) or facts.held(name) or session.handover.runs_elsewhere(name, now.boot)
+            is_waiting = name in facts.held or any(start.job == name for start in left.starts)
+            return is_waiting or facts.occupied(name) or session.handover.runs_elsewhere(name, now.boot)
 
         reruns: list[str] = []
 
         def take_permit(name: str) -> bool:
-            if fits := facts.has_capacity(name, reruns):
+            if fits := facts.admissions.has_capacity(name, reruns):
                 reruns.append(name)
             return fits
 
@@ -215,10 +210,10 @@ class PendingClaims:
 
         local = LocalChecks(
             paused=lambda name, at: facts.paused(jobs[name], at),
-            blocked=lambda name: not facts.held(name) and is_blocked(name),
-            waits=lambda name: facts.held(name) or session.handover.is_awaiting_cancel(jobs[name], now.boot),
-            started=lambda name, at: self._has_run_unclaimed(name, at),
-            has_rules=facts.has_rules,
+            blocked=lambda name: name not in facts.held and is_blocked(name),
+            waits=lambda name: name in facts.held or session.handover.is_awaiting_cancel(jobs[name], now.boot),
+            started=self._has_run_unclaimed,
+            has_rules=facts.admissions.covers,
             is_waiting=session.waits.has,
         )
         rules = CatchUpRules(session.mode, session.limit, session.rerun)
@@ -229,7 +224,7 @@ class PendingClaims:
         session.gaps.end_sweep(now.wall, horizon.oldest_kept, horizon.next_at)
         for start in wants.ruled:
             session.waits.add(start)
-        facts.admit()
+        facts.admissions.update()
         if admitted := _list_admitted(session, local):
             wants = structs.replace(wants, starts=(*wants.starts, *admitted))
         if not self._requested:
@@ -240,7 +235,7 @@ class PendingClaims:
         ready = (key for key in self._list_requested(Cause.RETRY) if key not in claimed and key[:2] not in unresolved)
         retries = tuple(Start(*key) for key in ready)
         older = (key for key in self._list_requested(Cause.MISSED) if key not in claimed and key[0] in jobs)
-        overdue = (key for key in older if not (facts.held(key[0]) or is_blocked(key[0])))
+        overdue = (key for key in older if not (key[0] in facts.held or is_blocked(key[0])))
         return structs.replace(wants, starts=(*retries, *wants.starts, *(Start(*key, late=True) for key in overdue)))
 
     # -- launching ----------------------------------------------------------------------------------------------------
@@ -325,12 +320,6 @@ class PendingClaims:
             return False
         session.feed(Spawned(run_id), now)
         return len(session.state.spawned) == 1
-
-    def record_end(self, session: Session, run_id: str, result: RunResult) -> bool:
-        """Record the end of a run. Return True if the next append is now due earlier."""
-        before = session.runs.compute_flush_time(session.state)
-        session.runs.end(run_id, result)
-        return session.runs.compute_flush_time(session.state) < before
 
     def finish_launch(self, session: Session, claim: Claim, refusal: Decision | None, now: Instant) -> bool:
         """Record that the launcher has finished with a claim. Return True if the driver now has work to do.

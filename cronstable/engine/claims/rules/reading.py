@@ -61,16 +61,14 @@ def handle_read(state: ClaimState, number: int, data: bytes | None, now: Instant
     term = state.term
     if term is None or term.phase is not TermPhase.READ:
         return state, ()
-    if data is None and number <= term.last and not _is_surely_missing(term, number, now):
+    is_missing = data is None and number <= term.last
+    first_miss = term.first_miss if term.first_miss is not None and term.first_miss[0] == number else (number, now.boot)
+    if is_missing and not term.has_gap and now.boot < first_miss[1] + MISSING_RECORD_TIMEOUT:
         # A network file system can hide a new file for a while, so a record that must exist is read again.
-        first_miss = (
-            term.first_miss if term.first_miss is not None and term.first_miss[0] == number else (number, now.boot)
-        )
         return replace(state, term=replace(term, phase=TermPhase.READ_SPAN, peek=None, first_miss=first_miss)), ()
     record, alarms = _parse_record(number, data, expected=number <= term.last)
     # Only the first gap is waited for. The raised floor covers further gaps, and no job starts during the wait.
-    has_gap = term.has_gap or (data is None and number <= term.last)
-    term = replace(term, has_gap=has_gap, unread=term.unread + 1 if record is None else 0)
+    term = replace(term, has_gap=term.has_gap or is_missing, unread=term.unread + 1 if record is None else 0)
     if term.peek is not None:
         if number == term.peek:
             term = _choose_first_record(term, number, record)
@@ -105,14 +103,6 @@ def _bound_hole(state: ClaimState, number: int, record: Record) -> EpochSeconds:
         return remembered.reach
     # They were written earlier, and by the same clock if the term is the same.
     return head.at + (0 if head.term == state.ledger.term else clocks.CLOCK_TOLERANCE)
-
-
-def _is_surely_missing(term: Term, number: int, now: Instant) -> bool:
-    return term.has_gap or (
-        term.first_miss is not None
-        and term.first_miss[0] == number
-        and now.boot >= term.first_miss[1] + MISSING_RECORD_TIMEOUT
-    )
 
 
 def _parse_record(number: int, data: bytes | None, *, expected: bool) -> tuple[Record | None, tuple[Alarm, ...]]:

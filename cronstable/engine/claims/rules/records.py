@@ -128,11 +128,7 @@ def apply(ledger: Ledger, number: int, record: Record) -> Ledger:
         put(skip.job, skip.at, LoggedDecision(OccurrenceState.SKIPPED, number, head.at, attempt, reason=skip.reason))
     for index, start in enumerate(record.starts):
         run_id = record.derive_run_id(index)
-        put(
-            start.job,
-            start.at,
-            LoggedDecision(OccurrenceState.CLAIMED, number, head.at, start.attempt, run_id, head.token),
-        )
+        put(start.job, start.at, LoggedDecision(OccurrenceState.CLAIMED, number, head.at, start.attempt, run_id))
     floor = max(ledger.floor, head.floor)
     decisions, first_records = _merge(ledger, updates, number, floor)
     unstarted = {run: (job, at) for run, (job, at) in unstarted.items() if job in decisions.get(at, ())}

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import Final
 
 from msgspec import Struct
@@ -89,9 +89,10 @@ class Results:
             logged = [key.removeprefix(RESULT) for key in ledger.metadata if key.startswith(RESULT)]
             self._changed = dict.fromkeys((*logged, *(job for job in self._by_job if job in self._claimed)))
             found += [(job, *each) for job in logged if job in self._claimed for each in _decode(ledger, job)]
-            found += [
-                (job, at, OccurrenceResult(Outcome.SKIPPED)) for job, at in _list_skips(ledger) if job in self._claimed
-            ]
+            for job, at, decision in ledger.list_decisions():
+                is_skip = decision.state is OccurrenceState.SKIPPED and decision.reason not in _NOT_SKIPS
+                if is_skip and not decision.attempt and job in self._claimed:
+                    found.append((job, at, OccurrenceResult(Outcome.SKIPPED)))
         claims = ((ledger.open[run], end) for run, end in ended.items() if run in ledger.open)
         found += [(claim.job, claim.at, OccurrenceResult(end.outcome, claim.attempt)) for claim, end in claims]
         return [(job, at) for job, at, result in found if self.add(job, at, result)]
@@ -110,7 +111,7 @@ class Results:
                 # An outdated result must not stand in for the last one.
                 value = None
             capacity -= 0 if value is None else measure(key, value)
-            if value != (None if old is None else old.value):
+            if value != ledger.get_value(key):
                 changes[key] = value
         self._changed = {key.removeprefix(RESULT): None for key in changes}
         return changes
@@ -118,13 +119,6 @@ class Results:
     def _encode(self, job: str) -> Json:
         results = sorted(self._by_job.get(job, {}).items())[-MAX_WAITING_PER_JOB:] if job in self._claimed else ()
         return [[at, _CODES.index(result.outcome), result.attempt] for at, result in results] or None
-
-
-def _list_skips(ledger: Ledger) -> Iterator[tuple[str, EpochSeconds]]:
-    for at, jobs in ledger.decisions.items():
-        for job, decision in jobs.items():
-            if decision.state is OccurrenceState.SKIPPED and not decision.attempt and decision.reason not in _NOT_SKIPS:
-                yield job, at
 
 
 def _decode(ledger: Ledger, job: str) -> list[tuple[EpochSeconds, OccurrenceResult]]:

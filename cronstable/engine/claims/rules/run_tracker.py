@@ -114,10 +114,6 @@ class RunTracker:
     def _confirmations_due(self) -> float:
         return next(iter(self.confirmed.values()), math.inf) + FLUSH_AFTER
 
-    def plan_stop(self) -> SweepResult:
-        """Return what a stopping leader must log about its runs."""
-        return SweepResult(ended=tuple(self.results), draining=tuple(self.running), confirmed=tuple(self.confirmed))
-
     # -- other processes' runs
 
     def find_adoptable(self, state: ClaimState, handover: Handover, jobs: Collection[str]) -> dict[str, OpenClaim]:

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from cronstable.engine.claims.rules import clocks
 from cronstable.engine.claims.rules import log as claim_log
 from cronstable.engine.claims.rules.gaps import Gaps
-from cronstable.engine.claims.rules.handover import Handover, runs_to_announce
+from cronstable.engine.claims.rules.handover import Handover
 from cronstable.engine.claims.rules.health import Health
 from cronstable.engine.claims.rules.known_jobs import JOB_SNAPSHOT_LIMIT
 from cronstable.engine.claims.rules.reading import remembers_all
@@ -21,6 +21,7 @@ from cronstable.engine.claims.rules.sweep import (
     DueOccurrences,
     find_expiry,
     is_claimable,
+    is_exclusive,
     make_claimable,
 )
 from cronstable.engine.claims.rules.types import (
@@ -149,7 +150,7 @@ class Session:
         self.gaps, self.waits, self.forced_low = Gaps(), Waits(), 0
 
     def _resolve_withdrawn(self, now: Instant) -> None:
-        if self.withdrawn.is_waiting and self.is_open and self.state.pending_append is None:
+        if self.is_open and self.state.pending_append is None:
             self.withdrawn.resolve(self.state.ledger, self.gaps, self.correct(now))
 
     def record_other_leader(self, leader: object, boot: float, worst_handover: Seconds) -> None:
@@ -225,10 +226,6 @@ class Session:
         self.left = SweepResult()
         return had_term or term is None
 
-    def may_work(self, leads: bool) -> bool:
-        """Return True if runs may be claimed and started now. ``leads`` is whether the lease is still valid."""
-        return leads and self.term is not None and not self.closing
-
     def list_unlogged_starts(self, boot: float) -> tuple[str, ...]:
         """Return the started run ids that belong in the handover note because this process can no longer log them."""
         announces = self.closing or (self.term is None and boot < self._ended_at + ANNOUNCE_STARTS_FOR)
@@ -236,23 +233,20 @@ class Session:
 
     def encode_note(self, nonce: str, active: Mapping[str, Job], boot: float) -> bytes:
         """Return the handover note of a former leader. ``active`` holds the job of each local run, by run id."""
-        blocking, spawned = (
-            runs_to_announce(active, self.unspawned, self.runs.announced),
-            self.list_unlogged_starts(boot),
-        )
+        unspawned = {*(claim.run_id for claim in self.state.pending), *self.state.returning}
+        blocking = {run: job.name for run, job in active.items() if self._can_block(job) and run not in unspawned}
         outbox, kept = self.runs.outbox.announce(self.state.ledger)
-        return self.handover.encode_note(
-            nonce, blocking, (), spawned, (*self.runs.running, *kept), self.runs.results, outbox
-        )
+        spawned, running = self.list_unlogged_starts(boot), (*self.runs.running, *kept)
+        return self.handover.encode_note(nonce, blocking, (), spawned, running, self.runs.results, outbox)
 
     def begin_refresh_if_due(self, active: Mapping[str, Job], boot: float) -> bool:
         """Return True if a former leader must write or remove its note now."""
         unlogged = bool(self.list_unlogged_starts(boot)) or not self.runs.is_idle
-        return self.handover.begin_refresh_if_due(active, unlogged or self.needs_permit(active), boot)
+        return self.handover.begin_refresh_if_due(unlogged or any(map(self._can_block, active.values())), boot)
 
-    def needs_permit(self, active: Mapping[str, Job]) -> bool:
-        """Return True if one of this node's runs counts in a pool of the cluster."""
-        return any(job.name in self.runs.announced for job in active.values())
+    def _can_block(self, job: Job) -> bool:
+        """Return True if a run of ``job`` can keep the leader from starting another run."""
+        return is_exclusive(job) or job.name in self.runs.announced
 
     @property
     def must_hand_over(self) -> bool:
@@ -261,13 +255,12 @@ class Session:
 
     def plan_stop(self, now: Instant) -> SweepResult:
         """Return what a stopping leader must log."""
-        wants = self.runs.plan_stop()
+        runs = self.runs
+        wants = SweepResult(ended=tuple(runs.results), draining=tuple(runs.running), confirmed=tuple(runs.confirmed))
         if not self.is_open or self.state.pending_append is not None:
             return wants
         wants = self.add_progress(wants, now)
-        return replace(
-            wants, metadata={**wants.metadata, **self.runs.outbox.plan_changes(self.state.ledger, self.handover)}
-        )
+        return replace(wants, metadata={**wants.metadata, **runs.outbox.plan_changes(self.state.ledger, self.handover)})
 
     def find_expired(self, wall: float) -> dict[str, str]:
         """Return why the returned claims that have waited too long are skipped, by run id."""
@@ -285,10 +278,6 @@ class Session:
         """Return the open claims whose fate this leader has to find out."""
         return self.runs.find_abandoned(self.state, self.handover, self.durable) if self.is_open else []
 
-    def find_adoptable(self) -> dict[str, OpenClaim]:
-        """Return the open claims whose runs this leader has to follow in their engine, by run id."""
-        return self.runs.find_adoptable(self.state, self.handover, self.durable)
-
     def record_gone(self, run_id: str, now: Instant, *, may_repeat: bool) -> None:
         """Record that an adopted run cannot be followed. Its start is repeated, or else its claim is abandoned."""
         if (claim := self.state.ledger.open.get(run_id)) is not None:
@@ -303,11 +292,6 @@ class Session:
         deadline, now = job.options.starting_deadline, self.correct(now)
         # An engine may have executed an older run and forgotten it.
         return now.wall <= claim.since + self.horizon.window and (deadline is None or now.wall <= claim.at + deadline)
-
-    @property
-    def unspawned(self) -> frozenset[str]:
-        """The run ids of pending and returned claims, which the handover note must not list as running."""
-        return frozenset((*(claim.run_id for claim in self.state.pending), *self.state.returning))
 
     @property
     def is_open(self) -> bool:

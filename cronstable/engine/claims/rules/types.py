@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from enum import IntEnum, StrEnum
 from types import MappingProxyType
 from typing import Annotated, Any, Final, TypeAlias
@@ -150,7 +150,6 @@ class LoggedDecision(Struct, frozen=True):
     at: int  # wall time of that record
     attempt: int = 0
     run_id: str = ""
-    token: str = ""
     reason: str = ""
 
 
@@ -206,6 +205,14 @@ class Ledger(Struct, frozen=True):
     def get_decision(self, job: str, at: EpochSeconds) -> LoggedDecision | None:
         """Return the latest decision about an occurrence, or None if the log does not list it."""
         return self.decisions.get(at, {}).get(job)
+
+    def list_decisions(self) -> Iterator[tuple[str, EpochSeconds, LoggedDecision]]:
+        """Yield the job, the scheduled time and the latest decision of each listed occurrence."""
+        return ((job, at, decision) for at, jobs in self.decisions.items() for job, decision in jobs.items())
+
+    def get_value(self, key: str) -> Json:
+        """Return the value of a metadata item, or None if the log does not have it."""
+        return self.metadata[key].value if key in self.metadata else None
 
     def is_claimed(self, job: str, at: EpochSeconds) -> bool:
         """Return True if the log lists the occurrence or covers its time."""
@@ -506,5 +513,4 @@ class Trim(Struct, frozen=True):
     first: int
 
 
-Request: TypeAlias = ReadSpan | Read | Append
-Command: TypeAlias = Request | Spawn | StartsRefused | Logged | Alarm | StandDown | Trim
+Command: TypeAlias = ReadSpan | Read | Append | Spawn | StartsRefused | Logged | Alarm | StandDown | Trim

@@ -151,11 +151,7 @@ class Waits:
         """Return the memos and the skips that are not logged yet."""
         self.follow(ledger)
         wanted = ((WAIT + job, self._encode(job)) for job in self._changed)
-        metadata = {
-            key: value
-            for key, value in wanted
-            if value != (ledger.metadata[key].value if key in ledger.metadata else None)
-        }
+        metadata = {key: value for key, value in wanted if value != ledger.get_value(key)}
         self._changed = {key.removeprefix(WAIT): None for key in metadata}
         return metadata, tuple(self._skips.values())
 

@@ -30,11 +30,6 @@ class Withdrawn:
         self.leftovers: list[Leftover] = []
         """What this node has to record. The reader empties the list."""
 
-    @property
-    def is_waiting(self) -> bool:
-        """Whether ``resolve`` has anything to do."""
-        return bool(self._reloads)
-
     def add(self, jobs: Mapping[str, Job], before: JobSet, after: JobSet, now: Instant) -> None:
         """Remember those ``jobs`` of the set ``before`` that have been due, and that ``after`` lacks."""
         changed = (job for name, job in jobs.items() if after.definitions.get(name) != before.definitions[name])

@@ -6,18 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cronstable.engine.claims.rules.handover_notes import (
-    HandoverNote,
-    NotesByToken,
-    collect_cancelled,
-    collect_started,
-    decode,
-    encode,
-    find_active_runs,
-    observe,
-)
+from cronstable.engine.claims.rules.handover import Handover
+from cronstable.engine.claims.rules.handover_notes import HandoverNote, decode, encode
+from tests.daemons import make_job
 
-NOTHING: NotesByToken = {}
 TTL = 5.0
 
 
@@ -25,47 +17,55 @@ def make_note(token: str = "a", nonce: str = "1", runs: dict[str, str] | None = 
     return encode(HandoverNote(token, nonce, runs or {}, cancel))
 
 
+def read_notes(*stored: bytes) -> Handover:
+    """Return the state of the process "me", which has read these notes at boot time 10."""
+    handover = Handover("me", TTL)
+    handover.record_notes(stored, 10, 10)
+    return handover
+
+
 def test_a_run_elsewhere_blocks_its_job() -> None:
-    notes = observe(
-        NOTHING, [make_note(runs={"r1": "job", "r2": "job"}), make_note("b", runs={"r3": "other"})], {"me"}, 10
-    )
-    assert find_active_runs(notes, TTL, 12) == {"job": ("r1", "r2"), "other": ("r3",)}
+    handover = read_notes(make_note(runs={"r1": "job", "r2": "job"}), make_note("b", runs={"r3": "other"}))
+    assert handover.find_remote_runs(12) == {"job": ("r1", "r2"), "other": ("r3",)}
 
 
 def test_a_note_unchanged_for_one_ttl_blocks_nothing() -> None:
-    notes = observe(NOTHING, [make_note(runs={"r1": "job"})], {"me"}, 10)
-    notes = observe(notes, [make_note(runs={"r1": "job"})], {"me"}, 14)
-    assert find_active_runs(notes, TTL, 14.9) == {"job": ("r1",)}
-    assert find_active_runs(notes, TTL, 15) == {}
+    handover = read_notes(make_note(runs={"r1": "job"}))
+    handover.record_notes([make_note(runs={"r1": "job"})], 14, 14)
+    assert handover.find_remote_runs(14.9) == {"job": ("r1",)}
+    assert handover.find_remote_runs(15) == {}
 
 
 def test_a_refreshed_note_keeps_blocking() -> None:
-    notes = observe(NOTHING, [make_note(runs={"r1": "job"})], {"me"}, 10)
-    notes = observe(notes, [make_note(nonce="2", runs={"r1": "job"})], {"me"}, 14)
-    assert find_active_runs(notes, TTL, 18) == {"job": ("r1",)}
+    handover = read_notes(make_note(runs={"r1": "job"}))
+    handover.record_notes([make_note(nonce="2", runs={"r1": "job"})], 14, 14)
+    assert handover.find_remote_runs(18) == {"job": ("r1",)}
 
 
 def test_a_removed_note_blocks_nothing() -> None:
-    notes = observe(NOTHING, [make_note(runs={"r1": "job"})], {"me"}, 10)
-    assert find_active_runs(observe(notes, [], {"me"}, 11), TTL, 11) == {}
+    handover = read_notes(make_note(runs={"r1": "job"}))
+    handover.record_notes([], 11, 11)
+    assert handover.find_remote_runs(11) == {}
 
 
 def test_a_process_ignores_its_own_note() -> None:
-    assert find_active_runs(observe(NOTHING, [make_note("me", runs={"r1": "job"})], {"me"}, 10), TTL, 10) == {}
+    assert read_notes(make_note("me", runs={"r1": "job"})).find_remote_runs(10) == {}
 
 
 def test_a_note_lists_the_runs_to_cancel() -> None:
-    assert collect_cancelled(observe(NOTHING, [make_note("a", "1", {}, "r1", "r2")], {"me"}, 10)) == {"r1", "r2"}
+    job, stored = make_job("job"), [make_note("a", "1", {}, "r1", "r2")]
+    cancelled = Handover("me", TTL).find_cancelled_runs(stored, dict.fromkeys(("r1", "r2", "r3"), job), 10)
+    assert cancelled == [(job, "r1"), (job, "r2")]
 
 
 def test_active_and_unlogged_runs_count_as_started() -> None:
     stored = encode(HandoverNote("a", "1", {"r1": "job"}, (), ("r2",)))
-    assert collect_started(observe(NOTHING, [stored, make_note("me", runs={"r3": "job"})], {"me"}, 10)) == {"r1", "r2"}
+    assert read_notes(stored, make_note("me", runs={"r3": "job"})).started_runs == {"r1", "r2"}
 
 
 @given(st.binary(max_size=40))
 def test_arbitrary_bytes_block_nothing(data: bytes) -> None:
-    assert find_active_runs(observe(NOTHING, [data], {"me"}, 10), TTL, 10) == {}
+    assert read_notes(data).find_remote_runs(10) == {}
 
 
 def test_a_note_survives_a_round_trip() -> None:
