@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from cronstable.engine.admission.logged import LoggedWaits
 from cronstable.engine.admission.rules.queue import REVIEW_INTERVAL, AdmissionQueue, Waiter
 from cronstable.engine.admission.rules.statuses import Statuses, is_repair, read_result
-from cronstable.engine.admission.surroundings import AdmissionContext, excuse_pause, get_detail
+from cronstable.engine.admission.surroundings import AdmissionContext, attribute_to_pause, get_detail
 from cronstable.engine.claims.launch import RunStarter
 from cronstable.engine.claims.local import NOT_NOW, LocalClaims
 from cronstable.engine.claims.values import should_start_unclaimed
@@ -227,11 +227,11 @@ class Admissions(RunObserver):
         elif answer.verdict is Verdict.DEFER:
             attempt.finish(answer)
         elif is_logged and attempt.scheduled_at is not None:
-            answer = excuse_pause(self._daemon, attempt.job, answer)
+            answer = attribute_to_pause(self._daemon, attempt.job, answer)
             self._claims.skip_in_backlog(attempt.job.name, attempt.scheduled_at, answer.reason, get_detail(answer))
             attempt.finish(answer)
         else:
-            self._refuse(attempt, excuse_pause(self._daemon, attempt.job, answer))
+            self._refuse(attempt, attribute_to_pause(self._daemon, attempt.job, answer))
 
     def _finish(self, attempt: Attempt, refusal: Decision | None) -> None:
         self.withdraw(attempt)
@@ -283,7 +283,7 @@ class Admissions(RunObserver):
         if is_repair(record, at) or (result is not None and statuses.results.add(job, at, result)):
             statuses.reopen(job, at)
             if result is not None and record.node is None and self.queue.is_read(job, at):
-                statuses.witnessed.add((job, at))
+                statuses.recorded_here.add((job, at))
             statuses.results.prune(job, self.logged.find_horizon(job), self.queue.is_read)
         self.touch(job, at)
         self.lookup_wakeup.set()

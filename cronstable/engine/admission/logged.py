@@ -10,7 +10,7 @@ from typing import Final
 from cronstable.engine.admission.rules.breaks import is_overtaken
 from cronstable.engine.admission.rules.queue import AdmissionQueue, Waiter, explain_overflow
 from cronstable.engine.admission.rules.statuses import Statuses
-from cronstable.engine.admission.surroundings import AdmissionContext, excuse_pause, get_detail
+from cronstable.engine.admission.surroundings import AdmissionContext, attribute_to_pause, get_detail
 from cronstable.engine.claims.local import NOT_NOW, LocalClaims
 from cronstable.engine.claims.open_log import AdmissionLog
 from cronstable.engine.claims.values import OccurrenceResult, Skip, Start, Wait, should_start_unclaimed
@@ -42,7 +42,7 @@ class LoggedWaits:
         self._bound: dict[ActiveAttempt, Waiter] = {}  # other attempts that were decided by this term's log
         self._leaving: dict[str, ActiveAttempt] = {}  # no longer in `held`, but maybe in a note that is not read yet
         self._trimmed_below = 0  # at the last look for waits that the log has lost
-        self._tidy_at = 0  # the size of `_bound` at which those that have left the line are dropped
+        self._prune_at = 0  # the size of `_bound` at which those that have left the line are dropped
 
     @property
     def is_open(self) -> bool:
@@ -59,9 +59,9 @@ class LoggedWaits:
 
     def bind(self, waiter: Waiter) -> None:
         """Send an attempt back when the term ends, because another leader may then fill its room."""
-        if len(self._bound) >= self._tidy_at:
+        if len(self._bound) >= self._prune_at:
             self._bound = {key: each for key, each in self._bound.items() if self._queue.has(key)}
-            self._tidy_at = 2 * len(self._bound)
+            self._prune_at = 2 * len(self._bound)
         self._bound[waiter.key] = waiter
 
     def send_back(self, key: ActiveAttempt) -> None:
@@ -145,7 +145,7 @@ class LoggedWaits:
             job, at = log.jobs.get(key.job), key.scheduled_at or 0
             if job is not None and log.is_trimmed(key.job, at):
                 self._queue.withdraw(key)
-                skip = excuse_pause(self._daemon, job, explain_overflow("the claim log is full"))
+                skip = attribute_to_pause(self._daemon, job, explain_overflow("the claim log is full"))
                 # The skip may never be logged, so it gets its row now.
                 self._daemon.record(job, at, skip, key.attempt)
                 self._skip(Start(key.job, at), skip)
@@ -157,7 +157,7 @@ class LoggedWaits:
             job = log.jobs.get(start.job)
             if job and (job.options.on_missed == OnMissed.SKIP or is_overtaken(job, start.at, start.at, oldest)):
                 self._queue.withdraw(ActiveAttempt(start.job, start.at))
-                self._skip(start, excuse_pause(self._daemon, job, Decision(Verdict.SKIP, Reason.OUTSIDE_WINDOW)))
+                self._skip(start, attribute_to_pause(self._daemon, job, Decision(Verdict.SKIP, Reason.OUTSIDE_WINDOW)))
 
     def _switch(self, log: AdmissionLog | None) -> None:
         self._log, own, bound = log, self._own, self._bound
@@ -186,7 +186,7 @@ class LoggedWaits:
             # It started while the store was away, or the store has forgotten its claim.
             self._skip(start, Decision(Verdict.SKIP, Reason.STARTED_UNCLAIMED))
         elif wait.is_kept and not start.attempt and is_overtaken(job, start.at, log.find_break(job), oldest):
-            self._skip(start, excuse_pause(self._daemon, job, Decision(Verdict.SKIP, Reason.OUTSIDE_WINDOW)))
+            self._skip(start, attribute_to_pause(self._daemon, job, Decision(Verdict.SKIP, Reason.OUTSIDE_WINDOW)))
         else:
             request = AdmissionRequest(
                 job, start.at, start.attempt, Trigger.CATCHUP if start.late else Trigger.SCHEDULE
@@ -215,7 +215,7 @@ class LoggedWaits:
             return
         job = waiter.request.job
         if answer.verdict is Verdict.SKIP:
-            self._skip(start, excuse_pause(self._daemon, job, answer))
+            self._skip(start, attribute_to_pause(self._daemon, job, answer))
         elif answer.verdict is Verdict.DEFER:
             if log.waits.keep(start.job, start.at, None if waiter.deadline is None else math.ceil(waiter.deadline)):
                 self._daemon.record(job, start.at, answer, start.attempt)

@@ -100,7 +100,7 @@ class StatusLookups:
             name, at = key
             if (job := self._gate.jobs.get(name)) is not None and self._is_open(job, at):
                 self._next_read.pop(key, None)
-            elif job is None or key in statuses.witnessed:
+            elif job is None or key in statuses.recorded_here:
                 self._conclude(name, at)
             elif boot >= self._next_read.get(key, (boot, 0.0))[0]:
                 selected.append((job, at))

@@ -64,7 +64,7 @@ class DaemonAdmissionContext:
         self._journal.record(job, at, decision, rerun=rerun)
 
 
-def excuse_pause(daemon: AdmissionContext, job: Job, skip: Decision) -> Decision:
+def attribute_to_pause(daemon: AdmissionContext, job: Job, skip: Decision) -> Decision:
     """Return the skip to record. The occurrence of a paused job is never missed."""
     is_missed = skip.reason in RULE_MISSES or skip.reason in (Reason.STARTING_DEADLINE, Reason.OUTSIDE_WINDOW)
     return Decision(Verdict.SKIP, Reason.PAUSED) if is_missed and daemon.is_paused(job) else skip

@@ -127,7 +127,7 @@ class LocalClaims(RunObserver):
 
     def set_admission_rules(self, jobs: Iterable[str], pooled: Iterable[str]) -> None:
         """Name the ``jobs`` that have an admission rule, and those whose runs the leader counts in a pool."""
-        self.runs.ruled, self.runs.announced = frozenset(jobs), frozenset(pooled)
+        self.runs.ruled, self.runs.pooled = frozenset(jobs), frozenset(pooled)
 
     def forget_retries(self, job: str) -> None:
         """Withdraw the retries of ``job``. Attempts that are already claimed are logged as skipped."""

@@ -173,7 +173,7 @@ class AdmissionLog(TermView):
 
     def list_active(self, others: Mapping[str, ActiveAttempt], boot: float) -> dict[str, ActiveAttempt]:
         """Return the runs without a known result, by run id: those in notes, the ``others`` and the open claims."""
-        listed, pooled = self.session.handover.find_remote_runs(boot), self.session.runs.announced
+        listed, pooled = self.session.handover.find_remote_runs(boot), self.session.runs.pooled
         active = {run: ActiveAttempt(job) for job, runs in listed.items() if job in pooled for run in runs}
         active |= others
         active |= {run: ActiveAttempt(claim.job, claim.at, claim.attempt) for run, claim in self._ledger.open.items()}

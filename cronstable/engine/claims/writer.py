@@ -189,8 +189,8 @@ class LogWriter:
         self._warn_blocked(problem)
         self._launch.launch_unclaimed(session)
         # Trimming frees a full log within two windows, and another node would find it just as full.
-        patience = 3 * session.horizon.window if problem.cause == LOG_FULL else 2 * self.log.ttl
-        if not health.should_give_way(patience):
+        delay = 3 * session.horizon.window if problem.cause == LOG_FULL else 2 * self.log.ttl
+        if not health.should_give_way(delay):
             return False
         await self._stand_down(self.log.worst_handover)
         return True
@@ -310,9 +310,7 @@ class LogWriter:
         """Resolve the pending append, log the started runs, and write the handover note. The caller sets a timeout."""
         session = self.session
         session.closing = True
-        session.stopped_with_capacity = any(
-            job.name in session.runs.announced for job in self._runs.get_jobs().values()
-        )
+        session.had_pooled_run = any(job.name in session.runs.pooled for job in self._runs.get_jobs().values())
         # A run that is logged as draining counts as finished unless a note lists it, so the note comes first.
         if is_published := session.is_open and bool(session.runs.running):
             await self.notes.publish()

@@ -22,7 +22,7 @@ from cronstable.testing.sim.world import World
 IDLE_SLEEP = 3600.0
 
 
-class SimSurroundings:
+class SimAdmissionContext:
     """Implements ``Surroundings``. Pauses are not simulated."""
 
     def __init__(
@@ -61,19 +61,19 @@ class HasKey(Protocol):
 class SimAdmissions:
     """The counterpart of the daemon's admission loop and lookups. There is no state store to ask."""
 
-    def __init__(self, process: DaemonProcess, claims: LocalClaims, daemon: SimSurroundings) -> None:
+    def __init__(self, process: DaemonProcess, claims: LocalClaims, daemon: SimAdmissionContext) -> None:
         self._process = process
         self._claims = claims
         self._jobs = daemon.jobs
         self._woken = FiberWakeup(process.node)
         log = logging.getLogger("cronstable.simulate")
-        self.door = Admissions(daemon=daemon, claims=claims, woken=self._woken, lookup_wakeup=self._woken, log=log)
+        self.component = Admissions(daemon=daemon, claims=claims, woken=self._woken, lookup_wakeup=self._woken, log=log)
 
     def run(self, is_open: Callable[[str, EpochSeconds], bool]) -> Steps[None]:
         """Decide until cancelled. ``is_open`` tells if this process will start or retry an occurrence."""
-        queue, statuses = self.door.queue, self.door.statuses
+        queue, statuses = self.component.queue, self.component.statuses
         while True:
-            self.door.update()
+            self.component.update()
             for name, at in tuple(statuses.wanted):
                 is_claimed = name in self._jobs and self._claims.needs_claim(self._jobs[name])
                 if not queue.is_read(name, at):

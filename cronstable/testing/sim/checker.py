@@ -42,7 +42,7 @@ class _Claim(Struct):
     attempt: int
     head: Head
     process_number: int
-    landed: float
+    stored_at: float
     fence: int
     given_up: bool = False
     answered: bool = False
@@ -202,8 +202,8 @@ class Checker:
         self._world.log(node.name, f"record {number} is committed: {label} {head.fence} {claims}".rstrip())
         for index, start in enumerate(record.starts):
             if process is not None:
-                landed, fence = self._world.engine.at, self._world.lease.last_fence
-                claim = _Claim(start.job, start.at, start.attempt, head, process.number, landed, fence)
+                stored_at, fence = self._world.engine.at, self._world.lease.last_fence
+                claim = _Claim(start.job, start.at, start.attempt, head, process.number, stored_at, fence)
                 self._claims[record.derive_run_id(index)] = self._last_claim[start.job, start.at] = claim
             self.counts.claimed += 1
         for key, waits in record.changes.metadata.items() if record.changes is not None else ():
@@ -291,9 +291,11 @@ class Checker:
         claim = self._claims.get(key.run_id)
         if claim is None or (claim.job, claim.at, claim.attempt) != (job.name, at, key.attempt):
             self._report("S2", f"{node.name} started {label} without a claim in the log")
-        elif claim.given_up and self._thawed_at.get(node.name, -1.0) < claim.landed and not self._allows_two_leaders():
+        elif (
+            claim.given_up and self._thawed_at.get(node.name, -1.0) < claim.stored_at and not self._allows_two_leaders()
+        ):
             self._report("S2", f"{node.name} started {label} after its claim was given up")
-        if claim is not None and claim.landed > self._last_deletion and key.run_id not in self._interrupted:
+        if claim is not None and claim.stored_at > self._last_deletion and key.run_id not in self._interrupted:
             self._open_runs[key.run_id] = (process, key)
         others = [name for attempt, name in before if attempt == key.attempt]
         if others and (job.name, at) not in self._ahead_of_time:
@@ -330,7 +332,7 @@ class Checker:
         """Count the occurrences that a leader records as missed, and check that none has a claim (O1)."""
         for at in times:
             claim = self._last_claim.get((job, at))
-            if claim is not None and claim.landed > self._last_deletion:
+            if claim is not None and claim.stored_at > self._last_deletion:
                 self._report("O1", f"{node.name} records {job} {self._format_time(at)} as missed, but it was claimed")
             self.counts.skips[Reason.OUTSIDE_WINDOW] = self.counts.skips.get(Reason.OUTSIDE_WINDOW, 0) + 1
 

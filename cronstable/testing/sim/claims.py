@@ -73,7 +73,7 @@ class SimClaims:
                 claims=claims, gate=runs, launcher=runs.launcher, active=runs, progress=FiberWakeup(node), clock=clock
             ),
             runs=runs,
-            admissions=runs.admissions.door,
+            admissions=runs.admissions.component,
             # Pauses and durable runs are not simulated.
             is_paused=lambda job, at: False,
             sync_pauses=lambda session: {},
@@ -123,7 +123,7 @@ class SimClaims:
             fate = Fate.MAY_HAVE_STARTED if run.started_at is None else Fate.INTERRUPTED
             session.runs.record_fate(run.key.run_id, fate)
             row = RunRecord(run.key, Outcome.UNKNOWN, None, None, self._process.now().wall, None)
-            self._runs.admissions.door.on_recorded(row)
+            self._runs.admissions.component.on_recorded(row)
 
     # -- stopping -----------------------------------------------------------------------------------------------------
 

@@ -50,7 +50,7 @@ class SimDaemon:
         self.claims_fiber = process.start(self.claims.run()) if world.elects else None
         self.schedule_fiber = process.start(self.runs.run_schedule())
         self.retries_fiber = process.start(self.runs.run_retries())
-        self.runs.admissions.door.load()
+        self.runs.admissions.component.load()
         if world.setup.rules.by_job:
             process.start(self.runs.admissions.run(self.runs.is_open))
 

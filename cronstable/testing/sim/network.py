@@ -168,12 +168,12 @@ class Network:
 
         The result is exact if no fault is active and the others are watching, because latencies depend only on time.
         """
-        landed = round_up(sent + self._draw_latency(self._rngs[leader].with_clock(lambda: sent)))
-        last = round_up(landed + self._draw_latency(self._rngs[leader].with_clock(lambda: landed)))
-        return max((last, *(self._predict_next_watch(landed, other) for other in others)))
+        stored_at = round_up(sent + self._draw_latency(self._rngs[leader].with_clock(lambda: sent)))
+        last = round_up(stored_at + self._draw_latency(self._rngs[leader].with_clock(lambda: stored_at)))
+        return max((last, *(self._predict_next_watch(stored_at, other) for other in others)))
 
-    def _predict_next_watch(self, landed: float, node: Node) -> float:
-        at = landed
+    def _predict_next_watch(self, stored_at: float, node: Node) -> float:
+        at = stored_at
         # Use one generator throughout, as a real request does: two draws at the same instant must differ.
         rng = self._rngs[node].with_clock(lambda: at)
         at = round_up(at + rng.uniform(0.0, self.world.poll))

@@ -25,7 +25,7 @@ from cronstable.model.clock import EpochSeconds, Instant, Seconds
 from cronstable.model.decision import SILENT_SKIPS, Decision, DecisionRecord, DecisionRing, Reason, Verdict
 from cronstable.model.job import Job
 from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, Trigger
-from cronstable.testing.sim.admission import SimAdmissions, SimSurroundings
+from cronstable.testing.sim.admission import SimAdmissionContext, SimAdmissions
 from cronstable.testing.sim.checker import Checker
 from cronstable.testing.sim.engine import FiberClock, Signal, Sleep, Steps, pause
 from cronstable.testing.sim.faults import Moment
@@ -78,9 +78,9 @@ class SimScheduler:
         self.ends = DeferredEnds(FiberClock(process.node))  # nothing is submitted
         self.decisions = DecisionRing()
         self.admissions = SimAdmissions(
-            process, claims, SimSurroundings(world, self.decisions, self._runs, self.record)
+            process, claims, SimAdmissionContext(world, self.decisions, self._runs, self.record)
         )
-        self._admissions = self.admissions.door
+        self._admissions = self.admissions.component
         self.launcher = AdmittingLauncher(self._admissions, self)
         self._reservations = Reservations(self._admissions, FiberClock(process.node))
         self._passed_until = process.now().wall

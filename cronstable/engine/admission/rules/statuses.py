@@ -27,7 +27,7 @@ class Statuses:
         self.results = results
         self.wanted: dict[Occurrence, None] = {}
         """The occurrences that a rule has asked for, and that have no final status yet."""
-        self.witnessed: set[Occurrence] = set()
+        self.recorded_here: set[Occurrence] = set()
         """The occurrences whose last row this node has just written, so that no store knows better."""
         self._final: dict[Occurrence, OccurrenceStatus] = {}
 
@@ -48,11 +48,11 @@ class Statuses:
     def reopen(self, job: str, at: EpochSeconds) -> None:
         """Forget a final status, because the occurrence has a new attempt or result."""
         self._final.pop((job, at), None)
-        self.witnessed.discard((job, at))
+        self.recorded_here.discard((job, at))
 
     def list_known(self) -> list[Occurrence]:
         """Return the occurrences about which anything but a result is kept."""
-        return [*self.wanted, *self._final, *self.witnessed]
+        return [*self.wanted, *self._final, *self.recorded_here]
 
     def forget(self, job: str, at: EpochSeconds) -> None:
         """Forget all but the result of an occurrence."""

@@ -65,7 +65,7 @@ class Gaps:
         """The end of the last closed gap. The log must soon say that everything up to it is decided."""
         self.swept: EpochSeconds | None = None  # the last sweep has picked up all occurrences up to this time
         self._waiting: EpochSeconds | None = None  # the oldest of those that were undecided
-        self._calm_until: EpochSeconds | None = 0  # nothing is due between the last sweep and this time
+        self._nothing_due_until: EpochSeconds | None = 0  # nothing is due between the last sweep and this time
         self._found_at: dict[EpochSeconds, int] = {}  # by the beginning of a gap: the last record before it was found
         self._backlog: dict[str, set[EpochSeconds]] = {}
         self._skips: dict[tuple[str, EpochSeconds], Skip] = {}
@@ -82,7 +82,7 @@ class Gaps:
         elif wall < self.swept - clocks.MAX_CLOCK_LEAD:
             self._forget_future(boundary)
         after = max(self.swept or 0, ledger.decided)
-        if after < boundary and self._calm_until is not None and self._calm_until < boundary:
+        if after < boundary and self._nothing_due_until is not None and self._nothing_due_until < boundary:
             if self.growing in self.open:
                 after = self.open.pop(self.open.index(self.growing)).after
             self.open.append(Gap(GapKind.MISSED, after, boundary))
@@ -93,16 +93,20 @@ class Gaps:
 
     def end_sweep(self, wall: float, waiting: EpochSeconds | None, next_at: EpochSeconds | None) -> None:
         """Record the oldest occurrence that a sweep has picked up, and the first that was not due yet."""
-        self.swept, self._waiting, self._calm_until = int(wall), waiting, None if next_at is None else next_at - 1
+        self.swept, self._waiting, self._nothing_due_until = (
+            int(wall),
+            waiting,
+            None if next_at is None else next_at - 1,
+        )
 
     def expect_any_time(self) -> None:
         """Stop relying on the next due time, because the jobs have changed."""
-        self._calm_until = 0
+        self._nothing_due_until = 0
 
     def forget_waiting(self) -> None:
         """Let the occurrences that the last sweep picked up fall into a gap, if they leave the window."""
         if self.swept is not None and self._waiting is not None:
-            self.swept, self._waiting, self._calm_until = min(self.swept, self._waiting - 1), None, 0
+            self.swept, self._waiting, self._nothing_due_until = min(self.swept, self._waiting - 1), None, 0
 
     def _open_inherited(self, state: ClaimState) -> None:
         if (unknown := read_unknown(state.ledger)) is not None:
@@ -115,7 +119,7 @@ class Gaps:
         cut = (replace(gap, until=min(gap.until, boundary)) for gap in self.open)
         self.open = [gap for gap in cut if gap.after < gap.until]
         self.settled_until = min(self.settled_until, boundary)
-        self._calm_until = 0
+        self._nothing_due_until = 0
 
     def compute_through(self, store_time: float | None) -> EpochSeconds:
         """Return the time up to which every occurrence has its fate. It is not ahead of the store's clock."""

@@ -9,7 +9,7 @@ from cronstable.model.clock import Seconds
 from cronstable.model.cluster_view import Blocked
 
 LOG_FULL: Final = "log-full"
-LONGEST_PATIENCE: Final[Seconds] = 600.0
+MAX_GIVE_WAY_DELAY: Final[Seconds] = 600.0
 SLOW_OPENING: Final = Blocked(
     "log-slow",
     "the claim log is still being read",
@@ -88,9 +88,9 @@ class Health:
         """Whether a call has failed in this term, and none has succeeded since."""
         return self._since is not None
 
-    def should_give_way(self, patience: Seconds) -> bool:
-        """Return True once the failures have lasted for ``patience``, which doubles with each try that did not help."""
-        wait = min(patience * 2 ** min(self._resignations, 10), max(patience, LONGEST_PATIENCE))
+    def should_give_way(self, delay: Seconds) -> bool:
+        """Return True once the failures have lasted for ``delay``, which doubles with each try that did not help."""
+        wait = min(delay * 2 ** min(self._resignations, 10), max(delay, MAX_GIVE_WAY_DELAY))
         return self._since is not None and self._failed_at >= self._since + wait
 
     def give_way(self, boot: float, seconds: Seconds) -> None:

@@ -82,7 +82,7 @@ class PendingClaims:
         self._due: dict[tuple[str, EpochSeconds], None] = {}
         self._unclaimed: dict[str, list[TimeRange]] = {}
         self._requested: dict[ClaimKey, Attempt] = {}
-        self._called_off: set[ClaimKey] = set()  # retries whose append was unanswered when their sequence ended
+        self._cancelled: set[ClaimKey] = set()  # retries whose append was unanswered when their sequence ended
         self._launching: dict[str, None] = {}
         self._forgotten_until = 0
 
@@ -105,7 +105,7 @@ class PendingClaims:
         """Queue a retry or a missed occurrence for the next append, or for launch if it is already claimed."""
         key = (attempt.job.name, at, attempt.number)
         self._requested[key] = attempt
-        self._called_off.discard(key)
+        self._cancelled.discard(key)
         session.swept_at = float("-inf")
         for claim in session.state.pending:
             if make_claim_key(claim.start) == key and claim.run_id not in self._launching:
@@ -120,7 +120,7 @@ class PendingClaims:
             return
         unanswered = session.state.pending_append
         sent = set() if unanswered is None else {make_claim_key(start) for start in unanswered.record.starts}
-        self._called_off = {key for key in sent if key[0] == job or key in self._called_off}
+        self._cancelled = {key for key in sent if key[0] == job or key in self._cancelled}
         for claim in session.state.pending:
             if claim.start.job == job and is_retry(claim.start) and claim.run_id not in self._launching:
                 session.feed(Dropped(claim.run_id, Reason.RETRY_SETTLED), now)
@@ -259,7 +259,7 @@ class PendingClaims:
             session.feed(Dropped(run_id, Reason.STARTED_UNCLAIMED), now)
             return None
         requested = self._requested.get(make_claim_key(start))
-        if requested is None and is_retry(start) and make_claim_key(start) in self._called_off:
+        if requested is None and is_retry(start) and make_claim_key(start) in self._cancelled:
             session.feed(Dropped(run_id, Reason.RETRY_SETTLED), now)
             return None
         if requested is None and is_retry(start):

@@ -36,7 +36,7 @@ class RunTracker:
         self.outbox = LoggedOutbox()
         self.outcomes = Results()
         self.ruled: frozenset[str] = frozenset()  # jobs with an admission rule
-        self.announced: frozenset[str] = frozenset()  # jobs whose runs the leader must count in a pool
+        self.pooled: frozenset[str] = frozenset()  # jobs whose runs the leader must count in a pool
         self._held: dict[str, RunResult] = {}  # ends that may not be logged yet; their runs count as running
         self._logged: OrderedDict[str, RunResult] = OrderedDict()
         self._is_urgent = False

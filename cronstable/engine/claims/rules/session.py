@@ -93,7 +93,7 @@ class Session:
         self.gaps = Gaps()
         self.waits = Waits()
         self._large: set[int] = set()  # the numbers of large records that are not trimmed yet
-        self.stopped_with_capacity = False  # a run of a pool was active when this process began to stop
+        self.had_pooled_run = False  # a run of a pool was active when this process began to stop
         self.withdrawn = Withdrawn()
         self.health = Health(handover.ttl)
         self._others: dict[object, tuple[float, float]] = {}  # by leader and fence, as in `Term`
@@ -246,12 +246,12 @@ class Session:
 
     def _can_block(self, job: Job) -> bool:
         """Return True if a run of ``job`` can keep the leader from starting another run."""
-        return is_exclusive(job) or job.name in self.runs.announced
+        return is_exclusive(job) or job.name in self.runs.pooled
 
     @property
     def must_hand_over(self) -> bool:
         """Whether a stopping process has to keep a handover note."""
-        return self.term is not None or not self.runs.is_idle or self.stopped_with_capacity
+        return self.term is not None or not self.runs.is_idle or self.had_pooled_run
 
     def plan_stop(self, now: Instant) -> SweepResult:
         """Return what a stopping leader must log."""

@@ -68,7 +68,7 @@ async def test_the_wait_of_a_removed_job_gets_one_row():
 
 
 @virtual
-async def test_the_own_runs_of_followers_take_no_room_from_the_leader():
+async def test_the_own_runs_of_followers_take_no_permit_from_the_leader():
     local = job("local", pool="db", clusterPolicy="EveryNode", concurrencyPolicy="Forbid")
     flow = Flow(local, job("a", "10 0 * * * * *", pool="db"), election="claims", pools={"db": {"limit": 2}})
     flow.lasts = 30

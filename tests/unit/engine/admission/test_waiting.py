@@ -229,7 +229,7 @@ async def test_a_wait_is_missed_if_a_newer_occurrence_was_missed_meanwhile(elect
 
 
 @virtual
-async def test_without_any_store_a_stop_tells_of_the_waits_that_it_drops():
+async def test_without_any_store_a_stop_reports_the_waits_that_it_drops():
     flow = Flow(job("a"), child("b", "a"))
     async with flow.running():
         node = await flow.start()

@@ -441,7 +441,7 @@ def limit_log(monkeypatch, is_full):
 @pytest.mark.slow
 @pytest.mark.parametrize(("capacity", "whole"), [(250, True), (30, False)])
 @virtual
-async def test_a_full_log_advances_its_floor_to_make_room(capacity, whole, monkeypatch):
+async def test_a_full_log_advances_its_floor_to_free_space(capacity, whole, monkeypatch):
     """Two windows at one run per second need 240 records.
 
     A larger log loses nothing. A much smaller log still makes progress, and delayed occurrences are claimed together.

@@ -54,7 +54,7 @@ async def test_known_since_rule_keeps_the_catch_up_of_unchanged_jobs_in_a_deploy
 
 
 @virtual
-async def test_known_since_rule_records_the_skip_of_a_job_that_the_log_has_no_room_for(monkeypatch):
+async def test_known_since_rule_records_the_skip_of_a_job_that_the_log_has_no_space_for(monkeypatch):
     monkeypatch.setattr("cronstable.engine.claims.rules.session.JOB_SNAPSHOT_LIMIT", 1)
     async with Cluster(job(name="listed"), job(TEN), at=DUE - 18.5).running() as f:
         node = await f.start()
@@ -554,7 +554,7 @@ async def test_a_claim_that_was_returned_gets_no_skip_from_its_former_node():
         assert (f.places(), await read_skips(b)) == ([("b", 0)], [])
 
 
-# -- memos ------------------------------------------------------------------------------------------------------------
+# -- metadata ---------------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.slow
@@ -569,7 +569,7 @@ async def test_memos_rule_keeps_the_list_of_jobs_readable_after_trims():
 
 
 @virtual
-async def test_known_since_rule_logs_the_list_of_jobs_once_a_full_store_has_room(monkeypatch):
+async def test_known_since_rule_logs_the_list_of_jobs_once_a_full_store_has_space(monkeypatch):
     async with Cluster(job(TEN), cluster=WINDOW).running() as f:
         node = await f.start()
         await f.wait_until(1)

@@ -28,7 +28,7 @@ async def test_the_interruption_of_a_job_with_only_if_last_succeeded_is_stored()
 
 
 @virtual
-async def test_a_retry_that_is_taken_over_does_not_hide_the_untold_failure_before_it():
+async def test_a_retry_that_is_taken_over_does_not_hide_the_unreported_failure_before_it():
     keys = {"onFailure": RETRY | REPORT}
     async with Cluster(job(MINUTELY, **keys), state="shared", failing=["job"], lasts=1).running() as f:
         first, _ = await f.start_two()
@@ -42,7 +42,7 @@ async def test_a_retry_that_is_taken_over_does_not_hide_the_untold_failure_befor
 
 
 @virtual
-async def test_a_launch_that_only_a_duty_revokes_stays_revoked_after_the_takeover():
+async def test_a_launch_that_only_an_outbox_entry_revokes_stays_revoked_after_the_takeover():
     async with Cluster(RETRIED, state="shared", failing=["job"]).running() as f:
         first, _ = await f.start_two()
         await f.wait_until(2)

@@ -44,7 +44,7 @@ def test_order_and_limits_hold_under_faults(setup, backend):
     ("owner", "method", "answer", "invariant"),
     [(Occupancy, "list_pool", [], "A1"), (AdmissionQueue, "get_status", OccurrenceStatus.SUCCESS, "A2")],
 )
-def test_a_line_that_ignores_pools_or_parents_is_found(setup, monkeypatch, owner, method, answer, invariant):
+def test_a_queue_that_ignores_pools_or_parents_is_found(setup, monkeypatch, owner, method, answer, invariant):
     monkeypatch.setattr(owner, method, lambda *_, **__: answer)
     result = simulate(replace(setup, first_only=True))
     assert [violation.invariant for violation in result.violations][:1] == [invariant]

@@ -1,4 +1,4 @@
-"""Tests how duties reach the log, outlive trims, and pass from one process to another."""
+"""Tests how outbox entries reach the log, outlive trims, and pass from one process to another."""
 
 import pytest
 
@@ -84,7 +84,7 @@ def store():
     return Store()
 
 
-def lead_with_duty(store):
+def lead_with_entry(store):
     a = Process(store, "a").lead()
     a.outbox.add("key", VALUE)
     a.work()
@@ -92,7 +92,7 @@ def lead_with_duty(store):
     return a
 
 
-def test_a_duty_that_is_finished_before_it_was_sent_costs_no_write(store):
+def test_an_entry_that_is_finished_before_it_was_sent_costs_no_write(store):
     a = Process(store, "a").lead()
     a.outbox.add("key", VALUE)
     assert not a.outbox.finish("key")
@@ -100,8 +100,8 @@ def test_a_duty_that_is_finished_before_it_was_sent_costs_no_write(store):
     assert (store.last, a.outbox.is_idle) == (0, True)
 
 
-def test_a_finished_duty_leaves_the_log(store):
-    a = lead_with_duty(store)
+def test_a_finished_entry_leaves_the_log(store):
+    a = lead_with_entry(store)
     assert a.work(2 * TTL) == {}
     assert a.outbox.finish("key")
     a.work()
@@ -109,14 +109,14 @@ def test_a_finished_duty_leaves_the_log(store):
     assert (store.logged, store.last, a.outbox.is_idle) == ({}, 2, True)
 
 
-def test_the_duty_of_a_dead_leader_is_inherited_once_after_one_ttl(store):
-    lead_with_duty(store)
+def test_the_entry_of_a_dead_leader_is_inherited_once_after_one_ttl(store):
+    lead_with_entry(store)
     b = Process(store, "b").lead()
     assert [b.work(TTL - 1), b.work(1), b.work(TTL)] == [{}, {"key": VALUE}, {}]
 
 
-def test_a_former_leader_keeps_its_duty_while_its_note_changes(store):
-    a = lead_with_duty(store)
+def test_a_former_leader_keeps_its_entry_while_its_note_changes(store):
+    a = lead_with_entry(store)
     b = Process(store, "b").lead()
     for _ in range(20):
         a.write_note()
@@ -124,8 +124,8 @@ def test_a_former_leader_keeps_its_duty_while_its_note_changes(store):
     assert b.work(TTL) == {"key": VALUE}
 
 
-def test_a_former_leader_adds_and_finishes_duties_through_its_note(store):
-    a = lead_with_duty(store)
+def test_a_former_leader_adds_and_finishes_entries_through_its_note(store):
+    a = lead_with_entry(store)
     b = Process(store, "b").lead()
     a.outbox.finish("key")
     a.outbox.add("new", VALUE)
@@ -134,8 +134,8 @@ def test_a_former_leader_adds_and_finishes_duties_through_its_note(store):
     assert store.logged == {"new": VALUE}
 
 
-def test_a_finished_duty_is_announced_for_a_limited_time(store):
-    a = lead_with_duty(store)
+def test_a_finished_entry_is_announced_for_a_limited_time(store):
+    a = lead_with_entry(store)
     a.outbox.finish("key")
     for _ in range(ANNOUNCEMENTS):
         a.write_note()
@@ -144,8 +144,8 @@ def test_a_finished_duty_is_announced_for_a_limited_time(store):
     assert (store.notes["a"], a.outbox.is_idle) == (b"", True)
 
 
-def test_a_released_duty_is_left_to_the_next_term(store):
-    a = lead_with_duty(store)
+def test_a_released_entry_is_left_to_the_next_term(store):
+    a = lead_with_entry(store)
     a.outbox.release("key")
     assert [a.work(2 * TTL), a.work(2 * TTL)] == [{}, {}]
     assert a.lead().work(TTL) == {"key": VALUE}
@@ -167,15 +167,15 @@ def test_a_stale_final_note_is_inherited_by_only_one_of_two_successive_leaders(s
     assert store.logged == {}
 
 
-def test_an_unfinished_duty_of_a_final_note_passes_on_again(store):
-    a = lead_with_duty(store)
+def test_an_unfinished_entry_of_a_final_note_passes_on_again(store):
+    a = lead_with_entry(store)
     a.exit()
     assert Process(store, "b").lead().work() == {"key": VALUE}
     assert Process(store, "c").lead().work() == {"key": VALUE}
 
 
 @pytest.mark.parametrize("count", [1, 40])
-def test_duties_are_carried_across_trims(store, count):
+def test_entries_are_carried_across_trims(store, count):
     a = Process(store, "a").lead()
     backlog = {f"key{number}": LARGE for number in range(count)}
     for key, value in backlog.items():
@@ -190,7 +190,7 @@ def test_duties_are_carried_across_trims(store, count):
     assert Process(store, "b").lead().work(TTL) == backlog
 
 
-def test_duties_beyond_the_room_wait_in_their_process(store):
+def test_entries_beyond_the_capacity_wait_in_their_process(store):
     a = Process(store, "a").lead()
     for number in range(60):
         a.outbox.add(f"key{number}", LARGE)
@@ -205,7 +205,7 @@ def test_duties_beyond_the_room_wait_in_their_process(store):
     assert store.logged.keys() == {f"key{number}" for number in range(60)} - first.keys()
 
 
-def test_a_final_note_prefers_the_duties_that_the_log_lacks(store):
+def test_a_final_note_prefers_the_entries_that_the_log_lacks(store):
     a = Process(store, "a").lead()
     for number in range(12):
         a.outbox.add(f"key{number}", LARGE)
@@ -216,6 +216,6 @@ def test_a_final_note_prefers_the_duties_that_the_log_lacks(store):
     assert len(b.work(TTL) | b.work()) == 13
 
 
-def test_a_duty_that_no_note_could_hold_is_refused():
+def test_an_entry_that_no_note_could_hold_is_refused():
     with pytest.raises(ValueError, match="too large"):
         LoggedOutbox().add("key", {"text": "x" * METADATA_BYTES_PER_NOTE})

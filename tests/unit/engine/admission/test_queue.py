@@ -1,4 +1,4 @@
-"""The waiting line on its own."""
+"""The admission queue on its own."""
 
 import pytest
 
@@ -9,7 +9,7 @@ from tests.daemons import make_job
 
 
 class Bench:
-    """A line whose jobs all have the rule ``decide``."""
+    """A queue whose jobs all have the rule ``decide``."""
 
     def __init__(self, count, decide):
         self.calls, self.errors, self.answers, self._decide = 0, [], {}, decide
