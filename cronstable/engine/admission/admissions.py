@@ -1,4 +1,4 @@
-"""Passes attempts through the admission rules, and keeps the waiting line in step with runs and the claim log."""
+"""Passes attempts through the admission rules, and keeps the admission queue in step with runs and the claim log."""
 
 from __future__ import annotations
 
@@ -30,14 +30,14 @@ from cronstable.model.runs import MAX_LABEL, LiveRun, Outcome, RunKey, RunRecord
 from cronstable.system.wakeup import Wakeup
 
 Proceed: TypeAlias = Callable[[Attempt, Decision], Decision]
-"""Takes an attempt on from its admission. It returns the given decision, or a recorded refusal."""
+"""Claims or launches an admitted attempt. It returns the given decision, or a recorded refusal."""
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class Admissions(RunObserver):
-    """The door to the waiting line. Jobs without a rule pass it at once.
+    """Queues each attempt until the admission rules let it start. Attempts of jobs without a rule proceed at once.
 
-    ``woken`` is set when the line has work, and ``lookup_wakeup`` when a status has to be looked up.
+    ``woken`` is set when the queue has work, and ``lookup_wakeup`` when a status has to be looked up.
     """
 
     _daemon: AdmissionContext
@@ -69,7 +69,7 @@ class Admissions(RunObserver):
         return job in self.queue.rules.by_job
 
     def has_capacity(self, job: str, planned: Sequence[str]) -> bool:
-        """Return True if the rerun of an interrupted run fits. Its claim has held no room against local attempts."""
+        """Return True if the job's pools have a permit for a rerun. Local attempts do not count the old claim."""
         return self.queue.has_capacity_here(job, planned)
 
     def _report_error(self, rule: str, job: Job, error: BaseException) -> None:
@@ -143,14 +143,14 @@ class Admissions(RunObserver):
         return refusal
 
     def hold(self, runs: Mapping[str, ActiveAttempt]) -> None:
-        """Replace the manual runs for which other nodes hold room, by run id."""
+        """Replace the manual runs for which other nodes hold a permit, by run id."""
         if runs != self.logged.held:
             self.logged.held = runs
             self.logged.follow()
             self._woken.set()
 
     def list_waiting(self, job: str) -> list[Waiter]:
-        """Return the job's attempts in the line. A retry is left out, because it belongs to its sequence."""
+        """Return the job's attempts in the queue. A retry is left out, because it belongs to its sequence."""
         return [
             each for each in self.queue.waiters if each.key.job == job and each.request.trigger is not Trigger.RETRY
         ]
@@ -173,7 +173,7 @@ class Admissions(RunObserver):
         """Return True if a retry may go to the dispatcher now. Otherwise ``on_answer`` is called once, maybe at once.
 
         It gets a RUN when the rules have admitted the retry, a SKIP if they never will, or a DEFER to ask again later.
-        The caller frees the room with ``withdraw`` if the retry does not start.
+        The caller frees the permit with ``withdraw`` if the retry does not start.
         """
         key = _identify(attempt)
         if not self.covers(key.job) or self.queue.occupancy.is_admitted(key):
@@ -188,13 +188,13 @@ class Admissions(RunObserver):
         return False
 
     def withdraw(self, attempt: Attempt) -> None:
-        """Take an attempt out of the line, or free the room that it was given."""
+        """Take an attempt out of the queue, or free the permit that it was given."""
         if self.queue.has(key := _identify(attempt)):
             self.queue.withdraw(key)
             self._woken.set()
 
     def _enter(self, attempt: Attempt, on_answer: Callable[[Waiter, Decision], None]) -> Waiter | None:
-        """Put an attempt into the line. Return None if it needs a claim, and this node cannot see the log now."""
+        """Put an attempt into the queue. Return None if it needs a claim, and this node cannot see the log now."""
         self.logged.follow()
         needs_log, key = self.logged.needs_log(attempt), _identify(attempt)
         if needs_log and not self.logged.is_open:
@@ -288,7 +288,7 @@ class Admissions(RunObserver):
         self.touch(job, at)
         self.lookup_wakeup.set()
 
-    # -- for people ---------------------------------------------------------------------------------------------------
+    # -- for display --------------------------------------------------------------------------------------------------
 
     def describe(self) -> tuple[Mapping[str, tuple[WaitingAttempt, ...]], Mapping[str, PoolUse]]:
         """Return the waiting attempts by job, and the use of each pool. Both stay the same objects until a change."""

@@ -1,4 +1,4 @@
-"""Connects the waiting line to the claim log: its waiting occurrences, its open claims and its results."""
+"""Connects the admission queue to the claim log: its waiting occurrences, its open claims and its results."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ RECENT: Final[Seconds] = 60.0
 
 
 class LoggedWaits:
-    """Puts the waiting occurrences of the current term into the line, and the line's answers into the log."""
+    """Puts the waiting occurrences of the current term into the queue, and the queue's answers into the log."""
 
     def __init__(
         self, *, queue: AdmissionQueue, statuses: Statuses, claims: LocalClaims, daemon: AdmissionContext
@@ -36,13 +36,13 @@ class LoggedWaits:
         self._claims = claims
         self._daemon = daemon
         self.held: Mapping[str, ActiveAttempt] = {}
-        """The manual runs for which other nodes hold room, by run id."""
+        """The manual runs for which other nodes hold a permit, by run id."""
         self._log: AdmissionLog | None = None  # of the term that is followed
-        self._own: dict[ActiveAttempt, None] = {}  # the attempts in the line that stand for the waits of `_log`
+        self._own: dict[ActiveAttempt, None] = {}  # the attempts in the queue that stand for the waits of `_log`
         self._bound: dict[ActiveAttempt, Waiter] = {}  # other attempts that were decided by this term's log
         self._leaving: dict[str, ActiveAttempt] = {}  # no longer in `held`, but maybe in a note that is not read yet
-        self._trimmed_below = 0  # at the last look for waits that the log has lost
-        self._prune_at = 0  # the size of `_bound` at which those that have left the line are dropped
+        self._trimmed_below = 0  # at the last check for waits that the log has lost
+        self._prune_at = 0  # the size of `_bound` at which those that have left the queue are dropped
 
     @property
     def is_open(self) -> bool:
@@ -58,14 +58,14 @@ class LoggedWaits:
         return attempt.cause is Cause.MISSED or (attempt.cause is Cause.RETRY and not is_unclaimed)
 
     def bind(self, waiter: Waiter) -> None:
-        """Send an attempt back when the term ends, because another leader may then fill its room."""
+        """Have an attempt deferred when the term ends, because another leader may then give away its permit."""
         if len(self._bound) >= self._prune_at:
             self._bound = {key: each for key, each in self._bound.items() if self._queue.has(key)}
             self._prune_at = 2 * len(self._bound)
         self._bound[waiter.key] = waiter
 
     def send_back(self, key: ActiveAttempt) -> None:
-        """Take a missed occurrence out of the line, because a newer one has replaced it in the backlog."""
+        """Take a missed occurrence out of the queue, because a newer one has replaced it in the backlog."""
         if (waiter := self._bound.get(key)) is not None and waiter.is_backlog:
             self._queue.dismiss(waiter, NOT_NOW)
 
@@ -77,7 +77,7 @@ class LoggedWaits:
             self._skip(Start(key.job, key.scheduled_at or 0), Decision(Verdict.SKIP, Reason.STARTED_UNCLAIMED))
 
     def recall(self, pools: Collection[str]) -> None:
-        """Decide again on the admitted occurrences in ``pools``, whose room a run without a claim has taken."""
+        """Decide again on the admitted occurrences in ``pools``, because a run without a claim has taken a permit."""
         if (log := self._log) is None:
             return
         for start in log.list_unclaimed():
@@ -112,7 +112,7 @@ class LoggedWaits:
     # -- from the log -------------------------------------------------------------------------------------------------
 
     def follow(self) -> None:
-        """Bring the line up to date with the log."""
+        """Bring the queue up to date with the log."""
         log = self._claims.admission_log
         if log is not self._log and not (log is not None and log.has_same_term(self._log)):
             self._switch(log)
@@ -151,7 +151,7 @@ class LoggedWaits:
                 self._skip(Start(key.job, at), skip)
 
     def _miss_stuck(self, log: AdmissionLog) -> None:
-        """Apply the rule for lateness to the admitted occurrences that a full log has held up for a whole window."""
+        """Skip the admitted occurrences that a full log has delayed for a window, unless ``onMissed`` runs them."""
         oldest = self._claims.wall - self._claims.window
         for start in log.waits.list_stuck(oldest):
             job = log.jobs.get(start.job)
@@ -183,7 +183,7 @@ class LoggedWaits:
         if job is None:
             self._skip(start, Decision(Verdict.SKIP, Reason.DISABLED))
         elif self._queue.has(key) or (start.attempt == 0 and self._daemon.has_started(start.job, start.at)):
-            # It started while the store was away, or the store has forgotten its claim.
+            # It started while the store was unreachable, or the store has forgotten its claim.
             self._skip(start, Decision(Verdict.SKIP, Reason.STARTED_UNCLAIMED))
         elif wait.is_kept and not start.attempt and is_overtaken(job, start.at, log.find_break(job), oldest):
             self._skip(start, attribute_to_pause(self._daemon, job, Decision(Verdict.SKIP, Reason.OUTSIDE_WINDOW)))
@@ -203,7 +203,7 @@ class LoggedWaits:
     # -- into the log -------------------------------------------------------------------------------------------------
 
     def add_reruns(self, starts: Sequence[Start]) -> bool:
-        """Have further attempts logged. Return False if they find no room, and raise ``OSError`` without a term."""
+        """Have further attempts logged. Return False if they do not fit, and raise ``OSError`` without a term."""
         self.follow()
         if self._log is None:
             raise OSError("the leader has changed")

@@ -38,13 +38,13 @@ class OccurrenceReader(Protocol):
         """True while the state store is disconnected. A read then fails at once, without a request."""
 
     def may_still_start(self, job: Job, at: EpochSeconds) -> bool:
-        """Return True if the occurrence has no fate yet, or is owed a catch-up."""
+        """Return True if the occurrence is undecided or in the backlog."""
 
     async def read_rows(self, job: Job, at: EpochSeconds, *, is_thorough: bool) -> Sequence[RunRecord] | None:
         """Return the job's rows back to ``at``, or None if the state store did not answer."""
 
     async def is_listed(self, job: Job, at: EpochSeconds) -> bool:
-        """Return True if another daemon's run list may have a run of the occurrence that nobody has resolved."""
+        """Return True if another daemon's run list may have an unresolved run of the occurrence."""
 
 
 class RetryReader(Protocol):
@@ -90,7 +90,7 @@ class StatusLookups:
                 await self._woken.wait(POLL_INTERVAL if self._statuses.wanted else math.inf)
 
     def _select(self) -> list[tuple[Job, EpochSeconds]]:
-        """Conclude what this node's memory can tell, and return the occurrences for which a store must be asked."""
+        """Set the final statuses that this node knows from memory. Return the occurrences to look up in the store."""
         statuses, boot, selected = self._statuses, self._clock.now().boot, []
         for name, at in statuses.list_known():
             if not self._queue.is_read(name, at):

@@ -71,5 +71,5 @@ def attribute_to_pause(daemon: AdmissionContext, job: Job, skip: Decision) -> De
 
 
 def get_detail(decision: Decision) -> str:
-    """Return a rule's words in a decision, if it has any."""
+    """Return the explanation that a rule gave for a decision, or an empty string."""
     return str(decision.evidence.get("detail", ""))

@@ -42,7 +42,7 @@ class Resolver(Protocol):
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class AbandonedClaims:
-    """Resolves abandoned claims one at a time. It also has the ``skips`` checked at the start of each term."""
+    """Resolves abandoned claims one at a time. At the start of each term, it also calls ``LoggedSkips.check``."""
 
     _resolver: Resolver
     _skips: LoggedSkips
@@ -112,7 +112,7 @@ class AbandonedClaims:
         for run_id in tuple(self._presumed):
             run = self._presumed.pop(run_id)
             if not await self._resolver.review(run):
-                # This run is now the last one. The store is asked about the others in later rounds.
+                # The state store did not answer. Move this run to the end, so that the next round begins with another.
                 self._presumed[run_id] = run
                 return
 

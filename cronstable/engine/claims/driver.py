@@ -82,7 +82,7 @@ class ClaimsDriver:
         """Runs that an earlier session started but did not log. The next session must not treat them as lost."""
         self._gaps: tuple[object, object] = ((), {})
         self._tokens: deque[str] = deque(maxlen=100)
-        self._synced: tuple[object, object] = (None, None)  # the memos and the book when they last agreed
+        self._synced: tuple[object, object] = (None, None)  # the log metadata and the pause set when they last agreed
         self._in_round = False
 
     def load(self) -> None:
@@ -201,7 +201,7 @@ class ClaimsDriver:
         changes = pause_metadata.plan_changes(ledger, self._pauses.pause_set)
         if not changes:
             self._synced = (ledger.metadata, self._pauses.pause_set)
-        # A full log needs small records to make room.
+        # A full log needs a small record, which lets old ones be trimmed.
         return {} if session.state.full else changes
 
     def _check_abandoned(self, session: Session) -> None:
@@ -253,7 +253,7 @@ class ClaimsDriver:
             self._log.info("cluster: %d claimed runs are returned for the next leader", returned)
 
     async def drain(self) -> None:
-        """Keep the handover note up to date while the last runs and duties finish, until cancelled."""
+        """Keep the handover note up to date while runs or outbox entries are left, until cancelled."""
         if self._writer is not None and self._writer.session.must_hand_over:
             await self._writer.notes.drain()
 
@@ -264,7 +264,7 @@ class ClaimsDriver:
                 await self._writer.notes.publish()
 
     async def leave(self) -> None:
-        """Leave the unfinished duties to the next leader, in the final handover note."""
+        """Leave the unfinished outbox entries to the next leader, in the final handover note."""
         self._claims.runs.outbox.release_all()
         if not self._claims.runs.outbox.is_idle:
             await self.publish()

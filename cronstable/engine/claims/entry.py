@@ -1,4 +1,4 @@
-"""Shares this process's entry beside the claim log between its handover note and its bulletin."""
+"""Stores the handover note and the node status together, because the lease store has one entry for each process."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ STATUS_KEY: Final = "bulletin"
 
 
 class SharedEntry:
-    """Writes the bulletin as one more key of the handover note. An entry with only that key is not a note.
+    """Writes the node status as one more key of the handover note. An entry with only that key is not a note.
 
-    The ``readers`` receive the bulletins of all processes after each read.
+    The ``readers`` receive the node statuses of all processes after each read.
     """
 
     def __init__(self, log: Claims, readers: Sequence[Callable[[Sequence[Json]], None]]) -> None:
@@ -35,13 +35,13 @@ class SharedEntry:
         await self._write()
 
     async def put_status(self, status: Json) -> None:
-        """Replace the bulletin. None removes it."""
+        """Replace the node status. None removes it."""
         if not self._is_closed and (status is not None or self._status is not None):
             self._status = status
             await self._write()
 
     async def close(self) -> None:
-        """Remove the bulletin for good, because the election ends."""
+        """Remove the node status for good, because the election ends."""
         self._is_closed = True
         if self._status is not None:
             self._status = None

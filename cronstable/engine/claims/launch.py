@@ -68,7 +68,7 @@ class ClaimLauncher:
             await self._clock.sleep(STORE_RETRY_DELAY)
 
     def end_burst(self) -> None:
-        """Record the ends of runs again at once. ``launch_all`` defers them when it has many claims."""
+        """Stop deferring the ends of runs. ``launch_all`` defers them when it has more than one batch of claims."""
         self._active.ends.release(self)
 
     def _launch(self, session: Session, claim: Claim) -> None:

@@ -69,9 +69,9 @@ class LocalClaims(RunObserver):
         self.session: Session | None = None
         """The session on ``log``. The driver replaces both when a reload restarts the election."""
         self.entry: SharedEntry | None = None
-        """This process's entry beside ``log``."""
+        """This process's entry in the lease store, with its handover note and its node status."""
         self.status_readers: list[Callable[[Sequence[Json]], None]] = []
-        """The functions that receive the bulletins after each read of the entries."""
+        """The functions that receive the node statuses after each read of the entries."""
         self.woken = woken
         """Set when the driver has work. The driver clears it before each round."""
 
@@ -212,7 +212,7 @@ class LocalClaims(RunObserver):
 
     @property
     def blocked(self) -> Blocked | None:
-        """Why this node cannot start jobs, while it leads or has just given way."""
+        """Why this node cannot start jobs, while it leads or has just resigned for that reason."""
         return None if self.session is None else self.session.health.get_problem(self.boot)
 
     @property
@@ -298,9 +298,9 @@ class LocalClaims(RunObserver):
         return {job: times for job, times in due if times}
 
     def add_to_backlog(self, job: str, times: Iterable[EpochSeconds]) -> bool:
-        """Add occurrences of an open gap to the backlog. Return False if it has no room, or the term has ended.
+        """Add occurrences of an open gap to the backlog. Return False if it is full, or the term has ended.
 
-        The caller vouches that they have never started.
+        The caller must know that they have never started.
         """
         if (session := self.open_session) is None:
             return False
@@ -328,7 +328,7 @@ class LocalClaims(RunObserver):
         return self.session is not None and run_id in self.session.state.ledger.open
 
     def adopt(self, run_id: str) -> None:
-        """Answer for a run that another process claimed, until it has a history row."""
+        """Take responsibility for a run that another process claimed, until it has a history row."""
         self.runs.begin(run_id)
 
     def confirm(self, run_id: str) -> None:

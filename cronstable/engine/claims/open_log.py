@@ -92,7 +92,7 @@ class OpenLog(TermView):
         return self.session.mode
 
     def has_pause(self, change: PauseChange) -> bool:
-        """Return True if the log has a pause or a resume."""
+        """Return True if the log has a pause or a resume, and no run that it forbids is about to start."""
         return is_confirmed(self.session.state, change)
 
     def is_new_job(self, job: str) -> bool:
@@ -184,7 +184,7 @@ class AdmissionLog(TermView):
         return is_waiting(self._ledger, job, at) and self._ledger.metadata[WAIT + job].number < self.first_kept
 
     def find_break(self, job: Job) -> EpochSeconds:
-        """Return the time after which no leader has taken up the job's occurrences."""
+        """Return the time up to which each occurrence of the job is decided or logged as waiting."""
         ledger, since = self._ledger, self.decided_until
         while (at := job.schedule.next_after(since)) is not None and (
             is_waiting(ledger, job.name, at) or ledger.get_decision(job.name, at) is not None

@@ -26,7 +26,7 @@ SUCCESS_BYTES: Final = 32 * 1024
 class OutboxStore:
     """Adds, removes and finds entries. A key is unique and begins with a word for its kind. A value never changes.
 
-    The daemon that inherits an entry hears of it through ``RunObserver.on_inherited``.
+    The daemon that inherits an entry is notified through ``RunObserver.on_inherited``.
     """
 
     def __init__(self, claims: LocalClaims, lists: RunLists) -> None:

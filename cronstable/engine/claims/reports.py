@@ -24,7 +24,7 @@ LOG_INTERVAL: Final[Seconds] = 60.0
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class ClaimReports:
-    """Implements the log writer's ``Reports``."""
+    """Implements the log writer's ``LogListener``."""
 
     _gate: Gate
     _journal: Journal

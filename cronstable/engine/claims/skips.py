@@ -20,7 +20,7 @@ from cronstable.model.open_run import OpenRun
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 
 CHECKED_SECONDS: Final = 30
-"""How far back from the log's last decision skips are checked. An older row is stored, or a duty stands for it."""
+"""How far back from the log's last decision skips are checked. An older skip has a stored row or an outbox entry."""
 DELAY: Final[Seconds] = 3.0
 """How long a former leader that is alive has to store its rows, and the pause after the store has not answered."""
 _WITHOUT_ROW: Final = frozenset({Reason.STARTED_UNCLAIMED, *SILENT_SKIPS})

@@ -63,7 +63,7 @@ class LogListener(Protocol):
         """Record the duration and the result of an append."""
 
     def warn(self, kind: str, text: str) -> None:
-        """Tell the operator about a problem."""
+        """Warn the operator about a problem."""
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -72,7 +72,7 @@ class LogWriter:
 
     ``take_over`` adopts or leaves durable runs, and returns the jobs that must wait.
     ``check_abandoned`` looks for claims whose process is gone.
-    ``sync_pauses`` applies the pauses in the log, and returns the memos for those that the log lacks.
+    ``sync_pauses`` applies the pauses in the log, and returns the metadata items for those that the log lacks.
     """
 
     log: Claims
@@ -160,7 +160,7 @@ class LogWriter:
         return bool(commands)
 
     async def _check_clock(self) -> bool:
-        """Read the store's clock again if this node's seems far off. Return False after asking."""
+        """Read the store's clock again if this node's seems far off. Return False if a request was sent."""
         session, asked = self.session, self._clock.now()
         lead = clocks.measure_lead(session.state, asked)
         if lead is None and not clocks.is_far_ahead(session.state.ledger, asked.wall):
@@ -181,7 +181,7 @@ class LogWriter:
         return False
 
     async def _give_way_if_blocked(self) -> bool:
-        """Say why this leader cannot start jobs. Return True if it has left the lease to another node."""
+        """Warn if this leader cannot start jobs. Return True if it has left the lease to another node."""
         session, health = self.session, self.session.health
         problem = health.get_problem(self._claims.boot)
         if problem is None or not health.is_failing:
@@ -249,7 +249,7 @@ class LogWriter:
             case Logged(skips):
                 self._record_skips(skips)
             case Alarm(kind, text):
-                # Only the repeats of one rollback are held back, and not the next rollback.
+                # Each rollback has its own rate limit, so that the warning about one does not suppress the next.
                 self._reports.warn(text if kind == "rollback" else kind, text)
             case StandDown(problem):
                 session.health.record_failure(problem, self._claims.boot, is_definite=True)
@@ -292,7 +292,7 @@ class LogWriter:
 
     async def _back_off(self, *, answered: bool) -> None:
         if not answered and self.session.term is not None:
-            # Only the host's own `Claims` tells its last error.
+            # `FencedClaimLog` keeps its last error, but the protocol `Claims` does not require that.
             problem = describe_silence((getattr(self.log, "error", None) or "").removeprefix("claim log: "))
             self.session.health.record_failure(problem, self._claims.boot, is_definite=False)
         await self._wait(answered=answered)

@@ -1,4 +1,4 @@
-"""Runs the daemon's waiting line in a simulated process, and checks the limits and the order that it keeps."""
+"""Runs the daemon's admission queue in a simulated process."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ IDLE_SLEEP = 3600.0
 
 
 class SimAdmissionContext:
-    """Implements ``Surroundings``. Pauses are not simulated."""
+    """Implements ``AdmissionContext``. Pauses are not simulated."""
 
     def __init__(
         self,

@@ -321,7 +321,7 @@ class Checker:
         key = (node.process.number, job.name, at)
         if key in self._final_decisions:
             self._report("O1", f"{node.name} has two terminal records of {job.name} {self._format_time(at)}")
-        # What a fast clock skips runs after all when its time comes.
+        # An occurrence that a fast clock has skipped still runs at its real time.
         if decision.reason is not Reason.LATE_RESYNC or at <= self._world.setup.start + self._world.engine.at:
             self._final_decisions.add(key)
         if decision.verdict is Verdict.SKIP and not (self._world.elects and is_claimable(job)):

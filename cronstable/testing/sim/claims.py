@@ -43,7 +43,7 @@ class _WatchedSession(Session):
 
 
 class SimClaims:
-    """The counterpart of ``ClaimsDriver``, for one election that never restarts. Implements ``writer.Reports``."""
+    """The counterpart of ``ClaimsDriver``, for one election that never restarts. Implements ``LogListener``."""
 
     def __init__(
         self, process: DaemonProcess, network: Network, lease: SimLease, claims: LocalClaims, runs: SimScheduler

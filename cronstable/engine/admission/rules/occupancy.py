@@ -1,4 +1,4 @@
-"""Counts the attempts that take room in pools: those that run here or elsewhere, and those about to."""
+"""Counts the attempts that hold permits in pools: those that run here or elsewhere, and those about to."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class Occupancy:
         self._busy: dict[str, dict[str, None]] = {}  # by pool: its jobs that have an active attempt
         self._serial: frozenset[str] = frozenset()  # jobs whose runs on one node never overlap
         self.counts_admitted = True
-        """False while claims cannot be written. Admitted attempts then leave their room to jobs that need none."""
+        """False while claims cannot be written. Admitted attempts then leave their permits to jobs without claims."""
 
     def load(self, rules: JobRules, jobs: Mapping[str, Job], runs: Mapping[str, ActiveAttempt]) -> None:
         """Follow a configuration. ``runs`` are this node's, by run id. Those of a removed job stay in its pools."""
@@ -38,7 +38,7 @@ class Occupancy:
         return job in self._pools
 
     def list_pools(self, job: str) -> tuple[str, ...]:
-        """Return the pools in which the job's runs take room."""
+        """Return the pools in which the job's runs need a permit."""
         return self._pools.get(job, ())
 
     # -- changes
@@ -107,7 +107,7 @@ class Occupancy:
         return [*here, *elsewhere]
 
     def list_pool(self, pool: str, *, is_local: bool, but: str | None = None) -> list[ActiveAttempt]:
-        """Return the attempts that take room in a pool, except this node's attempts of the job ``but``."""
+        """Return the attempts that hold a permit in a pool, except this node's attempts of the job ``but``."""
         found: list[ActiveAttempt] = []
         for job in self._busy.get(pool, ()):
             here, elsewhere = self._split(job, is_local=is_local)

@@ -1,4 +1,4 @@
-"""The waiting line: asks the rules about each attempt, and asks again when something that they have read changes."""
+"""The admission queue: asks the rules about each attempt, and again when something that they have read changes."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ _Queue: TypeAlias = tuple[str, bool]
 
 
 class Waiter(Struct, eq=False):
-    """An attempt in the line. ``on_answer`` gets a DEFER whenever its wait changes, and finally a RUN or a SKIP.
+    """An attempt in the queue. ``on_answer`` gets a DEFER whenever its wait changes, and finally a RUN or a SKIP.
 
     ``is_local``: it sees only this node's runs. ``deadline``: the wall time at which a rule's timeout ends its wait.
     ``not_before``: the rules are not asked before this wall time.
@@ -85,8 +85,8 @@ class Waiter(Struct, eq=False):
 class AdmissionQueue:
     """Holds the waiting attempts, and admits them oldest first.
 
-    ``find_status`` returns the status of an occurrence that has no attempt in the line or in ``occupancy``.
-    ``on_error`` hears of a rule that has raised an error.
+    ``find_status`` returns the status of an occurrence that has no attempt in the queue or in ``occupancy``.
+    ``on_error`` is called when a rule raises an error.
     """
 
     def __init__(
@@ -108,7 +108,7 @@ class AdmissionQueue:
         self._stale: dict[Waiter, None] = {}
         self._heap: list[tuple[tuple[float, int, int], Waiter]] = []  # the stale waiters
         self._waited: dict[str, tuple[int, Seconds]] = {}  # by pool
-        self._held = 0  # the waiters that a rule has told to wait
+        self._held = 0  # the waiters that a rule holds back
         self._held_by_job: Counter[str] = Counter()
         self._serial = 0
         self._alarm = math.inf
@@ -134,7 +134,7 @@ class AdmissionQueue:
     # -- attempts -----------------------------------------------------------------------------------------------------
 
     def enter(self, waiter: Waiter) -> None:
-        """Add an attempt that the line does not have. The next ``decide`` asks the rules."""
+        """Add an attempt that the queue does not have. The next ``decide`` asks the rules."""
         key, self._serial = waiter.key, self._serial + 1
         at = waiter.since if key.scheduled_at is None or waiter.is_backlog else key.scheduled_at
         waiter.rank = (at, self._order.get(key.job, 0), self._serial)
@@ -147,7 +147,7 @@ class AdmissionQueue:
         return key in self._waiters or self.occupancy.is_admitted(key)
 
     def withdraw(self, key: ActiveAttempt) -> None:
-        """Take an attempt out of the line without an answer, or free the room of an admitted one."""
+        """Take an attempt out of the queue without an answer, or free the permit of an admitted one."""
         if (waiter := self._waiters.get(key)) is not None:
             self._remove(waiter)
         elif self.occupancy.is_admitted(key):
@@ -155,14 +155,14 @@ class AdmissionQueue:
             self.touch(key.job, key.scheduled_at)
 
     def dismiss(self, waiter: Waiter, decision: Decision) -> None:
-        """Take an attempt out of the line with this answer, unless it has left already."""
+        """Take an attempt out of the queue with this answer, unless it has left already."""
         if self._waiters.get(waiter.key) is waiter:
             self._remove(waiter)
             waiter.on_answer(waiter, decision)
 
     @property
     def waiters(self) -> Sequence[Waiter]:
-        """The attempts in the line, oldest first."""
+        """The attempts in the queue, oldest first."""
         return sorted(self._waiters.values(), key=_get_rank)
 
     def _remove(self, waiter: Waiter) -> None:
@@ -317,7 +317,7 @@ class AdmissionQueue:
         if waiter.wait is None or waiter.wait.pool != wait.pool:
             self._count_wait(waiter, now)
             waiter.queued_at = now
-        # The head of a pool's queue reads that pool for all.
+        # A change in the pool wakes only the head of its queue, so the waiter is not registered as a reader.
         self._set_wait(waiter, wait, reads - {wait.pool})
 
     def _set_wait(self, waiter: Waiter, wait: Admission | None, reads: set[_Topic]) -> None:
@@ -349,7 +349,7 @@ class AdmissionQueue:
             self._waited[pool] = (count + 1, seconds + max(0.0, now - waiter.queued_at))
 
     def has_capacity_here(self, job: str, planned: Sequence[str]) -> bool:
-        """Return True if this node's attempts and those of the ``planned`` jobs leave room in the job's pools."""
+        """Return True if this node's attempts and those of the ``planned`` jobs leave a permit in the job's pools."""
         taken = [pool for name in planned for pool in self.rules.list_pools(name)]
         return all(
             len(self.occupancy.list_pool(pool, is_local=True)) + taken.count(pool)
@@ -361,7 +361,7 @@ class AdmissionQueue:
         """Return the status of an occurrence."""
         return OccurrenceStatus.PENDING if self.has_attempt(job, at) else self._find_status(job, at)
 
-    # -- for people ---------------------------------------------------------------------------------------------------
+    # -- for display --------------------------------------------------------------------------------------------------
 
     def list_waiting(self) -> Iterator[WaitingAttempt]:
         """Yield the attempts that a rule holds back, oldest first."""
@@ -398,12 +398,12 @@ class _View:
     def list_pool(self, pool: str) -> Sequence[ActiveAttempt]:
         self.reads.add(pool)
         job, is_retry = self._request.job, self._request.trigger is Trigger.RETRY
-        # Such an attempt replaces its job's run or is skipped for it, so it needs no room beside that run.
+        # Such an attempt replaces its job's run or is skipped for it, so it needs no second permit.
         policy = job.options.concurrency_policy
         is_exclusive = policy is ConcurrencyPolicy.REPLACE or (policy is ConcurrencyPolicy.FORBID and not is_retry)
         but = job.name if is_exclusive and not self.is_elsewhere else None
         found = self._queue.occupancy.list_pool(pool, is_local=self._is_local, but=but)
-        # A claim that was won earlier for this very attempt.
+        # A retry may have won its claim earlier. That claim must not count against it.
         own = ActiveAttempt(job.name, self._request.scheduled_at, self._request.attempt)
         return [each for each in found if each != own] if is_retry else found
 
@@ -422,7 +422,7 @@ class _View:
 
 
 def explain_overflow(detail: str) -> Decision:
-    """Return the skip of an attempt that finds no room to wait."""
+    """Return the skip of an attempt that cannot wait because too many others do."""
     return _explain(Verdict.SKIP, Reason.TOO_MANY_WAITING, detail)
 
 

@@ -1,4 +1,4 @@
-"""Tells the rules how an occurrence has ended, and notes the occurrences for which that has to be found out."""
+"""Gives the rules the status of an occurrence, and collects the occurrences whose status must be looked up."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ STATUSES: Final[Mapping[Outcome, OccurrenceStatus]] = {
 
 
 class Statuses:
-    """A success counts at once. Any other status counts only after ``conclude``, because a retry may follow."""
+    """The statuses of parent jobs. A success is final at once. Others need ``conclude``, as a retry may follow."""
 
     def __init__(self, results: Results) -> None:
         self.results = results
         self.wanted: dict[Occurrence, None] = {}
         """The occurrences that a rule has asked for, and that have no final status yet."""
         self.recorded_here: set[Occurrence] = set()
-        """The occurrences whose last row this node has just written, so that no store knows better."""
+        """The occurrences whose last row this node has just written. They need no lookup in the store."""
         self._final: dict[Occurrence, OccurrenceStatus] = {}
 
     def find(self, job: str, at: EpochSeconds) -> OccurrenceStatus:

@@ -36,7 +36,7 @@ class IdleRange(Struct, frozen=True, array_like=True):
 
 
 class Rewind(Struct, frozen=True):
-    """The content of the record that takes back what a fast clock has done to the log."""
+    """The content of the record that moves the floor and ``through`` back after a fast clock has advanced them."""
 
     floor: EpochSeconds
     through: EpochSeconds
@@ -44,7 +44,7 @@ class Rewind(Struct, frozen=True):
 
 
 def estimate_store_time(state: ClaimState, now: Instant) -> float | None:
-    """Return what the store's clock shows now, or None if the store has not told it."""
+    """Return what the store's clock shows now, or None if the store has not reported it."""
     return None if state.store_clock is None else state.store_clock.wall + now.boot - state.store_clock.boot
 
 
@@ -77,7 +77,7 @@ def is_far_ahead(ledger: Ledger, wall: float) -> bool:
 
 
 def add_idle_range(before: Iterable[IdleRange], new: IdleRange) -> Json:
-    """Return the memo of the idle ranges, with ``new`` as the last."""
+    """Return the stored form of the idle ranges, with ``new`` as the last."""
     if len(new.jobs) > JOBS_PER_IDLE_RANGE:
         new = IdleRange(new.after, min(new.jobs.values()) - 1)
     value: Json = to_builtins([*(old for old in before if old.until <= new.after), new][-IDLE_RANGES_KEPT:])

@@ -1,4 +1,4 @@
-"""Finds the times at which nobody decided on occurrences, and keeps the backlog that ``onMissed`` makes of them.
+"""Finds the periods whose occurrences no leader has decided, and keeps those to catch up in the backlog.
 
 See the rules ``through`` and ``backlog`` in docs/design/claims.md.
 """
@@ -28,7 +28,7 @@ from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Json
 
 BACKLOG_BYTES: Final = 24 * 1024
-"""The room for the backlog in the log."""
+"""The capacity for the backlog in the log."""
 MAX_BACKLOG_PER_JOB: Final = 300
 
 
@@ -122,11 +122,12 @@ class Gaps:
         self._nothing_due_until = 0
 
     def compute_through(self, store_time: float | None) -> EpochSeconds:
-        """Return the time up to which every occurrence has its fate. It is not ahead of the store's clock."""
+        """Return the time up to which every occurrence is decided. It is not ahead of the store's clock."""
         through = self.swept or 0
         if store_time is not None:
             through = min(through, max(int(store_time), self.settled_until))
-        # The log keeps an unknown gap as a memo, but must keep listing what is caught up in it.
+        # `through` may reach the end of an unknown gap, because the metadata keeps that gap. It goes no further, so
+        # that the log keeps listing the catch-ups in it.
         limits = [gap.until if gap.kind is GapKind.UNKNOWN else gap.after for gap in self.open]
         return min([through, *limits] if self._waiting is None else [through, *limits, self._waiting - 1])
 
@@ -193,7 +194,7 @@ class Gaps:
     # -- the backlog
 
     def add_to_backlog(self, job: str, times: Iterable[EpochSeconds], ledger: Ledger) -> bool:
-        """Add occurrences to the backlog. Return False, and add nothing, if it has no room for them."""
+        """Add occurrences to the backlog. Return False, and add nothing, if they do not fit."""
         added = {*self._backlog.get(job, ()), *times}
         used = sum(item.size for key, item in ledger.metadata.items() if key.startswith(BACKLOG))
         used += sum(measure(BACKLOG + name, [*each]) for name, each in {**self._backlog, job: added}.items())
@@ -212,7 +213,7 @@ class Gaps:
         return is_in_gap or at in self._list_all(job, ledger)
 
     def plan_changes(self, ledger: Ledger) -> tuple[dict[str, Json], tuple[Skip, ...]]:
-        """Return the memos and the skips that are not logged yet."""
+        """Return the metadata items and the skips that are not logged yet."""
         self._metadata = {key: value for key, value in self._metadata.items() if value != ledger.get_value(key)}
         if not (self._backlog or self._skips):
             return dict(self._metadata), ()

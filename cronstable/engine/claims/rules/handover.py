@@ -144,7 +144,7 @@ class Handover:
         return run_id in self._active and not self.is_abandoned(run_id)
 
     def is_released(self, key: str) -> bool:
-        """Return True if a note offers the duty, and no process says that it works on it."""
+        """Return True if a note offers the outbox entry, and no process says that it works on it."""
         return key in self.outbox and key not in self._active
 
     def is_abandoned(self, run_id: str) -> bool:

@@ -46,7 +46,7 @@ class HandoverNote(Struct, frozen=True, omit_defaults=True):
     runs: dict[str, str] = field(name="r")  # run id to job, for runs still active in this process
     cancel: tuple[str, ...] = field(name="c")  # run ids that other processes are asked to end
     spawned: tuple[str, ...] = field(name="b", default=())  # run ids started in a past term but not logged
-    active: tuple[str, ...] = field(name="a", default=())  # ids of the active claimed runs, and keys of duties
+    active: tuple[str, ...] = field(name="a", default=())  # ids of the active claimed runs, and keys of outbox entries
     results: dict[str, RunResult] = field(name="e", default={})  # ends that this process could not log, by run id
     outbox: dict[str, Any] = field(name="m", default={})  # by key; None if finished
 

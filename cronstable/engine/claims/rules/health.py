@@ -1,4 +1,4 @@
-"""Decides when a leader counts as blocked, and when it gives way to another node."""
+"""Decides when a leader counts as blocked, and when it gives way: it releases the lease for another node."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ class Health:
         """The number of times that failures have begun. Those within one ttl of the last failure do not count."""
 
     def record_opening(self, boot: float) -> Blocked | None:
-        """Record that the term is not open yet. Return the problem if a store that answers has taken a ttl for that.
+        """Record that the term is not open yet. Return ``SLOW_OPENING`` after one ttl without another problem.
 
         This is no reason to give way, because the next leader would have to begin again.
         """
@@ -80,7 +80,7 @@ class Health:
             self._problem = self._since = None
 
     def get_problem(self, boot: float) -> Blocked | None:
-        """Return why this node cannot start jobs, while it leads or has just given way."""
+        """Return why this node cannot start jobs, while it leads or has just resigned for that reason."""
         return self._problem if boot < self._shown_until else None
 
     @property
@@ -89,7 +89,7 @@ class Health:
         return self._since is not None
 
     def should_give_way(self, delay: Seconds) -> bool:
-        """Return True once the failures have lasted for ``delay``, which doubles with each try that did not help."""
+        """Return True once the failures have lasted for ``delay``, which doubles with each resignation in a row."""
         wait = min(delay * 2 ** min(self._resignations, 10), max(delay, MAX_GIVE_WAY_DELAY))
         return self._since is not None and self._failed_at >= self._since + wait
 

@@ -25,7 +25,7 @@ OPENING_TOLERANCE: Final = 10
 
 
 class _LoggedSnapshot(Struct, array_like=True):
-    """The memo that lists the jobs of the set ``digest`` as hashes. ``new`` holds those with a recent change.
+    """The logged job-set snapshot: a hash for each job of the set ``digest``. ``new`` holds the recently changed jobs.
 
     ``has_unsure`` and ``added_after`` pass an unlisted gap on to the next leader. They sum up ``KnownJobs``.
     """
@@ -120,7 +120,7 @@ def summarise(state: ClaimState, now: Instant) -> KnownSince:
 
 
 def record_refusal(known: KnownJobs) -> KnownJobs:
-    """Leave the list of jobs out of the next records, because the store has no room."""
+    """Leave the list of jobs out of the next records, because the store is full."""
     if known.snapshot is not None:
         return replace(known, snapshot=None, refused=known.snapshot, is_retried=False)
     return replace(known, is_retried=True)

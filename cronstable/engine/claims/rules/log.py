@@ -402,7 +402,7 @@ def _resolve_unstarted(state: ClaimState, term: Term, wants: SweepResult) -> tup
 
 
 def holds_floor(ledger: Ledger, start: Start) -> bool:
-    """Return True if the floor must stay below a start that waits for its claim. One that is set aside does not."""
+    """Return True if the floor must stay below an unclaimed start. It may pass a logged wait or the backlog."""
     return start.attempt == 0 and not metadata.is_set_aside(ledger, start.job, start.at)
 
 
@@ -411,7 +411,7 @@ def _find_oldest_waiting(
 ) -> EpochSeconds | None:
     """Return the oldest scheduled time that is still undecided or unstarted. The floor must stay below it."""
     waiting = [start.at for start in (*starts, *wants.starts) if holds_floor(state.ledger, start)]
-    # A full log may have no room to log these starts until the floor has passed them.
+    # A full log may have no space to log these starts until the floor has passed them.
     started = state.spawned[:CLAIMS_PER_APPEND] if state.full else ()
     unstarted = (claim for run_id, claim in state.ledger.unstarted.items() if run_id not in started)
     waiting += [at for job, at in unstarted if state.ledger.get_last_attempt(job, at) == 0]
@@ -471,7 +471,7 @@ def is_own_record(data: bytes, pending_append: PendingAppend) -> bool:
 def _handle_won(state: ClaimState, term: Term, pending_append: PendingAppend, now: Instant) -> Result:
     record = pending_append.record
     ledger = claim_records.apply(state.ledger, pending_append.number, record)
-    # A record that only makes room does not show that larger ones fit.
+    # A record that only allows a trim does not show that larger ones fit.
     chunk = state.chunk if state.full and not record.starts else min(CLAIMS_PER_APPEND, 2 * state.chunk)
     changes = record.changes or RunChanges()
     known = state.known and known_jobs.record_append(state.known, changes.metadata.get(metadata.JOB_SNAPSHOT))

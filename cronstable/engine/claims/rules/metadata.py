@@ -1,4 +1,4 @@
-"""Memos: small named values that the claim log keeps until they are removed. See docs/design/claims.md."""
+"""Log metadata: small named values that the claim log keeps until they are removed. See docs/design/claims.md."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from cronstable.model.job import Json
 METADATA_BYTES_PER_APPEND: Final = 12 * 1024
 METADATA_BYTES_PER_NOTE: Final = 8 * 1024
 OUTBOX_BYTES: Final = 48 * 1024
-"""The room for duties in the log. Further duties stay with their process until there is room."""
+"""The capacity for outbox entries in the log. Further entries stay with their process until they fit."""
 ANNOUNCEMENTS: Final = 30
-"""The number of refreshes of a handover note that list a finished or released duty."""
+"""The number of refreshes of a handover note that list a finished or released outbox entry."""
 
 JOB_SNAPSHOT: Final = "jobs"
-"""The key of the memo that lists the jobs in force."""
+"""The key of the job-set snapshot, which lists the jobs in force."""
 UNKNOWN: Final = "unknown"
 """The key of the range of times about which the log has lost its records."""
 IDLE: Final = "idle"
@@ -29,21 +29,21 @@ IDLE: Final = "idle"
 EARLY: Final = "early"
 """The key of the ranges of future times that a fast clock has already decided."""
 BACKLOG: Final = "owed/"
-"""Begins the key of the times that ``onMissed`` is still to catch up for one job."""
+"""The key prefix of a job's backlog: the times that ``onMissed`` still has to catch up."""
 WAIT: Final = "wait/"
-"""Begins the key of the occurrences of one job that admission rules hold back."""
+"""The key prefix of the occurrences of one job that admission rules hold back."""
 RESULT: Final = "result/"
-"""Begins the key of the last results of a job that an admission rule reads."""
+"""The key prefix of the last results of a job that an admission rule reads."""
 OUTBOX: Final = "duty/"
-"""Begins the key of a memo that stands for a duty."""
+"""The key prefix of an outbox entry."""
 DONE: Final = False
-"""The value of a finished duty that a handover note still offers. It keeps leaders from copying the duty again."""
+"""The value of a finished outbox entry that a handover note still offers. It keeps leaders from copying it again."""
 
 T = TypeVar("T")
 
 
 class LoggedWait(Struct, frozen=True, array_like=True):
-    """A waiting occurrence in a memo. It is missed ``ends_after`` seconds after ``at``, unless that is 0."""
+    """A waiting occurrence in the log. It is missed ``ends_after`` seconds after ``at``, unless that is 0."""
 
     at: EpochSeconds
     ends_after: int = 0
@@ -51,7 +51,7 @@ class LoggedWait(Struct, frozen=True, array_like=True):
 
 
 def read_metadata(ledger: Ledger, key: str, kind: type[T]) -> T | None:
-    """Return the value of a memo, or None if it is absent or has another form."""
+    """Return the value of a metadata item, or None if it is absent or has another form."""
     try:
         return convert(ledger.metadata[key].value, kind) if key in ledger.metadata else None
     except ValidationError:
@@ -103,18 +103,18 @@ def remove_decided(
 
 
 def keep_harmless(metadata: Mapping[str, MetadataItem]) -> Mapping[str, MetadataItem]:
-    """Return the memos that cannot cause a second start if the record that removed them is lost."""
+    """Return the metadata items that cannot cause a second start if the record that removed them is lost."""
     return {key: item for key, item in metadata.items() if not key.startswith((BACKLOG, WAIT, OUTBOX, IDLE))}
 
 
 def is_outbox_nearly_full(ledger: Ledger) -> bool:
-    """Return True if a further duty might not fit into the log."""
+    """Return True if a further outbox entry might not fit into the log."""
     used = sum(item.size for key, item in ledger.metadata.items() if key.startswith(OUTBOX))
     return used > OUTBOX_BYTES - METADATA_BYTES_PER_NOTE
 
 
 def measure(key: str, value: Json) -> int:
-    """Return about how many bytes a memo adds to a record."""
+    """Return about how many bytes a metadata item adds to a record."""
     text = json.dumps([key, value], separators=(",", ":"))
     return len(text) + text.count('"') + text.count("\\")
 
@@ -132,7 +132,7 @@ def take_fitting(changes: Mapping[str, Json], capacity: int) -> dict[str, Json]:
 def apply_changes(
     before: Mapping[str, MetadataItem], changes: Mapping[str, Json], number: int
 ) -> Mapping[str, MetadataItem]:
-    """Return the memos after record ``number``. A change to None removes its memo."""
+    """Return the metadata items after record ``number``. A change to None removes its metadata item."""
     if not changes:
         return before
     written = {
@@ -142,29 +142,29 @@ def apply_changes(
 
 
 class LoggedOutbox:
-    """What this process still owes, such as a report. If the process goes away, the next leader inherits it.
+    """This process's outbox entries, such as unsent reports. If the process goes away, the next leader inherits them.
 
-    A duty has a unique key and a JSON object as its value, which never changes. A leader keeps it as a memo. A former
-    leader lists it in its handover note, from which the leader copies it. This object outlives an election.
+    An entry has a unique key and a JSON object as its value, which never changes. A leader logs it as metadata.
+    A former leader lists it in its handover note, from which the leader copies it. This object outlives an election.
     """
 
     def __init__(self) -> None:
         self._own: dict[str, Json] = {}
-        self._ended: dict[str, Json] = {}  # None if finished, or else the value of a released duty
+        self._ended: dict[str, Json] = {}  # None if finished, or else the value of a released outbox entry
         self._announced: dict[str, int] = {}
         self._shared: set[str] = set()  # own keys that other processes may have seen
         self._declined: set[str] = set()  # keys that this process released in this term
         self._noted: set[str] = set()  # keys that this process's handover note offers
 
     def add(self, key: str, value: Json) -> None:
-        """Take on a duty."""
+        """Add an entry. Raise ``ValueError`` if it would not fit into a handover note."""
         if measure(OUTBOX + key, value) > METADATA_BYTES_PER_NOTE:
             raise ValueError(f"the duty {key!r} is too large")
         self._ended.pop(OUTBOX + key, None)
         self._own[OUTBOX + key] = value
 
     def finish(self, key: str) -> bool:
-        """End a duty. Return True if other processes must be told."""
+        """Remove an entry. Return True if other processes must be notified."""
         key = OUTBOX + key
         self._own.pop(key, None)
         if key not in self._shared:
@@ -174,11 +174,11 @@ class LoggedOutbox:
         return True
 
     def has_finished(self, key: str) -> bool:
-        """Return True if this process has ended a duty, and other processes may not know that yet."""
+        """Return True if this process has removed an entry, and other processes may not know that yet."""
         return OUTBOX + key in self._ended and self._ended[OUTBOX + key] is None
 
     def release(self, key: str) -> None:
-        """Leave a duty to the next leader."""
+        """Leave an outbox entry to the next leader."""
         key = OUTBOX + key
         if key in self._own:
             self._ended[key] = self._own.pop(key)
@@ -186,24 +186,24 @@ class LoggedOutbox:
             self._declined.add(key)
 
     def release_all(self) -> None:
-        """Leave all duties to the next leader, because this process exits."""
+        """Leave all outbox entries to the next leader, because this process exits."""
         for key in tuple(self._own):
             self.release(key.removeprefix(OUTBOX))
 
     @property
     def is_idle(self) -> bool:
-        """Whether this process has no duty and nothing to tell about one."""
+        """Whether this process has no entry, and no removal or release left to announce."""
         return not (self._own or self._ended)
 
     # -- as leader
 
     def begin_term(self) -> None:
-        """Allow this process to inherit the duties that it released in an earlier term."""
+        """Allow this process to inherit the outbox entries that it released in an earlier term."""
         self._declined.clear()
         self._noted.clear()
 
     def plan_changes(self, ledger: Ledger, handover: Handover) -> dict[str, Json]:
-        """Return the changes to the memos that bring the log up to date with this process and the handover notes."""
+        """Return the metadata changes that bring the log up to date with this process and the handover notes."""
         logged = {key: item for key, item in ledger.metadata.items() if key.startswith(OUTBOX)}
         if self.is_idle and not (logged or handover.outbox):
             return {}
@@ -234,7 +234,7 @@ class LoggedOutbox:
         return changes | added
 
     def inherit(self, ledger: Ledger, handover: Handover) -> dict[str, Json]:
-        """Take on the logged duties that no live process works on, and return them."""
+        """Take over the logged outbox entries that no live process works on, and return them."""
         found = {
             key: item.value
             for key, item in ledger.metadata.items()
@@ -248,7 +248,7 @@ class LoggedOutbox:
         return {key.removeprefix(OUTBOX): value for key, value in found.items()}
 
     def list_open(self, ledger: Ledger, handover: Handover, prefix: str) -> list[Json]:
-        """Return the unfinished duties of all processes whose keys begin with ``prefix``."""
+        """Return the unfinished outbox entries of all processes whose keys begin with ``prefix``."""
         logged = {key: item.value for key, item in ledger.metadata.items() if key.startswith(OUTBOX + prefix)}
         done = {key for key, value in logged.items() if value is DONE}
         outbox = {**logged, **handover.outbox, **self._ended, **self._own}
@@ -257,7 +257,7 @@ class LoggedOutbox:
     # -- as former leader
 
     def announce(self, ledger: Ledger) -> tuple[dict[str, Json], tuple[str, ...]]:
-        """Return the duties for the handover note, and the keys of those that this process still works on."""
+        """Return the entries for the handover note, and the keys of those that this process still works on."""
         outbox = {**self._ended, **self._own}
         # Unfinished entries that the log lacks come first, because only the note can pass them on.
         keys = sorted(outbox, key=lambda key: outbox[key] is None or key in ledger.metadata)
@@ -268,11 +268,11 @@ class LoggedOutbox:
         return listed, kept
 
     def measure_unlogged(self, ledger: Ledger) -> int:
-        """Return the bytes of this process's duties that only a handover note could pass on."""
+        """Return the bytes of this process's outbox entries that only a handover note could pass on."""
         return sum(measure(key, value) for key, value in self._own.items() if key not in ledger.metadata)
 
     def count_announcement(self) -> None:
-        """Count a refresh of the handover note, and forget the ended duties that were listed often enough."""
+        """Count a refresh of the handover note, and forget the ended entries that were listed often enough."""
         listed = take_fitting(self._ended, METADATA_BYTES_PER_NOTE)
         self._announced = {key: self._announced.get(key, 0) + 1 for key in listed}
         self._ended = {key: end for key, end in self._ended.items() if self._announced.get(key, 0) <= ANNOUNCEMENTS}

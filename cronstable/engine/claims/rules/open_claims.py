@@ -38,7 +38,7 @@ def unpack(claims: Mapping[str, OpenClaim], packed: ClaimSet) -> set[str]:
 
 
 def compute_metadata_capacity(chunk: int) -> int:
-    """Return the bytes of memos in a record that may hold ``chunk`` claims."""
+    """Return the capacity for metadata in a record that may hold ``chunk`` claims."""
     return max(MIN_METADATA_BYTES, METADATA_BYTES_PER_APPEND * chunk // CLAIMS_PER_APPEND)
 
 
@@ -50,7 +50,7 @@ def describe_changes(
     draining = (run for run in wants.draining if run in claims and not claims[run].draining)
     confirmed = (run for run in wants.confirmed if run in claims and not claims[run].confirmed)
     metadata = take_fitting(wants.metadata, compute_metadata_capacity(chunk))
-    # Neither a run's end nor the end of a gap may reach the log before the memos that follow from it.
+    # Neither a run's end nor the end of a gap may reach the log before the metadata items that follow from it.
     is_whole = len(metadata) == len(wants.metadata)
     return RunChanges(
         ended=pack(claims, wants.ended) if is_whole else (),
@@ -103,7 +103,7 @@ def apply_record(before: Mapping[str, OpenClaim], number: int, record: Record) -
 
 
 def keep_readable(ledger: Ledger, record: Record, *, is_full: bool, chunk: int = CLAIMS_PER_APPEND) -> Record:
-    """Return ``record`` with copies of the open claims and memos whose own records it allows to be trimmed.
+    """Return ``record`` with copies of the open claims and metadata items whose own records it allows to be trimmed.
 
     If the copies do not all fit, trimming waits for later records. A full log is trimmed regardless.
     """

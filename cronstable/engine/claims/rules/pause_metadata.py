@@ -1,4 +1,4 @@
-"""Keeps the cluster's pause book in the claim log, as one memo for each change."""
+"""Keeps the cluster's pause set in the claim log, as one metadata item for each change."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from cronstable.engine.gate.rules.pauses import PauseChange
 from cronstable.model.job import Json
 
 PAUSE: Final = "pause/"
-"""Begins the key of a memo that holds a pause or a resume."""
+"""The key prefix of a pause or a resume."""
 FLOOR: Final = "pause-floor"
 
 
 def read_pause_set(ledger: Ledger) -> PauseSet:
-    """Return the book that the log holds."""
+    """Return the pause set that the log holds."""
     changes = (read_metadata(ledger, key, PauseChange) for key in ledger.metadata if key.startswith(PAUSE))
     return PauseSet(
         tuple(change for change in changes if change and change.id), read_metadata(ledger, FLOOR, float) or 0.0
@@ -26,7 +26,7 @@ def read_pause_set(ledger: Ledger) -> PauseSet:
 
 
 def plan_changes(ledger: Ledger, pause_set: PauseSet) -> dict[str, Json]:
-    """Return the next changes to the memos. Removals come last, so that the log never lacks a change in force."""
+    """Return the next metadata changes. Removals come last, so that the log never lacks a change in force."""
     wanted = {PAUSE + change.id: change for change in pause_set.changes}
     changes: dict[str, Json] = {
         key: to_builtins(change) for key, change in wanted.items() if key not in ledger.metadata

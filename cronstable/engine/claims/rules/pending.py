@@ -166,7 +166,7 @@ class PendingClaims:
         left, next_at = session.left, session.horizon.next_at
         stale = now.boot >= session.swept_at + session.sweep_interval or (next_at is not None and next_at <= now.wall)
         if not (left.starts or left.skips):
-            # A sweep reads all due jobs. One for each `limit` would make a long backlog take quadratic time.
+            # A sweep reads all due jobs. Sweeping again after every `limit` late starts would take quadratic time.
             left = structs.replace(left, starts=left.later[: session.limit], later=left.later[session.limit :])
         if stale or not (left.starts or left.skips):
             left = self._sweep(session, facts, now, term.opened_at)
@@ -230,7 +230,8 @@ class PendingClaims:
         if not self._requested:
             return wants
         claimed = {make_claim_key(claim.start) for claim in session.state.pending}
-        # The claim of a retry closes that of the failed attempt, which may be all that still asks for its report.
+        # A retry waits until the failed attempt's claim is resolved. Its own claim would close that one, and the
+        # failure might never be reported.
         unresolved = session.runs.list_unresolved(state)
         ready = (key for key in self._list_requested(Cause.RETRY) if key not in claimed and key[:2] not in unresolved)
         retries = tuple(Start(*key) for key in ready)

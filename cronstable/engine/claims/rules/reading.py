@@ -1,4 +1,4 @@
-"""Reads the claim log at the beginning of a term, and works out what a damaged log can no longer tell."""
+"""Reads the claim log at the beginning of a term, and finds the times that lost records may have decided."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ def handle_read(state: ClaimState, number: int, data: bytes | None, now: Instant
     if data is None and number > term.last:
         return replace(state, term=replace(term, phase=TermPhase.OPENING)), ()
     if record is None:
-        # The record may have closed any of the open claims, and removed any memo.
+        # The record may have closed any of the open claims, and removed any metadata item.
         kept = metadata.keep_harmless(state.ledger.metadata)
         ledger = replace(state.ledger, last=number, open=MappingProxyType({}), metadata=kept)
     else:
@@ -143,7 +143,7 @@ def cover_lost_records(
 ) -> tuple[EpochSeconds, RunChanges, tuple[Alarm, ...]]:
     """Return the floor, the changes and the alarms of the record that opens a term.
 
-    The floor covers every time that a lost record may have claimed. A memo keeps those times until they have a row.
+    The floor covers every time that a lost record may have claimed. The metadata keeps them until they have a row.
     """
     ledger, remembered = state.ledger, state.remembered
     # No claim can be for a time later than every clock.

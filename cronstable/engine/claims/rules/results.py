@@ -17,7 +17,7 @@ from cronstable.model.job import Json
 from cronstable.model.runs import Outcome
 
 RESULT_BYTES: Final = 32 * 1024
-"""The room for results in the log. Further ones are only in memory and in the state store."""
+"""The capacity for results in the log. Further ones are only in memory and in the state store."""
 RECENT_RESULTS: Final = 32
 """The most results of one job that are kept only because they are recent."""
 
@@ -46,8 +46,8 @@ class Results:
         self._by_job: dict[str, dict[EpochSeconds, OccurrenceResult]] = {}
         self._parents: Collection[str] = ()
         self._claimed: Collection[str] = ()  # the parents whose results hold for the cluster
-        self._changed: dict[str, None] = {}  # jobs whose memo may be outdated
-        self._term: str | None = None  # in which the memos were read
+        self._changed: dict[str, None] = {}  # jobs whose metadata item may be outdated
+        self._term: str | None = None  # in which the logged results were read
 
     def load(self, parents: Collection[str], claimed: Collection[str]) -> None:
         """Replace the jobs whose results are kept."""
@@ -63,7 +63,7 @@ class Results:
         return self.get(claim.job, claim.at) == OccurrenceResult(Outcome.SUCCESS, claim.attempt)
 
     def add(self, job: str, at: EpochSeconds, result: OccurrenceResult) -> bool:
-        """Merge a result. Return True if it is news."""
+        """Merge a result. Return True if it is new or outranks the known one."""
         if job not in self._parents or ((old := self.get(job, at)) is not None and old.rank >= result.rank):
             return False
         self._by_job.setdefault(job, {})[at] = result
@@ -82,7 +82,7 @@ class Results:
     # -- as leader
 
     def follow(self, ledger: Ledger, ended: Mapping[str, RunResult]) -> list[tuple[str, EpochSeconds]]:
-        """Merge the memos once per term, and the results of open claims. Return the occurrences that have news."""
+        """Merge the logged results once per term, and the ``ended`` runs. Return the occurrences with a new result."""
         found: list[tuple[str, EpochSeconds, OccurrenceResult]] = []
         if self._term != ledger.term:
             self._term = ledger.term
@@ -98,7 +98,7 @@ class Results:
         return [(job, at) for job, at, result in found if self.add(job, at, result)]
 
     def plan_changes(self, ledger: Ledger) -> dict[str, Json]:
-        """Return the memos that are not logged yet."""
+        """Return the metadata items that are not logged yet."""
         if not self._changed or self._term != ledger.term:
             return {}
         capacity = RESULT_BYTES - sum(item.size for key, item in ledger.metadata.items() if key.startswith(RESULT))

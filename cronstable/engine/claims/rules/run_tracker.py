@@ -48,7 +48,7 @@ class RunTracker:
 
     @property
     def is_idle(self) -> bool:
-        """Whether no run is active and no end or duty is left."""
+        """Whether no run is active and no end or outbox entry is left."""
         return not (self.running or self.results) and self.outbox.is_idle
 
     def begin(self, run_id: str) -> None:
@@ -63,7 +63,7 @@ class RunTracker:
             self.results[run_id] = result
 
     def knows(self, run_id: str) -> bool:
-        """Return True if this process answers for a claimed run whose end is not logged."""
+        """Return True if this process has started or adopted a claimed run, and has not logged its end."""
         return run_id in self.running or run_id in self.results
 
     def has_ended(self, run_id: str) -> bool:
@@ -130,7 +130,7 @@ class RunTracker:
         return {run: claim for run, claim in others.items() if run not in handled}
 
     def find_abandoned(self, state: ClaimState, handover: Handover, durable: Collection[str]) -> list[OpenRun]:
-        """Return the open claims that no live process answers for. Pass the fate of each to ``record_fate``."""
+        """Return the open claims that no live process lists as active. Pass the fate of each to ``record_fate``."""
         handled = self._fates.keys() | self.find_adoptable(state, handover, durable).keys()
         return [
             describe_claim(run, claim, started=_has_started(run, claim, handover))

@@ -62,7 +62,7 @@ STAND_DOWN_SECONDS: Final[Seconds] = 60.0
 REOPEN_AFTER: Final[Seconds] = 5.0
 TRIM_BATCH_RECORDS: Final = 100
 LARGE_RECORD_BYTES: Final = 10 * 1024
-"""A larger record is trimmed as soon as possible. Two copies of all memos would not fit a Kubernetes Lease."""
+"""A larger record is trimmed as soon as possible. Two copies of all metadata would not fit a Kubernetes Lease."""
 TERMS_WATCHED: Final = 64
 ANNOUNCE_STARTS_FOR: Final[Seconds] = 30.0
 """Seconds after the end of a term during which its unlogged starts are listed in the handover note."""
@@ -131,7 +131,7 @@ class Session:
         elif self.is_open and not was_open and remembers_all(before):
             self.waits.restore(self.state.ledger, before.remembered.metadata)
         elif isinstance(event, AppendAnswered) and isinstance(event.appended, Full):
-            # The log may stay full for long. The window then applies to what waits, as in any other outage.
+            # The log may stay full for long. Unclaimed occurrences then expire with the window, as in any other outage.
             self._forget_sweep()
         if any(isinstance(command, Alarm) and command.kind == "rollback" for command in commands):
             # The store may have brought trimmed records back.
@@ -177,7 +177,7 @@ class Session:
         waits, refused = self.waits.plan_changes(ledger)
         through = self.gaps.compute_through(clocks.estimate_store_time(self.state, now))
         if not self.state.full:
-            # A full log needs small records to make room.
+            # A full log needs a small record, which lets old ones be trimmed.
             metadata |= self.runs.outcomes.plan_changes(ledger) | waits
         unlogged = self.waits.find_oldest_unlogged(metadata)
         return replace(
@@ -198,7 +198,7 @@ class Session:
         self.left, self.swept_at = SweepResult(), float("-inf")
         claimable = (make_claimable(job, order) for order, job in enumerate(self.jobs.values()))
         if self.horizon.load(claimable, self.correct(now).wall) and self.is_open:
-            # Log that the past is decided, so that the next leader does not catch up what the old dates excluded.
+            # Log that the past is decided, so that the next leader does not catch up what the old calendar excluded.
             wall = min(self.correct(now).wall, clocks.estimate_store_time(self.state, now) or now.wall)
             self.gaps.settled_until = max(self.gaps.settled_until, int(wall))
         self.gaps.expect_any_time()
@@ -329,7 +329,7 @@ class Session:
         return min(MAX_SWEEP_INTERVAL, SWEEP_INTERVAL * (1 + waiting // STARTS_PER_INTERVAL))
 
     def begin_sweep(self, now: Instant) -> None:
-        """Open a gap for what has left the window since the last sweep. After a long break, nothing stays picked up."""
+        """Open a gap for the occurrences that have left the window. An outdated sweep's unclaimed ones count too."""
         if self.gaps.swept is not None and self._is_outdated(self.gaps.swept, now):
             self._forget_sweep()
         self.gaps.begin_sweep(self.state, now.wall)

@@ -68,7 +68,8 @@ def make_claimable(job: Job, order: int) -> ClaimableJob:
 class DueOccurrences:
     """The due occurrences of all jobs that are still undecided, as far as this process knows.
 
-    An occurrence expires after ``window`` seconds, unless a sweep has picked it up. Then it stays until it is decided.
+    An occurrence expires after ``window`` seconds, unless a sweep has picked it up by choosing its start or skip.
+    Then it stays until that is logged.
     """
 
     def __init__(self, window: Seconds) -> None:
@@ -87,7 +88,7 @@ class DueOccurrences:
 
     @property
     def oldest_kept(self) -> EpochSeconds | None:
-        """The oldest scheduled time that the last sweep picked up."""
+        """The oldest scheduled time for which the last sweep chose a start or a skip."""
         return min((at for _, at in self._kept), default=None)
 
     def list_soonest(self, count: int) -> tuple[str, ...]:
@@ -235,7 +236,7 @@ def is_late(at: EpochSeconds, wall: float, opened_at: float) -> bool:
 
 
 def find_expiry(job: Job, at: EpochSeconds, ledger: Ledger, wall: float, window: Seconds) -> Reason | None:
-    """Return why an occurrence whose claim was returned is too late to start, or None. The rule is that of a gap."""
+    """Return why an occurrence whose claim was returned is too late to start, or None. ``onMissed`` applies."""
     deadline, on_missed, boundary = job.options.starting_deadline, job.options.on_missed, int(wall - window)
     if deadline is not None and wall - at > deadline:
         return Reason.STARTING_DEADLINE

@@ -51,8 +51,8 @@ class Skip(Struct, frozen=True):
     job: str
     at: EpochSeconds
     reason: str
-    detail: str = ""  # an admission rule's words, which are not stored in the log
-    attempt: int = 0  # the number of a rerun that waited, which the log has in the memo of that wait
+    detail: str = ""  # an admission rule's explanation, which is not stored in the log
+    attempt: int = 0  # the number of a rerun that waited, which the log stores with the wait and not with the skip
 
 
 class Head(Struct, frozen=True):
@@ -111,8 +111,8 @@ class RunChanges(Struct, frozen=True, omit_defaults=True):
     carried: dict[str, OpenClaim] = field(name="c", default={})  # by run id; their records may now be trimmed
     kinds: tuple[RunKind, ...] = field(name="k", default=())  # one for each start, or empty if all are local
     confirmed: ClaimSet = field(name="h", default=())
-    metadata: dict[str, Any] = field(name="m", default={})  # by key; None removes a memo
-    through: EpochSeconds = field(name="t", default=0)  # every occurrence up to this time has its fate
+    metadata: dict[str, Any] = field(name="m", default={})  # by key; None removes an item
+    through: EpochSeconds = field(name="t", default=0)  # every occurrence up to this time is decided
     rewind: bool = field(name="w", default=False)  # the floor and `through` go back to the values of this record
 
 
@@ -298,13 +298,13 @@ class KnownJobs(Struct, frozen=True):
     latest: int
     unsure: frozenset[str]  # jobs that count as changed only because the log could not remember them
     added: Mapping[str, int]  # new jobs that an earlier daemon may have had, after the given time
-    snapshot: Json  # the memo that lists the jobs, until it is logged
-    refused: Json = None  # that memo, after the store has refused a record with it
+    snapshot: Json  # the job-set snapshot, until it is logged
+    refused: Json = None  # that snapshot, after the store has refused a record with it
     is_retried: bool = False  # a record without it was refused too, so its size is not to blame
 
 
 class Remembered(Struct, frozen=True):
-    """How far a log reached when this process last knew it, and the memos that it had."""
+    """How far a log reached when this process last knew it, and the metadata items that it had."""
 
     fence: int = 0
     last: int = 0
@@ -344,7 +344,7 @@ class JobsLoaded(Struct, frozen=True):
     """Event: a job set was loaded. ``definitions`` maps each claimable job to its schedule and zone."""
 
     definitions: Mapping[str, str]
-    soonest: tuple[str, ...] = ()  # the jobs to remember, if the log has no room for all
+    soonest: tuple[str, ...] = ()  # the jobs to remember, if the log cannot hold all
 
 
 class TermBegan(Struct, frozen=True):
@@ -377,7 +377,7 @@ class SweepResult(Struct, frozen=True):
     repeats: tuple[Start, ...] = ()  # claimed attempts that never reached their engine, to be claimed again
     metadata: Mapping[str, Json] = field(default_factory=lambda: MappingProxyType({}))  # changes, as in `RunChanges`
     through: EpochSeconds | None = None  # as in `RunChanges`; the floor stays at or below it
-    settled_until: EpochSeconds = 0  # reaching this with `through` is worth an append of its own
+    settled_until: EpochSeconds = 0  # `through` gets an append of its own when it reaches this time
     later: tuple[Start, ...] = ()  # the late starts past the limit, which follow unless the result gets stale
     expired: Mapping[str, str] = field(default_factory=dict)  # by run id: why a returned claim is too late to start
     ruled: tuple[Start, ...] = ()  # the starts that admission rules must decide on
@@ -508,7 +508,7 @@ class StandDown(Struct, frozen=True):
 
 
 class Trim(Struct, frozen=True):
-    """Command: delete the records below ``first``, because the store has no room for the record that would allow it."""
+    """Command: delete the records below ``first``, because the store is too full for the record that would allow it."""
 
     first: int
 

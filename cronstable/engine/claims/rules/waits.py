@@ -23,8 +23,8 @@ class Wait(Struct, eq=False):
     start: Start
     deadline: int | None = None
     is_kept: bool = False  # it belongs in the log
-    is_restored: bool = False
-    ready_at: float = 0.0  # since when only its claim is missing
+    is_restored: bool = False  # taken from this process's memory of an earlier term, not from the log
+    ready_at: float = 0.0  # wall time of its admission, or its scheduled time if it never had to wait
 
     @property
     def is_open(self) -> bool:
@@ -45,15 +45,15 @@ class Waits:
         self._is_loaded = False
         self._new: dict[Occurrence, Wait] = {}  # not passed to the admission rules yet
         self._unlogged: dict[Occurrence, Wait] = {}
-        self._changed: dict[str, None] = {}  # jobs whose memo is outdated
-        self._sizes: dict[str, int] = {}  # of the memos, by job
+        self._changed: dict[str, None] = {}  # jobs whose metadata item is outdated
+        self._sizes: dict[str, int] = {}  # of the metadata items, by job
         self._bytes = 0
         self._released: dict[Occurrence, Start] = {}
         self._skips: dict[Occurrence, Skip] = {}
         self._done: list[Start] = []
 
     def follow(self, ledger: Ledger) -> None:
-        """Take on the waits of earlier terms once, and forget those whose claim or skip is logged."""
+        """Load the waits of earlier terms once, and forget those whose claim or skip is logged."""
         if not self._is_loaded:
             self._load(ledger)
         self._unlogged = {key: wait for key, wait in self._unlogged.items() if not is_waiting(ledger, *key)}
@@ -62,7 +62,7 @@ class Waits:
                 self._forget(job, at)
 
     def restore(self, ledger: Ledger, metadata: Mapping[str, MetadataItem]) -> None:
-        """Take on the waits in ``metadata`` in place of those in the log, which may have lost records."""
+        """Load the waits in ``metadata`` in place of those in the log, which may have lost records."""
         self._load(Ledger(metadata=metadata))
         self._changed = {key.removeprefix(WAIT): None for key in (*ledger.metadata, *metadata) if key.startswith(WAIT)}
         self._unlogged = dict(self._new)
@@ -96,7 +96,7 @@ class Waits:
 
     @property
     def is_idle(self) -> bool:
-        """Whether nothing waits and nothing is left to tell."""
+        """Whether nothing waits and ``take_done`` has nothing to return."""
         return not (self._by_job or self._done)
 
     def has(self, job: str, at: EpochSeconds) -> bool:
@@ -116,7 +116,7 @@ class Waits:
         self._unlogged[start.job, start.at] = wait
 
     def add_all(self, starts: Sequence[Start]) -> bool:
-        """Have further attempts logged as waiting, in this order. Return False, and add none, if there is no room."""
+        """Have further attempts logged as waiting, in this order. Return False, and add none, if they do not fit."""
         if self._bytes + sum(measure(WAIT + start.job, [Wait(start).encode()]) for start in starts) > WAIT_BYTES:
             return False
         for start in starts:
@@ -142,13 +142,12 @@ class Waits:
         return self._released.values()
 
     def find_oldest_unlogged(self, metadata: Container[str]) -> EpochSeconds | None:
-        """Return the oldest time that the next leader could only find by its own sweep, once ``metadata`` are
-        logged."""
+        """Return the time of the oldest open wait that neither the log nor the ``metadata`` changes contain."""
         left = (wait for (job, _), wait in self._unlogged.items() if not (wait.is_kept and WAIT + job in metadata))
         return min((wait.start.at for wait in left if wait.is_open), default=None)
 
     def plan_changes(self, ledger: Ledger) -> tuple[dict[str, Json], tuple[Skip, ...]]:
-        """Return the memos and the skips that are not logged yet."""
+        """Return the metadata items and the skips that are not logged yet."""
         self.follow(ledger)
         wanted = ((WAIT + job, self._encode(job)) for job in self._changed)
         metadata = {key: value for key, value in wanted if value != ledger.get_value(key)}
@@ -178,7 +177,7 @@ class Waits:
         return done
 
     def keep(self, job: str, at: EpochSeconds, deadline: int | None) -> bool:
-        """Have a wait logged. Return False if it is not logged yet and the log has no room for it."""
+        """Have a wait logged. Return False if it is not logged yet and does not fit into the log."""
         wait = self._by_job[job][at]
         if wait.is_kept and wait.deadline == deadline:
             return True
@@ -202,7 +201,7 @@ class Waits:
         self._new[job, at] = self._by_job[job][at]
 
     def list_stuck(self, before: float) -> list[Start]:
-        """Return the first attempts that have lacked only their claim since a wall time."""
+        """Return the first attempts that were admitted ``before`` a wall time, and still have no claim."""
         waits = (self._by_job[job][at] for job, at in self._released)
         return [wait.start for wait in waits if wait.ready_at < before and not wait.start.attempt]
 
