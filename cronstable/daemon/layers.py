@@ -36,6 +36,7 @@ from cronstable.engine.missed.lookup import OccurrenceLookup
 from cronstable.engine.missed.missed import MissedRuns
 from cronstable.engine.missed.saved_waits import SavedWaits
 from cronstable.engine.occurrences.due import DueQueue
+from cronstable.engine.peers.own_work import OwnWork
 from cronstable.engine.peers.sharing import RunSharing
 from cronstable.engine.reporting.lateness import LatenessWatch
 from cronstable.engine.retry.retries import Retries
@@ -239,14 +240,22 @@ class Monitoring:
             clock=base.clock,
             log=base.log,
         )
+        own = OwnWork(
+            current=current,
+            cluster=base.cluster,
+            scopes=base.scopes,
+            active=base.active,
+            retries=retries,
+            admissions=admitting.admissions,
+        )
         self.sharing = RunSharing(
             tasks=tasks,
             current=current,
             host=host,
             state=state,
+            scopes=base.scopes,
             active=base.active,
-            retries=retries,
-            admissions=admitting.admissions,
+            own=own,
             leader=control.calls,
             archive=storage.archive,
             exchange=host.find_exchange,

@@ -6,12 +6,15 @@ import math
 from collections.abc import Collection
 from typing import Final
 
+from attrs import define
+
 from cronstable.config.current import Current
+from cronstable.election.manager import ClusterManager
 from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.peers.rules.messages import Work
 from cronstable.engine.retry.retries import Retries
-from cronstable.engine.scope import is_every_node
+from cronstable.engine.scope import JobScopes
 from cronstable.model.cluster_runs import Cancelled
 from cronstable.model.job import Job
 
@@ -19,14 +22,16 @@ WAITING_UNTIL: Final = "waiting:"
 """Begins the id that stands for a job's waiting attempts up to a scheduled time."""
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class OwnWork:
     """Lists and cancels what a job has on this node. The job need not be in the configuration."""
 
-    def __init__(self, *, current: Current, active: ActiveRuns, retries: Retries, admissions: Admissions) -> None:
-        self._admissions = admissions
-        self._current = current
-        self._active = active
-        self._retries = retries
+    _current: Current
+    _cluster: ClusterManager
+    _scopes: JobScopes
+    _active: ActiveRuns
+    _retries: Retries
+    _admissions: Admissions
 
     def is_busy(self) -> bool:
         """Return True if this node has an active run or a waiting retry."""
@@ -42,10 +47,9 @@ class OwnWork:
 
     def is_per_node(self, name: str) -> bool | None:
         """Return True if each node runs the job for itself, or None if this node does not know the job."""
-        job, cluster = self.find_job(name), self._current.config.cluster
-        if cluster is None or not cluster.elect_leader:
-            return True
-        return None if job is None else is_every_node(job)
+        if (job := self.find_job(name)) is None:
+            return None if self._cluster.elects else True
+        return not self._scopes.is_elected(job)
 
     def describe(self, name: str) -> Work:
         """Name the job's active runs, waiting retry and waiting attempts. A retry has the id of its first attempt."""

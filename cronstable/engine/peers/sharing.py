@@ -10,10 +10,10 @@ from urllib.parse import urlsplit
 
 import anyio
 from anyio.abc import TaskGroup
+from attrs import define
 
 from cronstable import __version__
 from cronstable.config.current import Current
-from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.peers.cancelling import Cancelling, Leader
@@ -28,8 +28,7 @@ from cronstable.engine.peers.rules.messages import AskCancel, AskOutput, AskWork
 from cronstable.engine.peers.rules.waits import View, WaitLog
 from cronstable.engine.peers.store_feed import BUSY_INTERVAL, StoreFeed
 from cronstable.engine.peers.store_requests import StoreRequests
-from cronstable.engine.retry.retries import Retries
-from cronstable.engine.scope import is_every_node
+from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.output_archive import Archive
 from cronstable.model.clock import Seconds
@@ -51,24 +50,24 @@ NOT_CONNECTED: Final = (
 )
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class RunSharing(RunObserver):
     """Implements ``cronstable.api.ClusterRuns``, which documents the queries."""
 
-    def __init__(
-        self,
-        *,
-        tasks: TaskGroup,
-        current: Current,
-        host: Host,
-        state: StateClient,
-        active: ActiveRuns,
-        retries: Retries,
-        admissions: Admissions,
-        leader: Leader,
-        archive: Archive,
-        exchange: Callable[[], PeerExchange | None],
-        answer_status: Callable[[bytes], bytes | None],
-    ) -> None:
+    _tasks: TaskGroup
+    _current: Current
+    _host: Host
+    _state: StateClient
+    _scopes: JobScopes
+    _active: ActiveRuns
+    _own: OwnWork
+    _leader: Leader
+    _archive: Archive
+    _exchange: Callable[[], PeerExchange | None]
+    _answer_status: Callable[[bytes], bytes | None]
+
+    def __attrs_post_init__(self) -> None:
+        current, host, state, own = self._current, self._host, self._state, self._own
         instance = cache(lambda: host.ids.token(6))
 
         def describe_self() -> Sender:
@@ -76,35 +75,29 @@ class RunSharing(RunObserver):
             return Sender(current.node, instance(), __version__, address, self._term)
 
         self._term: int | None = None
-        self._host = host
-        self._answer_status = answer_status
-        self._state = state
-        self._current = current
-        clock, share_call = host.clock, partial(SharedCall, tasks=tasks, clock=host.clock, log=host.log)
-        own = self._own = OwnWork(current=current, active=active, retries=retries, admissions=admissions)
+        clock, share_call = host.clock, partial(SharedCall, tasks=self._tasks, clock=host.clock, log=host.log)
         listening = self._listening = Listening(clock, own.is_busy)
-        replica = Replica(
+        replica = self._replica = Replica(
             clock=clock,
             current=current,
             sender=describe_self,
-            live=active.get_live_runs,
+            live=self._active.get_live_runs,
             is_busy=own.is_busy,
             own_waits=WaitLog(self._read_waits),
         )
-        self._replica = replica
         self._store = StoreFeed(
             state=state,
             replica=replica,
             clock=clock,
             current=current,
             listening=listening,
-            ends=active.ends,
+            ends=self._active.ends,
             share_call=share_call,
         )
         self._waits_checker = share_call(self._check_waits)
-        self._peers = PeerFeed(exchange=exchange, replica=replica, clock=clock, share_call=share_call)
+        self._peers = PeerFeed(exchange=self._exchange, replica=replica, clock=clock, share_call=share_call)
         self._requests = StoreRequests(
-            tasks=tasks,
+            tasks=self._tasks,
             host=host,
             state=state,
             replica=replica,
@@ -112,15 +105,17 @@ class RunSharing(RunObserver):
             listening=listening,
             is_used=self._takes_requests,
         )
-        messenger = Messenger(exchange, self._requests)
-        self._output = RunOutput(host=host, state=state, replica=replica, messenger=messenger, archive=archive, own=own)
+        messenger = Messenger(self._exchange, self._requests)
+        self._output = RunOutput(
+            host=host, state=state, replica=replica, messenger=messenger, archive=self._archive, own=own
+        )
         self.cancelling = Cancelling(
-            own=own, runs=self, replica=replica, messenger=messenger, leader=leader, clock=clock, log=host.log
+            own=own, runs=self, replica=replica, messenger=messenger, leader=self._leader, clock=clock, log=host.log
         )
 
     @property
     def _uses_peers(self) -> bool:
-        return not (self._state.shared and self._state.is_open) and self._peers.exchange() is not None
+        return not (self._state.shared and self._state.is_open) and self._exchange() is not None
 
     @property
     def _uses_store(self) -> bool:
@@ -263,7 +258,7 @@ class RunSharing(RunObserver):
         table, cluster = self._replica.table, self._current.config.cluster
         if node is not None:
             return table.get_on_node(job.name, node)
-        if cluster is not None and cluster.elect_leader and not is_every_node(job):
+        if self._scopes.is_elected(job):
             return table.get(job.name)
         others = {name for name, member in self._replica.members.items() if member.status == "up"}
         if cluster is None and not others:
