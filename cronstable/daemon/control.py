@@ -52,13 +52,7 @@ class Control:
             ids=ids,
         )
         self.draining = Draining(
-            current=current,
-            cluster=cluster,
-            driver=driver,
-            guard=guard,
-            status_exchange=status_exchange,
-            clock=clock,
-            ids=ids,
+            current=current, cluster=cluster, driver=driver, guard=guard, status_exchange=status_exchange, ids=ids
         )
         calls = self.calls = LeaderCalls(
             tasks=base.tasks,

@@ -88,14 +88,11 @@ class Commands(RunObserver):
         elif isinstance(command, Drain | Undrain):
             outcome = await self._draining.do(command)
         else:
-            outcome = self._shut_down()
+            self._shutdown()
+            outcome = Done()
         asked, answer = _describe_command(command), _describe_outcome(command, outcome)
         self._log.info("%s", _escape(f"{asked} by {by.label} ({by.channel}): {answer}"))
         return outcome
-
-    def _shut_down(self) -> CommandOutcome:
-        self._shutdown()
-        return Done()
 
     async def _start(self, command: StartRun, by: Actor) -> CommandOutcome:
         job = self._gate.jobs.get(command.job)

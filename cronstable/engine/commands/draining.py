@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final
 
 import anyio
@@ -13,7 +12,7 @@ from cronstable.election.manager import ClusterManager
 from cronstable.engine.claims.driver import ClaimsDriver
 from cronstable.engine.peers.status_exchange import StatusExchange
 from cronstable.engine.runs.lease_guard import LeaseGuard
-from cronstable.model.clock import Clock, Seconds
+from cronstable.model.clock import Seconds
 from cronstable.model.cluster_view import ClusterView
 from cronstable.plugin.contract.commands import CommandOutcome, Done, Drain, Refused, Undrain
 from cronstable.plugin.contract.system import Ids
@@ -34,7 +33,6 @@ class Draining:
     _driver: ClaimsDriver
     _guard: LeaseGuard
     _status_exchange: StatusExchange
-    _clock: Clock
     _ids: Ids
 
     def __attrs_post_init__(self) -> None:
@@ -70,7 +68,8 @@ class Draining:
             with anyio.CancelScope(shield=True):  # Each step has its own timeout.
                 await self._withdraw()
             if has_led or not force:
-                await self._wait(self._has_other_leader, ASK_TIMEOUT if force else SUCCESSOR_TIMEOUT)
+                timeout = ASK_TIMEOUT if force else SUCCESSOR_TIMEOUT
+                await self._status_exchange.wait_until(self._has_other_leader, timeout, CHECK_INTERVAL)
             is_kept = force or self._has_other_leader()
         finally:
             if not is_kept:
@@ -106,8 +105,8 @@ class Draining:
             return any(other.is_candidate and key in other.heard for other in self._status_exchange.list_heard())
 
         with self._status_exchange.ask(key):
-            await self._wait(is_answered, ASK_TIMEOUT)
-        if is_answered() or (self._has_other_leader() and _get_expiry(before) is None):
+            is_found = await self._status_exchange.wait_until(is_answered, ASK_TIMEOUT, CHECK_INTERVAL)
+        if is_found or (self._has_other_leader() and _get_expiry(before) is None):
             return None
         return Refused(f"this node is the last candidate: no other node that can lead has answered; {_FORCE}")
 
@@ -127,11 +126,6 @@ class Draining:
         if view is not None and self._has_other_leader():
             return f"{view.leader} leads"
         return "no node is known to lead, so Leader jobs do not run"
-
-    async def _wait(self, is_done: Callable[[], bool], timeout: Seconds) -> None:
-        with anyio.move_on_after(timeout):
-            while not (is_done() or self._current.stopping):
-                await self._clock.sleep(CHECK_INTERVAL)
 
 
 def _get_expiry(view: ClusterView | None) -> float | None:

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final
 
-import anyio
 from attrs import define
 
 from cronstable.config.current import Current
@@ -112,21 +110,17 @@ class Pausing:
 
         self._claims.wake()
         with self._status_exchange.ask(change.id):
-            return await self._wait(is_answered, CONFIRM_TIMEOUT)
+            return await self._status_exchange.wait_until(is_answered, CONFIRM_TIMEOUT, CHECK_INTERVAL)
 
     async def _wait_for_peers(self, change: PauseChange) -> bool:
         with self._status_exchange.ask(change.id):
             peers = set(self._status_exchange.peers.list_peers())
-            return await self._wait(lambda: peers.issubset(self._list_informed(change)), PEER_TIMEOUT)
+            return await self._status_exchange.wait_until(
+                lambda: peers.issubset(self._list_informed(change)), PEER_TIMEOUT, CHECK_INTERVAL
+            )
 
     def _list_informed(self, change: PauseChange) -> list[str]:
         return [other.node for other in self._status_exchange.list_heard() if change.id in other.heard]
-
-    async def _wait(self, is_done: Callable[[], bool], timeout: Seconds) -> bool:
-        with anyio.move_on_after(timeout):
-            while not (is_done() or self._current.stopping):
-                await self._clock.sleep(CHECK_INTERVAL)
-        return is_done()
 
 
 def _make_change(command: Pause | Resume | PauseJobs | ResumeJobs, now: float) -> PauseChange:

@@ -91,9 +91,8 @@ class PoolPermits:
         refusal = self._admissions.ask(attempt, is_elsewhere=is_elsewhere)
         if refusal is None:
             return PoolPermit()
-        return PoolPermit(
-            str(refusal.evidence.get("detail") or refusal.reason.clause), bool(refusal.evidence.get("waits"))
-        )
+        text = str(refusal.evidence.get("detail") or refusal.reason.clause)
+        return PoolPermit(text, bool(refusal.evidence.get("waits")))
 
     # -- on the leader
 
@@ -112,9 +111,7 @@ class PoolPermits:
         found = list(self._calls.list_published(AskPermit))
         self._granted &= {each.run_id for each, _ in found}
         held = (each for each, is_new in found if not is_new or each.run_id in self._granted)
-        runs, logged = (
-            {each.run_id: ActiveAttempt(each.job, each.requested_for) for each in held},
-            self._admissions.logged,
-        )
+        runs = {each.run_id: ActiveAttempt(each.job, each.requested_for) for each in held}
+        logged = self._admissions.logged
         logged.keep_counting({run: each for run, each in logged.held.items() if run not in runs})
         self._admissions.hold(runs)

@@ -36,7 +36,7 @@ class _Buffer:
 
     def add(self, batch: LineBatch) -> None:
         for line in batch.lines(LINES_PER_RUN):
-            kept = line if len(line.text) <= LONGEST_LINE else _truncate(line)
+            kept = line if len(line.text) <= LONGEST_LINE else truncate_line(line, LONGEST_LINE)
             self.lines.append(kept)
             self.size += len(kept.text)
         while len(self.lines) > LINES_PER_RUN or (self.size > CHARACTERS_PER_RUN and len(self.lines) > 1):
@@ -109,5 +109,6 @@ class RecentOutput:
             await event.wait()
 
 
-def _truncate(line: Line) -> Line:
-    return replace(line, text=f"{line.text[:LONGEST_LINE]} [.... {len(line.text) - LONGEST_LINE} characters more]")
+def truncate_line(line: Line, length: int) -> Line:
+    """Cut a longer line to ``length`` characters, and note how many are missing."""
+    return replace(line, text=f"{line.text[:length]} [.... {len(line.text) - length} characters more]")

@@ -8,13 +8,12 @@ through the bulletins, because attempts may wait there while it is idle.
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable
-from typing import Final, Protocol, TypeVar
+from typing import Final
 
 import anyio
 from attrs import define
-from msgspec import Struct
 
+from cronstable.engine.peers.leader_calls import LeaderCalls
 from cronstable.engine.peers.messenger import Messenger, describe_error
 from cronstable.engine.peers.own_work import OwnWork
 from cronstable.engine.peers.replica import Replica
@@ -37,21 +36,6 @@ NOT_CONNECTED: Final = (
 
 ONLY_LEADER: Final = "only this node and the leader were asked, because nothing else connects the nodes"
 
-T = TypeVar("T")
-R = TypeVar("R", bound=Struct)
-
-
-class Leader(Protocol):
-    """The part of ``LeaderCalls`` that a cancellation needs."""
-
-    def is_remote(self, job: str) -> bool: ...
-
-    def find_name(self) -> str | None: ...
-
-    async def ask(self, request: Struct, kind: type[T]) -> T: ...
-
-    def serve(self, kind: type[R], answer: Callable[[R], Awaitable[object]], *, acts: bool) -> None: ...
-
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class Cancelling:
@@ -61,7 +45,7 @@ class Cancelling:
     _runs: ClusterRuns
     _replica: Replica
     _messenger: Messenger
-    _leader: Leader
+    _leader: LeaderCalls
     _clock: Clock
     _log: logging.Logger
 

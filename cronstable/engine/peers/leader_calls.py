@@ -70,8 +70,7 @@ class LeaderCalls:
             return False
         # An election that has not started yet may turn out to have a claim log.
         has_log = cluster.claims is not None or (cluster.elects and not cluster.is_running)
-        is_elected = not is_every_node(job)
-        return has_log and is_elected and self._claims.open_log is None
+        return has_log and not is_every_node(job) and self._claims.open_log is None
 
     def find_name(self) -> str | None:
         """Return the name of the leader, if that is another node."""

@@ -13,6 +13,7 @@ import anyio
 from attrs import define
 from msgspec import Struct, structs
 
+from cronstable.engine.journal.recent_output import truncate_line
 from cronstable.engine.peers.messenger import Messenger, describe_error
 from cronstable.engine.peers.own_work import OwnWork
 from cronstable.engine.peers.replica import Replica
@@ -99,9 +100,8 @@ class RunOutput:
                 async for line in self._host.output(ask.run, max(0, ask.after - 1)):
                     found += (line,)
             if found or waiting.cancelled_caught:
-                return [line for line in found if line.number > ask.after], OutputPage(
-                    done=not waiting.cancelled_caught
-                )
+                new = [line for line in found if line.number > ask.after]
+                return new, OutputPage(done=not waiting.cancelled_caught)
         history = self._host.snapshot().history.get(ask.job, ())
         record = next((row for row in history if row.key.run_id == ask.run), None)
         texts = () if record is None else (record.stdout, record.stderr)
@@ -200,10 +200,8 @@ class RunOutput:
                     return found
             if len(rows) < limit:
                 break
-            if (
-                sum(len(text) for row in rows for text in row.values() if isinstance(text, str))
-                > MAX_SEARCHED_CHARACTERS
-            ):
+            size = sum(len(text) for row in rows for text in row.values() if isinstance(text, str))
+            if size > MAX_SEARCHED_CHARACTERS:
                 return f"only the newest {limit} archived runs were searched; `cronstable state backup` exports all"
             limit *= 2
         job = self._own.find_job(ask.job)
@@ -226,7 +224,5 @@ def _fill(page: OutputPage, lines: Iterable[Line]) -> OutputPage:
 
 
 def _shorten(line: Line) -> Line:
-    rest = len(line.text) - SHORTENED_LINE
-    if rest <= 0 or len(encode(line.text)) <= PAGE_BYTES:
-        return line
-    return replace(line, text=f"{line.text[:SHORTENED_LINE]} [.... {rest} characters more]")
+    fits = len(line.text) <= SHORTENED_LINE or len(encode(line.text)) <= PAGE_BYTES
+    return line if fits else truncate_line(line, SHORTENED_LINE)

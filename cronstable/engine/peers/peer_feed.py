@@ -8,8 +8,10 @@ from functools import partial
 from typing import Final
 
 import anyio
+from attrs import define
 from msgspec import Struct, structs
 
+from cronstable.engine.peers.messenger import describe_error
 from cronstable.engine.peers.replica import Replica
 from cronstable.engine.peers.rules.messages import AskRuns, Changed, Cursor, Update, decode, encode
 from cronstable.model.clock import Clock, Seconds
@@ -29,21 +31,16 @@ class _Peer(Struct):
     problem: str | None = None
 
 
+@define(kw_only=True, eq=False, repr=False, slots=False)
 class PeerFeed:
     """Fetches each peer's updates in its own task, so that a silent peer does not delay the others."""
 
-    def __init__(
-        self,
-        *,
-        exchange: Callable[[], PeerExchange | None],
-        replica: Replica,
-        clock: Clock,
-        share_call: Callable[[Work], SharedCall],
-    ) -> None:
-        self.exchange = exchange
-        self._replica = replica
-        self._clock = clock
-        self._share_call = share_call
+    _exchange: Callable[[], PeerExchange | None]
+    _replica: Replica
+    _clock: Clock
+    _share_call: Callable[[Work], SharedCall]
+
+    def __attrs_post_init__(self) -> None:
         self._peers: dict[str, _Peer] = {}
 
     def list_problems(self) -> Sequence[str]:
@@ -51,7 +48,7 @@ class PeerFeed:
         return [f"the runs of {name} may be missing: {p.problem}" for name, p in self._peers.items() if p.problem]
 
     def _update_peers(self) -> dict[str, _Peer]:
-        exchange = self.exchange()
+        exchange = self._exchange()
         names = set(() if exchange is None else exchange.list_peers())
         for name in self._peers.keys() - names:
             del self._peers[name]
@@ -94,13 +91,13 @@ class PeerFeed:
         return None
 
     async def _announce(self, name: str) -> None:
-        if (exchange := self.exchange()) is not None:
+        if (exchange := self._exchange()) is not None:
             with suppress(OSError):  # The peer also asks on demand.
                 await exchange.ask(name, encode(Changed(self._replica.node)))
             await self._clock.sleep(len(self._peers) / NOTICES_PER_SECOND)
 
     async def _read(self, name: str) -> None:
-        while (exchange := self.exchange()) is not None and (peer := self._peers.get(name)) is not None:
+        while (exchange := self._exchange()) is not None and (peer := self._peers.get(name)) is not None:
             without = [other for other in self._peers if other != name]
             if peer.cursor.complete:
                 without.append(self._replica.node)  # A node needs its own runs only after a restart.
@@ -110,7 +107,7 @@ class PeerFeed:
                 if update.sender.name != name:
                     raise ValueError("another node answered")
             except (OSError, ValueError) as error:
-                peer.problem = str(error) or type(error).__name__
+                peer.problem = describe_error(error)
                 self._replica.set_silent(name)
                 return
             self._replica.apply(update, 0.0, share=True)

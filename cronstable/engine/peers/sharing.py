@@ -16,7 +16,8 @@ from cronstable import __version__
 from cronstable.config.current import Current
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import RunObserver
-from cronstable.engine.peers.cancelling import Cancelling, Leader
+from cronstable.engine.peers.cancelling import Cancelling
+from cronstable.engine.peers.leader_calls import LeaderCalls
 from cronstable.engine.peers.listening import AFTER_RUN, Listening
 from cronstable.engine.peers.messenger import Messenger
 from cronstable.engine.peers.output import RunOutput
@@ -61,7 +62,7 @@ class RunSharing(RunObserver):
     _scopes: JobScopes
     _active: ActiveRuns
     _own: OwnWork
-    _leader: Leader
+    _leader: LeaderCalls
     _archive: Archive
     _exchange: Callable[[], PeerExchange | None]
     _answer_status: Callable[[bytes], bytes | None]
@@ -229,7 +230,7 @@ class RunSharing(RunObserver):
 
     async def serve(self) -> None:
         """Answer the requests that arrive through the store, until cancelled."""
-        await self._requests.run(partial(self._answer, is_patient=True))
+        await self._requests.run(partial(self._answer, long_poll=True))
 
     async def finish(self) -> None:
         """Complete the last answers, and tell the other nodes that this one has stopped."""
@@ -324,13 +325,13 @@ class RunSharing(RunObserver):
     async def answer(self, request: bytes) -> bytes:
         if (status := self._answer_status(request)) is not None:
             return status
-        return await self._answer(decode(request, Request), is_patient=False)
+        return await self._answer(decode(request, Request), long_poll=False)
 
-    async def _answer(self, request: Request, *, is_patient: bool) -> bytes:
+    async def _answer(self, request: Request, *, long_poll: bool) -> bytes:
         """Answer another node. A patient one prefers waiting for output to an empty page."""
         match request:
             case AskOutput():
-                return encode(await (self._output.wait_own if is_patient else self._output.read_own)(request))
+                return encode(await (self._output.wait_own if long_poll else self._output.read_own)(request))
             case AskWork() | AskCancel():
                 return encode(await self.cancelling.answer(request))
         return encode(self._peers.answer(request))

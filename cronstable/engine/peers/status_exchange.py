@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import cached_property
 
+import anyio
 from attrs import define
 from msgspec import to_builtins
 from msgspec.structs import replace
@@ -25,6 +26,7 @@ from cronstable.engine.peers.rules.node_status import (
     POLL_INTERVAL,
     QUICK_FOR,
     QUICK_INTERVAL,
+    VALID_FOR,
     NodeStatus,
     ReceivedStatus,
 )
@@ -100,7 +102,8 @@ class StatusExchange:
 
     def list_valid(self) -> list[ReceivedStatus]:
         """Return the same bulletins, with what this node has observed about them."""
-        return statuses.list_valid(self._heard, self._boot())
+        boot = self._boot()
+        return [each for each in self._heard.values() if boot < each.changed_at + VALID_FOR]
 
     @contextmanager
     def ask(self, key: str) -> Iterator[None]:
@@ -112,6 +115,13 @@ class StatusExchange:
         finally:
             del self._asks[key]
             self.wake()
+
+    async def wait_until(self, is_done: Callable[[], bool], timeout: Seconds, interval: Seconds) -> bool:
+        """Poll ``is_done`` until it holds, the time is over or the daemon stops. Return its last result."""
+        with anyio.move_on_after(timeout):
+            while not (is_done() or self._current.stopping):
+                await self._clock.sleep(interval)
+        return is_done()
 
     def wake(self) -> None:
         """Check now whether there is something to say."""
@@ -214,6 +224,7 @@ class StatusExchange:
             confirmed = [each.id for each in pause_set.changes if each.id in asked and log.has_pause(each)]
         # Followers that have only learnt of a change leave its announcement to the leader.
         announces = boot < self._announce_pauses_until and (log is not None or self._claims.entry is None)
+        sends_pauses = announces or self._asks or any(other.pauses != self._digest for other in others)
         sketch, missing = self._differences.get_details()
         return NodeStatus(
             self._current.node,
@@ -224,9 +235,7 @@ class StatusExchange:
             asks=tuple(self._asks),
             heard=tuple(asked)[:MAX_LISTED],
             confirmed=tuple(confirmed),
-            pause_set=pause_set
-            if announces or self._asks or any(other.pauses != self._digest for other in others)
-            else None,
+            pause_set=pause_set if sends_pauses else None,
             sketch=sketch,
             missing=missing,
             calls=dict(self.calls),

@@ -25,6 +25,7 @@ from cronstable.engine.state.rules.records import WriteKind, make_stream_name
 from cronstable.model.clock import Seconds
 from cronstable.model.decoding import decode_as
 from cronstable.plugin.contract.host import Host
+from cronstable.system.wakeup import EventWakeup
 
 STREAM: Final = "fleet/requests"
 ANSWERS: Final = "fleet/answers"
@@ -61,7 +62,7 @@ class StoreRequests:
         self._after = ""
         self._store_id = (0, 0)
         self._read_at = self._answered_at = self._swept_at = -math.inf
-        self._answered = anyio.Event()
+        self._answered = EventWakeup()
         self._working = 0
         self._written: set[tuple[str, str]] = set()  # the name and version of each answer that may still exist
 
@@ -117,10 +118,9 @@ class StoreRequests:
             while not (self.is_used() and self._listening.is_on):
                 await self._listening.wait()
             await self._read(answer)
-            self._answered = anyio.Event()
+            self._answered.clear()
             is_quick = self._clock.now().boot - self._answered_at < QUICK_TIME
-            with anyio.move_on_after(QUICK_INTERVAL if is_quick else POLL_INTERVAL):
-                await self._answered.wait()
+            await self._answered.wait(QUICK_INTERVAL if is_quick else POLL_INTERVAL)
             self._feed.announce_busy()
 
     async def _read(self, answer: Answer) -> None:
@@ -131,12 +131,10 @@ class StoreRequests:
             return
         for name, data in found:
             self._after, envelope = name, decode_as(RequestEnvelope, data)
-            # The letter was written after the previous read, whatever its node's clock says.
-            if (
-                envelope
-                and envelope.to == own
-                and min(began.wall - envelope.at, began.boot - self._read_at) <= envelope.within
-            ):
+            if envelope is None or envelope.to != own:
+                continue
+            # The request was written after the previous read, whatever its node's clock says.
+            if min(began.wall - envelope.at, began.boot - self._read_at) <= envelope.within:
                 self._working += 1
                 self._listening.extend(AFTER_REQUEST)
                 self._tasks.start_soon(self._reply, envelope, answer)

@@ -85,11 +85,8 @@ def decode_changes(records: Iterable[Mapping[str, Json]]) -> tuple[PauseChange, 
     highest = -math.inf
     for data in records:
         if (at := decode_as(float, data.get("at"))) is not None:
-            pause = (
-                decode_as(PauseInterval, data, lenient=("note", "by", "channel"))
-                if data.get("kind") == "pause"
-                else None
-            )
+            is_pause = data.get("kind") == "pause"
+            pause = decode_as(PauseInterval, data, lenient=("note", "by", "channel")) if is_pause else None
             key, order = decode_as(str, data.get("id")) or "", decode_as(float, data.get("order")) or at
             highest = max(highest, order)
             changes.append(PauseChange(key, order if key else highest, at, pause))

@@ -63,8 +63,3 @@ def record(
         is_same = old is not None and old.status.count == status.count
         after[status.token] = old if old and is_same else ReceivedStatus(status, boot, loaded_at, old is not None)
     return after
-
-
-def list_valid(heard: Mapping[str, ReceivedStatus], boot: float) -> list[ReceivedStatus]:
-    """Return the bulletins that have changed recently."""
-    return [each for each in heard.values() if boot < each.changed_at + VALID_FOR]
