@@ -48,14 +48,7 @@ class DaemonAccess(Struct, frozen=True):
 class DaemonHost:
     """Implements ``cronstable.api.Host``, which documents the methods. Offline commands never ``bind`` it."""
 
-    def __init__(
-        self,
-        *,
-        seams: Seams,
-        log: logging.Logger,
-        bus: EventBus,
-        hub: RecentOutput,
-    ) -> None:
+    def __init__(self, *, seams: Seams, log: logging.Logger, bus: EventBus, hub: RecentOutput) -> None:
         self.clock = seams.clock
         self.rng = seams.rng
         self.ids = seams.ids

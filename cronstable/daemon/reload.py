@@ -68,14 +68,11 @@ class Reloader:
 
     async def wait_and_check(self) -> LoadResult | None:
         """Wait until the next check is due, then return the result of ``check``."""
-        await self._sleep_until_check()
-        return await self.check()
-
-    async def _sleep_until_check(self) -> None:
         # A scope that is already cancelled does not sleep, so a request between two checks is not lost.
         with self._sleep:
             await self._clock.sleep(self._compute_delay())
         self._sleep = anyio.CancelScope()
+        return await self.check()
 
     def _compute_delay(self) -> Seconds:
         wall = self._clock.now().wall

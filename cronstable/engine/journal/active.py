@@ -118,11 +118,11 @@ class ActiveRuns:
 
     def get_jobs(self) -> Mapping[str, Job]:
         """Return the job of each run by run id, including queued runs."""
-        return {run.key.run_id: run.job for runs in self._runs.values() for run in runs}
+        return {run.key.run_id: run.job for run in self.list_all()}
 
     def get_usage(self) -> Mapping[str, Resources]:
         """Return the resources that the sampled runs have used so far, by run id."""
-        return {run.key.run_id: run.usage for runs in self._runs.values() for run in runs if run.usage is not None}
+        return {run.key.run_id: run.usage for run in self.list_all() if run.usage is not None}
 
     @property
     def queued(self) -> frozenset[str]:
@@ -151,9 +151,8 @@ class ActiveRuns:
     async def wait_idle(self) -> None:
         """Wait until no run is active."""
         while self._runs:
-            for runs in tuple(self._runs.values()):
-                for active in tuple(runs):
-                    await active.wait_finished()
+            for active in self.list_all():
+                await active.wait_finished()
 
     # -- ending runs --------------------------------------------------------------------------------------------------
 
@@ -174,6 +173,5 @@ class ActiveRuns:
 
     def end_all(self) -> None:
         """End all runs with a short grace period, after a second stop signal."""
-        for runs in self._runs.values():
-            for active in runs:
-                active.cancellation.request("the daemon received a second stop signal", grace=FORCED_KILL_GRACE)
+        for active in self.list_all():
+            active.cancellation.request("the daemon received a second stop signal", grace=FORCED_KILL_GRACE)

@@ -123,8 +123,7 @@ class StreamCapture:
     def __init__(self, save_limit: int, max_line_length: int) -> None:
         self._saved = _SavedLines(save_limit)
         self._max = max_line_length
-        self._partial: list[bytes] = []
-        self._partial_size = 0
+        self._partial = bytearray()
         self._in_overlong_line = False
         self._open_end = False
         self.overlong = 0
@@ -152,9 +151,8 @@ class StreamCapture:
             self._in_overlong_line = False
             self.overlong += 1
             return []
-        rest = b"".join(self._partial)
+        rest = bytes(self._partial)
         self._partial.clear()
-        self._partial_size = 0
         lines = self._take(rest + b"\n") if rest else []
         self._open_end = bool(lines)
         return lines
@@ -166,23 +164,20 @@ class StreamCapture:
     def _hold(self, data: bytes) -> None:
         if self._in_overlong_line or not data:
             return
-        self._partial_size += len(data)
         # One byte more than allowed may still be the CR of the ending.
-        if self._partial_size > self._max + 1:
+        if len(self._partial) + len(data) > self._max + 1:
             self._in_overlong_line = True
             self._partial.clear()
-            self._partial_size = 0
         else:
-            self._partial.append(data)
+            self._partial += data
 
     def _join_partial(self, block: bytes) -> bytes:
         if self._in_overlong_line:
             self._in_overlong_line = False
             self.overlong += 1
             return block[block.index(b"\n") + 1 :]
-        joined = b"".join([*self._partial, block])
+        joined = b"".join((self._partial, block))
         self._partial.clear()
-        self._partial_size = 0
         return joined
 
     def _take(self, block: bytes) -> list[str]:

@@ -27,17 +27,12 @@ class Cancellation:
     """A request to end one run. It may be made before, during or after the run."""
 
     def __init__(self) -> None:
-        self._requested = False
+        self.requested = False
         self._interrupt: Callable[[], None] | None = None
-        self._on_grace: Callable[[Seconds], None] = lambda grace: None
+        self._on_grace: Callable[[], None] | None = None
         self.reason = ""
         self.by: str | None = None
         self.grace: Seconds | None = None
-
-    @property
-    def requested(self) -> bool:
-        """True once the end of the run has been requested."""
-        return self._requested
 
     def request(self, reason: str, *, grace: Seconds | None = None, by: str | None = None) -> None:
         """Request the end of the run. The first request's reason is kept, and so is ``by``, the label of its caller.
@@ -47,13 +42,13 @@ class Cancellation:
         """
         if grace is not None and (self.grace is None or grace < self.grace):
             self.grace = grace
-        if not self._requested:
+        if not self.requested:
             self.reason, self.by = reason, by and by[:MAX_LABEL]
-            self._requested = True
+            self.requested = True
             if self._interrupt is not None:
                 self._interrupt()
-        if grace is not None:
-            self._on_grace(grace)
+        if grace is not None and self._on_grace is not None:
+            self._on_grace()
 
     @contextmanager
     def scope(self) -> Iterator[None]:
@@ -67,16 +62,16 @@ class Cancellation:
     def watch(self, call: Callable[[], None]) -> Iterator[None]:
         """Inside the block, call ``call`` when the end is requested, and again when a grace period is given."""
         self._on_request(call)
-        self._on_grace = lambda grace: call()
+        self._on_grace = call
         try:
             yield
         finally:
-            self._interrupt, self._on_grace = None, lambda grace: None
+            self._interrupt = self._on_grace = None
 
     def _on_request(self, call: Callable[[], None]) -> None:
         """Set the one callback for the request. It is called at once if the request was already made."""
         self._interrupt = call
-        if self._requested:
+        if self.requested:
             call()
 
 

@@ -80,10 +80,10 @@ async def run_command(
             result = supervisor.judge(RunEnd(EXECUTION_TIMEOUT), describe_timeout(timeout or 0))
         elif runner.was_signalled:
             result = RunVerdict(Outcome.CANCELLED, None if end is None else end.exit_code, cancellation.reason)
+        elif end is None:
+            result = RunVerdict(Outcome.UNKNOWN, None, _EXIT_CODE_LOST.failure)
         else:
-            result = (
-                RunVerdict(Outcome.UNKNOWN, None, _EXIT_CODE_LOST.failure) if end is None else supervisor.judge(end)
-            )
+            result = supervisor.judge(end)
     return supervisor.make_record(result, runner.started, runner.ended)
 
 

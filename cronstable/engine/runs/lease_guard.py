@@ -57,27 +57,23 @@ class LeaseGuard(RunObserver):
         self._run_ended = EventWakeup()
 
     def on_started(self, job: Job, run: LiveRun) -> None:
-        """Guard the run if its job sets ``onLeaseLost``. Manual runs do not depend on the lease."""
-        mode = read_on_lease_lost(job)
-        if mode is OnLeaseLost.CONTINUE or run.key.trigger is Trigger.MANUAL or not self._cluster.elects:
-            return
-        self._refresh_deadline()
-        self._runs[run.key.run_id] = _GuardedRun(job, mode, self._deadline)
-        self.wake()
+        if self._cluster.elects:
+            self._guard(job, run.key, None)
 
     def on_adopted(self, job: Job, run: LiveRun) -> None:
         """Guard a run that outlived an earlier daemon.
 
         The remaining time of that daemon's lease is unknown. The run is therefore ended soon unless this node leads.
         """
+        self._guard(job, run.key, self._clock.now().boot + ADOPTED_RUN_TIMEOUT)
+
+    def _guard(self, job: Job, key: RunKey, default_deadline: float | None) -> None:
+        """Guard the run if its job sets ``onLeaseLost``. Manual runs do not depend on the lease."""
         mode = read_on_lease_lost(job)
-        if mode is OnLeaseLost.CONTINUE or run.key.trigger is Trigger.MANUAL:
+        if mode is OnLeaseLost.CONTINUE or key.trigger is Trigger.MANUAL:
             return
         self._refresh_deadline()
-        deadline = self._deadline
-        if deadline is None:
-            deadline = self._clock.now().boot + ADOPTED_RUN_TIMEOUT
-        self._runs[run.key.run_id] = _GuardedRun(job, mode, deadline)
+        self._runs[key.run_id] = _GuardedRun(job, mode, default_deadline if self._deadline is None else self._deadline)
         self.wake()
 
     def must_end_before_release(self, run_id: str) -> bool:

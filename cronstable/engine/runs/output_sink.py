@@ -18,21 +18,17 @@ class OutputSink:
     """A ``LineSink`` that writes job output to the daemon's stdout and to the live log."""
 
     def __init__(
-        self,
-        console: Console,
-        hub: RecentOutput,
-        clock: Clock,
-        render: Callable[[LineBatch], str],
+        self, console: Console, output: RecentOutput, clock: Clock, render: Callable[[LineBatch], str]
     ) -> None:
         self._console = console
         self._render = render
-        self._hub = hub
+        self._output = output
         self._clock = clock
         self._timed_out = False
 
     def write(self, batch: LineBatch) -> None:
         self._console.write(self._render(batch).encode("utf-8", "backslashreplace"))
-        self._hub.extend(batch.key.run_id, batch)
+        self._output.extend(batch.key.run_id, batch)
 
     async def ready(self) -> None:
         """Wait for at most ``STDOUT_TIMEOUT`` while stdout is congested.

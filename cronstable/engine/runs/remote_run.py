@@ -79,24 +79,18 @@ class _NoSink:
         pass
 
 
+@define(eq=False, repr=False, slots=False)
 class RemoteRun:
     """One run in an engine. Call either ``start`` or ``resume``, once. ``on_handle`` receives the run's handle."""
 
-    def __init__(
-        self,
-        runner: GuardedRunner,
-        request: RunRequest,
-        host: Host,
-        sink: LineSink,
-        lost: LostRuns,
-        on_handle: Callable[[str], None],
-    ) -> None:
-        self._runner = runner
-        self._request = request
-        self._host = host
-        self._sink = sink
-        self._lost = lost
-        self._on_handle = on_handle
+    _runner: GuardedRunner
+    _request: RunRequest
+    _host: Host
+    _sink: LineSink
+    _lost: LostRuns
+    _on_handle: Callable[[str], None]
+
+    def __attrs_post_init__(self) -> None:
         self._handle = ""
 
     def _set_handle(self, handle: str) -> None:

@@ -31,16 +31,13 @@ class RunnerFactories:
         self._factories: dict[str, Callable[[object], object]] = {}
         self._opening = {name: anyio.Lock() for name in backends}
 
-    def _get_backend(self, name: str) -> RunnerBackend:
-        return self._backends[name].descriptor
-
     def is_durable(self, job: Job) -> bool:
         """Return True if another daemon can follow the job's runs."""
-        return job.runner is not None and self._get_backend(job.runner).durable
+        return job.runner is not None and self._backends[job.runner].descriptor.durable
 
     def is_idempotent(self, job: Job) -> bool:
         """Return True if a second start of one attempt of the job is harmless."""
-        return job.runner is not None and self._get_backend(job.runner).idempotent
+        return job.runner is not None and self._backends[job.runner].descriptor.idempotent
 
     async def create(self, name: str, settings: object) -> Runner:
         """Return a runner for one run, or raise ``PluginError``."""
@@ -58,7 +55,7 @@ class RunnerFactories:
             raise PluginError(f"plugin {provided.plugin} cannot create its runner: {type(error).__name__}") from None
 
     async def _open(self, name: str) -> None:
-        backend = self._get_backend(name)
+        backend = self._backends[name].descriptor
         factory = await self._import(name, backend.factory)
         if backend.lifespan is None:
             self._factories[name] = lambda settings: factory(settings, self._host)

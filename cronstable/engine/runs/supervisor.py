@@ -10,11 +10,12 @@ from typing import Final
 
 import anyio
 from anyio.abc import TaskGroup
+from attrs import define
 from msgspec import Struct
 
 from cronstable.engine.journal.capture import LineBatch, LineSink, StreamCapture, format_prefix
 from cronstable.engine.journal.request import RunRequest
-from cronstable.engine.runs.rules.outcome import LineCounts, find_fail_reason
+from cronstable.engine.runs.rules.outcome import find_fail_reason
 from cronstable.model.clock import Clock, Instant, Seconds
 from cronstable.model.printable import format_count
 from cronstable.model.runs import Outcome, RunRecord
@@ -33,6 +34,7 @@ class RunVerdict(Struct, frozen=True):
     retry_after: Seconds | None = None
 
 
+@define(eq=False, repr=False, slots=False)
 class RunSupervisor:
     """Supervises one run of any runner.
 
@@ -40,25 +42,16 @@ class RunSupervisor:
     runner's ``cancel`` that needs no task, if it has one.
     """
 
-    def __init__(
-        self,
-        runner: Runner,
-        request: RunRequest,
-        *,
-        clock: Clock,
-        sink: LineSink,
-        log: logging.Logger,
-        end_timeout: Seconds = math.inf,
-        cancel_nowait: Callable[[Seconds], None] | None = None,
-    ) -> None:
-        self._runner = runner
-        self._request = request
-        self._clock = clock
-        self._sink = sink
-        self._log = log
-        self._end_timeout = end_timeout
-        self._cancel_nowait = cancel_nowait
-        options = self._options = request.job.options
+    _runner: Runner
+    _request: RunRequest
+    _clock: Clock
+    _sink: LineSink
+    _log: logging.Logger
+    _end_timeout: Seconds = math.inf
+    _cancel_nowait: Callable[[Seconds], None] | None = None
+
+    def __attrs_post_init__(self) -> None:
+        options = self._options = self._request.job.options
         self._captures = {
             stream: StreamCapture(options.save_limit, options.max_line_length)
             for stream, wanted in (("stdout", options.capture_stdout), ("stderr", options.capture_stderr))
@@ -94,11 +87,10 @@ class RunSupervisor:
 
     def judge(self, end: RunEnd, detail: str | None = None) -> RunVerdict:
         """Apply the job's ``failsWhen``. ``detail`` is added to the reason, and always fails the run."""
-        produced = LineCounts(**{stream: capture.produced for stream, capture in self._captures.items()})
+        produced = [stream for stream, capture in self._captures.items() if capture.produced]
         reason = end.failure or find_fail_reason(self._options.fails_when, end.exit_code, produced, detail)
-        return RunVerdict(
-            Outcome.SUCCESS if reason is None else Outcome.FAILURE, end.exit_code, reason, end.retry_after
-        )
+        outcome = Outcome.SUCCESS if reason is None else Outcome.FAILURE
+        return RunVerdict(outcome, end.exit_code, reason, end.retry_after)
 
     def make_record(self, result: RunVerdict, started: Instant | None, ended: Instant | None = None) -> RunRecord:
         """Return the run's record with its output. Call this once. ``ended`` defaults to now."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cronstable.engine.runs.rules.outcome import LineCounts, describe_timeout, find_fail_reason
+from cronstable.engine.runs.rules.outcome import describe_timeout, find_fail_reason
 from cronstable.model.job import FailsWhen
 
 DEFAULT = FailsWhen()
@@ -14,29 +14,29 @@ NOTHING = FailsWhen(produces_stdout=False, produces_stderr=False, nonzero_return
 @pytest.mark.parametrize(
     ("rule", "code", "produced", "expected"),
     [
-        (DEFAULT, 0, LineCounts(), None),
-        (DEFAULT, 0, LineCounts(stdout=3), None),
-        (DEFAULT, 0, LineCounts(stderr=1), "failsWhen=producesStderr and stderr is not empty"),
-        (DEFAULT, 3, LineCounts(stderr=1), "failsWhen=nonzeroReturn and retcode=3"),
-        (DEFAULT, -9, LineCounts(), "failsWhen=nonzeroReturn and retcode=-9"),
-        (FailsWhen(produces_stdout=True), 0, LineCounts(1, 1), "failsWhen=producesStdout and stdout is not empty"),
-        (FailsWhen(always=True), 0, LineCounts(), "failsWhen=always"),
-        (FailsWhen(always=True), 5, LineCounts(1, 1), "failsWhen=always"),
-        (NOTHING, 5, LineCounts(1, 1), None),
-        (NOTHING, -15, LineCounts(), None),
+        (DEFAULT, 0, [], None),
+        (DEFAULT, 0, ["stdout"], None),
+        (DEFAULT, 0, ["stderr"], "failsWhen=producesStderr and stderr is not empty"),
+        (DEFAULT, 3, ["stderr"], "failsWhen=nonzeroReturn and retcode=3"),
+        (DEFAULT, -9, [], "failsWhen=nonzeroReturn and retcode=-9"),
+        (FailsWhen(produces_stdout=True), 0, ["stdout", "stderr"], "failsWhen=producesStdout and stdout is not empty"),
+        (FailsWhen(always=True), 0, [], "failsWhen=always"),
+        (FailsWhen(always=True), 5, ["stdout", "stderr"], "failsWhen=always"),
+        (NOTHING, 5, ["stdout", "stderr"], None),
+        (NOTHING, -15, [], None),
     ],
 )
 def test_the_first_rule_that_matches_names_the_reason(
-    rule: FailsWhen, code: int, produced: LineCounts, expected: str | None
+    rule: FailsWhen, code: int, produced: list[str], expected: str | None
 ) -> None:
     assert find_fail_reason(rule, code, produced) == expected
 
 
 def test_a_detail_follows_the_rule_in_parentheses() -> None:
-    assert find_fail_reason(DEFAULT, -100, LineCounts(), describe_timeout(2.0)) == (
+    assert find_fail_reason(DEFAULT, -100, [], describe_timeout(2.0)) == (
         "failsWhen=nonzeroReturn and retcode=-100 (executionTimeout of 2 s expired)"
     )
 
 
 def test_launch_failure_fails_under_every_rule() -> None:
-    assert find_fail_reason(NOTHING, 127, LineCounts(), "launch failed: no such user") == "launch failed: no such user"
+    assert find_fail_reason(NOTHING, 127, [], "launch failed: no such user") == "launch failed: no such user"
