@@ -36,12 +36,12 @@ class Draining:
     _ids: Ids
 
     def __attrs_post_init__(self) -> None:
-        self._turn = anyio.Lock()
+        self._lock = anyio.Lock()
         self._released: int | None = None  # the fence of the term that the last drain ended
 
     async def do(self, command: Drain | Undrain) -> CommandOutcome:
         """Drain or undrain this node. Repeating either command changes nothing."""
-        async with self._turn:
+        async with self._lock:
             if isinstance(command, Drain):
                 return self._refuse() or await self._drain(command.force)
             self._cluster.set_drained(False)
@@ -102,7 +102,7 @@ class Draining:
             # A leader that renews its lease is alive. The first renewal that this node sees may be an old one.
             if self._has_other_leader() and len(expiries) > 2:
                 return True
-            return any(other.is_candidate and key in other.heard for other in self._status_exchange.list_heard())
+            return any(other.is_candidate and key in other.heard for other in self._status_exchange.list_statuses())
 
         with self._status_exchange.ask(key):
             is_found = await self._status_exchange.wait_until(is_answered, ASK_TIMEOUT, CHECK_INTERVAL)

@@ -106,7 +106,7 @@ class Pausing:
                 return True  # It was overtaken.
             if (log := self._claims.open_log) is not None:
                 return log.has_pause(change)
-            return any(change.id in other.confirmed for other in self._status_exchange.list_heard())
+            return any(change.id in other.confirmed for other in self._status_exchange.list_statuses())
 
         self._claims.wake()
         with self._status_exchange.ask(change.id):
@@ -120,7 +120,7 @@ class Pausing:
             )
 
     def _list_informed(self, change: PauseChange) -> list[str]:
-        return [other.node for other in self._status_exchange.list_heard() if change.id in other.heard]
+        return [other.node for other in self._status_exchange.list_statuses() if change.id in other.heard]
 
 
 def _make_change(command: Pause | Resume | PauseJobs | ResumeJobs, now: float) -> PauseChange:

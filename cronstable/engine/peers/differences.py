@@ -63,9 +63,9 @@ class Differences:
         """Return what the nodes with other jobs need to name the difference."""
         return None if self._summary is None else self._summary[1], dict(self._missing)
 
-    async def update(self, heard: Sequence[ReceivedStatus]) -> None:
+    async def update(self, received: Sequence[ReceivedStatus]) -> None:
         """Compare this node's jobs with the other nodes' bulletins, and log a change of the result."""
-        others = [each for each in heard if each.status.job_set != self._job_set]
+        others = [each for each in received if each.status.job_set != self._job_set]
         if not others:
             self._summary = None
         elif self._summary is None:

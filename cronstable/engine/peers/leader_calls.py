@@ -33,7 +33,7 @@ class _Handler(Struct, frozen=True):
     acts: bool
 
 
-class _Taken(Struct):
+class _ReceivedCall(Struct):
     """A call that this node has read. ``fence`` is that of its open term at the time, if it had one."""
 
     fence: int | None
@@ -58,8 +58,8 @@ class LeaderCalls:
 
     def __attrs_post_init__(self) -> None:
         self._handlers: dict[type[Struct], _Handler] = {}
-        self._taken: dict[str, _Taken] = {}
-        self._status_exchange.readers.append(self._take_calls)
+        self._calls: dict[str, _ReceivedCall] = {}
+        self._status_exchange.readers.append(self._handle_calls)
 
     # -- asking -------------------------------------------------------------------------------------------------------
 
@@ -107,7 +107,7 @@ class LeaderCalls:
                     raise OSError("the daemon is stopping")
                 if self._claims.open_log is not None:
                     return None
-                answers = (each.answers[key] for each in self._status_exchange.list_heard() if key in each.answers)
+                answers = (each.answers[key] for each in self._status_exchange.list_statuses() if key in each.answers)
                 if (answer := decode_as(kind, next(answers, None))) is not None:
                     return answer
                 await self._clock.sleep(CHECK_INTERVAL)
@@ -122,33 +122,33 @@ class LeaderCalls:
     def list_published(self, kind: type[R]) -> Iterator[tuple[R, bool]]:
         """Yield the other nodes' requests of one type. Each comes with whether it waits and is newer than the term."""
         fence = self._get_fence()
-        for status in self._status_exchange.list_heard():
+        for status in self._status_exchange.list_statuses():
             for key, data in status.calls.items():
                 if (request := decode_as(kind, data)) is not None:
-                    is_new = fence is not None and key in self._taken and self._taken[key].fence == fence
+                    is_new = fence is not None and key in self._calls and self._calls[key].fence == fence
                     yield request, is_new and key in status.asks
 
     def _get_fence(self) -> int | None:
         log = self._claims.open_log
         return None if log is None else log.lease_fence
 
-    def _take_calls(self) -> None:
-        heard, fence = self._status_exchange.list_valid(), self._get_fence()
-        calls = {key: each for each in heard for key in each.status.asks if key in each.status.calls}
-        self._taken = {key: self._taken.get(key) or _Taken(fence) for key in calls}
+    def _handle_calls(self) -> None:
+        received, fence = self._status_exchange.list_received(), self._get_fence()
+        calls = {key: each for each in received for key in each.status.asks if key in each.status.calls}
+        self._calls = {key: self._calls.get(key) or _ReceivedCall(fence) for key in calls}
         self._status_exchange.answers = {
             key: answer for key, answer in self._status_exchange.answers.items() if key in calls
         }
         for key, sender in calls.items() if fence is not None else ():
             for kind, handler in self._handlers.items():
-                request = None if self._taken[key].is_begun else decode_as(kind, sender.status.calls[key])
+                request = None if self._calls[key].is_begun else decode_as(kind, sender.status.calls[key])
                 if request is not None and (sender.is_alive or not handler.acts):
-                    self._taken[key].is_begun = True
+                    self._calls[key].is_begun = True
                     self._tasks.start_soon(self._answer, key, handler, request)
 
     async def _answer(self, key: str, handler: _Handler, request: Struct) -> None:
         if self._get_fence() is None:
-            self._taken.pop(key, None)
+            self._calls.pop(key, None)
             return
         try:
             with anyio.move_on_after(ANSWER_TIMEOUT):
@@ -156,6 +156,6 @@ class LeaderCalls:
                 self._status_exchange.answers[key] = to_builtins(answer)
                 self._status_exchange.wake()
         except OSError:
-            self._taken.pop(key, None)  # The term has ended. Whoever leads next answers.
+            self._calls.pop(key, None)  # The term has ended. Whoever leads next answers.
         except Exception:  # noqa: BLE001 - an escaping error would stop the daemon
             self._log.exception("cluster: answering a request of another node failed")

@@ -24,7 +24,7 @@ class Messenger:
         exchange = self._exchange()
         return exchange if exchange is not None and node in exchange.list_peers() else None
 
-    def is_near(self, node: str) -> bool:
+    def is_listening(self, node: str) -> bool:
         """Return True if ``node`` should answer within a second or two."""
         return self._find_exchange(node) is not None or self.store.is_listening(node)
 

@@ -128,7 +128,7 @@ class RunOutput:
     async def read(self, node: str, ask: AskOutput) -> AsyncIterator[OutputPage]:
         """Yield the pages of a run that ran on ``node``. The last one has ``done`` set."""
         while True:
-            is_near = self._messenger.is_near(node)
+            is_listening = self._messenger.is_listening(node)
             page = await self._fetch(node, ask)
             # The archive numbers its lines differently, so it cannot continue the live log.
             missing = None
@@ -139,7 +139,7 @@ class RunOutput:
                     yield OutputPage(tuple(islice(_split_lines(found), ask.after, None)), saved=True)
                     return
                 missing = found
-            if page.problem is not None and not is_near and self._messenger.store.can_ask(node):
+            if page.problem is not None and not is_listening and self._messenger.store.can_ask(node):
                 page = await self._ask(node, ask, WAKE_TIMEOUT)
             if page.problem is not None:
                 yield OutputPage(problem=", and ".join(filter(None, (page.problem, missing))))
@@ -156,7 +156,7 @@ class RunOutput:
         if node == self._replica.node:
             lines, page = await self._find_own(ask)
             return _fill(page, lines)
-        if self._messenger.is_near(node):
+        if self._messenger.is_listening(node):
             return await self._ask(node, ask, LINE_WAIT + ANSWER_TIMEOUT)
         # An idle node does not look for requests.
         member = self._replica.members.get(node)

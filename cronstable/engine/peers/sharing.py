@@ -250,7 +250,7 @@ class RunSharing(RunObserver):
             await self._peers.refresh()
         elif self._uses_store:
             await self._store.reader.refresh()
-            if job is not None and self._list_unheard():
+            if job is not None and self._list_unknown_nodes():
                 with anyio.move_on_after(MAX_WAIT):
                     await self._store.load(job)
 
@@ -272,7 +272,7 @@ class RunSharing(RunObserver):
 
     def get_coverage(self) -> Coverage:
         if self._uses_peers:
-            missing = [f"{name} has not shared its runs" for name in self._list_unheard()]
+            missing = [f"{name} has not shared its runs" for name in self._list_unknown_nodes()]
             return Coverage("peers", "; ".join(self._peers.list_problems() or missing) or None)
         if self._current.config.cluster is None and not self._state.shared:
             return Coverage("local")
@@ -280,19 +280,19 @@ class RunSharing(RunObserver):
             return Coverage("store", "the state store does not answer, so the runs of other nodes may be missing")
         if not (self._state.shared or (self._uses_store and self._replica.members)):
             return Coverage("none", NOT_CONNECTED)
-        if unheard := ", ".join(self._list_unheard()):
-            return Coverage("store", f"{unheard} sent no update, so runs may appear late")
+        if unknown := ", ".join(self._list_unknown_nodes()):
+            return Coverage("store", f"{unknown} sent no update, so runs may appear late")
         lacking = ", ".join(sorted(self._replica.find_lacking()))
         return Coverage("store", f"the waiting attempts of {lacking} have not arrived yet" if lacking else None)
 
-    def _list_unheard(self) -> list[str]:
+    def _list_unknown_nodes(self) -> list[str]:
         """Return the leader and peers that have sent no update."""
         snapshot = self._host.snapshot()
         names = [] if snapshot.fleet is None else [node.get("node_name") for node in snapshot.fleet.nodes]
         names.append(None if snapshot.cluster is None else snapshot.cluster.leader)
         return sorted({name for name in names if isinstance(name, str)} - {snapshot.node_name, *self._replica.members})
 
-    def _list_deposed(self) -> list[str]:
+    def _list_former_leaders(self) -> list[str]:
         """Return the nodes whose last update is from a term that has ended. A node that is alive would have said so."""
         view = self._host.snapshot().cluster
         if view is None or view.lease is None or view.lease.fence is None or not view.quorate:
@@ -303,8 +303,8 @@ class RunSharing(RunObserver):
 
     def list_members(self) -> Sequence[Member]:
         me = self._replica.sender()
-        members = {name: Member(name, "unknown") for name in self._list_unheard()} | self._replica.members
-        members |= {name: replace(members[name], status="silent") for name in self._list_deposed()}
+        members = {name: Member(name, "unknown") for name in self._list_unknown_nodes()} | self._replica.members
+        members |= {name: replace(members[name], status="silent") for name in self._list_former_leaders()}
         members[me.name] = Member(me.name, "up", me.address, me.version, self._host.clock.now().wall)
         return [self._replica.add_waits(members[name]) for name in sorted(members)]
 

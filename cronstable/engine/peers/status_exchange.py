@@ -66,13 +66,15 @@ class StatusExchange:
         self.peers = PeerTransport(self._exchange, self._receive, self._clock)
         self._store = StoreTransport(self._state, self._receive, self._clock)
         self._woken = EventWakeup()
-        self._heard: dict[str, ReceivedStatus] = {}
+        self._received: dict[str, ReceivedStatus] = {}
         self._asks: dict[str, None] = {}
         self._known_peers: frozenset[str] = frozenset()
         self._pause_set, self._digest, self._job_set = PauseSet(), "", ""
-        self._said: NodeStatus | None = None
+        self._published: NodeStatus | None = None
         self._count = 0
-        self._read_at = self._said_at = self._news_until = self._announce_pauses_until = self._quick_until = -math.inf
+        self._read_at = self._published_at = self._announce_until = self._announce_pauses_until = (
+            self._quick_until
+        ) = -math.inf
         self.calls: dict[str, Json] = {}
         self.answers: dict[str, Json] = {}
         """``LeaderCalls`` fills these two fields of the bulletin."""
@@ -96,14 +98,14 @@ class StatusExchange:
             return self.peers
         return self._store if self._state.shared else None
 
-    def list_heard(self) -> list[NodeStatus]:
+    def list_statuses(self) -> list[NodeStatus]:
         """Return the recent bulletins of the other processes."""
-        return [each.status for each in self.list_valid()]
+        return [each.status for each in self.list_received()]
 
-    def list_valid(self) -> list[ReceivedStatus]:
+    def list_received(self) -> list[ReceivedStatus]:
         """Return the same bulletins, with what this node has observed about them."""
         boot = self._boot()
-        return [each for each in self._heard.values() if boot < each.changed_at + VALID_FOR]
+        return [each for each in self._received.values() if boot < each.changed_at + VALID_FOR]
 
     @contextmanager
     def ask(self, key: str) -> Iterator[None]:
@@ -142,25 +144,25 @@ class StatusExchange:
             self._woken.clear()
             transport = self.find_transport()
             try:
-                await self._take_turn(transport)
+                await self._read_and_write(transport)
             except Exception:  # noqa: BLE001 - a plugin's view or exchange must not stop the daemon
                 self._log.exception("cluster: internal error in the exchange of bulletins")
                 await self._clock.sleep(POLL_INTERVAL)
             await self._woken.wait(self._compute_delay(transport))
 
-    async def _take_turn(self, transport: Transport | None) -> None:
+    async def _read_and_write(self, transport: Transport | None) -> None:
         if isinstance(transport, EntryTransport) and not self._cluster.is_quorate:
             transport = None  # Spare a store that does not even answer the election.
         if transport is not None and self._is_read_due():
             await transport.read()
-        await self._differences.update(self.list_valid())
+        await self._differences.update(self.list_received())
         if transport is None:
             return
         status = self._compose()
-        wanted = status if self._has_something_to_say(status) else None
-        is_due = wanted is not None and self._boot() >= self._said_at + transport.refresh_interval - QUICK_INTERVAL
-        if wanted != self._said or is_due:
-            self._said, self._said_at = wanted, self._boot()
+        wanted = status if self._should_publish(status) else None
+        is_due = wanted is not None and self._boot() >= self._published_at + transport.refresh_interval - QUICK_INTERVAL
+        if wanted != self._published or is_due:
+            self._published, self._published_at = wanted, self._boot()
             await transport.write(None if wanted is None else self._encode(wanted))
 
     def _is_read_due(self) -> bool:
@@ -180,24 +182,24 @@ class StatusExchange:
         if self._is_quick:
             return QUICK_INTERVAL
         delay = time_until_next_tick(POLL_INTERVAL, self._clock.now())
-        if transport is None or self._said is None:
+        if transport is None or self._published is None:
             return delay
-        return min(delay, max(QUICK_INTERVAL, self._said_at + transport.refresh_interval - self._boot()))
+        return min(delay, max(QUICK_INTERVAL, self._published_at + transport.refresh_interval - self._boot()))
 
     # -- hearing and speaking -----------------------------------------------------------------------------------------
 
     def _receive(self, found: Sequence[Json]) -> None:
-        boot, before = self._boot(), self._heard
+        boot, before = self._boot(), self._received
         if boot > self._read_at + ANNOUNCE_FOR:
             # This node may have missed news. The nodes that disagree with it will answer.
-            self._news_until = boot + ANNOUNCE_FOR
+            self._announce_until = boot + ANNOUNCE_FOR
             self.wake()
         self._read_at = boot
         parsed = (decode_as(NodeStatus, each, lenient=("book", "sketch", "missing")) for each in found)
-        self._heard = statuses.record(before, (each for each in parsed if each and each.token != self._token), boot)
-        for token, heard in self._heard.items():
-            old, status = before.get(token), heard.status
-            if heard is old:
+        self._received = statuses.record(before, (each for each in parsed if each and each.token != self._token), boot)
+        for token, received in self._received.items():
+            old, status = before.get(token), received.status
+            if received is old:
                 continue
             if status.pause_set is not None and status.pause_set != self._pauses.pause_set:
                 self._pauses.merge(status.pause_set)
@@ -210,13 +212,13 @@ class StatusExchange:
             read()
 
     def _compose(self) -> NodeStatus:
-        boot, others, pause_set = self._boot(), self.list_heard(), self._pauses.pause_set
+        boot, others, pause_set = self._boot(), self.list_statuses(), self._pauses.pause_set
         if pause_set is not self._pause_set:
             self._pause_set, self._digest = pause_set, pause_set.compute_digest()
             self._announce_pauses_until = boot + ANNOUNCE_FOR
         peers, job_set = frozenset(self.peers.list_peers()), self._current.config.job_set_id
         if job_set != self._job_set or not peers <= self._known_peers:
-            self._news_until = boot + ANNOUNCE_FOR
+            self._announce_until = boot + ANNOUNCE_FOR
         self._job_set, self._known_peers = job_set, peers
         asked = dict.fromkeys(key for other in others for key in other.asks)
         log, confirmed = self._claims.open_log, list[str]()
@@ -242,9 +244,11 @@ class StatusExchange:
             answers=dict(self.answers),
         )
 
-    def _has_something_to_say(self, status: NodeStatus) -> bool:
+    def _should_publish(self, status: NodeStatus) -> bool:
         has_details = status.pause_set is not None or status.sketch is not None or bool(status.calls)
-        return has_details or bool(status.heard) or self._boot() < max(self._news_until, self._announce_pauses_until)
+        return (
+            has_details or bool(status.heard) or self._boot() < max(self._announce_until, self._announce_pauses_until)
+        )
 
     def _encode(self, status: NodeStatus) -> Json:
         self._count += 1

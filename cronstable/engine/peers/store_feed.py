@@ -70,7 +70,7 @@ class StoreFeed:
         self._read_at = -math.inf
         self._unseen: float | None = None  # the time of this node's last update, until it has been read back
         self._unconfirmed = False
-        self._has_news = False
+        self._saw_activity = False
         self._ran: set[str] = set()  # The rows of all other jobs came from the store.
         self._outdated: set[str] = set()
         self._searched: set[str] = set()
@@ -86,7 +86,7 @@ class StoreFeed:
         due = IDLE_INTERVAL - BUSY_INTERVAL / 2
         if self._replica.live() or self._unconfirmed or self._writer.age > due:
             self._writer.request()
-        if self._has_news or self.reader.age > due:
+        if self._saw_activity or self.reader.age > due:
             self.reader.request()
 
     def announce(self, job: str) -> None:
@@ -154,13 +154,13 @@ class StoreFeed:
         if self._after and len(found) >= KEPT:
             self._outdated.update(self._current.jobs)  # Unread updates may have been trimmed.
             self._searched.clear()
-        self._has_news = False
-        heard: set[str] = set()
+        self._saw_activity = False
+        senders: set[str] = set()
         for name, data in found:
             self._after, update = name, decode_as(Update, data)
             if update is None:
                 continue
-            self._has_news |= bool(update.changes or update.running)
+            self._saw_activity |= bool(update.changes or update.running)
             if update.sender.instance != own:
                 # The update was written after the previous read, whatever its node's clock says.
                 age = max(0.0, min(began.wall - update.at, began.boot - self._read_at))
@@ -171,7 +171,7 @@ class StoreFeed:
                     self._resends_waits = True
                     self._writer.request()
                 if update.waits is not None:
-                    heard.add(update.sender.instance)
+                    senders.add(update.sender.instance)
                 await anyio.lowlevel.checkpoint()
             elif update.at == self._unseen:
                 self._unseen = None
@@ -183,7 +183,7 @@ class StoreFeed:
             self.reader.request()
         self._find_unreported()
         # The stream may no longer reach back to the beginning of a wait, as after the start of this node.
-        if lacks := heard.intersection(self._replica.find_lacking().values()):
+        if lacks := senders.intersection(self._replica.find_lacking().values()):
             self._lacks = tuple(sorted(lacks))
             self._writer.request()
 

@@ -1,6 +1,6 @@
 """Turns a node's waiting attempts and pools into changes, and rebuilds them on another node.
 
-An attempt travels once when it begins to wait, and once when it ends. The words of a pool's queue travel with the pool.
+An attempt is sent when its wait begins and when it ends. The reason that a queue shares is sent with the pool.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ def _identify(entry: Entry) -> Gone:
 
 
 def _list_entries(view: View) -> Iterator[Entry]:
-    """Yield the pools in use and the attempts. A pool has the words of the oldest attempt in its queue."""
+    """Yield the pools in use and the attempts. A pool has the reason of the oldest attempt in its queue."""
     attempts = sorted((each for found in view[0].values() for each in found), key=lambda each: each.since)
-    words = {each.pool: each.reason for each in reversed(attempts) if each.pool in view[1]}
+    reasons = {each.pool: each.reason for each in reversed(attempts) if each.pool in view[1]}
     for name, use in view[1].items():
-        if use.active or use.waiting or name in words:
-            yield Pool(name, use.limit, use.active, use.waiting, words.get(name, ""))
+        if use.active or use.waiting or name in reasons:
+            yield Pool(name, use.limit, use.active, use.waiting, reasons.get(name, ""))
     for each in attempts:
-        reason = None if each.reason == words.get(each.pool) else each.reason
+        reason = None if each.reason == reasons.get(each.pool) else each.reason
         yield SharedWait(each.job, each.scheduled_at, each.attempt, each.since, reason, each.pool, each.deadline)
 
 

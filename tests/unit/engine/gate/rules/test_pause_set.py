@@ -14,7 +14,7 @@ def is_paused(changes, job, now):
     return last is not None and last.is_in_force(now)
 
 
-def test_making_room_and_stale_copies_never_change_what_is_paused():
+def test_shrinking_and_stale_copies_never_change_what_is_paused():
     rng, pause_set, everything, copies = random.Random(1), PauseSet(), [], []
     for now in range(1, 200):
         job = rng.choice([f"job-{now}", f"job-{now - 1}", f"job-{rng.randrange(now)}", f"job-{now // 10}*"])
@@ -27,7 +27,7 @@ def test_making_room_and_stale_copies_never_change_what_is_paused():
         assert is_paused(pause_set.changes, job, now) == is_paused(everything, job, now), job
 
 
-def test_the_history_of_one_job_stays_within_the_room():
+def test_the_history_of_one_job_stays_within_the_size_limit():
     pause_set = PauseSet()
     for now in range(1, 100):
         pause_set = merge(pause_set, PauseSet((make_change(now, "job", now + 10_000 if now % 2 else None),)), now)
