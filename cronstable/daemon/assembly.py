@@ -1,4 +1,4 @@
-"""Builds a daemon from its layers, and says which component hears of runs and works in which phase."""
+"""Builds a daemon from its layers, and lists its run observers and the calls of each phase."""
 
 from __future__ import annotations
 

@@ -14,7 +14,7 @@ from cronstable.engine.peers.status_exchange import StatusExchange
 
 
 class Control:
-    """Pauses, drains, reruns, the room for manual starts, and the comparison of job sets."""
+    """Pauses, drains, reruns, pool permits for manual starts, and the comparison of job sets."""
 
     def __init__(
         self,

@@ -210,7 +210,7 @@ class Daemon:
             self._log.info("waiting for %s to end (%s)", self._count_runs(), waiting)
 
     async def _flush(self) -> None:
-        """Deliver and store what is left. What does not get through in time passes to the next leader."""
+        """Deliver the remaining reports and store the remaining records. The next leader inherits unfinished ones."""
         async with anyio.create_task_group() as handover:
             handover.start_soon(self._claims_driver.drain)
             for flush in self._phases.flush_steps:

@@ -48,7 +48,7 @@ from cronstable.system.wakeup import EventWakeup
 
 
 class CatchingUp:
-    """What becomes of the occurrences that nobody handled in time."""
+    """Finds missed occurrences, and catches up on them or records their skips."""
 
     def __init__(self, base: Base, storage: Storage, admitting: Admitting, dispatcher: Dispatcher) -> None:
         gate, admissions = admitting.gate, admitting.admissions
@@ -190,7 +190,7 @@ class Scheduling:
 
 
 class Waiting:
-    """What the waiting attempts need of the layers above the dispatcher."""
+    """Looks up the status of the occurrences that waiting attempts depend on."""
 
     def __init__(
         self, base: Base, storage: Storage, admitting: Admitting, missed: CatchingUp, retrying: Retrying
@@ -218,7 +218,7 @@ class Waiting:
 
 
 class Monitoring:
-    """What shows runs to plugins and other nodes, and checks their SLA limits."""
+    """Shows runs to plugins and other nodes, and checks their SLA limits."""
 
     def __init__(
         self,

@@ -98,7 +98,7 @@ class Base:
 
 
 class Storage:
-    """What the state store keeps about jobs and runs."""
+    """The components that keep the records of jobs and runs in the state store."""
 
     def __init__(self, deps: Dependencies, base: Base) -> None:
         current, state, clock, log = base.current, base.state, base.clock, base.log
@@ -160,7 +160,7 @@ class Storage:
 
 
 class Admitting:
-    """What decides whether an attempt may start: the gate and the admission rules."""
+    """The gate and the admission rules, which decide whether an attempt may start."""
 
     def __init__(self, base: Base, storage: Storage) -> None:
         current, cluster, clock, log = base.current, base.cluster, base.clock, base.log
@@ -176,7 +176,7 @@ class Admitting:
 
 
 class Reporting:
-    """What turns the results of runs into reports and alerts."""
+    """Turns the results of runs into reports and alerts."""
 
     def __init__(self, deps: Dependencies, base: Base, storage: Storage, gate: Gate) -> None:
         tasks, current, host, state = base.tasks, base.current, base.host, base.state
@@ -216,7 +216,7 @@ class Reporting:
 
 
 class Retrying:
-    """What plans, stores and resumes retries."""
+    """Plans, stores and resumes retries."""
 
     def __init__(self, base: Base, storage: Storage, admitting: Admitting, outcomes: Outcomes) -> None:
         current, cluster, clock, log = base.current, base.cluster, base.clock, base.log
@@ -313,7 +313,7 @@ class Launching:
 
 
 class Recovery:
-    """What becomes of the runs of other daemons: they are adopted, or recorded as interrupted."""
+    """Adopts the runs of other daemons, or records them as interrupted."""
 
     def __init__(
         self, deps: Dependencies, base: Base, storage: Storage, gate: Gate, ending: RunEnding, launching: Launching
@@ -370,7 +370,10 @@ class Recovery:
 
 
 class Dispatching:
-    """The entrance for attempts, and the claims driver between it and the launcher."""
+    """The dispatcher and the claims driver, which both pass attempts to the launcher.
+
+    With a claim log, the driver's sweep makes the attempts for due occurrences. Those do not pass the dispatcher.
+    """
 
     def __init__(
         self, base: Base, storage: Storage, admitting: Admitting, launching: Launching, recovery: Recovery

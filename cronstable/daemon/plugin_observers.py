@@ -22,7 +22,7 @@ from cronstable.plugin.manager import Provided, load_factory
 from cronstable.system.delivery_queue import DeliveryQueue
 
 START_TIMEOUT: Seconds = 5.0
-"""How long the start waits for observers. A slower one hears of runs from the moment that it is ready."""
+"""How long the start waits for observers. A slower one receives events once it is ready."""
 IMPORT_TIMEOUT: Seconds = 60.0
 STOP_TIMEOUT: Seconds = 10.0
 """How long a stopping daemon waits for all observers together."""

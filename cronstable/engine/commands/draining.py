@@ -89,7 +89,7 @@ class Draining:
             self._cluster.set_drained(True)
 
     async def _find_candidate(self) -> Refused | None:
-        """Return a refusal unless another node may lead. Where nodes cannot be asked, only a handover can tell."""
+        """Return a refusal unless another node may lead. Without a transport, return None to try the handover."""
         if (before := self._cluster.view()) is None or not before.quorate:
             text = f"the election's store does not answer, so it is unknown whether another node can lead; {_FORCE}"
             return Refused(text, temporary=True)

@@ -74,7 +74,7 @@ class KeyStores:
         self._memory = MemoryKeys()
 
     def choose(self) -> tuple[StartKeys, Scope]:
-        """Return the store to use, and how far it reaches.
+        """Return the store to use, and whether its keys hold for the cluster or only for this node.
 
         Raises ``StoreUnavailable`` if that store is not open. A fallback would hide the key from the other nodes.
         """

@@ -74,7 +74,7 @@ class IdempotentStarts:
         return Done(own.run_id, idempotency_scope=scope) if started else outcome
 
     async def _reserve(self, store: StartKeys, digest: str, own: Entry) -> Entry | None:
-        """Return the entry that holds the key, or None if there is no room. Waits for another run's confirmation."""
+        """Return the entry that holds the key, or None if its shard is full. Waits for another run's confirmation."""
         deadline = self._clock.now().boot + CONFIRMATION_WAIT
         may_be_written = False
 

@@ -1,4 +1,4 @@
-"""Pauses and resumes jobs for the whole cluster, and finds out how far that holds."""
+"""Pauses and resumes jobs for the whole cluster, and reports which nodes are known to have the change."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ class Pausing:
         return Done(count, confirmed=confirmed, message=message)
 
     async def _share(self, change: PauseChange) -> tuple[bool, str]:
-        """Return whether the leader has confirmed the change, and a sentence that says what holds."""
+        """Return whether the leader has confirmed the change, and a message for the operator."""
         # An election that has not started yet may turn out to have a claim log.
         has_log = self._cluster.claims is not None or not self._cluster.is_running
         has_peers = not has_log and self._status_exchange.find_transport() is self._status_exchange.peers
@@ -79,7 +79,7 @@ class Pausing:
             if not self._pauses.add(change, share=has_log or has_peers):
                 return False, self._describe_unshared(is_full=has_log or has_peers)
             is_answered = await (self._wait_for_leader(change) if has_log else self._wait_for_peers(change))
-            # This node may not have known the latest change, whose clock may be ahead. It does after an answer.
+            # A change from a node with a fast clock may sort after this one. If so, try again with a higher order.
             if not is_overtaken(self._pauses.pause_set, change) or (has_log and not is_answered):
                 break
         else:
@@ -103,7 +103,7 @@ class Pausing:
     async def _wait_for_leader(self, change: PauseChange) -> bool:
         def is_answered() -> bool:
             if not self._pauses.pause_set.has(change):
-                return True  # It was overtaken.
+                return True  # A later change has replaced it.
             if (log := self._claims.open_log) is not None:
                 return log.has_pause(change)
             return any(change.id in other.confirmed for other in self._status_exchange.list_statuses())

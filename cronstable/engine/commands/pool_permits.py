@@ -1,4 +1,4 @@
-"""Lets any node start a job of a pool by hand. Only the leader knows the pool's use, so the node asks it for room."""
+"""Checks manual starts against the pools. Only the leader knows a pool's use, so other nodes ask it for a permit."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _FORCE: Final = "force the start to run it anyway"
 
 
 class AskPermit(Struct, frozen=True, tag="room"):
-    """A request for the room of a manual run. It stays in the bulletin until the run ends, and so holds that room."""
+    """A request for a manual run's permit. The node holds the permit by publishing the request until the run ends."""
 
     job: str
     run_id: str
@@ -30,7 +30,7 @@ class AskPermit(Struct, frozen=True, tag="room"):
 
 
 class PoolPermit(Struct, frozen=True, omit_defaults=True):
-    """The answer to ``AskPermit``. ``refusal`` has a rule's words, and ``may_pass`` is set if that rule would wait."""
+    """The answer to ``AskPermit``. ``refusal`` is a rule's reason, and ``may_pass`` is set if that rule would wait."""
 
     refusal: str | None = None
     may_pass: bool = False
@@ -54,7 +54,7 @@ class PoolPermits:
     # -- on the node that starts the run
 
     def _needs_leader(self, attempt: Attempt) -> bool:
-        """Return True if the attempt takes room in a pool that another node may count."""
+        """Return True if the attempt needs a permit in a pool that another node may count."""
         job = attempt.job
         is_alone = job.options.cluster_policy is ClusterPolicy.PREFER_LEADER and self._claims.has_lost_store
         has_pool = bool(self._current.config.rules.list_pools(job.name))
@@ -63,7 +63,7 @@ class PoolPermits:
     async def take(self, attempt: Attempt, run_id: str) -> Attempt | Refused:
         """Return the attempt to dispatch at once, or the rules' refusal. Call ``release`` later in either case.
 
-        A refusal leaves no row, because a caller may repeat its request until the pool has room.
+        A refusal leaves no row, because a caller may repeat its request until the pool has a free permit.
         """
         permit = None
         if self._needs_leader(attempt):
@@ -84,7 +84,7 @@ class PoolPermits:
         return Refused(f"not started: {permit.refusal}; {remedy}", admission="wait" if permit.may_pass else "skip")
 
     def release(self, run_id: str) -> None:
-        """Give back the room of a run that has ended or will not start."""
+        """Release the permit of a run that has ended or will not start."""
         self._calls.withdraw(run_id)
 
     def _ask(self, attempt: Attempt, *, is_elsewhere: bool) -> PoolPermit:
@@ -107,7 +107,10 @@ class PoolPermits:
         return permit
 
     def _count(self) -> None:
-        """Count each run that may start. An earlier leader may have granted a request that is older than this term."""
+        """Count the manual runs of other nodes in their pools.
+
+        A request that is older than this term counts too, because an earlier leader may have granted it.
+        """
         found = list(self._calls.list_published(AskPermit))
         self._granted &= {each.run_id for each, _ in found}
         held = (each for each, is_new in found if not is_new or each.run_id in self._granted)

@@ -1,4 +1,4 @@
-"""Knows which jobs are paused, from the cluster's pause book and from the state store."""
+"""Knows which jobs are paused, from the cluster's pause set and from the state store."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ class Pauses:
         self._stored: dict[str, tuple[PauseChange, ...]] = {}  # the changes in each job's stream
         self._written: dict[str, Mapping[str, Json]] = {}
         self._groups: dict[str, PauseChange] = {}  # the changes in GROUP_STREAM, by id
-        self._shared: dict[str, PauseChange] = {}  # those and the changes in the book
+        self._shared: dict[str, PauseChange] = {}  # those and the changes in the pause set
         self._matches: dict[str, list[str]] = {}  # the jobs of each pattern
         self._matched_jobs = current.jobs
         self._highest = 0.0
@@ -89,7 +89,7 @@ class Pauses:
         return replace(change, id=key, order=max(change.at, self._highest + ORDER_STEP))
 
     def add(self, change: PauseChange, *, share: bool) -> bool:
-        """Apply and store a stamped change. Return True if it is in the book, which needs ``share`` and room."""
+        """Apply and store a stamped change. Return True if ``share`` is set and it fits into the pause set."""
         pause_set = (
             pause_rules.merge(self.pause_set, PauseSet((change,)), self._clock.now().wall) if share else self.pause_set
         )
@@ -139,7 +139,7 @@ class Pauses:
         self._groups = {change.id: change for change in kept}
 
     def _update(self, jobs: Iterable[str]) -> None:
-        """Work out the pauses of ``jobs`` again, and of the jobs whose shared changes are different."""
+        """Recompute the pauses of ``jobs``, and of the jobs whose shared changes are different."""
         before, self._shared = self._shared, self._groups | {change.id: change for change in self.pause_set.changes}
         self._highest = max([self._highest, self.pause_set.floor, *(change.order for change in self._shared.values())])
         changed = [(self._shared.get(key) or before[key]) for key in before.keys() ^ self._shared.keys()]

@@ -1,4 +1,4 @@
-"""Records this node's decisions and history rows in memory, and tells the observers of them."""
+"""Records this node's decisions and history rows in memory, and notifies the observers of them."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from cronstable.model.job import Job
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 
 DETAILED_SKIPS: Final = RULE_SKIPS | {Reason.STARTING_DEADLINE, Reason.CANCELLED}
-"""The skips whose row keeps the words of their evidence."""
+"""The skips whose row keeps the ``detail`` of their evidence."""
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -95,7 +95,7 @@ class Journal:
             self.publish_row(record)
 
     def publish_row(self, record: RunRecord) -> None:
-        """Store a row that is already among the ``recent`` ones, and then tell the observers."""
+        """Store a row that is already among the ``recent`` ones, and then notify the observers."""
         try:
             self._store_row(record)
         finally:

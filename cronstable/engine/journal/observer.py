@@ -1,4 +1,4 @@
-"""Tells components of runs. Steps whose order matters are calls instead; see ``engine/ending.py``."""
+"""Notifies components of the events of runs. Steps whose order matters are calls instead; see ``engine/ending.py``."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ P = ParamSpec("P")
 
 
 class RunObserver(Observer):
-    """Adds the events that only the engine hears to those of ``Observer``, which plugins hear too.
+    """Extends the plugins' ``Observer`` with events that only the engine receives.
 
     The methods run on the event loop and must not block. No observer may rely on its place in the order.
     """
@@ -69,7 +69,7 @@ class RunObserver(Observer):
         """Handle a waiting retry that this node has taken from an earlier daemon or another node."""
 
     def on_inherited(self, key: str, entry: Mapping[str, Json]) -> None:
-        """Handle a duty that another daemon left in the claim log. End it with ``OutboxStore.remove``."""
+        """Handle an outbox entry that another daemon has left. Acknowledge it with ``OutboxStore.remove``."""
 
     def on_slot_taken(self, job: Job, holder: str) -> None:
         """Handle the takeover of a job's expired slot from the node ``holder``, which may have died during a run."""
@@ -110,7 +110,7 @@ class Observers:
 
 
 def _handles(observer: Observer, event: str) -> bool:
-    """Return True if the observer may hear the event and overrides its method."""
+    """Return True if the observer may receive the event and overrides its method."""
     may_hear = isinstance(observer, RunObserver) or hasattr(Observer, event)
     return may_hear and getattr(type(observer), event) is not getattr(RunObserver, event)
 

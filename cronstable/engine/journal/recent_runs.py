@@ -65,7 +65,7 @@ class RecentRuns:
         return self._combine(job, self._history.get(job, ()), stored, limit)
 
     def count_new(self, record: RunRecord) -> int:
-        """Return how many of the row's occurrences are news. A gap may be recorded again, and longer.
+        """Return how many of the row's occurrences are new. A gap may be recorded again after it has grown.
 
         The row is either the one that was added last, or not added yet.
         """

@@ -1,1 +1,1 @@
-"""What nodes ask and tell each other: their runs, their output, their status and calls to the leader."""
+"""The communication between nodes: shared runs and output, node statuses, cancellations and calls to the leader."""

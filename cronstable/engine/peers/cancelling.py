@@ -2,7 +2,7 @@
 
 A busy node is first asked to name the job's runs, and then to cancel those. A request that arrives late therefore
 cannot reach a later run, whatever the clocks say. The leader of a job with admission rules is asked the same
-through the bulletins, because attempts may wait there while it is idle.
+through ``LeaderCalls``, because attempts may wait there while it is idle.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ ANSWER_TIMEOUT: Final[Seconds] = 4.0
 LOG_TIMEOUT: Final[Seconds] = 2.0
 LOG_INTERVAL: Final[Seconds] = 0.02
 UPDATE_DELAY: Final[Seconds] = 1.5 * MIN_INTERVAL
-"""How long the update of a node takes that has just started a run."""
+"""How long a node may take to publish a run that it has just started."""
 NOT_CONNECTED: Final = (
     "this holds for this node only, because nothing connects the nodes; a shared `state` store is needed"
 )
@@ -62,7 +62,7 @@ class Cancelling:
         return cancelled
 
     async def _cancel_here(self, job: str, ids: frozenset[str] | None, by: str) -> Cancelled:
-        """Wait a moment until the log has the skips of the dropped attempts, or the next leader would start them."""
+        """Cancel, and wait briefly until the dropped attempts are logged. Otherwise the next leader starts them."""
         cancelled, deadline = self._own.cancel(job, ids, by), self._clock.now().boot + LOG_TIMEOUT
         while cancelled.waiting and self._own.has_unlogged_skips(job) and self._clock.now().boot < deadline:
             await self._clock.sleep(LOG_INTERVAL)

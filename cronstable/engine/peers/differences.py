@@ -1,4 +1,4 @@
-"""Finds the nodes whose jobs differ from this node's, and says so once a rollout has had its time."""
+"""Finds the nodes whose jobs differ from this node's, and warns if that lasts longer than a rollout."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ class Differences:
         return None if self._summary is None else self._summary[1], dict(self._missing)
 
     async def update(self, received: Sequence[ReceivedStatus]) -> None:
-        """Compare this node's jobs with the other nodes' bulletins, and log a change of the result."""
+        """Compare this node's jobs with the other nodes' statuses, and log a change of the result."""
         others = [each for each in received if each.status.job_set != self._job_set]
         if not others:
             self._summary = None
@@ -94,7 +94,7 @@ class Differences:
             self._summary = summary if job_set == self._job_set else None
 
     def _list_drifted_peers(self) -> list[str]:
-        """Return the gossip peers with another job-set ID. This includes those that are too old for bulletins."""
+        """Return the gossip peers with another job-set ID. This includes those that send no node status."""
         try:
             view = self._cluster.view()
         except Exception:  # noqa: BLE001 - the view comes from a plugin; the gate logs its failure

@@ -1,4 +1,4 @@
-"""Carries requests to the leader, and its answers back, in the bulletins beside the claim log."""
+"""Sends requests to the leader and returns its answers, as fields of the node statuses. This needs a claim log."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ T = TypeVar("T")
 R = TypeVar("R", bound=Struct)
 
 ANSWER_TIMEOUT: Final[Seconds] = 9.0
-"""How long a call waits for the leader, which reads the bulletins every 5 seconds."""
+"""How long a call waits for the leader, which reads the node statuses every 5 seconds."""
 CHECK_INTERVAL: Final[Seconds] = 0.02
 
 
@@ -88,12 +88,12 @@ class LeaderCalls:
         return cast(T, await self._handlers[type(request)].answer(request)) if answer is None else answer
 
     def publish(self, key: str, request: Struct) -> None:
-        """Put a request into this node's bulletin until ``withdraw``. The leader answers it only during ``wait``."""
+        """Put a request into this node's status until ``withdraw``. The leader answers it only during ``wait``."""
         self._status_exchange.calls[key] = to_builtins(request)
         self._status_exchange.wake()
 
     def withdraw(self, key: str) -> None:
-        """Take a request out of the bulletin."""
+        """Take a request out of this node's status."""
         if self._status_exchange.calls.pop(key, None) is not None:
             self._status_exchange.wake()
 
@@ -120,7 +120,10 @@ class LeaderCalls:
         self._handlers[kind] = _Handler(answer, acts)
 
     def list_published(self, kind: type[R]) -> Iterator[tuple[R, bool]]:
-        """Yield the other nodes' requests of one type. Each comes with whether it waits and is newer than the term."""
+        """Yield the other nodes' requests of one type. Each comes with a flag.
+
+        The flag is set if the sender still awaits the answer, and this node first read the request in its current term.
+        """
         fence = self._get_fence()
         for status in self._status_exchange.list_statuses():
             for key, data in status.calls.items():
@@ -156,6 +159,6 @@ class LeaderCalls:
                 self._status_exchange.answers[key] = to_builtins(answer)
                 self._status_exchange.wake()
         except OSError:
-            self._calls.pop(key, None)  # The term has ended. Whoever leads next answers.
+            self._calls.pop(key, None)  # The term has ended. The next leader answers.
         except Exception:  # noqa: BLE001 - an escaping error would stop the daemon
             self._log.exception("cluster: answering a request of another node failed")

@@ -13,7 +13,7 @@ from cronstable.model.clock import Clock, Seconds
 AFTER_RUN: Final[Seconds] = 5.0
 """How long a node listens after a run has ended. The other nodes learn of the end a little later."""
 AFTER_REQUEST: Final[Seconds] = 30.0
-"""How long a node listens after a request. Whoever reads one run's output often reads another."""
+"""How long a node listens after a request. A user who reads one run's output often reads another."""
 
 
 class Listening:
@@ -41,6 +41,6 @@ class Listening:
             self._began.set()
 
     async def wait(self) -> None:
-        """Wait until this node is told to listen."""
+        """Wait until ``wake`` finds that this node should listen."""
         self._began = anyio.Event()
         await self._began.wait()

@@ -152,7 +152,7 @@ class RunOutput:
             await self._host.clock.sleep(COLLECT_TIME if page.lines else FOLLOW_INTERVAL)
 
     async def _fetch(self, node: str, ask: AskOutput) -> OutputPage:
-        """Return a page by a way that takes a few seconds at most."""
+        """Return a page from this node, a listening node or an idle node's web API, within a few seconds."""
         if node == self._replica.node:
             lines, page = await self._find_own(ask)
             return _fill(page, lines)

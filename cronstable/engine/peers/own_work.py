@@ -1,4 +1,4 @@
-"""This node's active runs, waiting retries and waiting attempts, as a cancellation sees them."""
+"""Finds this node's active runs, waiting retries and waiting attempts, to answer requests about a job."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from cronstable.model.cluster_runs import Cancelled
 from cronstable.model.job import Job
 
 WAITING_UNTIL: Final = "waiting:"
-"""Begins the id that stands for a job's waiting attempts up to a scheduled time."""
+"""The prefix of the id that stands for a job's waiting attempts up to a scheduled time."""
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)

@@ -1,4 +1,4 @@
-"""Shares runs over the peer exchange. A node announces that it has news, and its peers fetch them."""
+"""Shares runs over the peer exchange. A node announces a change, and its peers then fetch the update."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ class PeerFeed:
                     peer.reader.request()
 
     def announce(self) -> None:
-        """Tell the peers that this node has news."""
+        """Notify the peers that this node has an update to fetch."""
         for peer in self._update_peers().values():
             peer.announcer.request()
 

@@ -162,7 +162,7 @@ class Replica:
         return {node: copy.instance for node, copy in self._waits.items() if copy.has_gap and self.get_update(node)}
 
     def is_waiting(self, job: str, scheduled_at: EpochSeconds) -> bool:
-        """Return True if another node has said that this occurrence or a later one waits."""
+        """Return True if another node has reported that this occurrence or a later one waits."""
         found = (each for copy in self._waits.values() for each in copy.get_view()[0].get(job, ()))
         return any((each.scheduled_at or 0) >= scheduled_at for each in found)
 
@@ -182,7 +182,7 @@ class Replica:
         }
 
     def _place_future_rows(self, job: str, new: Sequence[RunRecord], now: float) -> None:
-        """Sort rows from the future before the job's next rows. The store delivers updates in the order of writing."""
+        """Sort future-dated rows before the job's next rows. The store delivers updates in the order of writing."""
         future = self._future_rows.pop(job, [])
         if any(row.order > now for row in new):
             self._future_rows[job] = [row for row in (*future, *new) if row.order > now][-KEPT_FROM_FUTURE:]

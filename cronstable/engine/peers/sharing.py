@@ -173,7 +173,7 @@ class RunSharing(RunObserver):
         return snapshot.waiting, snapshot.pools
 
     async def _check_waits(self) -> None:
-        """Tell the other nodes if the waiting attempts or the pools have changed since the last update."""
+        """Notify the other nodes if the waiting attempts or the pools have changed since the last update."""
         if self._uses_store and self._replica.own_waits.refresh():
             self._store.announce_waits()
         elif self._uses_peers and self._replica.own_waits.refresh():
@@ -192,7 +192,7 @@ class RunSharing(RunObserver):
             self._peers.announce()
 
     async def follow_term(self) -> None:
-        """Tell the other nodes whenever this one gains or loses the lease, until cancelled."""
+        """Notify the other nodes whenever this one gains or loses the lease, until cancelled."""
         self._share_term()
         async for _ in self._host.events(LeaderChanged):
             self._share_term()
@@ -208,7 +208,7 @@ class RunSharing(RunObserver):
                 self._peers.announce()
 
     async def run(self) -> None:
-        """Keep in touch with the other nodes until cancelled."""
+        """Exchange updates, expire silent members and prune the run table, until cancelled."""
         clock = self._host.clock
         await self._state.wait_first_open(BUSY_INTERVAL)
         pruned_at, jobs = clock.now().boot, self._current.jobs
@@ -233,7 +233,7 @@ class RunSharing(RunObserver):
         await self._requests.run(partial(self._answer, long_poll=True))
 
     async def finish(self) -> None:
-        """Complete the last answers, and tell the other nodes that this one has stopped."""
+        """Complete the last answers, and notify the other nodes that this one has stopped."""
         await self._requests.finish()
         if self._uses_store and self._state.is_open:
             self._store.write_last()
@@ -293,7 +293,7 @@ class RunSharing(RunObserver):
         return sorted({name for name in names if isinstance(name, str)} - {snapshot.node_name, *self._replica.members})
 
     def _list_former_leaders(self) -> list[str]:
-        """Return the nodes whose last update is from a term that has ended. A node that is alive would have said so."""
+        """Return the nodes whose last update is from a term that has ended. A live node would have sent a new one."""
         view = self._host.snapshot().cluster
         if view is None or view.lease is None or view.lease.fence is None or not view.quorate:
             return []
@@ -328,7 +328,7 @@ class RunSharing(RunObserver):
         return await self._answer(decode(request, Request), long_poll=False)
 
     async def _answer(self, request: Request, *, long_poll: bool) -> bytes:
-        """Answer another node. A patient one prefers waiting for output to an empty page."""
+        """Answer another node. With ``long_poll``, a request for output waits a while for new lines."""
         match request:
             case AskOutput():
                 return encode(await (self._output.wait_own if long_poll else self._output.read_own)(request))

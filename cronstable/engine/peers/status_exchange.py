@@ -1,4 +1,4 @@
-"""Reads the other nodes' bulletins, and publishes this node's while it has something to say."""
+"""Reads the statuses of the other nodes, and publishes this node's. See ``rules/node_status.py``."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ from cronstable.system.wakeup import EventWakeup
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class StatusExchange:
-    """The exchange of bulletins. Nodes that agree write nothing."""
+    """Publishes a ``NodeStatus`` after a change, during a request, or while nodes disagree. Otherwise it only reads."""
 
     _current: Current
     _cluster: ClusterManager
@@ -77,7 +77,7 @@ class StatusExchange:
         ) = -math.inf
         self.calls: dict[str, Json] = {}
         self.answers: dict[str, Json] = {}
-        """``LeaderCalls`` fills these two fields of the bulletin."""
+        """``LeaderCalls`` fills these two fields of this node's status."""
         self.readers: list[Callable[[], None]] = []
         """The functions to call after each read."""
         self._claims.status_readers.append(self._receive)
@@ -87,7 +87,7 @@ class StatusExchange:
         return self._ids.token(6)
 
     def find_transport(self) -> Transport | None:
-        """Return what connects this node to the others of its cluster, if anything does."""
+        """Return the transport to the other nodes, or None if there is none."""
         if not self._cluster.configured:
             return None
         if self._claims.entry is not None:
@@ -99,17 +99,17 @@ class StatusExchange:
         return self._store if self._state.shared else None
 
     def list_statuses(self) -> list[NodeStatus]:
-        """Return the recent bulletins of the other processes."""
+        """Return the recent statuses of the other processes."""
         return [each.status for each in self.list_received()]
 
     def list_received(self) -> list[ReceivedStatus]:
-        """Return the same bulletins, with what this node has observed about them."""
+        """Return the same statuses, with what this node has observed about them."""
         boot = self._boot()
         return [each for each in self._received.values() if boot < each.changed_at + VALID_FOR]
 
     @contextmanager
     def ask(self, key: str) -> Iterator[None]:
-        """Ask the other nodes to answer ``key`` in their bulletins."""
+        """Inside the block, ask the other nodes to acknowledge ``key``, and read their statuses more often."""
         self._asks[key] = None
         self.wake()
         try:
@@ -126,11 +126,11 @@ class StatusExchange:
         return is_done()
 
     def wake(self) -> None:
-        """Check now whether there is something to say."""
+        """Check now whether this node's status must be published."""
         self._woken.set()
 
     def answer(self, message: bytes) -> bytes | None:
-        """Answer a peer's bulletin with this node's. Return None for any other message."""
+        """Answer a peer's status with this node's. Return None for any other message."""
         if not message.startswith(PEER_PREFIX):
             return None
         self.peers.receive(message)
@@ -139,7 +139,7 @@ class StatusExchange:
     # -- the loop -----------------------------------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Read and write bulletins until cancelled."""
+        """Read and write statuses until cancelled."""
         while True:
             self._woken.clear()
             transport = self.find_transport()
@@ -152,7 +152,7 @@ class StatusExchange:
 
     async def _read_and_write(self, transport: Transport | None) -> None:
         if isinstance(transport, EntryTransport) and not self._cluster.is_quorate:
-            transport = None  # Spare a store that does not even answer the election.
+            transport = None  # Add no load to a store that already fails the election's calls.
         if transport is not None and self._is_read_due():
             await transport.read()
         await self._differences.update(self.list_received())
@@ -186,12 +186,12 @@ class StatusExchange:
             return delay
         return min(delay, max(QUICK_INTERVAL, self._published_at + transport.refresh_interval - self._boot()))
 
-    # -- hearing and speaking -----------------------------------------------------------------------------------------
+    # -- receiving and publishing -------------------------------------------------------------------------------------
 
     def _receive(self, found: Sequence[Json]) -> None:
         boot, before = self._boot(), self._received
         if boot > self._read_at + ANNOUNCE_FOR:
-            # This node may have missed news. The nodes that disagree with it will answer.
+            # This node may have missed a change. It publishes its status, so that nodes that disagree answer.
             self._announce_until = boot + ANNOUNCE_FOR
             self.wake()
         self._read_at = boot

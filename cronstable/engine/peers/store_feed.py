@@ -109,12 +109,12 @@ class StoreFeed:
             self._writer.request()
 
     def call(self, node: str) -> None:
-        """Tell an idle node to look for requests. It hears of that with its next read."""
+        """Ask an idle node to look for requests. It sees this at its next read of the stream."""
         self._calls.add(node)
         self._writer.request()
 
     def expect(self, job: str, scheduled_at: EpochSeconds) -> None:
-        """Expect another node to run an occurrence. That node may die before its update."""
+        """Plan a read of the job's history, in case the node that runs this occurrence dies before its update."""
         due, earlier = self._clock.now().boot + 1.0, self._expected.get(job)
         if earlier is not None and not self._is_reported(job, earlier):
             due = min(due, earlier.due)

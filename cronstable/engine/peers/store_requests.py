@@ -1,4 +1,4 @@
-"""Carries requests between nodes through the state store.
+"""Sends requests between nodes through the state store.
 
 All requests go into one stream, so one read finds them. Each answer is a document, which its reader deletes. A node
 reuses the names of these documents, because a store may keep something for every name that it has seen.

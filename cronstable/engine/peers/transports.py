@@ -1,4 +1,4 @@
-"""The three ways in which bulletins travel: beside the claim log, over the peer exchange, or in the state store."""
+"""The three transports of node statuses: the election's store, the peer exchange and the state store."""
 
 from __future__ import annotations
 
@@ -26,21 +26,21 @@ OnRead: TypeAlias = Callable[[Sequence[Json]], None]
 
 
 class Transport(Protocol):
-    """Carries bulletins. It passes those of all nodes to its ``OnRead`` whenever it has them."""
+    """Reads and writes node statuses. It passes the statuses of all nodes to a callback whenever it receives any."""
 
     @property
     def refresh_interval(self) -> Seconds:
-        """How often an unchanged bulletin must be written again."""
+        """How often an unchanged status must be written again."""
 
     async def read(self) -> None:
-        """Fetch the other nodes' bulletins."""
+        """Fetch the other nodes' statuses."""
 
     async def write(self, status: Json) -> None:
-        """Publish this node's bulletin, or withdraw it if it is None. Failures are ignored."""
+        """Publish this node's status, or withdraw it if it is None. Failures are ignored."""
 
 
 class EntryTransport:
-    """Uses the entries that hold the handover notes."""
+    """Uses each node's entry in the election's store, which also holds its handover note."""
 
     def __init__(self, entry: SharedEntry) -> None:
         self.entry = entry
@@ -55,14 +55,14 @@ class EntryTransport:
 
 
 class _Latest:
-    """The latest bulletin of each node, until it is too old to count."""
+    """The latest status of each node, until it is too old to count."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._found: dict[str, tuple[float, Json]] = {}
 
     def add(self, status: object) -> str | None:
-        """Keep a bulletin and return its node, or None if it names none."""
+        """Keep a status and return its node, or None if it names none."""
         if not isinstance(status, dict) or not isinstance(node := status.get("node"), str):
             return None
         self._found[node] = (self._clock.now().boot + VALID_FOR, status)
@@ -75,7 +75,7 @@ class _Latest:
 
 
 class PeerTransport:
-    """Sends the bulletin to each peer, which answers with its own. Quiet nodes exchange nothing."""
+    """Sends the status to each peer, which answers with its own. Without a status, it sends nothing."""
 
     refresh_interval = POLL_INTERVAL
 
@@ -100,11 +100,11 @@ class PeerTransport:
                         tasks.start_soon(self._send, exchange, name, encode_for_peer(status))
 
     async def _send(self, exchange: PeerExchange, name: str, message: bytes) -> None:
-        with suppress(OSError, ValueError):  # The peer is gone, or too old to know bulletins.
+        with suppress(OSError, ValueError):  # The peer is gone, or does not support node statuses.
             self.receive(await exchange.ask(name, message))
 
     def receive(self, message: bytes) -> None:
-        """Take in a peer's bulletin. Raise ``ValueError`` if the message is malformed."""
+        """Record a peer's status. Raise ``ValueError`` if the message is malformed."""
         try:
             document = json.loads(message, parse_constant=int)  # int() rejects NaN and Infinity.
         except RecursionError:

@@ -94,7 +94,7 @@ class RunLeft(Exception):
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class Launcher:
-    """Starts and adopts runs, and tells the observers how each one goes."""
+    """Starts and adopts runs, and notifies the observers of each step."""
 
     _tasks: TaskGroup
     _current: Current
@@ -182,7 +182,7 @@ class Launcher:
             self._active.ends.submit(job.name, finish)
 
     def _finish(self, active: ActiveRun, record: RunRecord | None, *, is_left: bool, has_result: bool) -> None:
-        """Complete the record, pass it to ``RunEnding``, and then tell the observers."""
+        """Complete the record, pass it to ``RunEnding``, and then notify the observers."""
         job, key = active.job, active.key
         if record is not None:
             handle = None if active.run is None else active.run.handle

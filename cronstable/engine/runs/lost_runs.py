@@ -17,7 +17,7 @@ from cronstable.model.runs import Outcome, RunKey, RunRecord, is_lost
 
 MAX_WAIT: Final[Seconds] = 86_400.0
 MAX_RUNS: Final = 1000
-"""The number of lost runs that are asked for. One more pushes out the oldest."""
+"""The most lost runs that are polled. A further one evicts the oldest."""
 FIRST_DELAY: Final[Seconds] = 1.0
 MAX_DELAY: Final[Seconds] = 60.0
 BACKOFF: Final = 1.1
@@ -37,7 +37,7 @@ class LostRuns(RunObserver):
         self._watched: dict[RunKey, anyio.CancelScope] = {}
 
     def add(self, run_id: str, recheck: Recheck) -> None:
-        """Note an active run that is lost. It is asked for only if this daemon records it."""
+        """Note an active run that is lost. It is polled only if this daemon records it."""
         self._unrecorded[run_id] = recheck
 
     def on_ended(self, job: Job, key: RunKey, record: RunRecord | None) -> None:

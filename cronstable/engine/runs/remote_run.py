@@ -1,4 +1,4 @@
-"""Executes one run in an engine: starts or finds it, supervises it and builds the record."""
+"""Executes one run in an external engine, such as Kubernetes: starts or finds it, follows it and builds its record."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ class _FindingRunner:
 
 
 class _LostRunner:
-    """A ``Runner`` for a run that is lost."""
+    """A ``Runner`` that asks once more for the result of a lost run, without retries."""
 
     def __init__(self, runner: GuardedRunner) -> None:
         self.start, self.follow, self.cancel, self.find = runner.start, runner.follow_lost, runner.cancel, runner.find

@@ -26,7 +26,7 @@ MAX_SLEEP: Final[Seconds] = 60.0
 
 
 class RunVerdict(Struct, frozen=True):
-    """The verdict on a run."""
+    """How a run has ended, as its record will show it."""
 
     outcome: Outcome
     exit_code: int | None

@@ -76,7 +76,7 @@ def decode(data: bytes, now: float) -> Shard | None:
 
 
 def reserve(shard: Shard, digest: str, entry: Entry, max_bytes: int) -> Shard:
-    """Return the shard with the key added. It is unchanged if it has the key already, or no room for it."""
+    """Return the shard with the key added. It is unchanged if it has the key already, or is full."""
     if digest in shard:
         return shard
     grown = {**shard, digest: entry}

@@ -16,22 +16,22 @@ from cronstable.model.clock import Seconds
 PAUSE_SET_BYTES: Final = 20 * 1024
 CHANGE_BYTES: Final = 7 * 1024
 KEPT_FOR: Final[Seconds] = 2_592_000.0
-"""How long a change is kept at least, while there is room. This is the longest pause of the API."""
+"""How long a change is kept at least, unless the set is full. This is the longest pause of the API."""
 KEPT_AFTER_END: Final[Seconds] = 604_800.0
 
 
 class PauseSet(Struct, frozen=True, array_like=True):
-    """Changes in their order. Any change up to the order ``floor`` that is absent was removed for lack of room."""
+    """Changes in their order. Any change up to the order ``floor`` that is absent was removed to save space."""
 
     changes: tuple[PauseChange, ...] = ()
     floor: float = 0.0
 
     def has(self, change: PauseChange) -> bool:
-        """Return True if the book holds ``change``."""
+        """Return True if the set holds ``change``."""
         return any(each.id == change.id for each in self.changes)
 
     def compute_digest(self) -> str:
-        """Return a text that is equal for equal books."""
+        """Return a text that is equal for equal sets."""
         text = json.dumps([self.floor, *(change.id for change in self.changes)])
         return hashlib.sha256(text.encode()).hexdigest()[:12] if self.changes or self.floor else ""
 
@@ -48,7 +48,7 @@ def has_capacity(pause_set: PauseSet, change: PauseChange) -> bool:
 
 
 def merge(one: PauseSet, other: PauseSet, now: float) -> PauseSet:
-    """Return the book that holds the news of both. A change that either has removed for room stays removed."""
+    """Return the union of two sets. A change that either has removed to save space stays removed."""
     mine, theirs = ({change.id: change for change in pause_set.changes} for pause_set in (one, other))
     kept = {key: change for key, change in theirs.items() if change.order > one.floor}
     kept |= {key: change for key, change in mine.items() if change.order > other.floor or key in theirs}
@@ -68,7 +68,7 @@ def drop_old(changes: Iterable[PauseChange], now: float) -> list[PauseChange]:
 
 
 def _shrink_to_fit(changes: list[PauseChange], floor: float, now: float) -> PauseSet:
-    """Remove the oldest changes that only tell of the past, until the rest fits."""
+    """Remove the oldest changes that no longer have an effect, until the rest fits."""
     excess = sum(map(measure, changes)) - PAUSE_SET_BYTES
     kept: list[PauseChange] = []
     for index, change in enumerate(changes):
@@ -107,6 +107,6 @@ def applies_to(change: PauseChange, job: str) -> bool:
 
 
 def is_overtaken(pause_set: PauseSet, change: PauseChange) -> bool:
-    """Return True if the book has lost ``change``, or has a later one that may undo it."""
+    """Return True if the set has lost ``change``, or has a later one that may undo it."""
     index = next((at for at, each in enumerate(pause_set.changes) if each.id == change.id), None)
     return index is None or any(may_overlap(change, later) for later in pause_set.changes[index + 1 :])

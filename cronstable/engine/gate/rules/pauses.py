@@ -99,7 +99,7 @@ def sort_changes(changes: Iterable[PauseChange]) -> list[PauseChange]:
 
 
 def add_up(changes: Iterable[PauseChange], now: float) -> tuple[PauseInterval, ...]:
-    """Return the pauses that sorted changes leave. A resume from a fast clock ends its pause at ``now``."""
+    """Apply sorted changes, and return the pauses. A resume from a fast clock ends its pause at ``now``."""
     intervals: tuple[PauseInterval, ...] = ()
     for change in changes:
         intervals = apply_change(intervals, min(change.at, now), change.pause)

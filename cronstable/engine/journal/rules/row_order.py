@@ -1,4 +1,4 @@
-"""Orders history rows that a wrong clock has dated.
+"""Orders history rows whose times come from a wrong clock.
 
 Rows sort by their finish time, because a row may reach the store late. Two facts overrule that time:
 

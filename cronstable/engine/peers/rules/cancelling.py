@@ -1,4 +1,4 @@
-"""Turns what the nodes have said about a cancellation into its outcome."""
+"""Turns the nodes' answers to a cancellation into its outcome."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class CancelAnswers(Struct):
         )
 
     def explain_refusal(self, own_node: str) -> str:
-        """Return why nothing was cancelled. "Not running" is said only of the nodes of which it is known."""
+        """Return why nothing was cancelled. If a node has not answered, the text does not claim "not running"."""
         if (note := self.to_report().note) is None:
             return "the job is not running"
         return (

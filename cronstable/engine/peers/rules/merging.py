@@ -81,7 +81,7 @@ def _name_content(row: RunRecord) -> object:
 def _select_streak(
     failures: Iterable[float], rows: Iterable[RunRecord], success: RunRecord | None, now: float = math.inf
 ) -> list[float]:
-    """Return the end times of the failures after ``success``, oldest first. A time in the future needs its row."""
+    """Return the sorted end times of the failures after ``success``. A future time without a row is dropped."""
     orders = {row.finished_at: row.order for row in rows if row.outcome is Outcome.FAILURE}
     since = -math.inf if success is None else success.order
     dated = sorted((orders.get(at, at), at) for at in failures if at in orders or at <= now)

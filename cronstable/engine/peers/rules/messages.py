@@ -39,7 +39,7 @@ class Sender(Struct, frozen=True):
 
 
 class SharedWait(Struct, frozen=True, array_like=True, tag="w"):
-    """A waiting attempt. Its ``reason`` is None if it has the words of its pool."""
+    """A waiting attempt. Its ``reason`` is None if it equals that of its ``Pool``."""
 
     job: str
     scheduled_at: EpochSeconds | None
@@ -51,7 +51,7 @@ class SharedWait(Struct, frozen=True, array_like=True, tag="w"):
 
 
 class Pool(Struct, frozen=True, array_like=True, tag="p"):
-    """A pool in use. ``reason`` holds the words that the attempts in its queue share."""
+    """A pool in use. ``reason`` says why the attempts in its queue wait."""
 
     name: str
     limit: int | None
@@ -185,7 +185,7 @@ class RequestEnvelope(Struct, frozen=True):
 
 
 class ReplyEnvelope(Struct, frozen=True):
-    """The answer to the letter ``id``, written at wall time ``at``. ``body`` is the encoded message."""
+    """The answer to the request envelope ``id``, written at wall time ``at``. ``body`` is the encoded message."""
 
     id: str
     at: float

@@ -1,4 +1,4 @@
-"""Bulletins: what a node tells the others while it has news, asks for something, or disagrees with one of them."""
+"""The status that a node publishes after a change, during a request, or while it disagrees with another node."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ QUICK_INTERVAL: Final[Seconds] = 0.2
 """The time between reads while this node or another one waits for an answer."""
 QUICK_FOR: Final[Seconds] = 3.0
 ANNOUNCE_FOR: Final[Seconds] = 2 * POLL_INTERVAL + 1
-"""How long news is published. Every node that works reads twice in that time."""
+"""How long a status is published after a change. Every healthy node reads twice in that time."""
 VALID_FOR: Final[Seconds] = 3 * POLL_INTERVAL + 1
-"""How long a bulletin counts after its last change."""
+"""How long a status counts after its last change."""
 MAX_LISTED: Final = 64
 
 
@@ -28,33 +28,33 @@ class NodeStatus(Struct, frozen=True, omit_defaults=True):
     node: str
     token: str
     job_set: str
-    pauses: str  # the digest of the book
+    pauses: str  # the digest of the pause set
     count: int = 0  # grows with each write, which shows that the process is alive
     age: Seconds = 0.0  # since the job set was loaded
     is_candidate: bool = False
-    asks: tuple[str, ...] = ()  # ids of changes to confirm, and of calls for candidates
-    heard: tuple[str, ...] = ()  # what other bulletins ask
+    asks: tuple[str, ...] = ()  # the ids of the pause changes, leader calls and drains that await an answer
+    heard: tuple[str, ...] = ()  # the ``asks`` of other nodes that this node has read
     confirmed: tuple[str, ...] = ()  # the changes among those that this leader has logged
     pause_set: PauseSet | None = field(default=None, name="book")
     sketch: Sketch | None = None
     missing: dict[str, Names] = {}  # by another job set: this node's jobs that it lacks
     calls: dict[str, Any] = {}  # requests to the leader; those among ``asks`` wait for an answer
-    answers: dict[str, Any] = {}  # to the calls of other bulletins
+    answers: dict[str, Any] = {}  # to the calls of other nodes
 
 
 class ReceivedStatus(Struct, frozen=True):
-    """Another process's bulletin. All times are boot times of this node."""
+    """Another process's status. All times are boot times of this node."""
 
     status: NodeStatus
     changed_at: float
     loaded_at: float  # when the process loaded its job set, at the latest
-    is_alive: bool  # the bulletin was seen to change, so it is not the remains of a killed process
+    is_alive: bool  # the status was seen to change, so it was not left by a killed process
 
 
 def record(
     before: Mapping[str, ReceivedStatus], statuses: Iterable[NodeStatus], boot: float
 ) -> dict[str, ReceivedStatus]:
-    """Return what is known after a read, by token."""
+    """Return the statuses of one read by token. An unchanged status keeps its entry from ``before``."""
     after: dict[str, ReceivedStatus] = {}
     for status in statuses:
         old, loaded_at = before.get(status.token), boot - max(0.0, status.age)

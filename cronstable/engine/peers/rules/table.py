@@ -73,7 +73,7 @@ class RunTable:
                     self.mark_changed(job, node)
 
     def mark_changed(self, job: str, node: str) -> None:
-        """Let ``list_changed`` name the job."""
+        """Give the (job, node) pair the next version, so that ``list_changed`` returns it."""
         self.version += 1
         self._changed.pop((job, node), None)
         self._changed[job, node] = self.version

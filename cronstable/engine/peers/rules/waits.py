@@ -46,7 +46,7 @@ class WaitLog:
         self._entries: dict[Gone, Entry] = {}
         self._versions: dict[Gone, int] = {}  # of the current and the ended entries, in ascending order
         self.version = 0
-        self._oldest = 0  # A reader before this version has missed an end that is forgotten.
+        self._oldest = 0  # A reader before this version has missed removals that the log no longer holds.
         self._announced = 0
 
     def refresh(self) -> bool:
