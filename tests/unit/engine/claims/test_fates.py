@@ -559,7 +559,7 @@ async def test_a_claim_that_was_returned_gets_no_skip_from_its_former_node():
 
 @pytest.mark.slow
 @virtual
-async def test_memos_rule_keeps_the_list_of_jobs_readable_after_trims():
+async def test_metadata_rule_keeps_the_list_of_jobs_readable_after_trims():
     async with Cluster(job(), cluster=WINDOW).running() as f:
         await f.start()
         await f.wait_until(200)
