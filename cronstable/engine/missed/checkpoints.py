@@ -109,12 +109,7 @@ class Checkpoints(RunObserver):
         for name, (old, checkpoint) in list(self._held.items()):
             job = self._gate.jobs.get(name)
             is_same = job and job.schedule.is_written_like(old.schedule) and job.options.enabled == old.options.enabled
-            if (
-                job is not None
-                and is_same
-                and has_checkpoint(job)
-                and self._list_streams(job) == self._list_streams(old)
-            ):
+            if job and is_same and has_checkpoint(job) and self._list_streams(job) == self._list_streams(old):
                 self._held[name] = (job, checkpoint)
                 if job.schedule.calendars != old.schedule.calendars and self._may_write(job):
                     self._pass_excluded(job, old.schedule, checkpoint)
@@ -165,21 +160,18 @@ class Checkpoints(RunObserver):
                 return False
             found = Checkpoint.decode(newest.record or {})
             if found and found.backlog and has_had(name, found.definition) and self._gate.jobs.get(name) is job:
-                record = replace(found, backlog=()).encode(self._clock.now().wall)
+                now, reason = self._clock.now().wall, Reason.DISABLED.value
+                record = replace(found, backlog=()).encode(now)
                 self._state.write(WriteKind.CHECKPOINT, stream, record, keep=CHECKPOINTS_KEPT)
-                self._record_orphaned(name, found.backlog)
+                for at in found.backlog:
+                    row = RunRecord(RunKey("", name, at), Outcome.SKIPPED, None, None, now, None, skip_reason=reason)
+                    self._journal.add_row(row)
         return True
 
     def record_dropped(self, job: Job, times: Iterable[EpochSeconds]) -> None:
         """Give a fate to the backlog of a job that is not in force any more."""
         for at in times:
             self._journal.record(job, at, Decision(Verdict.SKIP, Reason.DISABLED))
-
-    def _record_orphaned(self, name: str, times: Iterable[EpochSeconds]) -> None:
-        now, reason = self._clock.now().wall, Reason.DISABLED.value
-        for at in times:
-            row = RunRecord(RunKey("", name, at), Outcome.SKIPPED, None, None, now, None, skip_reason=reason)
-            self._journal.add_row(row)
 
     def on_decided(self, record: DecisionRecord) -> None:
         """Advance the job's checkpoint to the decided occurrence."""

@@ -63,7 +63,7 @@ class Downtime:
     _log: logging.Logger
 
     def __attrs_post_init__(self) -> None:
-        self._boot = self._clock.now().boot
+        self._elected_by = self._clock.now().boot + ELECTION_PERIOD
         self._down: set[str] | None = None  # the jobs whose downtime is not settled
         self._late: dict[str, list[TimeRange]] = {}
         self._waiting: dict[str, None] = {}  # the jobs to visit
@@ -137,7 +137,7 @@ class Downtime:
 
     def _compute_delay(self) -> Seconds:
         now, is_voted = self._clock.now(), self._cluster.elects and self._cluster.claims is None
-        if self._waiting or (is_voted and self._down and now.boot < self._boot + ELECTION_PERIOD):
+        if self._waiting or (is_voted and self._down and now.boot < self._elected_by):
             return POLL_INTERVAL if self._state.is_open or len(self._waiting) < 1000 else IDLE_INTERVAL
         return time_until_next_tick(IDLE_INTERVAL, now) if is_voted else math.inf
 
@@ -150,7 +150,7 @@ class Downtime:
             await for_each(jobs.values(), self._list_job)
 
     def _describe_election(self) -> object:
-        is_over = self._clock.now().boot >= self._boot + ELECTION_PERIOD
+        is_over = self._clock.now().boot >= self._elected_by
         if self._cluster.claims is not None or not self._cluster.elects:
             return self._cluster.elects
         with suppress(Exception):  # The view comes from a plugin. The gate logs its failure.
@@ -172,7 +172,7 @@ class Downtime:
                 self._waiting[name] = None
             return
         self._checkpoints.release(name)
-        is_over = self._clock.now().boot >= self._boot + ELECTION_PERIOD
+        is_over = self._clock.now().boot >= self._elected_by
         if is_over and decision.reason in SILENT_SKIPS and not has_checkpoint(job):
             self._finish_job(name)
 
@@ -252,7 +252,7 @@ class Downtime:
         if found.gap is not None and is_in_force:
             gaps = clip(past.find_open(found.gap, is_proven=True), presence.absent_until)
             self._missed.settle(job, gaps, Reason.DOWNTIME, now)
-        return past.including(left)
+        return replace(past, known=(*past.known, *left))
 
     def _settle_downtime(
         self, job: Job, gap: TimeRange, past: KnownOccurrences, presence: Presence, through: int | None

@@ -133,7 +133,10 @@ class LogGaps(RunObserver):
         term = self._term
         is_done = await self._last_leader.announce()
         is_done &= await self._adopt_checkpoints(term)
-        term.work = {gap: term.work.get(gap) or self._begin(log) for gap in claims.gaps}
+        boot = self._clock.now().boot
+        term.work = {
+            gap: term.work.get(gap) or _Work(list(log.jobs), boot + STORE_PATIENCE, boot) for gap in claims.gaps
+        }
         for gap, work in term.work.items():
             is_done &= await self._settle_gap(term, gap, work)
         return is_done
@@ -205,10 +208,6 @@ class LogGaps(RunObserver):
         return False
 
     # -- gaps ---------------------------------------------------------------------------------------------------------
-
-    def _begin(self, log: OpenLog) -> _Work:
-        boot = self._clock.now().boot
-        return _Work(list(log.jobs), boot + STORE_PATIENCE, boot)
 
     async def _settle_gap(self, term: _Term, gap: Gap, work: _Work) -> bool:
         boot = self._clock.now().boot

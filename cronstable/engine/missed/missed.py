@@ -24,7 +24,6 @@ from cronstable.engine.missed.rules.missed import (
     Window,
     list_superseded,
     plan_gap,
-    read_missed_policy,
 )
 from cronstable.engine.occurrences.ranges import TimeRange
 from cronstable.engine.state.client import StateClient
@@ -75,7 +74,7 @@ class MissedRuns(RunObserver):
 
         Paused times get a row. The catch-up ``window`` and then ``onMissed`` pick what runs. The rest is missed.
         """
-        policy = read_missed_policy(job.options.raw)
+        policy = MissedPolicy(job.options.on_missed, job.options.starting_deadline)
         plan = plan_gap(job.schedule, gaps, self._list_pauses(job), policy, now, window)
         if plan.run:
             superseded = list_superseded(self._catch_up.list_backlog(job), plan, policy)
@@ -127,7 +126,8 @@ class MissedRuns(RunObserver):
         self.summarise()
 
     def _note(self, job: Job, row: RunRecord) -> None:
-        self._log.info("job %s: skipped %s (%s)%s", job.name, _describe(row), row.skip_reason, _explain(row))
+        clause = f": {Reason.FATE_UNKNOWN.clause}" if row.skip_reason == Reason.FATE_UNKNOWN else ""
+        self._log.info("job %s: skipped %s (%s)%s", job.name, _describe(row), row.skip_reason, clause)
 
     def _report(self, job: Job, row: RunRecord) -> None:
         why = f"{row.skip_reason}: {row.skip_detail}" if row.skip_detail else row.skip_reason
@@ -153,11 +153,6 @@ class MissedRuns(RunObserver):
             text = f"%d more {what} missed, such as %s; each job's history has a row"
             self._log.warning(text, count, jobs, next(iter(self._unnamed)))
             self._unnamed = {}
-
-
-def _explain(row: RunRecord) -> str:
-    is_unknown = row.skip_reason == Reason.FATE_UNKNOWN
-    return f": {Reason.FATE_UNKNOWN.clause}" if is_unknown else ""
 
 
 def _describe(row: RunRecord) -> str:

@@ -95,10 +95,6 @@ class KnownOccurrences(Struct, frozen=True):
     on_time: tuple[TimeRange, ...] = ()
     complete_after: float = -math.inf
 
-    def including(self, gaps: Iterable[TimeRange]) -> KnownOccurrences:
-        """Return this past with a fate for ``gaps``."""
-        return KnownOccurrences((*self.known, *gaps), self.on_time, self.complete_after)
-
     def find_frontier(self, gap: TimeRange) -> EpochSeconds:
         """Return the latest time in ``gap`` at which a daemon is known to have scheduled the job, or its beginning."""
         return max([gap.after, *(min(each.until, gap.until) for each in self.on_time if each.after < gap.until)])

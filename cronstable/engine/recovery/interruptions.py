@@ -92,11 +92,9 @@ class Interruptions:
                 run = replace(listed, daemon=run.daemon or listed.daemon)
             name, run_id = run.key.job, run.key.run_id
             job = self._current.jobs.get(name)
-            # The log is asked first. A row that it stops owing during the read has been stored.
-            is_pending, is_in_log = (
-                self._is_row_in_outbox(run_id),
-                not from_claim_log and self._is_left_to_log(job, run),
-            )
+            # The outbox is checked before the history. A row that leaves the outbox during the read has been stored.
+            is_pending = any(map(self._outbox.is_offered, list_row_keys(run_id)))
+            is_in_log = not from_claim_log and self._is_left_to_log(job, run)
             stored = await self._history.read_since(run)
             row = self._history.find_row(run, stored)
             if row is not None and not row.interrupted:
@@ -135,7 +133,8 @@ class Interruptions:
 
     async def prepare_reviews(self) -> None:
         """Read which reports were delivered, because the store may be away when ``review`` needs to know."""
-        await self._read_reported()
+        if self._state.shared and (keys := await self._once.read_keys()) is not None:
+            self._reported = keys
 
     async def review(self, run: OpenRun) -> bool:
         """Report the failure of a run whose daemon stopped in order, unless that daemon has noted its report.
@@ -150,9 +149,8 @@ class Interruptions:
         stored = await self._history.read_since(run)
         if (row := self._history.find_row(run, stored)) is None:
             return stored is not None
-        if not is_ended_by_stop(job, row, stopping=True) and await self._may_be_unreported(
-            run, row, from_claim_log=True
-        ):
+        is_stopped = is_ended_by_stop(job, row, stopping=True)
+        if not is_stopped and await self._may_be_unreported(run, row, from_claim_log=True):
             self._ending.finish_for_lost_daemon(job, row)
         return True
 
@@ -162,10 +160,6 @@ class Interruptions:
             self._inherited.add(stored.name)
             for key, entry in stored.outbox.items():
                 self._observers.notify(RunObserver.on_inherited, key, entry)
-
-    def _is_row_in_outbox(self, run_id: str) -> bool:
-        """Return True if the claim log or a handover note has the run's result, which is on its way to the history."""
-        return any(map(self._outbox.is_offered, list_row_keys(run_id)))
 
     def _is_left_to_log(self, job: Job | None, run: OpenRun) -> bool:
         """Return True if the leader resolves a listed run through its claim. Only the log shows if it has ended."""
@@ -183,13 +177,9 @@ class Interruptions:
         return is_own_command and not run.claimed and bool(await self._once.win(mark_reported(run.key.run_id)))
 
     async def _is_reported(self, run_id: str) -> bool:
-        return mark_reported(run_id) in await self._read_reported()
-
-    async def _read_reported(self) -> Collection[str]:
-        """Return the keys that the daemons have noted. While the store is away, its last answer counts."""
-        if self._state.shared and (keys := await self._once.read_keys()) is not None:
-            self._reported = keys
-        return self._reported
+        """Return True if a daemon has marked the run as reported. While the store is away, its last answer counts."""
+        await self.prepare_reviews()
+        return mark_reported(run_id) in self._reported
 
     def _follow(self, job: Job, run: OpenRun) -> bool:
         if self._lists.get_own(run.key.run_id) is None:

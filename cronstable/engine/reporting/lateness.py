@@ -16,7 +16,7 @@ from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.journal.rules.row_order import is_fresh
 from cronstable.engine.reporting.rules.lateness import Breach, Check, SlaFacts, find_breaches, latch, read_limits
-from cronstable.model.clock import Clock, EpochSeconds, Seconds
+from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Verdict
 from cronstable.model.hooks import Lateness
 from cronstable.model.job import Job
@@ -161,20 +161,16 @@ class LatenessWatch(RunObserver):
     def _collect_facts(self, job: Job, since: float, now: float, between: Mapping[Check, Seconds]) -> SlaFacts:
         success, duration = self._succeeded.get(job.name, (since, None))
         watched_from = 0.0 if since <= self._began else since
+        due = job.schedule.next_after(int(max(since, self._started.get(job.name, since))))
         return SlaFacts(
             now=now,
-            due=self._find_unstarted(job, max(since, self._started.get(job.name, since)), now),
+            due=due if due is not None and due <= now else None,
             oldest_start=min((run.started_at for run in self._active.get_live_runs().get(job.name, ())), default=None),
             success_since=max(success, watched_from),
             last_duration=duration,
             late_start=between.get(Check.LATE_START),
             long_run=between.get(Check.LONG_RUN),
         )
-
-    @staticmethod
-    def _find_unstarted(job: Job, after: float, now: float) -> EpochSeconds | None:
-        due = job.schedule.next_after(int(after))
-        return due if due is not None and due <= now else None
 
     def _store_breaches(self, job: Job, tripped: Sequence[Breach], now: float) -> None:
         """Store the job's current breaches, each with the time at which it began."""

@@ -6,11 +6,13 @@ import math
 from collections import deque
 from collections.abc import Mapping
 from types import MappingProxyType
-from typing import Protocol
+
+from msgspec import Struct, field
 
 from cronstable.config.current import Current
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.journal.recent_runs import RecentRuns
+from cronstable.engine.reporting.reports import NotifierCounts
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.decision import DecisionRecord, Verdict
 from cronstable.model.job import Job, Json
@@ -31,39 +33,21 @@ LAG_SAMPLES = 12
 """The number of lag samples, one minute's worth, from which the maximum is reported."""
 
 
-class DeliveryCounts(Protocol):
-    """The delivery counts of one notifier."""
-
-    sent: int
-    failed: int
-    dropped: int
-
-
-class _JobCounters:
+class _JobCounters(Struct):
     """The mutable counters of one job."""
 
-    __slots__ = (
-        "breaches",
-        "cpu",
-        "duration",
-        "last_failure",
-        "last_success",
-        "missed",
-        "outcomes",
-        "peak_rss",
-        "permanent_failures",
-        "retries",
-        "start_failures",
-    )
-
-    def __init__(self, bounds: tuple[Seconds, ...]) -> None:
-        self.outcomes = dict.fromkeys(Outcome, 0)
-        self.retries = self.permanent_failures = self.start_failures = self.missed = self.peak_rss = 0
-        self.duration = HistogramBuilder(bounds)
-        self.last_success: float | None = None
-        self.last_failure: float | None = None
-        self.breaches: dict[str, int] = {}
-        self.cpu = [0.0, 0.0]
+    duration: HistogramBuilder
+    outcomes: dict[Outcome, int] = field(default_factory=lambda: dict.fromkeys(Outcome, 0))
+    retries: int = 0
+    permanent_failures: int = 0
+    start_failures: int = 0
+    missed: int = 0
+    peak_rss: int = 0
+    last_success: float | None = None
+    last_failure: float | None = None
+    breaches: dict[str, int] = field(default_factory=dict)
+    cpu_user: float = 0.0
+    cpu_system: float = 0.0
 
     def join(self, other: JobMetrics) -> None:
         """Add counts that an earlier daemon stored."""
@@ -81,7 +65,8 @@ class _JobCounters:
         self.last_failure = self.last_failure or other.last_failure
         for check, count in other.breaches.items():
             self.breaches[check] = self.breaches.get(check, 0) + count
-        self.cpu = [self.cpu[0] + other.cpu_user, self.cpu[1] + other.cpu_system]
+        self.cpu_user += other.cpu_user
+        self.cpu_system += other.cpu_system
 
     def value(self) -> JobMetrics:
         return JobMetrics(
@@ -93,8 +78,8 @@ class _JobCounters:
             last_success=self.last_success,
             last_failure=self.last_failure,
             breaches=MappingProxyType(dict(self.breaches)),
-            cpu_user=self.cpu[0],
-            cpu_system=self.cpu[1],
+            cpu_user=self.cpu_user,
+            cpu_system=self.cpu_system,
             peak_rss=self.peak_rss,
             missed=self.missed,
         )
@@ -140,7 +125,13 @@ class MetricsCollector(RunObserver):
 
     def on_decided(self, record: DecisionRecord) -> None:
         self._version += 1
-        self._count_decision(record)
+        decision, final = record.decision, not record.provisional
+        key = (decision.verdict.value, decision.reason.value, final)
+        self._decisions[key] = self._decisions.get(key, 0) + 1
+        if decision.verdict is Verdict.SKIP and final:
+            self._touch_job(record.job).outcomes[Outcome.SKIPPED] += 1
+        if decision.verdict is Verdict.RUN and record.scheduled_at is not None:
+            self._decision_delay.add(max(0.0, record.decided_at - record.scheduled_at))
 
     def on_started(self, job: Job, run: LiveRun) -> None:
         self._version += 1
@@ -194,7 +185,7 @@ class MetricsCollector(RunObserver):
     def _touch_job(self, name: str) -> _JobCounters:
         found = self._jobs.get(name)
         if found is None:
-            found = self._jobs[name] = _JobCounters(self._bounds)
+            found = self._jobs[name] = _JobCounters(HistogramBuilder(self._bounds))
         self._stale.add(name)
         return found
 
@@ -210,18 +201,9 @@ class MetricsCollector(RunObserver):
         if record.duration is not None and record.outcome in (Outcome.SUCCESS, Outcome.FAILURE):
             job.duration.add(record.duration)
         if record.resources is not None:
-            job.cpu[0] += record.resources.cpu_user
-            job.cpu[1] += record.resources.cpu_system
+            job.cpu_user += record.resources.cpu_user
+            job.cpu_system += record.resources.cpu_system
             job.peak_rss = max(job.peak_rss, record.resources.max_rss)
-
-    def _count_decision(self, record: DecisionRecord) -> None:
-        decision, final = record.decision, not record.provisional
-        key = (decision.verdict.value, decision.reason.value, final)
-        self._decisions[key] = self._decisions.get(key, 0) + 1
-        if decision.verdict is Verdict.SKIP and final:
-            self._touch_job(record.job).outcomes[Outcome.SKIPPED] += 1
-        if decision.verdict is Verdict.RUN and record.scheduled_at is not None:
-            self._decision_delay.add(max(0.0, record.decided_at - record.scheduled_at))
 
     # -- queries ------------------------------------------------------------------------------------------------------
 
@@ -238,7 +220,7 @@ class MetricsCollector(RunObserver):
             self._version += 1
         return self._jobs_view
 
-    def view(self, transitions: tuple[int, int], deliveries: Mapping[str, DeliveryCounts]) -> Metrics:
+    def view(self, transitions: tuple[int, int], deliveries: Mapping[str, NotifierCounts]) -> Metrics:
         """Return the current metrics. The same object is returned until a number changes.
 
         ``transitions`` are the numbers of leadership and quorum changes. ``deliveries`` has each notifier's counts.
@@ -246,18 +228,10 @@ class MetricsCollector(RunObserver):
         delivered = tuple((name, counts.sent, counts.failed, counts.dropped) for name, counts in deliveries.items())
         jobs = self.get_jobs()
         state = (self._version, self._bounds, transitions, delivered)
-        if self._last is None or self._last[0] != state:
-            self._last = (state, self._build_view(jobs, transitions, delivered))
-        return self._last[1]
-
-    def _build_view(
-        self,
-        jobs: Mapping[str, JobMetrics],
-        transitions: tuple[int, int],
-        delivered: tuple[tuple[str, int, int, int], ...],
-    ) -> Metrics:
+        if self._last is not None and self._last[0] == state:
+            return self._last[1]
         leader, quorum = transitions
-        return Metrics(
+        metrics = Metrics(
             bounds=self._bounds,
             jobs=jobs,
             decisions=MappingProxyType(dict(self._decisions)),
@@ -270,6 +244,8 @@ class MetricsCollector(RunObserver):
             quorum_transitions=quorum,
             notifiers=MappingProxyType({name: NotifierMetrics(*counts) for name, *counts in delivered}),
         )
+        self._last = (state, metrics)
+        return metrics
 
 
 def parse_duration_bounds(web: object) -> tuple[Seconds, ...]:

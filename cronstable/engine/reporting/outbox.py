@@ -202,11 +202,9 @@ class Outbox(RunObserver):
             return result
         if record.stdout or record.stderr:
             record = replace(record, stdout=None, stderr=None)
-        result = self._pending[name] = _PendingResult(
-            name, record, self._clock.now().boot + PATIENCE, len(self._recent)
-        )
-        if self._current.stopping or (self._state.configured and not self._state.is_open):
-            result.due_at = -math.inf
+        is_due = self._current.stopping or (self._state.configured and not self._state.is_open)
+        due_at = -math.inf if is_due else self._clock.now().boot + PATIENCE
+        result = self._pending[name] = _PendingResult(name, record, due_at, len(self._recent))
         return result
 
     def _update(self, result: _PendingResult) -> None:
@@ -287,9 +285,8 @@ class Outbox(RunObserver):
             crowd = 0 if result.is_failure else max(result.crowd, others)
             return now >= result.due_at + min(PATIENCE_PER_ROW * crowd, MAX_PATIENCE)
 
-        if self._stored and now >= self._stored[0].due_at + min(
-            PATIENCE_PER_ROW * (len(self._stored) + others), MAX_BATCHING
-        ):
+        batching = min(PATIENCE_PER_ROW * (len(self._stored) + others), MAX_BATCHING)
+        if self._stored and now >= self._stored[0].due_at + batching:
             self._release_stored()
         for result in sorted(filter(is_due, self._recent), key=lambda result: not result.is_failure):
             result.due_at = -math.inf

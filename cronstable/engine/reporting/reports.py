@@ -125,11 +125,6 @@ class Reports(RunObserver):
         self._settings.clear()
 
     @property
-    def waiting(self) -> int:
-        """The number of messages that are queued or being sent."""
-        return sum(len(chain) for chain in self._chains.values())
-
-    @property
     def undelivered(self) -> tuple[UndeliveredReport, ...]:
         """The messages that have failed lately or are still being tried, latest first."""
         return self._undelivered.list_current(self._clock.now().boot)
@@ -142,7 +137,7 @@ class Reports(RunObserver):
 
     def list_reporters(self, report: Report) -> list[str]:
         """Return the names of the reporters that a report goes to."""
-        return [name for name, section in self._select(_get_sections(report.job, report.event))]
+        return list(self._select(_get_sections(report.job, report.event)))
 
     def send_to(self, report: Report, reporters: Collection[str]) -> None:
         """Queue a report for some of its reporters."""
@@ -155,10 +150,9 @@ class Reports(RunObserver):
 
     def announce(self, message: LeaderChange | QuorumLoss) -> None:
         """Queue a cluster event for the reporters in the ``notify`` section, if it selects the event."""
-        event = "leader_change" if isinstance(message, LeaderChange) else "quorum_loss"
         notify = self._current.config.sections.get("notify", {})
         events = notify.get("events")
-        if not isinstance(events, list) or event in events:
+        if not isinstance(events, list) or _name_event(message) in events:
             self._submit(message, notify.get("report"), "")
 
     async def run(self) -> None:
@@ -172,15 +166,15 @@ class Reports(RunObserver):
                 # Leaving the cluster at shutdown is not reported as a loss of quorum.
                 self.announce(QuorumLoss(event.node, event.at, event.reason, self._hostname))
 
-    async def finish(self, grace: Seconds = SHUTDOWN_GRACE) -> None:
-        """Deliver queued messages for at most ``grace`` seconds at shutdown, then drop the rest."""
+    async def finish(self) -> None:
+        """Deliver queued messages for at most ``SHUTDOWN_GRACE`` at shutdown, then drop the rest."""
         # Let the bus subscriber queue the last events first.
         await anyio.lowlevel.checkpoint()
         self._is_finishing = True
         for target in self._targets.values():
             target.backlog.hurry(self._clock.now().boot)
             target.wake.set()
-        with anyio.move_on_after(grace):
+        with anyio.move_on_after(SHUTDOWN_GRACE):
             while self._targets:
                 self._idle = anyio.Event()
                 await self._idle.wait()
@@ -189,7 +183,7 @@ class Reports(RunObserver):
                 self._drop(target, entry, "the daemon is stopping")
         for (_, name), chain in self._chains.items():
             for entry in chain:
-                self._get_counts(name).failed += 1
+                self.counts[name].failed += 1
                 self._log.warning(
                     "%s: %s may not have been notified: the daemon is stopping", _describe_message(entry.message), name
                 )
@@ -205,7 +199,7 @@ class Reports(RunObserver):
     ) -> None:
         if not isinstance(sections, Mapping):
             return
-        selected = dict(self._select(sections))
+        selected = self._select(sections)
         for name, section in sections.items():
             if name in selected:
                 entry = _QueuedMessage(message, (subject, name), partial(on_delivered, name), self._clock.now().boot)
@@ -213,13 +207,13 @@ class Reports(RunObserver):
             elif isinstance(section, Mapping) and name in self._notifiers:
                 on_delivered(name)
 
-    def _select(self, sections: Mapping[str, Json]) -> list[tuple[str, Mapping[str, Json]]]:
-        """Return the names and sections of the reporters that are on."""
-        return [
-            (name, section)
+    def _select(self, sections: Mapping[str, Json]) -> dict[str, Mapping[str, Json]]:
+        """Return the sections of the reporters that are on, by name."""
+        return {
+            name: section
             for name, section in sections.items()
             if isinstance(section, Mapping) and name in self._notifiers and self._parse(name, section) is not None
-        ]
+        }
 
     def _parse(self, name: str, section: Mapping[str, Json]) -> object:
         key = _identify_section(name, section)
@@ -255,16 +249,10 @@ class Reports(RunObserver):
     def _drop(self, target: _Target, entry: _QueuedMessage, why: str) -> None:
         target.queue.remove(entry)
         self._mark_done(entry)
-        counts = self._get_counts(target.name)
+        counts, subject = self.counts[target.name], _describe_message(entry.message)
         counts.dropped += 1
         self._show_failure(target, entry, f"it was dropped, because {why}", is_retrying=False)
-        self._log.warning(
-            "%s: %s was not notified, %s (%d dropped)",
-            _describe_message(entry.message),
-            target.name,
-            why,
-            counts.dropped,
-        )
+        self._log.warning("%s: %s was not notified, %s (%d dropped)", subject, target.name, why, counts.dropped)
 
     def _mark_done(self, entry: _QueuedMessage) -> None:
         chain = self._chains[entry.chain]
@@ -273,9 +261,6 @@ class Reports(RunObserver):
             del self._chains[entry.chain]
         for target in self._targets.values():
             target.wake.set()
-
-    def _get_counts(self, name: str) -> NotifierCounts:
-        return self.counts.setdefault(name, NotifierCounts())
 
     # -- deliveries ---------------------------------------------------------------------------------------------------
 
@@ -311,7 +296,8 @@ class Reports(RunObserver):
         finally:
             self._mark_done(entry)
         if reason is not None:
-            self._record_failure(target, entry.message, reason)
+            self.counts[target.name].failed += 1
+            self._log.error("%s: %s could not be told: %s", _describe_message(entry.message), target.name, reason)
             is_retrying = is_temporary and _as_failure_report(entry.message) is not None
             self._show_failure(target, entry, reason, is_retrying=is_retrying)
         if is_temporary and (report := _as_failure_report(entry.message)) is not None:
@@ -347,7 +333,7 @@ class Reports(RunObserver):
         report = _as_failure_report(entry.message)
         if report is None or (job := self._current.jobs.get(report.job.name)) is None:
             return False
-        section = dict(self._select(_get_sections(job, report.event))).get(target.name)
+        section = self._select(_get_sections(job, report.event)).get(target.name)
         if section is None or _identify_section(target.name, section) == target.key:
             return False
         self._enqueue(self._open_target(target.name, section), entry)
@@ -394,7 +380,7 @@ class Reports(RunObserver):
         while True:
             reason, pause = await self._send_once(notifier, entry, deadline, attempt)
             if reason is None:
-                self._get_counts(target.name).sent += 1
+                self.counts[target.name].sent += 1
                 self._undelivered.clear(_find_route(entry), target.key)
             if pause is None or attempt == attempts:
                 return reason, pause is not None and not entry.is_delivered
@@ -426,11 +412,6 @@ class Reports(RunObserver):
                 return _describe_error(error), None
         assert limit.cancelled_caught
         return f"timed out after {deadline:g} s", None
-
-    def _record_failure(self, target: _Target, message: Message, reason: str) -> None:
-        counts = self._get_counts(target.name)
-        counts.failed += 1
-        self._log.error("%s: %s could not be told: %s", _describe_message(message), target.name, reason)
 
 
 def _get_sections(job: Job, event: str) -> Mapping[str, Json]:

@@ -28,7 +28,6 @@ from cronstable.model.lease import StoreUnavailable
 from cronstable.plugin.contract.host import Host, StateStatus
 from cronstable.plugin.contract.lease_store import LeaseStore
 from cronstable.plugin.contract.state_store import (
-    Document,
     HasBatches,
     HasLockCounts,
     HasWarning,
@@ -203,7 +202,8 @@ class StateClient:
         while self._store is None or not (is_probe or self._healthy):
             await self._opened.wait()
 
-    def _give_up(self, write: Write) -> None:
+    def count_dropped(self, write: Write) -> None:
+        """Count and log a write that has used up its tries."""
         self._drop(write.kind, f"{write.stream}: {self.error}")
 
     def _drop(self, kind: WriteKind, why: str) -> None:
@@ -231,22 +231,22 @@ class StateClient:
         Records that are damaged or have a newer format are quarantined and omitted. A temporarily unreadable record
         fails the whole read, unless ``gaps`` is set and other records are readable.
         """
-        try:
-            found = await self.call("read", lambda store: store.read(stream, limit=limit))
-        except NoAnswer as error:
-            if not gaps or not error.readable:
-                return None
-            found = error.readable
+        if (found := await self._read_records(lambda store: store.read(stream, limit=limit), gaps=gaps)) is None:
+            return None
         return [data for record in found if (data := await self._decode_record(stream, record)) is not None]
 
     async def read_after(self, stream: str, after: str, limit: int) -> Sequence[tuple[str, object]] | None:
         """Return (name, data) for the newest readable records named above ``after``, or None without an answer."""
+        found = await self._read_records(lambda store: store.read(stream, limit=limit, after=after), gaps=True)
+        return None if found is None else [(record.name, decode(record.data)) for record in found]
+
+    async def _read_records(
+        self, read: Callable[[StateStore], Awaitable[Sequence[StoredRecord]]], *, gaps: bool
+    ) -> Sequence[StoredRecord] | None:
         try:
-            found = await self.call("read", lambda store: store.read(stream, limit=limit, after=after))
+            return await self.call("read", read)
         except NoAnswer as error:
-            if not (found := error.readable):
-                return None
-        return [(record.name, decode(record.data)) for record in found]
+            return error.readable if gaps and error.readable else None
 
     async def _decode_record(self, stream: str, record: StoredRecord) -> Mapping[str, Json] | None:
         data = decode(record.data)
@@ -258,20 +258,14 @@ class StateClient:
 
     async def newest(self, stream: str, *, gaps: bool = False) -> Newest | None:
         """Return the newest valid record, or None if the store did not answer. See ``read`` for ``gaps``."""
-        while True:
-            try:
-                found = await self.call("read", lambda store: store.read(stream, limit=1))
-            except NoAnswer as error:
-                if not gaps or not error.readable:
-                    return None
-                found = error.readable
-            if not found:
-                return Newest(None)
-            data = await self._decode_record(stream, found[-1])
-            if data is not None:
-                return Newest(data)
-            again = await self.read(stream, gaps=gaps)
-            return None if again is None else Newest(again[-1] if again else None)
+        if (found := await self._read_records(lambda store: store.read(stream, limit=1), gaps=gaps)) is None:
+            return None
+        if not found:
+            return Newest(None)
+        if (data := await self._decode_record(stream, found[-1])) is not None:
+            return Newest(data)
+        again = await self.read(stream, gaps=gaps)
+        return None if again is None else Newest(again[-1] if again else None)
 
     async def streams(self, prefix: str = "") -> Sequence[str] | None:
         """Return the sorted stream names, or None if the store did not answer."""
@@ -303,12 +297,10 @@ class StateClient:
             found = await self.call("get", lambda store: store.get(document))
         except NoAnswer:
             return Unavailable()
-        return Absent() if found is None else self._decode_document(document, found)
-
-    def _decode_document(self, name: str, found: Document) -> Stored | Unavailable:
-        data = decode(found.data)
-        if data is None:
-            self._warn_once(f"document {name}", f"document {name} cannot be read")
+        if found is None:
+            return Absent()
+        if (data := decode(found.data)) is None:
+            self._warn_once(f"document {document}", f"document {document} cannot be read")
             return Unavailable()
         return Stored(data, found.version)
 
@@ -452,8 +444,7 @@ class StateClient:
         pause = FIRST_RETRY_DELAY
         try:
             async with anyio.create_task_group() as tasks:
-                writer = QueueWriter(queue=self._queue, connection=self, on_dropped=self._give_up, clock=self._clock)
-                tasks.start_soon(writer.run)
+                tasks.start_soon(QueueWriter(queue=self._queue, connection=self, clock=self._clock).run)
                 fresh = True
                 while True:
                     store = store or self._create_store(policy)

@@ -188,12 +188,8 @@ class RunHistory:
                 gated = job.options.only_if_last_succeeded
                 # A gated job allows no gaps, because an older row must not stand in for its last run.
                 rows = await self._read(name, MAX_SEARCHED_ROWS if first and gated else HISTORY_LENGTH, gaps=not gated)
-                if (
-                    first
-                    and rows
-                    and len(rows) >= HISTORY_LENGTH
-                    and all(row.outcome is Outcome.SKIPPED for row in rows)
-                ):
+                has_only_skips = rows and all(row.outcome is Outcome.SKIPPED for row in rows)
+                if first and has_only_skips and len(rows or ()) >= HISTORY_LENGTH:
                     rows = await self._read(name, MAX_SEARCHED_ROWS, gaps=not gated)
                 if rows is None and self._state.is_open:
                     continue

@@ -18,7 +18,7 @@ from msgspec import Struct
 from cronstable.config.current import Current
 from cronstable.election.rules.lease import clamp_ttl, compute_dead_time
 from cronstable.election.rules.lease_state import ObservedRecord
-from cronstable.engine.state.rules.slots import MIN_SLOT_TTL
+from cronstable.engine.state.rules.slots import MIN_SLOT_TTL, make_grant
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.lease import Grant, Held, Holder, Observation, Seen, StoreUnavailable, Vacant
 from cronstable.plugin.contract.lease_store import LeaseStore
@@ -86,7 +86,7 @@ class StoreLeases:
         """Release the lease if an unanswered call acquired it, ignoring failures."""
         found = await self._call(name, lambda lease: lease.observe())
         if isinstance(found, Seen) and found.record.nonce in self.get_nonces(name):
-            await self.release(name, _make_grant(found))
+            await self.release(name, make_grant(found.record))
 
     def get_nonces(self, name: str) -> AbstractSet[str]:
         """Return the nonces that identify this process's writes to the lease."""
@@ -100,7 +100,7 @@ class StoreLeases:
             found = await self.acquire(name, ttl, over)
             if isinstance(found, Seen) and found.record.nonce in self.get_nonces(name):
                 sent = self._clock.now().boot
-                found = await self.renew(name, _make_grant(found))
+                found = await self.renew(name, make_grant(found.record))
             match found:
                 case Held(grant):
                     self._observed.pop(name, None)
@@ -136,8 +136,3 @@ class StoreLeases:
             except Exception:  # noqa: BLE001 - a plugin's store may cost a start, never the daemon
                 self._log.exception("state: unexpected store error in the lease %s", name)
         return None
-
-
-def _make_grant(found: Seen) -> Grant:
-    record = found.record
-    return Grant(record.holder, record.fence, record.nonce, record.ttl, record.expires_at)

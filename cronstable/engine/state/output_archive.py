@@ -96,13 +96,8 @@ class Archive(RunObserver):
         self._secrets_at_start[run_id] = await self._read_secrets(job)
 
     async def _read_secrets(self, job: Job) -> frozenset[str]:
-        config = self._current.config
-        return await self._threads.run(lambda: self._collect_secrets(job, config), timeout=READ_TIMEOUT, lane="archive")
-
-    def _collect_secrets(self, job: Job, config: Config) -> frozenset[str]:
-        return frozenset(
-            [*_find_config_secrets(config, job, self._environ), *_find_environment_secrets(job, self._environ)]
-        )
+        secrets = _find_secrets(self._current.config, job, self._environ)  # a generator, so the thread reads the files
+        return await self._threads.run(lambda: frozenset(secrets), timeout=READ_TIMEOUT, lane="archive")
 
     async def _redact(self, job: Job, texts: dict[str, str], at_start: frozenset[str] | None) -> dict[str, str]:
         if not job.options.redact_archived_secrets:
@@ -137,8 +132,8 @@ def keep_tail(text: str) -> str:
     return f"[.... {len(text) - len(kept)} characters discarded ...]\n{kept}"
 
 
-def _find_config_secrets(config: Config, job: Job, environ: Mapping[str, str]) -> Iterator[str]:
-    """Yield the secret values in the configuration's sections and in this job's keys."""
+def _find_secrets(config: Config, job: Job, environ: Mapping[str, str]) -> Iterator[str]:
+    """Yield the secrets in the configuration's sections, in this job's keys and in its secret-looking variables."""
     cluster = config.cluster.section if config.cluster is not None else {}
     state = config.state.section if config.state is not None else {}
     for source in find_secret_sources([config.sections, cluster, state, job.options.raw]):
@@ -148,10 +143,6 @@ def _find_config_secrets(config: Config, job: Job, environ: Mapping[str, str]) -
             yield read_leniently(path).strip()
         elif isinstance(name := source.get("fromEnvVar"), str):
             yield environ.get(name, "")
-
-
-def _find_environment_secrets(job: Job, environ: Mapping[str, str]) -> Iterator[str]:
-    """Yield the values of secret-looking variables from the daemon, ``env_file`` and ``environment``."""
     variables = list(environ.items())
     if job.options.env_file is not None:
         variables += read_env_file(job.options.env_file).items()

@@ -39,17 +39,16 @@ class StoreConnection(Protocol):
     def takes_batches(self) -> bool: ...
     async def wait_writable(self, *, is_probe: bool) -> None: ...
     async def call(self, op: str, call: Callable[[StateStore], Awaitable[T]]) -> T: ...
+    async def trim(self, stream: str, keep: int) -> bool: ...
+    def count_dropped(self, write: Write) -> None: ...
 
 
 class QueueWriter:
-    """Serves the queue for one store. ``on_dropped`` hears of each write that has used up its tries."""
+    """Serves the queue for one store."""
 
-    def __init__(
-        self, *, queue: WriteQueue, connection: StoreConnection, on_dropped: Callable[[Write], None], clock: Clock
-    ) -> None:
+    def __init__(self, *, queue: WriteQueue, connection: StoreConnection, clock: Clock) -> None:
         self._queue = queue
         self._connection = connection
-        self._on_dropped = on_dropped
         self._clock = clock
         self._appends_since_trim: dict[str, int] = {}
         self._to_trim: dict[str, int] = {}  # the records to keep, by stream
@@ -83,7 +82,7 @@ class QueueWriter:
                 self._queue.put_back(write)
             else:
                 self._queue.settle(write, is_stored=False)
-                self._on_dropped(write)
+                self._connection.count_dropped(write)
         except anyio.get_cancelled_exc_class():
             self._queue.put_back(write)
             raise
@@ -141,17 +140,13 @@ class QueueWriter:
                 keep = {stream: self._to_trim.pop(stream) for stream in tuple(islice(self._to_trim, BATCH_STREAMS))}
                 done = set(await self._trim_many(keep))
                 for stream in (stream for stream in keep if stream not in done):
-                    await self._trim(stream, keep[stream])
+                    await self._connection.trim(stream, keep[stream])
 
     async def _trim_many(self, keep: Mapping[str, int]) -> Iterable[str]:
         if len(keep) > 1 and self._connection.takes_batches:
             with suppress(NoAnswer):
                 return await self._connection.call("trim", lambda store: _as_batches(store).trim_many(keep))
         return ()
-
-    async def _trim(self, stream: str, keep: int) -> None:
-        with suppress(NoAnswer):
-            await self._connection.call("trim", lambda store: store.trim(stream, keep))
 
 
 def _as_batches(store: StateStore) -> HasBatches:

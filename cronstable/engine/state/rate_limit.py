@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from types import MappingProxyType
 
-from msgspec import Struct
-
 from cronstable.model.clock import Clock, Seconds
 from cronstable.plugin.contract.host import OpCount
 
@@ -14,17 +12,11 @@ BURST_WINDOW: Seconds = 1.0
 """How many seconds of unused rate may be spent at once."""
 
 
-class _Totals(Struct):
-    count: int = 0
-    errors: int = 0
-    seconds: float = 0.0
-
-
 class Operations:
     """Counts per operation since the start of the daemon."""
 
     def __init__(self) -> None:
-        self._totals: dict[str, _Totals] = {}
+        self._totals: dict[str, OpCount] = {}
         self.inflight = 0
         self.peak = 0
 
@@ -36,14 +28,12 @@ class Operations:
     def end(self, op: str, seconds: Seconds, *, failed: bool) -> None:
         """Count the end of a call."""
         self.inflight -= 1
-        totals = self._totals.setdefault(op, _Totals())
-        totals.count += 1
-        totals.errors += failed
-        totals.seconds += seconds
+        before = self._totals.get(op) or OpCount(0, 0, 0.0)
+        self._totals[op] = OpCount(before.count + 1, before.errors + failed, before.seconds + seconds)
 
     def counts(self) -> Mapping[str, OpCount]:
         """Return the current counts by operation."""
-        return MappingProxyType({op: OpCount(t.count, t.errors, t.seconds) for op, t in self._totals.items()})
+        return MappingProxyType(dict(self._totals))
 
 
 class Throttle:

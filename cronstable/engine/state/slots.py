@@ -31,6 +31,7 @@ from cronstable.engine.state.rules.slots import (
     Adopt,
     Occupied,
     Regained,
+    Renewal,
     RequestCancel,
     SleepRequest,
     Slot,
@@ -38,7 +39,6 @@ from cronstable.engine.state.rules.slots import (
     SlotLost,
     SlotRequest,
     SlotUnknown,
-    Unchanged,
     WhenOccupied,
     acquire_slot,
     add_run,
@@ -253,14 +253,14 @@ class Slots:
             self._log_change(name, change)
             await self._apply_cancel_request(name, fence)
 
-    def _log_change(self, name: str, change: Unchanged | SlotLost | Regained) -> None:
+    def _log_change(self, name: str, change: Renewal) -> None:
         match change:
             case SlotLost(holder):
                 whose = f"{holder} has it" if holder is not None else "the holder is unknown"
                 self._log.warning("job %s: its slot is lost, %s: the local run continues and may overlap", name, whose)
             case Regained():
                 self._log.info("job %s: its slot was reacquired", name)
-            case Unchanged():
+            case None:
                 pass
             case _:
                 assert_never(change)

@@ -14,7 +14,7 @@ from cronstable.engine.occurrences.ranges import Stretch, TimeRange, clip, list_
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decoding import decode_as
 from cronstable.model.fingerprint import identify_schedule
-from cronstable.model.job import Job, JobOptions, Json, OnMissed
+from cronstable.model.job import Job, Json, OnMissed
 
 MAX_CLOCK_SKEW: Final[Seconds] = 60.0
 """A checkpoint that is further in the future comes from a wrong clock, and is ignored."""
@@ -27,18 +27,11 @@ class MissedPolicy(Struct, frozen=True):
 
     mode: OnMissed = OnMissed.SKIP
     deadline: Seconds | None = None
-    jitter: Seconds = 0.0
 
     @property
     def limit(self) -> int:
         """The most occurrences of one gap that run."""
         return {OnMissed.SKIP: 0, OnMissed.RUN_ONCE: 1, OnMissed.RUN_ALL: MAX_CATCH_UP_RUNS}[self.mode]
-
-
-def read_missed_policy(raw: Mapping[str, Json]) -> MissedPolicy:
-    """Read the settings for missed runs from ``JobOptions.raw``."""
-    options = JobOptions(raw=raw)
-    return MissedPolicy(options.on_missed, options.starting_deadline, options.catch_up_jitter)
 
 
 def compute_catch_up_delay(job: str, jitter: Seconds) -> Seconds:
@@ -107,7 +100,7 @@ class GapPlan(Struct, frozen=True):
     picked: int
     paused: Sequence[Stretch]
     missed: Sequence[Stretch]
-    coalesced: Sequence[Stretch] = ()
+    coalesced: Sequence[Stretch]
 
 
 def plan_gap(
@@ -126,12 +119,9 @@ def plan_gap(
     run = (*picked, *_list_newest(schedule, recent, 0 if window is None else window.limit))
     paused = list_stretches(schedule, subtract(gaps, unpaused)) if pauses else []
     rest = subtract(unpaused, map(TimeRange.of, run))
-    if window is None or window.limit != 1:
-        return GapPlan(run, len(picked), paused, list_stretches(schedule, rest))
-    missed = subtract(rest, recent)
-    return GapPlan(
-        run, len(picked), paused, list_stretches(schedule, missed), list_stretches(schedule, subtract(rest, missed))
-    )
+    missed = subtract(rest, recent) if window is not None and window.limit == 1 else rest
+    coalesced = list_stretches(schedule, subtract(rest, missed))
+    return GapPlan(run, len(picked), paused, list_stretches(schedule, missed), coalesced)
 
 
 def _list_newest(schedule: Schedule, gaps: Sequence[TimeRange], limit: int) -> list[EpochSeconds]:

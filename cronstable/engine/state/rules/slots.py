@@ -123,7 +123,7 @@ def acquire_slot(
                 observed = None
                 holder = "a node that just released the slot"
             case Seen(record) if record.nonce in own_nonces:
-                adopted = yield Adopt(Grant(record.holder, record.fence, record.nonce, record.ttl, record.expires_at))
+                adopted = yield Adopt(make_grant(record))
                 if isinstance(adopted.observation, Held):
                     grant = adopted.observation.grant
                     return Acquired(grant, adopted.sent + min(grant.ttl, ttl)), None
@@ -154,6 +154,11 @@ def acquire_slot(
         yield SleepRequest(SLOT_POLL_INTERVAL)
 
 
+def make_grant(record: LeaseRecord) -> Grant:
+    """Return the grant for a record that this process has written."""
+    return Grant(record.holder, record.fence, record.nonce, record.ttl, record.expires_at)
+
+
 def _is_unchanged(a: LeaseRecord, b: LeaseRecord) -> bool:
     return (a.holder, a.fence, a.nonce, a.mark) == (b.holder, b.fence, b.nonce, b.mark)
 
@@ -177,10 +182,6 @@ class Slot(Struct, frozen=True):
     holder: str | None = None
 
 
-class Unchanged(Struct, frozen=True):
-    """The renewal changed nothing that needs reporting."""
-
-
 class SlotLost(Struct, frozen=True):
     """The slot was just lost. Local runs continue and may overlap with those of another node."""
 
@@ -191,7 +192,7 @@ class Regained(Struct, frozen=True):
     """A slot that seemed lost was renewed, so no other node held it in between."""
 
 
-Renewal: TypeAlias = Unchanged | SlotLost | Regained
+Renewal: TypeAlias = SlotLost | Regained | None
 
 
 def add_run(slot: Slot, entered: Acquired | None) -> Slot:
@@ -216,15 +217,15 @@ def apply_renewal(
     match observation:
         case Held(new):
             kept = replace(slot, grant=new, until=sent + min(new.ttl, ttl), lost=False, holder=None)
-            return kept, Regained() if slot.lost else Unchanged()
+            return kept, Regained() if slot.lost else None
         case Seen(record) if grant is not None and not grant.owns(record):
             gone = replace(slot, grant=None, lost=True, holder=record.holder.name)
-            return gone, Unchanged() if slot.lost and slot.holder == gone.holder else SlotLost(gone.holder)
+            return gone, None if slot.lost and slot.holder == gone.holder else SlotLost(gone.holder)
         case Vacant():
-            return replace(slot, grant=None, lost=True), Unchanged() if slot.lost else SlotLost(None)
+            return replace(slot, grant=None, lost=True), None if slot.lost else SlotLost(None)
         case Seen() | Unreadable() | None:
             if slot.lost or boot < slot.until:
-                return slot, Unchanged()
+                return slot, None
             # Another node may hold the slot by now. Keep the grant, because a later renewal may still succeed.
             return replace(slot, lost=True), SlotLost(None)
 

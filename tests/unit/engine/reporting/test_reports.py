@@ -324,7 +324,7 @@ def test_an_exception_in_longest_send_loses_only_that_message() -> None:
         )
         async with tasks:
             reports.on_report(Report("onLate", job(onLate=to("x")), record()))
-            await until(lambda: not reports.waiting, within=400, every=1)
+            await until(lambda: reports.counts["post"].failed, within=400, every=1)
         return reports
 
     assert run_virtual(run).counts["post"] == NotifierCounts(failed=1)
@@ -353,7 +353,7 @@ def test_a_full_queue_drops_the_oldest_and_logs_it() -> None:
             over(world, job(onFailure=to("stuck")), str(i))
             await anyio.lowlevel.checkpoint()
             await anyio.lowlevel.checkpoint()
-        assert world.reports.waiting == QUEUE_LIMIT + 1
+        assert world.reports.counts["post"] == NotifierCounts(dropped=2)
         world.hang.clear()
         await world.delivered(QUEUE_LIMIT)
 
@@ -372,7 +372,6 @@ def test_an_idle_target_is_discarded() -> None:
             over(world, job(onFailure=to(f"someone {i}")), str(i))
         await world.delivered(50)
         await anyio.sleep(1)
-        assert world.reports.waiting == 0
         assert vars(world.reports)["_targets"] == {}
         assert vars(world.reports)["_chains"] == {}
 

@@ -254,7 +254,7 @@ def test_writes_refused_by_a_full_disk_are_dropped_and_counted() -> None:
     play(scenario)
 
 
-@pytest.mark.parametrize("room", [True, False])
+@pytest.mark.parametrize("capacity", [True, False])
 def test_shutdown_flushes_queued_writes_after_disk_space_is_freed(capacity: bool) -> None:
     async def scenario(world: World) -> None:
         world.store.down = True

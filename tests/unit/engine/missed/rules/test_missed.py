@@ -29,10 +29,9 @@ from cronstable.engine.missed.rules.missed import (
     identify_schedule,
     list_superseded,
     plan_gap,
-    read_missed_policy,
 )
 from cronstable.engine.occurrences.ranges import KnownOccurrences, Stretch, TimeRange, subtract
-from cronstable.model.job import Job, JobOptions, Json
+from cronstable.model.job import Job, JobOptions
 
 NOON = 1_800_000_000 - 1_800_000_000 % 86_400 + 12 * 3600
 ONCE, ALL = MissedPolicy(OnMissed.RUN_ONCE), MissedPolicy(OnMissed.RUN_ALL)
@@ -155,13 +154,6 @@ def test_jitter_spreads_jobs() -> None:
     found = sorted(compute_catch_up_delay(f"job-{number}", 100.0) for number in range(200))
     assert found[20] < 30
     assert found[-20] > 70
-
-
-def test_the_policy_of_a_job_is_in_its_keys() -> None:
-    raw: dict[str, Json] = {"onMissed": "run-all", "startingDeadlineSeconds": 60, "catchupJitterSeconds": 5}
-    assert read_missed_policy(raw) == MissedPolicy(OnMissed.RUN_ALL, 60.0, 5.0)
-    assert read_missed_policy({}) == MissedPolicy()
-    assert read_missed_policy({"startingDeadlineSeconds": None}) == MissedPolicy()
 
 
 # -- pauses -----------------------------------------------------------------------------------------------------------

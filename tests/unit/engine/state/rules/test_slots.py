@@ -23,7 +23,6 @@ from cronstable.engine.state.rules.slots import (
     SlotLost,
     SlotRequest,
     SlotUnknown,
-    Unchanged,
     WhenOccupied,
     acquire_slot,
     add_run,
@@ -178,7 +177,7 @@ def test_slot_is_released_with_the_last_local_run() -> None:
 
 def test_a_renewal_counts_from_before_it_was_sent() -> None:
     held, result = apply_renewal(Slot(1, MINE, 30.0), Held(replace(MINE, nonce="n2")), TTL, 10.0, 12.0)
-    assert (held.until, result) == (40.0, Unchanged())
+    assert (held.until, result) == (40.0, None)
 
 
 def test_lost_slot_is_reported_once_and_runs_continue() -> None:
@@ -192,11 +191,11 @@ def test_unanswered_renewal_loses_the_slot_after_the_ttl_and_can_recover() -> No
     slot = Slot(1, MINE, 30.0)
     for boot in (10.0, 20.0, 29.9):
         slot, result = apply_renewal(slot, None, TTL, boot, boot)
-        assert result == Unchanged()
+        assert result is None
     slot, result = apply_renewal(slot, None, TTL, 30.0, 30.0)
     assert result == SlotLost(None)
     slot, result = apply_renewal(slot, None, TTL, 40.0, 40.0)
-    assert result == Unchanged()
+    assert result is None
     slot, result = apply_renewal(slot, Held(MINE), TTL, 50.0, 50.0)
     assert (result, slot.lost, slot.until) == (Regained(), False, 80.0)
 
