@@ -83,8 +83,8 @@ class CatchUp(RunObserver):
         elif times:
             self._checkpoints.set_backlog(job, set(self.list_backlog(job)).difference(times))
             for at in times:
-                history_reader = MappingProxyType({"late_by": self._clock.now().wall - at})
-                self._journal.record(job, at, Decision(Verdict.SKIP, reason, history_reader))
+                evidence = MappingProxyType({"late_by": self._clock.now().wall - at})
+                self._journal.record(job, at, Decision(Verdict.SKIP, reason, evidence))
 
     # -- starting it --------------------------------------------------------------------------------------------------
 

@@ -90,7 +90,7 @@ class Downtime:
                 if not self._claims.needs_claim(job) and has_occurrence(job.schedule, TimeRange(added_at, int(wall))):
                     self.add_late(Missed(job, added_at + 1, int(wall)))
 
-    def is_settled(self, name: str) -> bool:
+    def is_decided(self, name: str) -> bool:
         """Return True if the job has no gap that is still to be settled."""
         return self._down is not None and name not in self._down and name not in self._late
 
@@ -105,8 +105,8 @@ class Downtime:
             if (added_at := self._snapshots.find_added_ahead(job)) is not None:
                 self._checkpoints.forget_early_load(job, added_at)
         left = (jobs.get(name) for name in (*(jobs if self._down is None else self._down), *self._late))
-        is_settled = all(job is None or self._scopes.is_elected(job) for job in left)
-        await self._snapshots.write(self._due.through if is_settled else None)
+        is_decided = all(job is None or self._scopes.is_elected(job) for job in left)
+        await self._snapshots.write(self._due.through if is_decided else None)
 
     async def resume_waits(self) -> None:
         """Resume the last daemon's waiting attempts, and then settle the downtime at once."""
@@ -116,11 +116,11 @@ class Downtime:
     async def run(self) -> None:
         """Settle gaps until cancelled."""
         self._down = set(self._gate.jobs) if self._snapshots.is_first_store else set()
-        is_tidy = False
+        is_pruned = False
         while True:
             self._woken.clear()
             await self._list_jobs()
-            is_tidy = is_tidy or await self._drop_orphans()
+            is_pruned = is_pruned or await self._drop_orphans()
             if self._waiting:
                 jobs = [job for name in self._waiting if (job := self._gate.jobs.get(name)) is not None]
                 self._waiting = {}
@@ -128,7 +128,7 @@ class Downtime:
                 await for_each(jobs, partial(self._visit, await self._history_reader.read_runs()))
                 self._missed.summarise()
                 self._catch_up.wake()
-            await self._woken.wait(self._compute_delay() if is_tidy else min(IDLE_INTERVAL, self._compute_delay()))
+            await self._woken.wait(self._compute_delay() if is_pruned else min(IDLE_INTERVAL, self._compute_delay()))
 
     async def _drop_orphans(self) -> bool:
         if not self._snapshots.is_first_store:
@@ -136,10 +136,10 @@ class Downtime:
         return self._snapshots.is_read and await self._checkpoints.drop_orphans(self._snapshots.has_had)
 
     def _compute_delay(self) -> Seconds:
-        now, is_voted = self._clock.now(), self._cluster.elects and self._cluster.claims is None
-        if self._waiting or (is_voted and self._down and now.boot < self._elected_by):
+        now, must_poll = self._clock.now(), self._cluster.elects and self._cluster.claims is None
+        if self._waiting or (must_poll and self._down and now.boot < self._elected_by):
             return POLL_INTERVAL if self._state.is_open or len(self._waiting) < 1000 else IDLE_INTERVAL
-        return time_until_next_tick(IDLE_INTERVAL, now) if is_voted else math.inf
+        return time_until_next_tick(IDLE_INTERVAL, now) if must_poll else math.inf
 
     async def _list_jobs(self) -> None:
         """After a reload or a change of the election, find the jobs that need a visit."""
@@ -185,13 +185,13 @@ class Downtime:
 
     async def _visit(self, runs: RunsSnapshot, job: Job) -> None:
         try:
-            if not await self._settle(job, runs):
+            if not await self._decide(job, runs):
                 self._waiting[job.name] = None
         except Exception:  # noqa: BLE001 - a bug may lose this job's gap, but must not stop the daemon
             self._log.exception("job %s: settling missed runs failed", job.name)
             self._finish_job(job.name)
 
-    async def _settle(self, job: Job, runs: RunsSnapshot) -> bool:
+    async def _decide(self, job: Job, runs: RunsSnapshot) -> bool:
         """Settle the job's gaps, or leave them to its owner. Return False to be called again soon."""
         name, is_down = job.name, job.name in (self._down or ()) and self._snapshots.is_first_store
         if self._claims.needs_claim(job):
@@ -201,10 +201,10 @@ class Downtime:
         if self._scopes.get(job).snapshot is StreamChoice.NONE:
             if self._state.configured and self._state.info is None:
                 return False
-            self._settle_blindly(job)
+            self._skip_unverifiable(job)
             return True
         if not (is_ready or has_checkpoint(job) or self._scopes.is_elected(job)):
-            self._settle_late(job, self._history_reader.recall(job, runs), Presence(), None)
+            self._decide_late(job, self._history_reader.recall(job, runs), Presence(), None)
         if not is_ready:
             return False
         if self._gate.check_leadership(job).verdict is not Verdict.RUN:
@@ -212,14 +212,14 @@ class Downtime:
         await self._missed.wait_for_capacity()
         if (found := await self._checkpoints.read(job)) is None:
             return False
-        is_held, is_contested = self._checkpoints.is_held(name), self._scopes.is_cluster_wide(job)
+        is_held, is_cluster_wide = self._checkpoints.is_held(name), self._scopes.is_cluster_wide(job)
         through = None if is_held else found.get_through(job, self._clock.now().wall)
         presence = self._snapshots.find(job, through) if name in self._due else Presence()
         down = TimeRange(presence.after, self._due.since) if is_down and presence.after is not None else None
         down = down if down is not None and has_occurrence(job.schedule, down) else None
         left = [] if is_held else found.list_unfinished()
-        late, earlier = self._late.get(name, ()), self._find_earlier_life(job, presence)
-        needs_rows = is_contested or has_checkpoint(job) or down or any(gap.after < earlier.until for gap in late)
+        late, earlier = self._late.get(name, ()), self._find_earlier_uptime(job, presence)
+        needs_rows = is_cluster_wide or has_checkpoint(job) or down or any(gap.after < earlier.until for gap in late)
         wanted = [*filter(None, [down]), *left, *(late if needs_rows else ())]
         past: KnownOccurrences | None = self._history_reader.recall(job, runs)
         if wanted:
@@ -232,8 +232,8 @@ class Downtime:
                 if not is_held:
                     past = self._continue(job, found, past, presence)
                 if down is not None:
-                    self._settle_downtime(job, down, past, presence, through)
-                self._settle_late(job, past, presence, through)
+                    self._decide_downtime(job, down, past, presence, through)
+                self._decide_late(job, past, presence, through)
             self._finish_job(name)
             if name in self._checkpoints.backlog:
                 self._catch_up.wake_soon()
@@ -251,35 +251,35 @@ class Downtime:
         self._checkpoints.record_dropped(job, (at for at in backlog if at not in kept))
         if found.gap is not None and is_in_force:
             gaps = clip(past.find_open(found.gap, is_proven=True), presence.absent_until)
-            self._missed.settle(job, gaps, Reason.DOWNTIME, now)
+            self._missed.catch_up_or_skip(job, gaps, Reason.DOWNTIME, now)
         return replace(past, known=(*past.known, *left))
 
-    def _settle_downtime(
+    def _decide_downtime(
         self, job: Job, gap: TimeRange, past: KnownOccurrences, presence: Presence, through: int | None
     ) -> None:
         if early := self._snapshots.list_early(job):
             past = replace(past, on_time=tuple(subtract(past.on_time, early)))
             through = through if through is not None and subtract([TimeRange.of(through)], early) else None
         holes, tail = past.split(gap, through, is_proven=presence.is_proven)
-        self._missed.settle(job, tail, Reason.DOWNTIME, self._clock.now().wall)
+        self._missed.catch_up_or_skip(job, tail, Reason.DOWNTIME, self._clock.now().wall)
         # A daemon was running at these times, and the row or the start was lost with it.
-        self._missed.give_up(job, holes, Reason.FATE_UNKNOWN, is_missed=False)
+        self._missed.skip(job, holes, Reason.FATE_UNKNOWN, is_missed=False)
 
-    def _settle_late(self, job: Job, past: KnownOccurrences, presence: Presence, through: int | None) -> None:
-        now, earlier = self._clock.now().wall, self._find_earlier_life(job, presence)
+    def _decide_late(self, job: Job, past: KnownOccurrences, presence: Presence, through: int | None) -> None:
+        now, earlier = self._clock.now().wall, self._find_earlier_uptime(job, presence)
         late = self._take_late(job, earlier.after)
         # A gap that reaches back into the life of an earlier daemon comes from a clock that was behind.
         for gap in subtract(late, clip(late, earlier.until)):
-            self._missed.give_up(job, past.find_open(gap, is_proven=False), Reason.FATE_UNKNOWN, is_missed=False)
+            self._missed.skip(job, past.find_open(gap, is_proven=False), Reason.FATE_UNKNOWN, is_missed=False)
         for gap in clip(late, earlier.until):
             if self._scopes.is_elected(job):
                 holes, tail = past.split(gap, through, is_proven=through is not None)
             else:
                 holes, tail = [], past.find_open(gap, is_proven=True)
-            self._missed.settle(job, tail, Reason.LATE_RESYNC, now)
-            self._missed.give_up(job, holes, Reason.FATE_UNKNOWN, is_missed=False)
+            self._missed.catch_up_or_skip(job, tail, Reason.LATE_RESYNC, now)
+            self._missed.skip(job, holes, Reason.FATE_UNKNOWN, is_missed=False)
 
-    def _find_earlier_life(self, job: Job, presence: Presence) -> TimeRange:
+    def _find_earlier_uptime(self, job: Job, presence: Presence) -> TimeRange:
         """Return the times for which an earlier daemon has had the job, and may have left occurrences without a row."""
         after, stored = presence.after or 0, self._snapshots.get_stored(job)
         if stored is None or stored.at > self._clock.now().wall:
@@ -296,11 +296,11 @@ class Downtime:
             (TimeRange(gap.after, min(gap.until, now)) for gap in gaps), max(after, self._due.get_loaded_at(job.name))
         )
 
-    def _settle_blindly(self, job: Job) -> None:
+    def _skip_unverifiable(self, job: Job) -> None:
         """Settle the job of an election whose nodes cannot know what the others ran."""
         if job.name in (self._down or ()) and has_checkpoint(job):
             text = "job %s: onMissed has no effect: the nodes elect, but share neither a claim log nor the state store"
             self._log.warning(text, job.name)
         is_owner = self._gate.check_leadership(job).verdict is Verdict.RUN
-        self._missed.give_up(job, self._take_late(job, 0), Reason.LATE_RESYNC, is_missed=is_owner)
+        self._missed.skip(job, self._take_late(job, 0), Reason.LATE_RESYNC, is_missed=is_owner)
         self._finish_job(job.name)

@@ -36,9 +36,9 @@ from cronstable.system.wakeup import Wakeup
 
 POLL_INTERVAL: Final[Seconds] = 1.0
 IDLE_INTERVAL: Final[Seconds] = 15.0
-STORE_PATIENCE: Final[Seconds] = 60.0
+STORE_TIMEOUT: Final[Seconds] = 60.0
 """How long a gap waits for a state store that is away. The log is not trimmed meanwhile."""
-BACKLOG_PATIENCE: Final[Seconds] = 900.0
+BACKLOG_TIMEOUT: Final[Seconds] = 900.0
 """How long a gap waits for a full backlog that does not shrink. What does not fit is then missed."""
 FIRST_SECONDS: Final[Seconds] = 30.0
 """Unknown occurrences of a new job count as missed only if they begin this long before the end of the gap."""
@@ -50,7 +50,7 @@ class _Work(Struct):
     """The progress with one open gap. Times are boot times."""
 
     left: list[str]
-    patient_until: float
+    store_deadline: float
     shrunk_at: float
     backlog: int = 0
     is_full: bool = False
@@ -135,10 +135,10 @@ class LogGaps(RunObserver):
         is_done &= await self._adopt_checkpoints(term)
         boot = self._clock.now().boot
         term.work = {
-            gap: term.work.get(gap) or _Work(list(log.jobs), boot + STORE_PATIENCE, boot) for gap in claims.gaps
+            gap: term.work.get(gap) or _Work(list(log.jobs), boot + STORE_TIMEOUT, boot) for gap in claims.gaps
         }
         for gap, work in term.work.items():
-            is_done &= await self._settle_gap(term, gap, work)
+            is_done &= await self._decide_gap(term, gap, work)
         return is_done
 
     async def _record_leftover(self, runs: RunsSnapshot, leftover: Leftover) -> None:
@@ -150,8 +150,8 @@ class LogGaps(RunObserver):
         past = await self._history_reader.read(job, runs, span(ranges), is_tail_enough=False)
         ranges = subtract(ranges, (past or self._history_reader.recall(job, runs)).known)
         recent = clip(ranges, int(leftover.until - self._claims.window))
-        self._missed.give_up(job, subtract(ranges, recent), Reason.OUTSIDE_WINDOW, is_missed=True)
-        self._missed.give_up(job, recent, Reason.DISABLED, is_missed=False)
+        self._missed.skip(job, subtract(ranges, recent), Reason.OUTSIDE_WINDOW, is_missed=True)
+        self._missed.skip(job, recent, Reason.DISABLED, is_missed=False)
 
     # -- checkpoints --------------------------------------------------------------------------------------------------
 
@@ -202,20 +202,20 @@ class LogGaps(RunObserver):
             return False
         # The checkpoint gives the times up first, so that no other leader finds them in both places.
         is_stored = await self._checkpoints.store(job, replace(held, gap=None, backlog=()))
-        if is_stored and self._missed.settle(job, gaps, Reason.OUTSIDE_WINDOW, self._claims.wall):
+        if is_stored and self._missed.catch_up_or_skip(job, gaps, Reason.OUTSIDE_WINDOW, self._claims.wall):
             return True
         self._checkpoints.set_backlog(job, found.backlog, found.gap)
         return False
 
     # -- gaps ---------------------------------------------------------------------------------------------------------
 
-    async def _settle_gap(self, term: _Term, gap: Gap, work: _Work) -> bool:
+    async def _decide_gap(self, term: _Term, gap: Gap, work: _Work) -> bool:
         boot = self._clock.now().boot
-        is_patient = boot < work.patient_until
+        may_wait = boot < work.store_deadline
         is_ready = (
             self._snapshots.is_read and self._pauses.is_restored and (self._state.is_open or not self._state.configured)
         )
-        if is_patient and not (is_ready and (gap.kind is not GapKind.UNKNOWN or self._last_leader.is_read)):
+        if may_wait and not (is_ready and (gap.kind is not GapKind.UNKNOWN or self._last_leader.is_read)):
             return False
         backlog = sum(map(len, self._claims.backlog.values()))
         if backlog < work.backlog or not work.is_full:
@@ -229,7 +229,7 @@ class LogGaps(RunObserver):
             raise
         if work.left:
             return False
-        await self._history.wait_stored(STORE_PATIENCE if self._state.is_open else 0.0)
+        await self._history.wait_stored(STORE_TIMEOUT if self._state.is_open else 0.0)
         if self._is_open(term, gap):
             self._claims.close_gap(gap)
         return True
@@ -242,27 +242,27 @@ class LogGaps(RunObserver):
         if job is None or not self._claims.needs_claim(job) or not (ranges := self._list_ranges(gap, job)):
             return
         boot = self._clock.now().boot
-        is_patient = boot < work.patient_until
+        may_wait = boot < work.store_deadline
         waits_for_checkpoint = has_checkpoint(job) and self._state.shared and name not in term.found
-        if (work.is_full and has_checkpoint(job)) or (is_patient and waits_for_checkpoint):
+        if (work.is_full and has_checkpoint(job)) or (may_wait and waits_for_checkpoint):
             work.left.append(name)
             return
         await self._missed.wait_for_capacity()
         past = await self._history_reader.read(job, runs, span(ranges), is_tail_enough=gap.kind is GapKind.UNKNOWN)
-        if (past is None and is_patient) or self._gate.jobs.get(name) is not job or not self._is_open(term, gap):
+        if (past is None and may_wait) or self._gate.jobs.get(name) is not job or not self._is_open(term, gap):
             work.left.append(name)
             return
         through = term.found.get(name) if self._state.shared and past is not None else None
         presence = self._snapshots.find(job, through)
         ranges = clip(self._list_ranges(gap, job), presence.absent_until)
-        must_give_up = boot >= work.shrunk_at + BACKLOG_PATIENCE
+        must_give_up = boot >= work.shrunk_at + BACKLOG_TIMEOUT
         if gap.kind is GapKind.UNKNOWN:
             proof = self._find_proof(job, past, through, gap.until)
             past = past or self._history_reader.recall(job, runs)
-            is_done = self._settle_unknown(term.log, job, gap, ranges, past, presence, (through, proof), must_give_up)
+            is_done = self._decide_unknown(term.log, job, gap, ranges, past, presence, (through, proof), must_give_up)
         else:
             past = past or self._history_reader.recall(job, runs)
-            is_done = self._settle_unclaimed(term.log, job, gap, ranges, past, presence, must_give_up)
+            is_done = self._decide_unclaimed(term.log, job, gap, ranges, past, presence, must_give_up)
         if not is_done:
             work.is_full = True
             work.left.append(name)
@@ -270,14 +270,14 @@ class LogGaps(RunObserver):
     def _list_ranges(self, gap: Gap, job: Job) -> list[TimeRange]:
         return [each for each in self._claims.list_ranges(gap, job.name) if has_occurrence(job.schedule, each)]
 
-    def _settle(self, job: Job, gaps: Sequence[TimeRange], window: Window | None, must_give_up: bool) -> bool:
-        if self._missed.settle(job, gaps, Reason.OUTSIDE_WINDOW, self._claims.wall, window):
+    def _decide(self, job: Job, gaps: Sequence[TimeRange], window: Window | None, must_give_up: bool) -> bool:
+        if self._missed.catch_up_or_skip(job, gaps, Reason.OUTSIDE_WINDOW, self._claims.wall, window):
             return True
         if must_give_up:
-            self._missed.give_up(job, gaps, Reason.OUTSIDE_WINDOW, is_missed=True)
+            self._missed.skip(job, gaps, Reason.OUTSIDE_WINDOW, is_missed=True)
         return must_give_up
 
-    def _settle_unclaimed(
+    def _decide_unclaimed(
         self,
         log: OpenLog,
         job: Job,
@@ -297,10 +297,10 @@ class LogGaps(RunObserver):
                 # The job is new, unless the state store shows that an earlier daemon had it.
                 if loaded_at < self._find_load(log, job) - REPLAY_LIMIT:
                     return True  # A slow clock has dated the load, and so the roster too.
-                return self._settle(job, certain, self._get_window(log, job), must_give_up)
-        if not self._settle(job, certain, None, must_give_up):
+                return self._decide(job, certain, self._get_window(log, job), must_give_up)
+        if not self._decide(job, certain, None, must_give_up):
             return False
-        self._missed.give_up(job, subtract(parts, certain), Reason.JOB_NOT_REMEMBERED, is_missed=True)
+        self._missed.skip(job, subtract(parts, certain), Reason.JOB_NOT_REMEMBERED, is_missed=True)
         return True
 
     def _find_proof(
@@ -313,7 +313,7 @@ class LogGaps(RunObserver):
         last = max((each.until for each in others if each.until <= until), default=0)
         return min((at for at in (through, self._last_leader.get_proof(last)) if at is not None), default=None)
 
-    def _settle_unknown(
+    def _decide_unknown(
         self,
         log: OpenLog,
         job: Job,
@@ -335,17 +335,17 @@ class LogGaps(RunObserver):
         decided = subtract([whole], ranges)
         holes, tail = (subtract(parts, decided) for parts in past.split(whole, through, is_proven=is_proven))
         certain = [] if proof is None else clip(tail, proof)
-        if not self._settle(job, certain, self._get_window(log, job), must_give_up):
+        if not self._decide(job, certain, self._get_window(log, job), must_give_up):
             return False
         if not (gap.after or self._state.shared):
             # Other nodes have the rows of the older times.
             holes = clip(holes, max(self._find_load(log, job), int(gap.until - FIRST_SECONDS)))
-        self._missed.give_up(job, holes, Reason.FATE_UNKNOWN, is_missed=False)
+        self._missed.skip(job, holes, Reason.FATE_UNKNOWN, is_missed=False)
         if unknown := subtract(tail, certain):
             is_old = has_occurrence(job.schedule, TimeRange(unknown[0].after, int(gap.until - FIRST_SECONDS)))
             others = subtract(past.on_time, self._due.list_handled(job.name))
             has_run = any(each.until <= gap.until for each in others)
-            self._missed.give_up(job, unknown, Reason.FATE_UNKNOWN, is_missed=is_old or has_run or gap.after > 0)
+            self._missed.skip(job, unknown, Reason.FATE_UNKNOWN, is_missed=is_old or has_run or gap.after > 0)
         return True
 
     def _find_load(self, log: OpenLog, job: Job) -> EpochSeconds:

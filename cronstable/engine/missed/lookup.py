@@ -40,7 +40,7 @@ class OccurrenceLookup:
         if job.name not in self._due:
             return False
         is_ahead = self._due.through is None or at > self._due.through
-        return is_ahead or not self._downtime.is_settled(job.name) or self._catch_up.may_start(job, at)
+        return is_ahead or not self._downtime.is_decided(job.name) or self._catch_up.may_start(job, at)
 
     async def read_rows(self, job: Job, at: EpochSeconds, *, is_thorough: bool) -> Sequence[RunRecord] | None:
         stored: Sequence[RunRecord] | None = ()

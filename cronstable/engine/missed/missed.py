@@ -67,7 +67,7 @@ class MissedRuns(RunObserver):
         self._warnings = 0
         self._unnamed: dict[str, int] = {}  # missed occurrences without a warning, by job
 
-    def settle(
+    def catch_up_or_skip(
         self, job: Job, gaps: Sequence[TimeRange], reason: Reason, now: float, window: Window | None = None
     ) -> bool:
         """Settle occurrences that are known not to have started. Return False if the backlog has no room.
@@ -87,7 +87,7 @@ class MissedRuns(RunObserver):
         self._record(job, plan, reason, self._report)
         return True
 
-    def give_up(self, job: Job, gaps: Sequence[TimeRange], reason: Reason, *, is_missed: bool) -> None:
+    def skip(self, job: Job, gaps: Sequence[TimeRange], reason: Reason, *, is_missed: bool) -> None:
         """Settle occurrences that must not start, because they may have run."""
         if gaps:
             plan = plan_gap(job.schedule, gaps, self._list_pauses(job), MissedPolicy(), 0.0, None)

@@ -67,10 +67,8 @@ class SavedWaits:
                 capacity -= wait.size
                 self._snapshots.waits.append(wait)
             else:
-                history_reader = MappingProxyType({"detail": why})
-                self._journal.record(
-                    job, attempt.scheduled_at, Decision(Verdict.SKIP, Reason.WAIT_ABANDONED, history_reader)
-                )
+                evidence = MappingProxyType({"detail": why})
+                self._journal.record(job, attempt.scheduled_at, Decision(Verdict.SKIP, Reason.WAIT_ABANDONED, evidence))
 
     async def run(self) -> None:
         """Resume the saved attempts once."""

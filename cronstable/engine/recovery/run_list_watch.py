@@ -160,13 +160,13 @@ class RunListWatch(RunObserver):
         durable = await self._offer_orphans(lists, dead)
         self._watched.update(run_id for run_id, is_done in durable.items() if not is_done)
         for run_id, run in tuple(self._listed.gone.items()):
-            if await self._settle(run) or run_id not in self._watched:
+            if await self._recover(run) or run_id not in self._watched:
                 del self._listed.gone[run_id]
         for stored in dead:
             self._interruptions.inherit(stored)
             # A run that is also in a live list has been adopted.
             runs = {run.key.run_id: run for run in stored.runs}
-            done = [durable[i] if i in durable else i in alive or await self._settle(run) for i, run in runs.items()]
+            done = [durable[i] if i in durable else i in alive or await self._recover(run) for i, run in runs.items()]
             if all(done) and await self._lists.write():
                 await self._state.flush()
                 await self._state.delete(stored.name, stored.version)
@@ -179,7 +179,7 @@ class RunListWatch(RunObserver):
         # After an outage, the other daemon needs time to reopen the store.
         return now >= max(self._seen_at[stored.name, stored.version], self._failed_at + MAX_RETRY_DELAY) + DEAD_AFTER
 
-    async def _settle(self, run: OpenRun) -> bool:
+    async def _recover(self, run: OpenRun) -> bool:
         """Resolve a run and start its rerun. Return False if something is left for later or for another node."""
         fate = await self._interruptions.resolve(run)
         job = self._current.jobs.get(run.key.job)

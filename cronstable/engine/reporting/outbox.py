@@ -30,11 +30,11 @@ from cronstable.model.job import Json
 from cronstable.model.runs import Outcome, RunRecord
 from cronstable.system.wakeup import EventWakeup
 
-PATIENCE: Final[Seconds] = 0.25
+SAVE_DELAY: Final[Seconds] = 0.25
 """How long a debt may stay unpaid before duties stand for it. Most are paid sooner, and cost no write."""
-PATIENCE_PER_ROW: Final[Seconds] = 0.02
+SAVE_DELAY_PER_ROW: Final[Seconds] = 0.02
 """The extra time of a success or a skip for each other recent debt. A burst of rows takes longer to store."""
-MAX_PATIENCE: Final[Seconds] = 20.0
+MAX_SAVE_DELAY: Final[Seconds] = 20.0
 MAX_BATCHING: Final[Seconds] = 5.0
 """How long the end of a stored success may wait for those of the other runs of its burst."""
 TICK: Final[Seconds] = 0.05
@@ -48,7 +48,7 @@ class _PendingResult(Struct, eq=False):
     name: str
     record: RunRecord
     due_at: float  # boot time from which it needs duties
-    crowd: int = 0  # the number of recent debts when it was made
+    burst_size: int = 0  # the number of recent debts when it was made
     awaits_row: bool = False
     rewrites: int = 0
     recipients: set[Recipient] = field(default_factory=set)
@@ -76,7 +76,7 @@ class Outbox(RunObserver):
     def __attrs_post_init__(self) -> None:
         self._pending: dict[str, _PendingResult] = {}  # by name
         self._recent: dict[_PendingResult, None] = {}  # not due yet
-        self._uncovered: dict[_PendingResult, None] = {}  # due, but without room for their duties
+        self._unsaved: dict[_PendingResult, None] = {}  # due, but without room for their duties
         self._stored: list[_PendingResult] = []  # stored successes, whose ends are logged together
         self._added = EventWakeup()
 
@@ -135,7 +135,7 @@ class Outbox(RunObserver):
     def is_handed_on(self, record: RunRecord) -> bool:
         """Return True if the next leader would learn the result from the claim log, or if the log is full."""
         result = self._pending.get(entries.identify(record))
-        if result is None or not self._claims.has_log or result in self._uncovered:
+        if result is None or not self._claims.has_log or result in self._unsaved:
             return True
         return self._store.find_fence(ROW + result.name) is not None
 
@@ -203,7 +203,7 @@ class Outbox(RunObserver):
         if record.stdout or record.stderr:
             record = replace(record, stdout=None, stderr=None)
         is_due = self._current.stopping or (self._state.configured and not self._state.is_open)
-        due_at = -math.inf if is_due else self._clock.now().boot + PATIENCE
+        due_at = -math.inf if is_due else self._clock.now().boot + SAVE_DELAY
         result = self._pending[name] = _PendingResult(name, record, due_at, len(self._recent))
         return result
 
@@ -218,19 +218,19 @@ class Outbox(RunObserver):
             self._added.set()
             return
         self._recent.pop(result, None)
-        is_covered = self._replace_entries(result)
-        if is_covered:
-            self._uncovered.pop(result, None)
-        elif result not in self._uncovered:
-            if not self._uncovered:
+        is_saved = self._replace_entries(result)
+        if is_saved:
+            self._unsaved.pop(result, None)
+        elif result not in self._unsaved:
+            if not self._unsaved:
                 self._log.warning("state: there is no room to pass on more results; a crash would now lose some")
-            self._uncovered[result] = None
+            self._unsaved[result] = None
             self._added.set()
         if not is_pending:
             self._pending.pop(result.name, None)
         if result.holds_claim and not result.is_failure and self._recent and not is_pending:
             self._stored.append(result)
-        elif is_covered or not result.is_failure:
+        elif is_saved or not result.is_failure:
             # The claim of a failure without duties stays open, so that the next leader reports it.
             self._release(result)
         if not self._recent:
@@ -264,7 +264,7 @@ class Outbox(RunObserver):
         """Turn overdue debts into duties, until cancelled."""
         retry_at = -math.inf
         while True:
-            if not (self._recent or self._uncovered):
+            if not (self._recent or self._unsaved):
                 self._added.clear()
                 await self._added.wait()
             await self._clock.sleep(TICK)
@@ -272,7 +272,7 @@ class Outbox(RunObserver):
             self._make_due(now)
             if now >= retry_at:
                 retry_at = now + IDLE_TICK
-                self._cover_more()
+                self._save_more()
 
     def stop(self) -> None:
         """Turn all debts into duties, because the last records and handover notes are about to be written."""
@@ -282,18 +282,18 @@ class Outbox(RunObserver):
         others = len(self._recent) - 1
 
         def is_due(result: _PendingResult) -> bool:
-            crowd = 0 if result.is_failure else max(result.crowd, others)
-            return now >= result.due_at + min(PATIENCE_PER_ROW * crowd, MAX_PATIENCE)
+            burst_size = 0 if result.is_failure else max(result.burst_size, others)
+            return now >= result.due_at + min(SAVE_DELAY_PER_ROW * burst_size, MAX_SAVE_DELAY)
 
-        batching = min(PATIENCE_PER_ROW * (len(self._stored) + others), MAX_BATCHING)
+        batching = min(SAVE_DELAY_PER_ROW * (len(self._stored) + others), MAX_BATCHING)
         if self._stored and now >= self._stored[0].due_at + batching:
             self._release_stored()
         for result in sorted(filter(is_due, self._recent), key=lambda result: not result.is_failure):
             result.due_at = -math.inf
             self._update(result)
 
-    def _cover_more(self) -> None:
-        for result in sorted(self._uncovered, key=lambda result: not result.is_failure):
+    def _save_more(self) -> None:
+        for result in sorted(self._unsaved, key=lambda result: not result.is_failure):
             self._update(result)
-            if result in self._uncovered:
+            if result in self._unsaved:
                 return

@@ -1,4 +1,4 @@
-"""Every occurrence in a gap gets one fate: after downtime, a suspension, a wrong clock or an outage of the log."""
+"""Every occurrence in a gap gets one run or row: after downtime, a suspension, a wrong clock or an outage of the log."""
 
 import logging
 import math
@@ -100,7 +100,7 @@ async def test_an_orderly_stop_spares_the_next_daemon_the_search():
 
 
 @virtual
-async def test_runs_and_idle_time_write_no_roster():
+async def test_runs_and_idle_time_write_no_job_set_snapshot():
     async with World(job()).running() as world:
         await world.live(-30, 7200)
     assert len([call for call in world.state_calls if call[1] == "append" and call[2].startswith("roster/")]) == 1
@@ -137,7 +137,7 @@ async def test_time_in_which_a_job_was_not_in_force_is_not_missed(by, change):
 
 
 @virtual
-async def test_a_job_that_is_disabled_gives_its_backlog_a_fate():
+async def test_a_job_that_is_disabled_records_its_backlog_as_skipped():
     delayed = job(onMissed="run-once", catchupJitterSeconds=100_000)
     async with World(delayed).after_first_life() as world, world.life(70, 20) as node:
         await anyio.sleep(5)
@@ -147,7 +147,7 @@ async def test_a_job_that_is_disabled_gives_its_backlog_a_fate():
 
 @pytest.mark.parametrize("edited", [job(), job(name="renamed", onMissed="run-once")], ids=["skip", "renamed"])
 @virtual
-async def test_a_backlog_that_a_restart_leaves_behind_gets_a_fate_once(edited):
+async def test_a_backlog_that_a_restart_leaves_behind_is_skipped_once(edited):
     async with World(job(onMissed="run-once", catchupJitterSeconds=100_000)).after_first_life() as world:
         await world.live(70, 5)
         world.jobs = [edited]
@@ -339,7 +339,7 @@ async def test_the_logged_backlog_of_a_disabled_job_is_skipped():
 
 
 @virtual
-async def test_a_full_backlog_keeps_the_gap_open_until_there_is_room(monkeypatch):
+async def test_a_full_backlog_keeps_the_gap_open_until_there_is_capacity(monkeypatch):
     monkeypatch.setattr("cronstable.engine.claims.rules.gaps.BACKLOG_BYTES", 150)
     jobs = [job(TEN_MINUTES, name=f"job-{n}", onMissed="run-all") for n in range(8)]
     async with World(*jobs, state=None, **LOGGED).after_first_life() as world:

@@ -261,17 +261,17 @@ async def test_a_pause_outlives_a_clock_that_is_set_back_and_a_restart():
 @pytest.mark.parametrize("ahead", [-900, 0, 900])
 @virtual
 async def test_pauses_and_resumes_reach_all_nodes_of_a_store_in_order_despite_clock_skew(ahead):
-    async def tell_other_node(at, command):
+    async def send_to_other_node(at, command):
         other = await world.start("b", clock=VirtualClock.of_loop(wall=DUE + at))
         await other.do(command)
         await other.stop()
 
     async with World(job(), state="shared").running() as world, world.life(-30, 2400) as node:
         await anyio.sleep(1)
-        await tell_other_node(ahead + 1, Pause("job", DUE + 7200))
+        await send_to_other_node(ahead + 1, Pause("job", DUE + 7200))
         await world.wait_until(1170)
         assert node.on_time == []
-        await tell_other_node(1201 - ahead, Resume("job"))
+        await send_to_other_node(1201 - ahead, Resume("job"))
     assert node.on_time[-1] == 2340
     assert 1320 + abs(ahead) in node.on_time
 

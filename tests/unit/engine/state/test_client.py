@@ -254,20 +254,20 @@ def test_writes_refused_by_a_full_disk_are_dropped_and_counted() -> None:
     play(scenario)
 
 
-@pytest.mark.parametrize("capacity", [True, False])
-def test_shutdown_flushes_queued_writes_after_disk_space_is_freed(capacity: bool) -> None:
+@pytest.mark.parametrize("has_space", [True, False])
+def test_shutdown_flushes_queued_writes_after_disk_space_is_freed(has_space: bool) -> None:
     async def scenario(world: World) -> None:
         world.store.down = True
         world.client.write(RUNS, "runs/a", {"n": 0})
         await anyio.sleep(300)
         world.client.write(RUNS, "runs/b", {"n": 1})
         await anyio.sleep(0.2)
-        world.store.down = not capacity
+        world.store.down = not has_space
         began = world.clock.now().boot
         await world.client.finish()
         assert world.clock.now().boot - began <= 5.0
-        assert world.store.of("runs/b") == ([encode({"n": 1})] if capacity else [])
-        assert bool(world.host.logged("are lost")) is not capacity
+        assert world.store.of("runs/b") == ([encode({"n": 1})] if has_space else [])
+        assert bool(world.host.logged("are lost")) is not has_space
 
     play(scenario)
 

@@ -90,15 +90,15 @@ GAPS = st.lists(
 
 
 @given(GAPS, GAPS, st.sampled_from([MissedPolicy(), ONCE, ALL, MissedPolicy(OnMissed.RUN_ALL, 30.0)]))
-def test_every_occurrence_of_a_gap_gets_exactly_one_fate(gaps, pauses, policy) -> None:
+def test_every_occurrence_of_a_gap_gets_exactly_one_run_or_row(gaps, pauses, policy) -> None:
     schedule = job("*/3 * * * * * *").schedule
     found = plan_gap(schedule, gaps, pauses, policy, NOON + 80, None)
-    fates = list(found.run)
+    planned = list(found.run)
     for stretch in (*found.paused, *found.missed):
         times = schedule.fires(stretch.first - 1, stretch.last, 100)
         assert (times[0], times[-1], len(times)) == (stretch.first, stretch.last, stretch.count)
-        fates += times
-    assert sorted(fates) == sorted({at for gap in gaps for at in schedule.fires(gap.after, gap.until, 100)})
+        planned += times
+    assert sorted(planned) == sorted({at for gap in gaps for at in schedule.fires(gap.after, gap.until, 100)})
     assert subtract(map(TimeRange.of, found.run), pauses) == [TimeRange.of(at) for at in found.run]
 
 

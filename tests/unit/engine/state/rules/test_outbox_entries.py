@@ -1,4 +1,4 @@
-"""Tests the stored form of owed rows and reports."""
+"""Tests the stored form of outbox entries."""
 
 import json
 from dataclasses import replace
@@ -29,12 +29,12 @@ REFUSED = replace(GAP, skip_reason="not-admitted", skipped_count=None, skip_deta
 
 @pytest.mark.parametrize("record", [SUCCESS, FAILURE, INTERRUPTED, MANUAL, GAP, REFUSED])
 @pytest.mark.parametrize("recipients", [set(), {("onFailure", "mail"), ("onPermanentFailure", ALERT)}])
-def test_a_duty_gives_back_its_row_and_recipients(record, recipients):
+def test_an_entry_gives_back_its_row_and_recipients(record, recipients):
     key = make_report_key(identify(record), recipients) if recipients else ROW + identify(record)
     assert unpack(key, json.loads(json.dumps(pack(record, "other", recipients)))) == (record, recipients)
 
 
-def test_a_duty_is_small_and_has_no_output():
+def test_an_entry_is_small_and_has_no_output():
     assert measure(OUTBOX + ROW + identify(SUCCESS), pack(SUCCESS, "a")) <= 120
     value = pack(replace(FAILURE, stdout="sesame", stderr="sesame", fail_reason="x" * 9000), "a")
     assert "sesame" not in str(value)
@@ -48,5 +48,5 @@ def test_an_interruption_and_its_result_have_different_keys():
 
 
 @pytest.mark.parametrize("value", [{}, {"r": []}, {"r": [1]}, {"r": ["job"]}, {**pack(SUCCESS, "a"), "to": 1}])
-def test_a_damaged_duty_is_refused(value):
+def test_a_damaged_entry_is_refused(value):
     assert unpack("row/id", value) is None
