@@ -1,4 +1,4 @@
-"""Starts the backlog: the occurrences that were picked from a gap. The claim log or the job's checkpoint holds it."""
+"""Starts the backlog: the missed occurrences that are to run late. The claim log or the job's checkpoint stores it."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ class CatchUp(RunObserver):
         return self._taken.get(job.name) == at or at in self.list_backlog(job)
 
     def add_to_backlog(self, job: Job, times: Sequence[EpochSeconds]) -> bool:
-        """Add to the job's backlog. Return False if the claim log has no room."""
+        """Add to the job's backlog. Return False if the claim log has no capacity for it."""
         if self._claims.needs_claim(job):
             return self._claims.add_to_backlog(job.name, times)
         self._checkpoints.set_backlog(job, {*self.list_backlog(job), *times})
@@ -137,7 +137,7 @@ class CatchUp(RunObserver):
         return delay
 
     def _drop_obsolete(self, name: str, job: Job | None, times: Sequence[EpochSeconds]) -> bool:
-        """Skip the logged times of a job that is off or rescheduled. Return True if there are any."""
+        """Skip the logged backlog of a job that is off, paused or rescheduled. Return True if any was skipped."""
         schedule = job.schedule if job is not None and self._claims.needs_claim(job) else None
         if job and schedule and not has_checkpoint(job) and self._gate.check_ownership(job).reason is Reason.PAUSED:
             # Only the backlog of `onMissed` waits for the end of a pause.
@@ -168,7 +168,7 @@ class CatchUp(RunObserver):
             self.wake()
 
     async def _start_next(self, name: str) -> bool:
-        """Run the job's oldest owed occurrence to its end. Return False if there is none, or it cannot start now."""
+        """Run the oldest occurrence of the backlog to its end. Return False if there is none, or it must wait."""
         job = self._gate.jobs.get(name)
         if job is None or not self._gate.may_start(job) or not (times := self.list_backlog(job)):
             return False
@@ -194,12 +194,15 @@ class CatchUp(RunObserver):
         return at not in self.list_backlog(job)
 
     def _was_due_since(self, name: str, at: EpochSeconds) -> bool:
-        """Return True if a fast clock has put a time into the backlog, which has then come and got its fate."""
+        """Return True if an occurrence that a fast clock put into the backlog has since fallen due and been decided."""
         record = self._journal.decisions.get(name, at)
         return record is not None and not record.provisional and "count" not in record.decision.evidence
 
     async def _start_window(self, job: Job, times: Sequence[EpochSeconds]) -> bool:
-        """Start what a new log's window has picked for a job without ``onMissed``: together, as the sweep does."""
+        """Start the whole backlog of a job without ``onMissed`` at once, as a leader does after a handover.
+
+        Such a job has a backlog if occurrences in the catch-up window are unknown to the log, as when the log is new.
+        """
         oldest = self._claims.wall - self._claims.window
         self.drop(job, [at for at in times if at < oldest], Reason.OUTSIDE_WINDOW)
         times = [at for at in times if at >= oldest]

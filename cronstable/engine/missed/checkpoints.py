@@ -1,4 +1,4 @@
-"""The checkpoints of jobs with ``onMissed``. They also hold the backlog of the jobs that need no claim."""
+"""Stores each ``onMissed`` job's checkpoint: its last decided occurrence and, if it needs no claim, its backlog."""
 
 from __future__ import annotations
 
@@ -169,7 +169,7 @@ class Checkpoints(RunObserver):
         return True
 
     def record_dropped(self, job: Job, times: Iterable[EpochSeconds]) -> None:
-        """Give a fate to the backlog of a job that is not in force any more."""
+        """Record as skipped the backlog of a job that is not in force any more."""
         for at in times:
             self._journal.record(job, at, Decision(Verdict.SKIP, Reason.DISABLED))
 

@@ -1,4 +1,4 @@
-"""Finds the gaps of jobs that need no claim: the time before this daemon started, suspensions and clock jumps."""
+"""Notices downtime for jobs that need no claim: the time before this daemon started, suspensions and clock jumps."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ LATE_GAPS_KEPT: Final = 8
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class Downtime:
-    """Settles each job's gaps as soon as the state store answers and the job is this node's to run."""
+    """Catches up or skips each job's gaps, as soon as the state store answers and this node owns the job."""
 
     _state: StateClient
     _cluster: ClusterManager
@@ -64,13 +64,13 @@ class Downtime:
 
     def __attrs_post_init__(self) -> None:
         self._elected_by = self._clock.now().boot + ELECTION_PERIOD
-        self._down: set[str] | None = None  # the jobs whose downtime is not settled
+        self._down: set[str] | None = None  # the jobs whose downtime is not decided
         self._late: dict[str, list[TimeRange]] = {}
         self._waiting: dict[str, None] = {}  # the jobs to visit
         self._seen: tuple[Mapping[str, Job], object] | None = None
 
     def add_late(self, missed: Missed) -> None:
-        """Settle occurrences that the scheduler has noticed too late."""
+        """Queue a gap for the occurrences that the scheduler has noticed too late."""
         job = missed.job
         earlier = self._late.get(job.name, [])[1 - LATE_GAPS_KEPT :]
         self._late[job.name] = [*earlier, TimeRange(missed.first - 1, missed.last)]
@@ -80,7 +80,7 @@ class Downtime:
         self.wake()
 
     def follow_step_back(self, wall: float, step: Seconds) -> None:
-        """Date anew the jobs that a fast clock has added, and settle their times up to the corrected ``wall``."""
+        """After the clock was set back, correct the load times that lie ahead, and queue the gaps up to ``wall``."""
         for job in self._gate.jobs.values():
             loaded_at = self._due.get_loaded_at(job.name)
             added_at = math.ceil(loaded_at + step)
@@ -91,7 +91,7 @@ class Downtime:
                     self.add_late(Missed(job, added_at + 1, int(wall)))
 
     def is_decided(self, name: str) -> bool:
-        """Return True if the job has no gap that is still to be settled."""
+        """Return True if the job has no gap that is still to be decided."""
         return self._down is not None and name not in self._down and name not in self._late
 
     def wake(self) -> None:
@@ -99,7 +99,7 @@ class Downtime:
         self._woken.set()
 
     async def finish(self) -> None:
-        """At the stop, store up to when all occurrences have their fate."""
+        """At the stop, store the time up to which every occurrence has a run or a history row."""
         jobs = self._gate.jobs
         for job in filter(has_checkpoint, jobs.values()):
             if (added_at := self._snapshots.find_added_ahead(job)) is not None:
@@ -109,12 +109,12 @@ class Downtime:
         await self._snapshots.write(self._due.through if is_decided else None)
 
     async def resume_waits(self) -> None:
-        """Resume the last daemon's waiting attempts, and then settle the downtime at once."""
+        """Resume the last daemon's waiting attempts, and then decide the downtime at once."""
         await self._waits.run()
         self.wake()
 
     async def run(self) -> None:
-        """Settle gaps until cancelled."""
+        """Decide gaps until cancelled."""
         self._down = set(self._gate.jobs) if self._snapshots.is_first_store else set()
         is_pruned = False
         while True:
@@ -192,7 +192,7 @@ class Downtime:
             self._finish_job(job.name)
 
     async def _decide(self, job: Job, runs: RunsSnapshot) -> bool:
-        """Settle the job's gaps, or leave them to its owner. Return False to be called again soon."""
+        """Catch up or skip the job's gaps, or leave them to its owner. Return False to be called again soon."""
         name, is_down = job.name, job.name in (self._down or ()) and self._snapshots.is_first_store
         if self._claims.needs_claim(job):
             self._finish_job(name)
@@ -268,7 +268,7 @@ class Downtime:
     def _decide_late(self, job: Job, past: KnownOccurrences, presence: Presence, through: int | None) -> None:
         now, earlier = self._clock.now().wall, self._find_earlier_uptime(job, presence)
         late = self._take_late(job, earlier.after)
-        # A gap that reaches back into the life of an earlier daemon comes from a clock that was behind.
+        # A gap that reaches back into the uptime of an earlier daemon comes from a clock that was behind.
         for gap in subtract(late, clip(late, earlier.until)):
             self._missed.skip(job, past.find_open(gap, is_proven=False), Reason.FATE_UNKNOWN, is_missed=False)
         for gap in clip(late, earlier.until):
@@ -297,7 +297,7 @@ class Downtime:
         )
 
     def _skip_unverifiable(self, job: Job) -> None:
-        """Settle the job of an election whose nodes cannot know what the others ran."""
+        """Skip the late occurrences of an elected job. Without a log or a shared store, they may have run elsewhere."""
         if job.name in (self._down or ()) and has_checkpoint(job):
             text = "job %s: onMissed has no effect: the nodes elect, but share neither a claim log nor the state store"
             self._log.warning(text, job.name)

@@ -1,4 +1,4 @@
-"""Finds out which occurrences of a job have a fate: from its history, the run lists and this daemon's memory."""
+"""Finds the occurrences of a job that have a run or a row, from its history, the run lists and this daemon's memory."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from cronstable.model.runs import RunRecord
 
 
 class RunsSnapshot(Struct, frozen=True):
-    """The runs of other daemons and the rows in memory, by job. One scene serves a pass over many jobs.
+    """The runs of other daemons and the rows in memory, by job. One snapshot serves a pass over many jobs.
 
     The run lists are read before any history, so a run that ends in between is seen in one of them.
     """

@@ -1,4 +1,4 @@
-"""Stores which jobs are in force, so that the next daemon knows which of them its downtime concerns."""
+"""Stores job-set snapshots, from which the next daemon learns which jobs were in force during its downtime."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ RETRY_DELAY: Final[Seconds] = 1.0
 class Presence(Struct, frozen=True):
     """What the state store knows of a job's past.
 
-    ``after``: the job has been in force since this time, and earlier times need no fate. None if that is unknown.
+    ``after``: the job has been in force since this time, and earlier times need no run or row. None if unknown.
     ``absent_until``: the last time at which it is known not to have been in force, or 0.
     ``is_proven``: no daemon is known to have run since ``after``.
     """
@@ -54,15 +54,12 @@ class Presence(Struct, frozen=True):
 
 
 def _find_added_at(loaded_at: EpochSeconds, stored: JobSetSnapshot | None, now: float) -> EpochSeconds:
-    """Return when a new job came into force. The last roster dates that better than a clock that was behind."""
+    """Return when a new job came into force: at its load, but after the last snapshot, in case the clock was slow."""
     return loaded_at if stored is None or stored.at > now else max(loaded_at, int(stored.at))
 
 
 def _find_set_back(stored: JobSetSnapshot | None, started_at: EpochSeconds, now: float) -> TimeRange | None:
-    """Return ``JobSetSnapshot.set_back`` for a daemon that has found ``stored``.
-
-    It ends when the clock has passed it.
-    """
+    """Return ``JobSetSnapshot.set_back`` for a daemon that has read ``stored``. None once the clock has passed it."""
     if stored is None:
         return None
     found = stored.set_back or (TimeRange(started_at, int(stored.at)) if started_at < stored.began else None)
@@ -71,7 +68,7 @@ def _find_set_back(stored: JobSetSnapshot | None, started_at: EpochSeconds, now:
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class JobSetSnapshots:
-    """Reads the last roster, and writes one at the start, after a change of the jobs or the clock, and at the stop.
+    """Reads the last snapshot. Writes one at the start, after a change of the jobs or the clock, and at the stop.
 
     All nodes write the common stream. In a shared store, each node also has its own, for the jobs that it runs alone.
     """
@@ -91,19 +88,19 @@ class JobSetSnapshots:
         self._written: object = None
         self._read = anyio.Event()
         self._changed = EventWakeup()
-        self._writes: Sequence[Write | None] = ()  # of the last roster
+        self._writes: Sequence[Write | None] = ()  # of the last snapshot
         self.waits: list[SavedWait] = []
-        """The waiting attempts that the next roster lists. At first they are those of the last daemon."""
+        """The waiting attempts that the next snapshot lists. At first they are those of the last daemon."""
         self.saved_at = 0.0
         """The wall time at which that daemon saved them."""
 
     @property
     def can_write(self) -> bool:
-        """True if a roster that is written now will probably reach the next daemon."""
+        """True if a snapshot that is written now will probably reach the next daemon."""
         return self._read.is_set() and self._state.is_open
 
     async def forget_waits(self) -> bool:
-        """Store a roster without ``waits``. Return False, and keep them, if that is not confirmed."""
+        """Store a snapshot without ``waits``. Return False, and keep them, if that is not confirmed."""
         waits, self.waits, is_stored = self.waits, [], False
         try:
             await self.write(None)
@@ -117,11 +114,11 @@ class JobSetSnapshots:
 
     @property
     def is_read(self) -> bool:
-        """True if ``find`` knows all that it will know."""
+        """True once the stored snapshots have been read, or if there is no store to read them from."""
         return self._read.is_set() or not (self._had_store and self._state.configured)
 
     async def wait_read(self) -> None:
-        """Wait until the stored rosters have been read."""
+        """Wait until the stored snapshots have been read."""
         if not self.is_read:
             await self._read.wait()
 
@@ -132,11 +129,11 @@ class JobSetSnapshots:
 
     @property
     def has_early(self) -> bool:
-        """True if a stored roster lists times that were handled early."""
+        """True if a stored snapshot lists times that were handled early."""
         return any(stored is not None and stored.early for stored in (self._common, self._own))
 
     def get_stored(self, job: Job) -> JobSetSnapshot | None:
-        """Return the roster that an earlier daemon left for ``job``."""
+        """Return the snapshot that an earlier daemon left for ``job``."""
         return self._select(self._scopes.get(job).snapshot)
 
     def _select(self, source: StreamChoice) -> JobSetSnapshot | None:
@@ -163,7 +160,7 @@ class JobSetSnapshots:
         since = None if stored is None else stored.since.get(identify_job(job))
         now = self._clock.now().wall
         if stored is None or since is None:
-            # A later checkpoint comes from a daemon that keeps no roster.
+            # A later checkpoint comes from a daemon that keeps no snapshot.
             if stored is None or len(stored.since) >= MAX_JOBS or (checkpoint or 0) > stored.at:
                 return Presence(checkpoint, 0, checkpoint is not None)
             added_at = _find_added_at(loaded_at, stored, now)
@@ -193,7 +190,7 @@ class JobSetSnapshots:
         return stored is not None and any(key in stored.since for key in keys)
 
     def may_be_added_at(self, job: Job, at: EpochSeconds) -> bool:
-        """Return True if this daemon has added the job, and ``at`` is not before all that it or the store has seen."""
+        """Return True if this daemon added the job, and ``at`` is not before both its start and the first snapshot."""
         stored = self.get_stored(job)
         if not self._due.is_original(job.name):
             return at >= min(self._due.since, self._due.since if stored is None else stored.began)
@@ -209,11 +206,11 @@ class JobSetSnapshots:
         return since if stored.began <= self._clock.now().wall < since else None
 
     def wake(self) -> None:
-        """Write a roster soon, if anything in it has changed."""
+        """Write a snapshot soon, if anything in it has changed."""
         self._changed.set()
 
     async def run(self) -> None:
-        """Read the stored rosters, then keep this daemon's up to date until cancelled."""
+        """Read the stored snapshots, then keep this daemon's up to date until cancelled."""
         while not self._read.is_set():
             await self._state.wait_open()
             if not self.is_first_store or await self._restore():
@@ -243,14 +240,11 @@ class JobSetSnapshots:
         return [COMMON_STREAM, *own]
 
     async def write(self, through: EpochSeconds | None) -> bool:
-        """Queue the roster if it has changed.
-
-        Return False if the queue is full. See ``JobSetSnapshot`` for ``through``.
-        """
+        """Queue a changed snapshot. Return False if the queue is full. ``JobSetSnapshot`` explains ``through``."""
         if not self._read.is_set() or not self._state.configured:
             return True
         snapshot = await self._build(through)
-        # Another node may have replaced the common roster, so a stopping daemon always writes.
+        # Another node may have replaced the common snapshot, so a stopping daemon always writes.
         content = (self._state.policy, self._current.stopping, replace(snapshot, at=0.0))
         if content == self._written:
             return True

@@ -45,14 +45,14 @@ class LastLeader:
 
     @property
     def is_read(self) -> bool:
-        """True if ``get_proof`` knows all that it will know in this term."""
+        """True once the answer of ``get_proof`` is final for this term."""
         return self._is_announced or not self._state.configured or (self._state.is_open and not self._state.shared)
 
     def get_proof(self, last_start: EpochSeconds) -> EpochSeconds | None:
         """Return the time since which every start is on record, or None if a leader was lost.
 
-        ``last_start`` is the newest time of a job that another daemon started. One after the stop shows a leader that
-        does not keep the document.
+        ``last_start`` is the job's latest occurrence that another daemon started. If it is after the recorded stop,
+        there has been another leader, which did not update the document.
         """
         before = self._before
         if before is None or (before.stopped_at is not None and last_start > before.stopped_at):

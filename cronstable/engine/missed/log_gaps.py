@@ -1,4 +1,7 @@
-"""Settles the gaps that the claim log reports to its leader. The state store fills in what the log cannot tell."""
+"""Notices a cluster's downtime from the gaps in its claim log, and has the leader catch up or skip their runs.
+
+Where the log does not show whether an occurrence has started, the state store is consulted.
+"""
 
 from __future__ import annotations
 
@@ -68,7 +71,7 @@ class _Term(Struct):
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class LogGaps(RunObserver):
-    """Settles each open gap for all claimed jobs and closes it. It also takes over their checkpoints for the term."""
+    """Decides each open gap for all claimed jobs and closes it. It also takes over their checkpoints for the term."""
 
     _state: StateClient
     _claims: LocalClaims
@@ -97,7 +100,7 @@ class LogGaps(RunObserver):
         self.wake()
 
     async def run(self) -> None:
-        """Settle gaps until cancelled."""
+        """Decide gaps until cancelled."""
         while True:
             self._woken.clear()
             try:
@@ -111,7 +114,7 @@ class LogGaps(RunObserver):
             await self._woken.wait(idle if is_done else POLL_INTERVAL)
 
     async def _step(self) -> bool:
-        """Do what can be done. Return False if something is left."""
+        """Follow a change of the term, adopt checkpoints and decide the open gaps. Return False if work is left."""
         if leftovers := self._claims.take_leftovers():
             await for_each(leftovers, partial(self._record_leftover, await self._history_reader.read_runs()))
         claims, log = self._claims, self._claims.open_log
@@ -142,7 +145,7 @@ class LogGaps(RunObserver):
         return is_done
 
     async def _record_leftover(self, runs: RunsSnapshot, leftover: Leftover) -> None:
-        """Give a fate to the undecided occurrences of a job that is not in force any more. None of them starts."""
+        """Record as skipped the undecided occurrences of a job that is not in force any more."""
         job = leftover.job
         if not (ranges := [each for each in leftover.ranges if has_occurrence(job.schedule, each)]):
             return
@@ -200,7 +203,7 @@ class LogGaps(RunObserver):
             gaps = clip(gaps, self._snapshots.find(job, found.through).absent_until)
         if not self._checkpoints.is_held(job.name) or (held := await self._checkpoints.read(job)) is None:
             return False
-        # The checkpoint gives the times up first, so that no other leader finds them in both places.
+        # The times leave the checkpoint first, so that no other leader finds them both there and in the log.
         is_stored = await self._checkpoints.store(job, replace(held, gap=None, backlog=()))
         if is_stored and self._missed.catch_up_or_skip(job, gaps, Reason.OUTSIDE_WINDOW, self._claims.wall):
             return True
@@ -287,7 +290,7 @@ class LogGaps(RunObserver):
         presence: Presence,
         must_give_up: bool,
     ) -> bool:
-        """Settle times that the log shows to be unclaimed."""
+        """Catch up or skip the occurrences that the log shows to be unclaimed. Return False if the backlog is full."""
         parts = [part for each in ranges for part in past.find_open(each, is_proven=True)]
         certain = parts
         if gap.kind is GapKind.UNLISTED:
@@ -296,7 +299,7 @@ class LogGaps(RunObserver):
             if log.is_new_job(job.name):
                 # The job is new, unless the state store shows that an earlier daemon had it.
                 if loaded_at < self._find_load(log, job) - REPLAY_LIMIT:
-                    return True  # A slow clock has dated the load, and so the roster too.
+                    return True  # The clock was slow at the load, so the snapshot has a wrong time too.
                 return self._decide(job, certain, self._get_window(log, job), must_give_up)
         if not self._decide(job, certain, None, must_give_up):
             return False
@@ -324,7 +327,7 @@ class LogGaps(RunObserver):
         stored: tuple[EpochSeconds | None, EpochSeconds | None],
         must_give_up: bool,
     ) -> bool:
-        """Settle times of which the log knows nothing. ``stored`` has the checkpoint's time and the proof."""
+        """Decide times that the log does not cover. ``stored`` has the checkpoint's time and ``_find_proof``'s."""
         (through, proof), after = stored, gap.after or presence.after
         if after is None:
             after = min(
@@ -355,7 +358,7 @@ class LogGaps(RunObserver):
         return log.find_load_time(job.name, self._clock.now())
 
     def _get_window(self, log: OpenLog, job: Job) -> Window:
-        """Return what the sweep would start late, if the log knew that it is unclaimed."""
+        """Return the cluster's catch-up window, with the number of the job's occurrences in it that may start late."""
         mode = log.catch_up_mode
         limit = (
             0 if mode is CatchUpMode.NONE else 1 if mode is CatchUpMode.LAST or is_exclusive(job) else MAX_WINDOW_RUNS

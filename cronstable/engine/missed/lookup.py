@@ -1,4 +1,4 @@
-"""Tells whether an occurrence may still start, and finds its rows."""
+"""Answers the admission rules' questions about an occurrence: whether it may still start, and which rows it has."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from cronstable.model.runs import RunRecord
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class OccurrenceLookup:
-    """Implements ``Past`` of ``engine/admission/lookups.py``."""
+    """Implements ``OccurrenceReader`` of ``engine/admission/lookups.py``, which documents the methods."""
 
     _state: StateClient
     _claims: LocalClaims

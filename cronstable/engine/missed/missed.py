@@ -1,4 +1,4 @@
-"""Gives a fate to occurrences that nobody handled in time. One rule applies, whatever caused the gap.
+"""Gives each occurrence of a gap a late run or a history row. One rule applies, whatever caused the gap.
 
 ``downtime.py`` and ``log_gaps.py`` find the gaps, and ``catch_up.py`` starts what is picked here.
 """
@@ -40,7 +40,7 @@ WARNINGS_PER_PERIOD: Final = 10
 """The most jobs that get a warning of their own in one period. The others are summarised."""
 SUMMARY_DELAY: Final[Seconds] = 1.0
 MAX_QUEUED_WRITES: Final = 512
-"""Settling waits while this many writes are queued, which leaves room for the rows of runs."""
+"""Gaps wait while this many writes are queued, which leaves capacity for the rows of runs."""
 QUEUE_POLL_INTERVAL: Final[Seconds] = 0.05
 MISSED_SKIPS: Final = RULE_MISSES.union(
     {Reason.STARTING_DEADLINE, Reason.CATCH_UP_OFF, Reason.OUTSIDE_WINDOW, Reason.LATE_RESYNC, Reason.DOWNTIME}
@@ -50,7 +50,7 @@ MISSED_SKIPS: Final = RULE_MISSES.union(
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class MissedRuns(RunObserver):
-    """Settles the gaps of jobs, and tells of the occurrences that are missed."""
+    """Catches up or skips the gaps of jobs. Missed occurrences are logged and passed to the observers."""
 
     _state: StateClient
     _gate: Gate
@@ -70,7 +70,7 @@ class MissedRuns(RunObserver):
     def catch_up_or_skip(
         self, job: Job, gaps: Sequence[TimeRange], reason: Reason, now: float, window: Window | None = None
     ) -> bool:
-        """Settle occurrences that are known not to have started. Return False if the backlog has no room.
+        """Decide occurrences that are known not to have started. Return False if the backlog is full.
 
         Paused times get a row. The catch-up ``window`` and then ``onMissed`` pick what runs. The rest is missed.
         """
@@ -88,7 +88,7 @@ class MissedRuns(RunObserver):
         return True
 
     def skip(self, job: Job, gaps: Sequence[TimeRange], reason: Reason, *, is_missed: bool) -> None:
-        """Settle occurrences that must not start, because they may have run."""
+        """Record occurrences as skipped, whatever ``onMissed`` says. With ``is_missed``, report them as missed."""
         if gaps:
             plan = plan_gap(job.schedule, gaps, self._list_pauses(job), MissedPolicy(), 0.0, None)
             self._record(job, plan, reason, self._report if is_missed else self._note)
@@ -106,14 +106,14 @@ class MissedRuns(RunObserver):
             (report if why is reason else self._note)(job, row)
 
     async def wait_for_capacity(self) -> None:
-        """Wait until the queue of a working state store has room for more rows."""
+        """Wait until the queue of a working state store has capacity for more rows."""
         while self._state.is_open and (status := self._state.status()) and status.pending >= MAX_QUEUED_WRITES:
             await self._clock.sleep(QUEUE_POLL_INTERVAL)
 
-    # -- telling ------------------------------------------------------------------------------------------------------
+    # -- reporting ----------------------------------------------------------------------------------------------------
 
     def on_recorded(self, record: RunRecord) -> None:
-        """Tell of a single occurrence that the sweep or a catch-up has found too late."""
+        """Report a single skipped occurrence as missed, if its reason is in ``MISSED_SKIPS``."""
         is_single = record.skip_reason in MISSED_SKIPS and record.skipped_count is None
         if is_single and (job := self._gate.jobs.get(record.key.job)) is not None:
             was_empty = not self._unnamed

@@ -1,4 +1,4 @@
-"""Carries the waiting attempts that no claim log holds across an orderly restart, in the roster."""
+"""Saves waiting attempts in the job-set snapshot across an orderly restart, unless a claim log holds them."""
 
 from __future__ import annotations
 
@@ -32,9 +32,9 @@ RETRY_DELAY: Final[Seconds] = 1.0
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class SavedWaits:
-    """Saves the waiting attempts at a stop, and puts them back into the line after the next start.
+    """Saves the waiting attempts at a stop, and puts them back into the admission queue after the next start.
 
-    After a crash they are ordinary occurrences without a fate, which ``Downtime`` settles.
+    A crash saves nothing. ``Downtime`` then treats them like any other occurrence without a run or a row.
     """
 
     _gate: Gate
@@ -52,7 +52,7 @@ class SavedWaits:
 
     @property
     def is_restored(self) -> bool:
-        """True once the last daemon's waiting attempts are back in the line."""
+        """True once the last daemon's waiting attempts are back in the admission queue."""
         return self._snapshots.is_read and not (self._snapshots.waits or self._is_resuming)
 
     def stop(self) -> None:

@@ -129,11 +129,11 @@ class DueQueue:
         self._rebuild()
 
     def backdate(self, name: str, loaded_at: EpochSeconds) -> None:
-        """Let a job count from an earlier time, until the clock jumps past that of its load."""
+        """Use an earlier load time for a job, until the clock jumps past the recorded one."""
         self._entries[name].set_back_to = loaded_at
 
     def follow_step_forward(self, wall: float) -> None:
-        """Trust the times of the loads again, if the clock has jumped past them."""
+        """Use each job's recorded load time again, if the clock has jumped past it."""
         for entry in self._entries.values():
             if entry.loaded_at <= wall:
                 entry.set_back_to = None
@@ -173,7 +173,7 @@ class DueQueue:
         return True
 
     def unmark(self, name: str, at: EpochSeconds) -> None:
-        """Take back that ``take`` counted an occurrence as handled, because its fate is decided elsewhere."""
+        """Stop counting an occurrence from ``take`` as handled, because its run or skip is decided elsewhere."""
         if (entry := self._entries.get(name)) is not None:
             parts = subtract(entry.handled, [TimeRange.of(at)])
             cut = (each for each in parts if each.until != at - 1 or entry.job.schedule.next_after(each.after) != at)

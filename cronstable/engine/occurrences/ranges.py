@@ -87,8 +87,8 @@ def list_stretches(schedule: Schedule, gaps: Iterable[TimeRange]) -> list[Stretc
 class KnownOccurrences(Struct, frozen=True):
     """What is known of a job's occurrences.
 
-    ``known`` have a fate, and ``on_time`` are those among them that a daemon handled when they were due. The history
-    may have lost the rows of times up to ``complete_after``.
+    ``known`` have a run or a row. ``on_time`` are those among them that a daemon handled when they were due.
+    The history may have lost the rows of times up to ``complete_after``.
     """
 
     known: tuple[TimeRange, ...] = ()
@@ -100,7 +100,7 @@ class KnownOccurrences(Struct, frozen=True):
         return max([gap.after, *(min(each.until, gap.until) for each in self.on_time if each.after < gap.until)])
 
     def find_open(self, gap: TimeRange, *, is_proven: bool) -> list[TimeRange]:
-        """Return the parts of ``gap`` without a fate. Times whose rows may have been trimmed are left out.
+        """Return the parts of ``gap`` without a run or a row. Times whose rows may have been trimmed are left out.
 
         ``is_proven``: something else shows that the range was not handled. Only a row inside it can then raise doubt.
         """
@@ -114,7 +114,7 @@ class KnownOccurrences(Struct, frozen=True):
     def split(
         self, gap: TimeRange, checkpoint: EpochSeconds | None, *, is_proven: bool
     ) -> tuple[list[TimeRange], list[TimeRange]]:
-        """Return the parts of ``gap`` without a fate: those before the job was last scheduled, and those after."""
+        """Return the parts of ``gap`` without a run or a row: before the job was last scheduled, and after."""
         frontier = self.find_frontier(gap)
         is_proven = is_proven or frontier > gap.after
         frontier = min(max(frontier, checkpoint or frontier), gap.until)
@@ -141,7 +141,7 @@ def read_past(
         at, until = row.key.scheduled_at, row.skipped_until
         if row.outcome is not Outcome.SKIPPED or at is None:
             continue
-        # A fast clock writes gap rows about times to come. Such a row ends at the first start inside it, or is void.
+        # A fast clock writes gap rows about times to come. Each ends at the first start inside it, or is ignored.
         if until and row.skip_reason != Reason.FATE_UNKNOWN and (index := bisect_right(starts, at)) < len(starts):
             until = min(until, starts[index] - 1)
         if until is None or until <= now + 1:

@@ -1,4 +1,4 @@
-"""Keeps each claimed durable run with the current leader."""
+"""Moves claimed durable runs to the current leader: a new leader adopts them, and a former one stops following them."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def _depends_on_last_run(job: Job) -> bool:
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class ClaimedRuns(RunObserver):
-    """The claim log as a ``Registry``, which documents the methods."""
+    """Implements ``Registry`` with the claim log. The protocol documents the methods."""
 
     _current: Current
     _runs: DurableRuns

@@ -1,4 +1,4 @@
-"""Tracks the durable runs of this daemon: adopts them, holds back their ends, and leaves them to other daemons."""
+"""Follows, adopts and hands over durable runs, which execute in an external engine and outlive their daemon."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ from cronstable.plugin.errors import PluginError
 RECHECK_INTERVAL: Final[Seconds] = 1.0
 READERS: Final = 8
 FIRST_ANSWER: Final[Seconds] = 0.5
-"""How long a new run is followed at least. A run that succeeds with its hand-over may leave no trace to find."""
+"""The shortest time for which a new run is followed. If it succeeds at once, its engine may keep no record of it."""
 
 
 class Registry(Protocol):

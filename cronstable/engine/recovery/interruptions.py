@@ -37,7 +37,7 @@ def needs_rerun(job: Job, run: OpenRun) -> bool:
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class Interruptions:
-    """Decides the fate of an open run, and records and reports it once if it was interrupted."""
+    """Finds out whether an open run has ended, still runs or was interrupted. An interruption is reported once."""
 
     _current: Current
     _state: StateClient
@@ -123,7 +123,7 @@ class Interruptions:
                 is_first = None if stored is None else await self._once.win(run_id)
             if is_first is None and not from_claim_log:
                 return None
-            # An open claim shows that whoever came first has not finished its work.
+            # An open claim shows that the daemon which first resolved the run may not have reported it.
             must_report = (is_first is not False or not await self._is_reported(run_id)) if from_claim_log else is_first
             if row is None and (is_first is not False or from_claim_log):
                 self._record(record)
@@ -155,7 +155,7 @@ class Interruptions:
         return True
 
     def inherit(self, stored: StoredList) -> None:
-        """Take on the duties in the run list of a dead daemon. Calls may be repeated."""
+        """Take over the outbox entries in the run list of a dead daemon. Calls may be repeated."""
         if stored.outbox and stored.name not in self._inherited:
             self._inherited.add(stored.name)
             for key, entry in stored.outbox.items():

@@ -30,13 +30,13 @@ OUTAGE_WAIT: Final[Seconds] = 30.0
 
 
 def _make_key(run: OpenRun) -> str:
-    """Return the key whose winner takes the run from the daemon that lists it."""
+    """Return the ``OncePerCluster`` key that a daemon must win to take the run over."""
     return f"{run.key.run_id}/{run.takeovers}"
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class ListedRuns(RunObserver):
-    """The run lists as a ``Registry``, which documents the methods."""
+    """Implements ``Registry`` with the run lists. The protocol documents the methods."""
 
     _runs: DurableRuns
     _launcher: Launcher

@@ -71,7 +71,7 @@ class RunListWatch(RunObserver):
         self._has_searched = False  # for surviving processes that are in no list
         self._scanned_at = -math.inf
         self._failed_at = -math.inf
-        self._watched: set[str] = set()  # run ids, and keys of duties
+        self._watched: set[str] = set()  # run ids, and keys of outbox entries
         self._seen_at: dict[tuple[str, str], float] = {}  # by name and version of a list
 
     def wake(self) -> None:

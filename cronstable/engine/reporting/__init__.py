@@ -1,1 +1,1 @@
-"""Reports, alerts, metrics and SLA checks. See docs/design/results.md."""
+"""Sends and resends reports (``reports.py``), and has alerts, metrics and SLA checks. See docs/design/results.md."""

@@ -31,9 +31,9 @@ from cronstable.model.runs import Outcome, RunRecord
 from cronstable.system.wakeup import EventWakeup
 
 SAVE_DELAY: Final[Seconds] = 0.25
-"""How long a debt may stay unpaid before duties stand for it. Most are paid sooner, and cost no write."""
+"""How long a result may be pending before it is saved as entries. Most are acknowledged sooner, and cost no write."""
 SAVE_DELAY_PER_ROW: Final[Seconds] = 0.02
-"""The extra time of a success or a skip for each other recent debt. A burst of rows takes longer to store."""
+"""The extra delay of a success or a skip for each other recent result. A burst of rows takes longer to store."""
 MAX_SAVE_DELAY: Final[Seconds] = 20.0
 MAX_BATCHING: Final[Seconds] = 5.0
 """How long the end of a stored success may wait for those of the other runs of its burst."""
@@ -47,8 +47,8 @@ MAX_PENDING: Final = 100_000
 class _PendingResult(Struct, eq=False):
     name: str
     record: RunRecord
-    due_at: float  # boot time from which it needs duties
-    burst_size: int = 0  # the number of recent debts when it was made
+    due_at: float  # boot time from which it is saved as entries
+    burst_size: int = 0  # the number of recent results when it was added
     awaits_row: bool = False
     rewrites: int = 0
     recipients: set[Recipient] = field(default_factory=set)
@@ -76,7 +76,7 @@ class Outbox(RunObserver):
     def __attrs_post_init__(self) -> None:
         self._pending: dict[str, _PendingResult] = {}  # by name
         self._recent: dict[_PendingResult, None] = {}  # not due yet
-        self._unsaved: dict[_PendingResult, None] = {}  # due, but without room for their duties
+        self._unsaved: dict[_PendingResult, None] = {}  # due, but without capacity for their entries
         self._stored: list[_PendingResult] = []  # stored successes, whose ends are logged together
         self._added = EventWakeup()
 
@@ -118,13 +118,13 @@ class Outbox(RunObserver):
     # -- reports ------------------------------------------------------------------------------------------------------
 
     def add_reports(self, record: RunRecord, recipients: Collection[Recipient]) -> None:
-        """Owe the reports of a failure."""
+        """Keep the reports of a failure until each of the ``recipients`` is acknowledged."""
         if (result := self._open(record)) is not None:
             result.recipients.update(recipients)
             self._update(result)
 
     def acknowledge(self, record: RunRecord, recipients: Collection[Recipient]) -> bool:
-        """Stop owing some reports. Return True if they were the last ones of this row."""
+        """Remove the reports for ``recipients``. Return True if they were the last ones of this row."""
         result = self._pending.get(entries.identify(record))
         if result is None or result.recipients.isdisjoint(recipients):
             return False
@@ -163,7 +163,7 @@ class Outbox(RunObserver):
         while self._stored:
             self._release(self._stored.pop())
 
-    # -- duties of other daemons --------------------------------------------------------------------------------------
+    # -- entries of other daemons -------------------------------------------------------------------------------------
 
     def on_inherited(self, key: str, entry: Mapping[str, Json]) -> None:
         if key.startswith(ROW) and (found := self._take_over(key, entry)) is not None:
@@ -174,7 +174,7 @@ class Outbox(RunObserver):
                 self._write_row(result)
 
     def inherit_reports(self, key: str, entry: Mapping[str, Json]) -> tuple[RunRecord, set[Recipient]] | None:
-        """Take on a duty for reports. Return its row, and the recipients that this daemon did not owe already."""
+        """Take over another daemon's report entry. Return its row, and the recipients that were not pending here."""
         if (found := self._take_over(key, entry)) is None:
             return None
         result, recipients = found
@@ -194,7 +194,7 @@ class Outbox(RunObserver):
             self._add_entry(result, key, entry)
         return result, found[1]
 
-    # -- duties -------------------------------------------------------------------------------------------------------
+    # -- entries ------------------------------------------------------------------------------------------------------
 
     def _open(self, record: RunRecord) -> _PendingResult | None:
         name = entries.identify(record)
@@ -208,7 +208,7 @@ class Outbox(RunObserver):
         return result
 
     def _update(self, result: _PendingResult) -> None:
-        """Bring the duties and the claim in line with what is still owed."""
+        """Save or remove the result's entries, and release its claim once a crash would lose no failure."""
         is_pending = result.awaits_row or bool(result.recipients)
         # Without an open claim, nothing else would make another daemon look at the run.
         if (result.recipients or result.record.interrupted) and not self._claims.is_claimed(result.record.key.run_id):
@@ -231,13 +231,13 @@ class Outbox(RunObserver):
         if result.holds_claim and not result.is_failure and self._recent and not is_pending:
             self._stored.append(result)
         elif is_saved or not result.is_failure:
-            # The claim of a failure without duties stays open, so that the next leader reports it.
+            # The claim of a failure without entries stays open, so that the next leader reports it.
             self._release(result)
         if not self._recent:
             self._release_stored()
 
     def _replace_entries(self, result: _PendingResult) -> bool:
-        """Make the debt's duties match it. Return False if there is no room for one."""
+        """Replace the result's entries by those for what is still pending. Return False if one does not fit."""
         has_log = self._claims.has_log
         wanted: dict[str, Collection[Recipient]] = {}
         if result.recipients and (has_log or self._state.configured):
@@ -261,7 +261,7 @@ class Outbox(RunObserver):
     # -- time ---------------------------------------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Turn overdue debts into duties, until cancelled."""
+        """Save overdue results as entries, until cancelled."""
         retry_at = -math.inf
         while True:
             if not (self._recent or self._unsaved):
@@ -275,7 +275,7 @@ class Outbox(RunObserver):
                 self._save_more()
 
     def stop(self) -> None:
-        """Turn all debts into duties, because the last records and handover notes are about to be written."""
+        """Save all pending results as entries, because the last records and handover notes are about to be written."""
         self._make_due(math.inf)
 
     def _make_due(self, now: float) -> None:

@@ -1,4 +1,4 @@
-"""Turns the outcomes of runs into the events of their jobs, and sees that each failure is told.
+"""Turns the outcomes of runs into reports, and resends the failure reports that another daemon left undelivered.
 
 See docs/design/results.md.
 """
@@ -43,10 +43,10 @@ MAX_ALERT_POLL: Final[Seconds] = 2.0
 LOG_TIMEOUT: Final[Seconds] = 1.0
 """How long the claim log has to record a delivery. After that, the state store records it."""
 PENDING_PER_ALERT: Final = 20
-"""The most failures per job that are owed to its ``alert``. Older ones would only lengthen the streak."""
+"""The most failures per job that the outbox holds for its ``alert``. Older ones would only lengthen the streak."""
 NAMES_KEPT: Final = 10_000
 GIVEN_UP: Final = "given-up/"
-"""Precedes the id of another daemon's run whose retry ended here, while its open claim still asked for a report."""
+"""In ``_taken``, marks another daemon's run whose retry was given up here while its claim was still open."""
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -105,7 +105,7 @@ class Outcomes(RunObserver):
             self._publish(job, record, select_hooks(record.outcome, will_retry=will_rerun))
 
     def _take(self, name: str) -> bool:
-        """Return True if this daemon has not taken on ``name`` before."""
+        """Remember that this daemon reports the run ``name``. Return True the first time."""
         is_new, self._taken[name] = name not in self._taken, None
         return is_new
 
@@ -171,7 +171,7 @@ class Outcomes(RunObserver):
             del self._turns[job.name]
 
     async def _is_reported_as_interrupted(self, record: RunRecord, fence: int | None, since: float) -> bool:
-        """Wait until no leader can take the run for interrupted any more. Return True if one has already."""
+        """Wait until no leader can report the run as interrupted any more. Return True if one has already."""
         pause, deadline = FIRST_POLL, since + MAX_DOUBT
         while (now := self._clock.now().boot) < deadline:
             if self._current.stopping:
@@ -219,7 +219,7 @@ class Outcomes(RunObserver):
         self._reported -= reported
 
     def _follow_alert(self, job: Job, record: RunRecord) -> None:
-        """Owe a failure to the job's ``alert`` until the loss of this daemon would not lose the alert."""
+        """Keep a failure in the outbox until the job's alert would survive the loss of this daemon."""
         if job.name not in self._uncounted:
             self._tasks.start_soon(self._poll_alert, job)
         waiting = self._uncounted.setdefault(job.name, deque())
@@ -300,7 +300,7 @@ class Outcomes(RunObserver):
     # -- stopping -----------------------------------------------------------------------------------------------------
 
     async def finish(self) -> None:
-        """Wait briefly for delayed events, stop owing what the alerts have kept, and note the deliveries."""
+        """Wait briefly for delayed events, acknowledge the failures that alerts have kept, and store deliveries."""
         with anyio.move_on_after(2 * READ_TIMEOUT):
             for turn in tuple(self._turns.values()):
                 await turn.wait()

@@ -1,8 +1,9 @@
-"""Delivers reports about runs and leadership to notifiers, without delaying the scheduler.
+"""Sends reports about runs and leadership, and resends a failure report that its receiver did not take.
 
 Each distinct reporter section is a *target* with its own bounded queue and task, so a hung endpoint delays no other.
 Messages from one job to one kind of notifier are delivered in order, even across targets. A failure report that
-the receiver did not take moves to the target's backlog, where it delays no other message.
+the receiver did not take moves to the target's backlog, where it delays no other message. ``rules/resending.py`` times
+its next try. ``outcomes.py`` resends the reports of a lost daemon, and ``alerts.py`` resends alerts.
 """
 
 from __future__ import annotations
@@ -309,7 +310,7 @@ class Reports(RunObserver):
             self._end(entry)
 
     async def _send_again(self, target: _Target, entry: _QueuedMessage) -> bool:
-        """Try a report from the backlog once. Return True if it has left the backlog."""
+        """Resend a report from the backlog once. Return True if it has left the backlog."""
         job = entry.chain[0]
         if self._reroute(target, entry):
             target.backlog.remove_oldest(job, self._clock.now().boot)
@@ -425,7 +426,7 @@ def _identify_section(name: str, section: Mapping[str, Json]) -> tuple[str, str]
 
 
 def _as_failure_report(message: Message) -> Report | None:
-    """Return the message if it is for a failure hook. An alert has its own way of being sent again."""
+    """Return the message if it is for a failure hook. ``Alerts`` resends alerts itself."""
     if isinstance(message, Report) and message.alert is None and message.event in FAILURE_EVENTS:
         return message
     return None

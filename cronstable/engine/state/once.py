@@ -1,4 +1,4 @@
-"""Lets exactly one daemon do a thing, such as reporting an interrupted run."""
+"""Picks one daemon for an action that must happen once per cluster, such as reporting an interrupted run."""
 
 from __future__ import annotations
 

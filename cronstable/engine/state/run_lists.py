@@ -1,4 +1,4 @@
-"""Run lists: each daemon keeps one document with its active runs, and rewrites it regularly as a sign of life."""
+"""Run lists: each daemon keeps one document with its active runs, and rewrites it regularly as a heartbeat."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ MAX_OUTPUT: Final = 12_000
 
 
 class RunList(Struct, frozen=True, omit_defaults=True):
-    """The stored list of one daemon's active runs. ``outbox`` holds what it owes, if it has no claim log for that."""
+    """The stored list of one daemon's active runs. ``outbox`` has its outbox entries if there is no claim log."""
 
     daemon: DaemonId
     runs: tuple[OpenRun, ...]
@@ -64,7 +64,7 @@ def _with_output(run: OpenRun, output: Mapping[str, str], length: int) -> OpenRu
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class RunLists(RunObserver):
-    """Writes this daemon's run list and reads those of the others. A daemon without runs and duties has no list.
+    """Writes this daemon's run list and reads those of the others. A list without runs or entries is deleted.
 
     ``is_claimed`` takes a run id.
     """
@@ -122,12 +122,12 @@ class RunLists(RunObserver):
         self._changed.set()
 
     def add_outbox_entry(self, key: str, value: Mapping[str, Json]) -> None:
-        """List something that this daemon owes. The daemon that finds this one dead inherits it."""
+        """List an outbox entry. The daemon that finds this one dead inherits it."""
         self._outbox[key] = dict(value)
         self._changed.set()
 
     def remove_outbox_entry(self, key: str) -> None:
-        """Stop listing a duty, if it is listed."""
+        """Stop listing an outbox entry, if it is listed."""
         if self._outbox.pop(key, None) is not None:
             self._changed.set()
 
@@ -159,7 +159,7 @@ class RunLists(RunObserver):
                 await self._ends.wait_for_release()
 
     async def finish(self) -> None:
-        """Write the list at shutdown. Adopted runs and duties stay in it for the next daemon."""
+        """Write the list at shutdown. Adopted runs and outbox entries stay in it for the next daemon."""
         with anyio.move_on_after(FLUSH_TIMEOUT):
             await self.write()
 
@@ -189,7 +189,7 @@ class RunLists(RunObserver):
             return self._version is not None
 
     async def _build(self) -> RunList:
-        # Slow redaction must not delay the sign of life.
+        # Slow redaction must not delay the heartbeat.
         with anyio.move_on_after(OUTPUT_TIMEOUT):
             for run_id in list(islice(self._runs, MAX_RUNS)):
                 if (output := await self._archive.prepare_partial(run_id)) and run_id in self._runs:

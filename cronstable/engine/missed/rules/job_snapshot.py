@@ -1,4 +1,4 @@
-"""The roster: a stored record of the jobs that are in force, and since when."""
+"""The job-set snapshot: a stored record of the jobs that are in force, and since when."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from cronstable.model.job import Job, Json
 
 ID_BYTES: Final = 5
 MAX_JOBS: Final = 120_000
-"""The most jobs in a roster. With the other limits here, it keeps the record below 1 MiB."""
+"""The most jobs in a snapshot. With the other limits here, it keeps the record below 1 MiB."""
 MAX_EARLY_JOBS: Final = 500
 MAX_EARLY_RANGES: Final = 4
 WAIT_BYTES: Final = 128 * 1024
-"""The room for waiting attempts in a roster."""
+"""The most bytes that waiting attempts may take in a snapshot."""
 
 
 def identify_job(job: Job) -> bytes:
@@ -47,7 +47,7 @@ class SavedWait(Struct, frozen=True, array_like=True):
 
     @property
     def size(self) -> int:
-        """At least its bytes in the record."""
+        """An upper bound for its bytes in the record."""
         return len(json.dumps(self.job)) + 44
 
 
@@ -66,11 +66,11 @@ class JobSetSnapshot(Struct, frozen=True):
     """The jobs of the daemon that wrote the record at wall time ``at``.
 
     ``since``: by job, the time since which it has been in force without a break. Downtime is no break.
-    ``began``: the time of the first roster. The store does not know which jobs were in force before.
+    ``began``: the time of the first snapshot. The store does not know which jobs were in force before.
     ``running_since``: the time since which the daemon had been scheduling without a gap.
-    ``through``: set by an orderly stop. All occurrences up to it have a fate, and none after it was started.
+    ``through``: set by an orderly stop. All occurrences up to it have a run or a row, and no later one has started.
     ``early``: by job, future times that were handled while the clock was ahead.
-    ``set_back``: a daemon has started at ``after``, before the first roster, and found a roster written at ``until``.
+    ``set_back``: a daemon started at ``after``, before the first snapshot, and found one written at ``until``.
     Its clock was probably wrong, so the times in ``since`` are kept. While they lie ahead, ``after`` is used.
     ``waits``: the attempts that the next daemon resumes. They are the exception to ``through``.
     """
@@ -97,7 +97,7 @@ class JobSetSnapshot(Struct, frozen=True):
 
     @classmethod
     def decode(cls, record: Mapping[str, Json] | None) -> JobSetSnapshot | None:
-        """Parse a stored roster. Return None if it is missing or damaged."""
+        """Parse a stored snapshot. Return None if it is missing or damaged."""
         found = decode_as(_Stored, record)
         if found is None:
             return None

@@ -1,4 +1,4 @@
-"""The rule for a gap: what was paused, what still runs, and what is missed."""
+"""Sorts the occurrences of a gap into those that were paused, those that run late, and those that are missed."""
 
 from __future__ import annotations
 
@@ -43,8 +43,7 @@ def compute_catch_up_delay(job: str, jitter: Seconds) -> Seconds:
 class Checkpoint(Struct, frozen=True):
     """A job's progress: all occurrences up to ``through`` are decided, except for an unfinished catch-up.
 
-    ``backlog`` lists the times of that catch-up. Version 2.1 writes a ``gap`` instead, from which nothing is picked
-    yet.
+    ``backlog`` lists the times of that catch-up. Version 2.1 stored the whole ``gap`` instead.
     """
 
     definition: str
@@ -94,7 +93,7 @@ class Window(Struct, frozen=True):
 
 
 class GapPlan(Struct, frozen=True):
-    """The fates of the occurrences in a gap, oldest first. ``onMissed`` has ``picked`` this many of those that run."""
+    """What happens to a gap's occurrences, oldest first. ``onMissed`` chose the first ``picked`` of ``run``."""
 
     run: tuple[EpochSeconds, ...]
     picked: int
@@ -111,7 +110,7 @@ def plan_gap(
     now: float,
     window: Window | None,
 ) -> GapPlan:
-    """Give each occurrence in ``gaps`` a fate. The time needed does not depend on their number."""
+    """Plan a late run or a skip for each occurrence in ``gaps``. The time needed does not depend on their number."""
     unpaused = subtract(gaps, pauses)
     in_time = unpaused if policy.deadline is None else clip(unpaused, math.ceil(now - policy.deadline) - 1)
     recent = [] if window is None else clip(in_time, window.after)

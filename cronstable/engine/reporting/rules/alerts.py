@@ -91,7 +91,7 @@ def add_failure(
 def add_missed(
     incident: Incident, record: RunRecord, run: Mapping[str, Json], new: int, policy: AlertPolicy, now: float
 ) -> Incident:
-    """Count missed runs as failures that no retry follows. ``new`` of the row's occurrences are news to this node."""
+    """Count missed runs as failures that no retry follows. This node has not seen ``new`` of them before."""
     gap = (record.key.scheduled_at, record.skip_reason)
     counted = max((count for *known, count in incident.gaps if tuple(known) == gap), default=0)
     if (new := min(new, record.occurrences - counted)) > 0:

@@ -1,4 +1,4 @@
-"""Decides when the failure reports that a receiver did not take are tried again."""
+"""Decides when to resend a failure report that its receiver did not take. ``reports.py`` sends it."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class Backlog(Generic[T]):
         return (report for reports in self._waiting.values() for report in reports)
 
     def add(self, job: str, report: T, now: float) -> T | None:
-        """Add a report. Return the one that has to make room, which is the oldest of the job that has the most."""
+        """Add a report. Beyond ``LIMIT``, remove and return the oldest report of the job that has the most."""
         self._waiting.setdefault(job, deque()).append(report)
         self._next.setdefault(job, (now + FIRST_DELAY, FIRST_DELAY))
         if sum(map(len, self._waiting.values())) <= LIMIT:

@@ -1,4 +1,4 @@
-"""The duties that stand for a row that is not stored and for reports that are not delivered."""
+"""The keys and values of outbox entries. An entry holds an unstored row, or a failure's undelivered reports."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from cronstable.model.runs import RunRecord, rank_certainty
 ROW: Final = "row/"
 REPORT: Final = "report/"
 MAX_TEXT: Final = 300
-"""The most characters of a failure's reason that a duty keeps."""
+"""The most characters of a failure's reason that an entry keeps."""
 
 Recipient: TypeAlias = tuple[JobEvent, str]
 """An event, and the name of one of its reporters or ``ALERT``."""
@@ -34,12 +34,12 @@ _COLUMNS: Final[Mapping[str, Json]] = {
     "attempt": 0,
     "trigger": "schedule",
 }
-"""The fields of a stored row that a duty lists without their names. Usual values at the end are left out."""
+"""The fields of a stored row that an entry lists without their names. Usual values at the end are left out."""
 _EVENTS: Final[Mapping[str, JobEvent]] = {"f": "onFailure", "p": "onPermanentFailure"}
 
 
 def identify(record: RunRecord) -> str:
-    """Return the name of a row in the keys of duties. An interruption and the run's late result have different ones."""
+    """Return a row's name in the keys of entries. An interruption and the run's late result have different names."""
     key = record.key
     if not key.run_id:
         return "~" + _hash((key.job, key.scheduled_at, record.skip_reason, record.finished_at), 8)
@@ -47,17 +47,17 @@ def identify(record: RunRecord) -> str:
 
 
 def list_row_keys(run_id: str) -> tuple[str, ...]:
-    """Return the keys under which a row of the run may be owed."""
+    """Return the keys under which the outbox may hold a row of the run."""
     return tuple(f"{ROW}{run_id}{suffix}" for suffix in ("", "~0", "~1"))
 
 
 def make_report_key(name: str, recipients: Collection[Recipient]) -> str:
-    """Return the key for the reports of the row ``name``. It changes with each delivery, because a duty cannot."""
+    """Return the key for the reports of the row ``name``. Entries are immutable, so each delivery changes it."""
     return f"{REPORT}{name}/{_hash(sorted(recipients), 3)}"
 
 
 def pack(record: RunRecord, node: str, recipients: Collection[Recipient] = ()) -> dict[str, Json]:
-    """Return the value of a duty. It has no output. ``node`` is used if the record names none."""
+    """Return the value of an entry. It has no output. ``node`` is used if the record names none."""
     row = {name: value for name, value in encode_run(record, node).items() if name != "runId"}
     if record.started_at is not None and record.duration is not None:
         row |= {"startedAt": round(record.started_at, 6), "duration": round(record.duration, 6)}
@@ -75,12 +75,12 @@ def pack(record: RunRecord, node: str, recipients: Collection[Recipient] = ()) -
 
 
 def is_row_of(job: str, key: str, value: Mapping[str, Json]) -> bool:
-    """Return True if a duty stands for a row of ``job``. This is much faster than ``unpack``."""
+    """Return True if an entry holds a row of ``job``. This is much faster than ``unpack``."""
     return key.startswith(ROW) and isinstance(listed := value.get("r"), list) and listed[:1] == [job]
 
 
 def unpack(key: str, value: Mapping[str, Json]) -> tuple[RunRecord, set[Recipient]] | None:
-    """Return the row and the recipients of a duty, or None if it is damaged."""
+    """Return the row and the recipients of an entry, or None if it is damaged."""
     listed, to = value.get("r"), decode_as(list[str], value.get("to", []))
     if not isinstance(listed, list) or not listed or not isinstance(listed[0], str) or to is None:
         return None

@@ -1,7 +1,7 @@
 """Slots, which let only one node at a time run a job with ``concurrencyScope: cluster``.
 
 A slot is the lease ``slots/<job>`` in the state store. A node holds it as long as the job has a run there. Acquiring it
-is a generator that yields requests and receives an ``SlotAnswer`` for each.
+is a generator that yields requests and receives a ``SlotAnswer`` for each.
 """
 
 from __future__ import annotations

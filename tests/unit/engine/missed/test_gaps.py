@@ -1,4 +1,4 @@
-"""Every occurrence in a gap gets one run or row: after downtime, a suspension, a wrong clock or an outage of the log."""
+"""Each occurrence in a gap gets one run or row: after downtime, a suspension, a wrong clock or an outage of the log."""
 
 import logging
 import math
