@@ -195,7 +195,7 @@ class Waiting:
     def __init__(
         self, base: Base, storage: Storage, admitting: Admitting, missed: CatchingUp, retrying: Retrying
     ) -> None:
-        past = OccurrenceLookup(
+        occurrences = OccurrenceLookup(
             state=base.state,
             claims=base.claims,
             due=missed.due,
@@ -210,8 +210,8 @@ class Waiting:
             gate=admitting.gate,
             active=base.active,
             journal=storage.journal,
-            past=past,
-            repeats=retrying.lookup,
+            occurrences=occurrences,
+            retries=retrying.lookup,
             clock=base.clock,
             log=base.log,
         )

@@ -11,7 +11,7 @@ from cronstable.daemon.host import DaemonHost
 from cronstable.daemon.runners import Runners
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.admission.admissions import Admissions, AdmittingLauncher
-from cronstable.engine.admission.surroundings import DaemonAdmissionContext
+from cronstable.engine.admission.context import DaemonAdmissionContext
 from cronstable.engine.claims.abandoned import AbandonedClaims
 from cronstable.engine.claims.driver import ClaimsDriver
 from cronstable.engine.claims.launch import ClaimLauncher

@@ -40,7 +40,6 @@ from cronstable.election.rules.lease_state import (
     Tick,
     WaitUntil,
     WatchCancelled,
-    make_initial_state,
 )
 from cronstable.election.rules.returned_claims import ReturnedClaims
 from cronstable.election.rules.rollback import WARNING, RollbackWatch, make_nonce
@@ -102,7 +101,7 @@ class LeaseBackend:
         self._timing = timing
         self._lease_fields = lease_fields
         self._describe = describe
-        self._state = make_initial_state(
+        self._state = LeaseState(
             Holder(identity or context.node_name, host.ids.token(6)),
             timing,
             expires_itself=Capability.EXPIRES_ITSELF in capabilities,

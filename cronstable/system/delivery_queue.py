@@ -95,11 +95,7 @@ class DeliveryQueue:
         self._log.log(level, "%s of job %s: %s", self._label, key, _describe(error))
 
 
-class Refusal(Exception):
-    """A delivery was rejected. The message is logged, so it must not contain a secret."""
-
-
 def _describe(error: Exception) -> str:
-    if isinstance(error, Refusal | NotDelivered):
+    if isinstance(error, NotDelivered):
         return str(error)
     return "no answer in time" if isinstance(error, TimeoutError) else type(error).__name__

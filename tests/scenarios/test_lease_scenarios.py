@@ -37,7 +37,6 @@ from cronstable.election.rules.lease_state import (
     Tick,
     WaitUntil,
     WatchCancelled,
-    make_initial_state,
 )
 from cronstable.model.clock import Instant
 from cronstable.model.lease import Grant, Held, Holder, LeaseRecord, Observation, Seen, Unreadable, Vacant
@@ -154,7 +153,7 @@ def replay(text: str) -> str:
         if line.startswith("node "):
             settings = dict(word.split("=") for word in line.split()[2:])
             timing = LeaseTiming.for_ttl(float(settings["ttl"]))
-            runner = ScenarioRunner(make_initial_state(Holder(line.split()[1], "first-token"), timing))
+            runner = ScenarioRunner(LeaseState(Holder(line.split()[1], "first-token"), timing))
             continue
         assert runner is not None, "a scenario begins with: node NAME ttl=SECONDS"
         output += runner.run_line(line)

@@ -186,7 +186,7 @@ def _announce(state: LeaseState, commands: tuple[Command, ...], now: Instant) ->
 
 def _handle_idle(state: LeaseState, event: DriverIdle, now: Instant) -> Result:
     if state.in_flight is not None:
-        raise ValueError("Ready while a request is in flight: the driver must send one request at a time")
+        raise ValueError("DriverIdle while a request is in flight: the driver must send one request at a time")
     if state.phase is not LeasePhase.RUNNING:
         return _continue_stopping(state, now)
     if state.needs_new_token:

@@ -261,8 +261,3 @@ class LeaseState(Struct, frozen=True):
     is_drained: bool = False  # no term is acquired or kept
     abstain_until: float = -math.inf  # no acquisition before this time
     stop_by: float = math.inf  # deadline for all requests after `Stop`
-
-
-def make_initial_state(me: Holder, timing: LeaseTiming, *, expires_itself: bool = False) -> LeaseState:
-    """Return the state before any request. ``expires_itself`` means that the store removes expired records itself."""
-    return LeaseState(me=me, timing=timing, expires_itself=expires_itself)

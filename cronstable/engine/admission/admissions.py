@@ -11,10 +11,10 @@ from typing import TypeAlias
 from attrs import define
 from msgspec.structs import replace
 
+from cronstable.engine.admission.context import AdmissionContext, attribute_to_pause, get_detail
 from cronstable.engine.admission.logged import LoggedWaits
 from cronstable.engine.admission.rules.queue import REVIEW_INTERVAL, AdmissionQueue, Waiter
 from cronstable.engine.admission.rules.statuses import Statuses, is_repair, read_result
-from cronstable.engine.admission.surroundings import AdmissionContext, attribute_to_pause, get_detail
 from cronstable.engine.claims.launch import RunStarter
 from cronstable.engine.claims.local import NOT_NOW, LocalClaims
 from cronstable.engine.claims.values import should_start_unclaimed
@@ -94,7 +94,7 @@ class Admissions(RunObserver):
                 self.update()
                 delay = self.queue.compute_delay(self._claims.wall)
             except Exception:  # noqa: BLE001 - a bug may delay waiting attempts, but must not stop the daemon
-                self._log.exception("internal error in the waiting line")
+                self._log.exception("internal error in the admission queue")
                 delay = REVIEW_INTERVAL
             self._woken.clear()
             await self._woken.wait(delay)
@@ -212,9 +212,8 @@ class Admissions(RunObserver):
         return waiter
 
     def _is_local(self, attempt: Attempt) -> bool:
-        return should_start_unclaimed(attempt.job, quorate=not self._claims.has_lost_store) or is_every_node(
-            attempt.job
-        )
+        is_unclaimed = should_start_unclaimed(attempt.job, quorate=not self._claims.has_lost_store)
+        return is_unclaimed or is_every_node(attempt.job)
 
     def _answer(self, attempt: Attempt, decision: Decision, proceed: Proceed, waiter: Waiter, answer: Decision) -> None:
         attempt = replace(attempt, job=waiter.request.job)

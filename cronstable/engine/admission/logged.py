@@ -7,10 +7,10 @@ from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 from typing import Final
 
+from cronstable.engine.admission.context import AdmissionContext, attribute_to_pause, get_detail
 from cronstable.engine.admission.rules.breaks import is_overtaken
 from cronstable.engine.admission.rules.queue import AdmissionQueue, Waiter, explain_overflow
 from cronstable.engine.admission.rules.statuses import Statuses
-from cronstable.engine.admission.surroundings import AdmissionContext, attribute_to_pause, get_detail
 from cronstable.engine.claims.local import NOT_NOW, LocalClaims
 from cronstable.engine.claims.open_log import AdmissionLog
 from cronstable.engine.claims.values import OccurrenceResult, Skip, Start, Wait, should_start_unclaimed

@@ -34,7 +34,7 @@ class OccurrenceReader(Protocol):
     """What the scheduler knows of an occurrence."""
 
     @property
-    def is_store_away(self) -> bool:
+    def is_store_unreachable(self) -> bool:
         """True while the state store is disconnected. A read then fails at once, without a request."""
 
     def may_still_start(self, job: Job, at: EpochSeconds) -> bool:
@@ -66,8 +66,8 @@ class StatusLookups:
     _gate: Gate
     _active: ActiveRuns
     _journal: Journal
-    _past: OccurrenceReader
-    _repeats: RetryReader
+    _occurrences: OccurrenceReader
+    _retries: RetryReader
     _clock: Clock
     _log: logging.Logger
 
@@ -111,9 +111,9 @@ class StatusLookups:
         needs_log = self._claims.needs_claim(job) and not self._claims.has_lost_store
         if needs_log and not self._claims.is_settled(job.name, at):
             return True
-        if self._queue.has_attempt(job.name, at) or self._repeats.is_planned(job, at):
+        if self._queue.has_attempt(job.name, at) or self._retries.is_planned(job, at):
             return True
-        return self._statuses.results.get(job.name, at) is None and self._past.may_still_start(job, at)
+        return self._statuses.results.get(job.name, at) is None and self._occurrences.may_still_start(job, at)
 
     async def _look_up(self, job: Job, at: EpochSeconds) -> None:
         key = (job.name, at)
@@ -124,16 +124,16 @@ class StatusLookups:
             self._log.exception("job %s: looking up its result failed", job.name)
         finally:
             self._reading.discard(key)
-        backs_off = key in self._next_read and not self._past.is_store_away
+        backs_off = key in self._next_read and not self._occurrences.is_store_unreachable
         pause = min(MAX_PAUSE, 2 * self._next_read[key][1]) if backs_off else FIRST_PAUSE
         self._next_read[key] = (self._clock.now().boot + pause, pause)
 
     async def _read(self, job: Job, at: EpochSeconds) -> None:
         results, name = self._statuses.results, job.name
         # A run leaves its run list only after its row is stored, so the lists are read first.
-        if results.get(name, at) is None and await self._past.is_listed(job, at):
+        if results.get(name, at) is None and await self._occurrences.is_listed(job, at):
             return
-        rows = await self._past.read_rows(job, at, is_thorough=results.get(name, at) is None)
+        rows = await self._occurrences.read_rows(job, at, is_thorough=results.get(name, at) is None)
         for found in filter(None, (read_result(row, at) for row in rows or ())):
             if results.add(name, at, found):
                 self._claims.wake()
@@ -147,7 +147,7 @@ class StatusLookups:
         if (
             result is not None
             and result.outcome is Outcome.FAILURE
-            and await self._repeats.is_stored(job, at, result.attempt)
+            and await self._retries.is_stored(job, at, result.attempt)
         ):
             return
         if (name, at) in self._statuses.wanted and results.get(name, at) == result and not self._is_open(job, at):
@@ -183,8 +183,8 @@ class StatusLookups:
 
     async def read_endings(self, job: Job, times: Sequence[EpochSeconds]) -> list[tuple[OccurrenceStatus, int]] | None:
         """Return the status and the last attempt of each occurrence, or None if the state store does not answer."""
-        was_open = {at for at in times if self.is_in_progress(job, at) or await self._past.is_listed(job, at)}
-        if (rows := await self._past.read_rows(job, min(times), is_thorough=True)) is None:
+        was_open = {at for at in times if self.is_in_progress(job, at) or await self._occurrences.is_listed(job, at)}
+        if (rows := await self._occurrences.read_rows(job, min(times), is_thorough=True)) is None:
             return None
         endings = []
         for at in times:
@@ -197,7 +197,7 @@ class StatusLookups:
             ended_at = max((row.finished_at for row in rows if read_result(row, at)), default=-math.inf)
             if any(is_repair(row, at) and row.finished_at >= ended_at for row in rows):
                 status = OccurrenceStatus.SUCCESS
-            is_retried = status is OccurrenceStatus.FAILURE and await self._repeats.is_stored(job, at, last)
+            is_retried = status is OccurrenceStatus.FAILURE and await self._retries.is_stored(job, at, last)
             is_pending = is_retried or at in was_open or self.is_in_progress(job, at)
             endings.append((OccurrenceStatus.PENDING if is_pending else status, last))
         return endings

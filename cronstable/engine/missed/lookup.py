@@ -33,7 +33,7 @@ class OccurrenceLookup:
     _journal: Journal
 
     @property
-    def is_store_away(self) -> bool:
+    def is_store_unreachable(self) -> bool:
         return self._state.configured and not self._state.is_open
 
     def may_still_start(self, job: Job, at: EpochSeconds) -> bool:

@@ -146,7 +146,7 @@ class StatusExchange:
             try:
                 await self._read_and_write(transport)
             except Exception:  # noqa: BLE001 - a plugin's view or exchange must not stop the daemon
-                self._log.exception("cluster: internal error in the exchange of bulletins")
+                self._log.exception("cluster: internal error in the status exchange")
                 await self._clock.sleep(POLL_INTERVAL)
             await self._woken.wait(self._compute_delay(transport))
 

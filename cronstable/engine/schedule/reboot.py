@@ -148,8 +148,8 @@ class RebootJobs:
         if self._dispatcher.start(Attempt(job, Cause.REBOOT)).verdict is Verdict.RUN:
             self.ran |= {job.name}
 
-    def _skip(self, job: Job, reason: Reason, message: str, **history_reader: str) -> None:
-        self._journal.record(job, None, Decision(Verdict.SKIP, reason, MappingProxyType(history_reader)))
+    def _skip(self, job: Job, reason: Reason, message: str, **evidence: str) -> None:
+        self._journal.record(job, None, Decision(Verdict.SKIP, reason, MappingProxyType(evidence)))
         self._log.info("job %s: @reboot %s", job.name, message)
 
     # -- jobs that the cluster has to agree about ---------------------------------------------------------------------

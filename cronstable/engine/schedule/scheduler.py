@@ -133,8 +133,8 @@ class Scheduler:
     def _skip_missed(self, missed: Missed, now: Instant) -> None:
         if self._scopes.is_elected(missed.job):
             # Another node may have run them. With a claim log, the sweep and the log's gaps decide.
-            history_reader = {"first": missed.first, "last": missed.last, "late_by": now.wall - missed.last}
-            decision = Decision(Verdict.SKIP, Reason.LATE_RESYNC, MappingProxyType(history_reader))
+            evidence = {"first": missed.first, "last": missed.last, "late_by": now.wall - missed.last}
+            decision = Decision(Verdict.SKIP, Reason.LATE_RESYNC, MappingProxyType(evidence))
             self._journal.record(missed.job, missed.last, decision, provisional=True)
         if not self._claims.needs_claim(missed.job):
             self._downtime.add_late(missed)

@@ -26,7 +26,7 @@ T = TypeVar("T")
 Deleted = tuple[Literal["stream", "document"], str]
 
 
-class StoreCall(Protocol):
+class StoreCaller(Protocol):
     """Makes one store call, as ``StateClient.call`` does."""
 
     def __call__(self, op: str, call: Callable[[StateStore], Awaitable[T]]) -> Awaitable[T]: ...
@@ -35,7 +35,7 @@ class StoreCall(Protocol):
 class GarbageScan:
     """One collection, by a daemon or by ``cronstable state gc``. A failed call ends it, and it is safe to repeat."""
 
-    def __init__(self, call: StoreCall, *, dry_run: bool) -> None:
+    def __init__(self, call: StoreCaller, *, dry_run: bool) -> None:
         self._call = call
         self._dry_run = dry_run
 

@@ -21,8 +21,9 @@ from cronstable.model.output import measure_output
 from cronstable.model.redaction import find_secret_sources, is_secret_variable, redact
 from cronstable.model.runs import LiveRun, RunKey, RunRecord
 from cronstable.plugin.contract.host import Host
+from cronstable.plugin.errors import NotDelivered
 from cronstable.plugin.text_files import read_leniently
-from cronstable.system.delivery_queue import DeliveryQueue, Refusal
+from cronstable.system.delivery_queue import DeliveryQueue
 
 MAX_ARCHIVED_BYTES: Final = 384 * 1024
 """The most bytes archived per output stream of a run. The end is kept, because it shows how the run went."""
@@ -103,7 +104,7 @@ class Archive(RunObserver):
         if not job.options.redact_archived_secrets:
             return texts
         if at_start is None:
-            raise Refusal("the secrets of a run could not be looked up when it started")
+            raise NotDelivered("the secrets of a run could not be looked up when it started")
         known = at_start | await self._read_secrets(job)
         return await self._threads.run(
             lambda: {name: redact(text, known) for name, text in texts.items()}, timeout=READ_TIMEOUT, lane="archive"

@@ -33,7 +33,7 @@ class SimLease:
         self._rng = process.rng.fork("lease")
         self.store = store
         me = Holder(process.node.name, self._rng.token(6))
-        self.state = lease_state.make_initial_state(
+        self.state = lease_state.LeaseState(
             me, world.timings[process.node], expires_itself=world.flavour.expires_itself
         )
         self.claims: Claims | None = None  # set once the process takes part in an election

@@ -8,7 +8,8 @@ from collections.abc import Awaitable, Callable
 import anyio
 import pytest
 
-from cronstable.system.delivery_queue import MAX_CONCURRENT, QUEUE_LIMIT, DeliveryQueue, Refusal
+from cronstable.plugin.errors import NotDelivered
+from cronstable.system.delivery_queue import MAX_CONCURRENT, QUEUE_LIMIT, DeliveryQueue
 from cronstable.testing.clock import run_virtual
 
 
@@ -109,7 +110,7 @@ def test_a_burst_loses_no_delivery_and_opens_few_connections() -> None:
 
 @pytest.mark.parametrize(
     ("error", "text"),
-    [(OSError("https://hc.example/secret-uuid refused"), "OSError"), (Refusal("HTTP 404"), "HTTP 404")],
+    [(OSError("https://hc.example/secret-uuid refused"), "OSError"), (NotDelivered("HTTP 404"), "HTTP 404")],
 )
 def test_a_failure_is_logged_once_per_episode_and_never_with_its_address(error: Exception, text: str) -> None:
     async def script(bench: Harness) -> None:

@@ -159,7 +159,7 @@ class LoggedOutbox:
     def add(self, key: str, value: Json) -> None:
         """Add an entry. Raise ``ValueError`` if it would not fit into a handover note."""
         if measure(OUTBOX + key, value) > METADATA_BYTES_PER_NOTE:
-            raise ValueError(f"the duty {key!r} is too large")
+            raise ValueError(f"the outbox entry {key!r} is too large")
         self._ended.pop(OUTBOX + key, None)
         self._own[OUTBOX + key] = value
 

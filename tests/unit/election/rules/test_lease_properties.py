@@ -29,7 +29,6 @@ from cronstable.election.rules.lease_state import (
     RequestFailed,
     Stop,
     WaitUntil,
-    make_initial_state,
 )
 from cronstable.model.clock import Instant
 from cronstable.model.lease import Holder, Observation
@@ -100,7 +99,7 @@ class World:
         clock = ModelClock(0.99 + 0.02 * draw(), 1000 * draw(), 1e9 + skew * (2 * draw() - 1))
         store = self.kind(self.lease, clock=clock)
         node = Node(name, clock, store)
-        node.state = make_initial_state(Holder(name, f"token-{name}"), self.timing)
+        node.state = LeaseState(Holder(name, f"token-{name}"), self.timing)
         return node
 
     def at(self, when: float, act: Callable[[], None]) -> None:
@@ -233,7 +232,7 @@ def test_no_two_nodes_lead_at_one_instant_and_one_leads_once_the_faults_stop(see
 def test_nodes_with_different_ttls_never_lead_together(seed: int) -> None:
     world = World(seed, 15.0)
     for node, ttl in zip(world.nodes, (6.0, 15.0, 45.0), strict=True):
-        node.state = make_initial_state(node.state.me, LeaseTiming.for_ttl(ttl))
+        node.state = LeaseState(node.state.me, LeaseTiming.for_ttl(ttl))
     world.run(FAULTS_END)
     assert world.fences, "no node ever led"
 

@@ -13,7 +13,6 @@ from cronstable.election.rules.lease_state import (
     Observe,
     RequestFailed,
     WaitUntil,
-    make_initial_state,
 )
 from cronstable.model.clock import Instant
 from cronstable.model.lease import Holder, LeaseRecord, Seen
@@ -34,7 +33,7 @@ def run_to_observe(state: LeaseState, boot: float) -> tuple[LeaseState, Observe]
 
 
 def make_follower() -> LeaseState:
-    state, _ = run_to_observe(make_initial_state(Holder("b", "bb"), TIMING), 0.0)
+    state, _ = run_to_observe(LeaseState(Holder("b", "bb"), TIMING), 0.0)
     record = LeaseRecord(Holder("a", "aa"), 1, "n1", 15.0, mark="m1")
     return step(state, Answered(Seen(record)), Instant(0.1, 0.1))[0]
 

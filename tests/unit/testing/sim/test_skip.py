@@ -27,7 +27,6 @@ from cronstable.election.rules.lease_state import (
     Resign,
     Stop,
     WatchCancelled,
-    make_initial_state,
 )
 from cronstable.model.clock import Instant
 from cronstable.model.job import ClusterPolicy, ConcurrencyPolicy, Job, JobOptions, Json
@@ -215,7 +214,7 @@ def _answer(draw: Callable[[st.SearchStrategy[str]], str], state: LeaseState, wa
 @given(st.data(), st.booleans(), st.integers(1, 2**30))
 def test_shifted_lease_state_behaves_the_same(data: st.DataObject, expires_itself: bool, whole: int) -> None:
     by = whole / 1024
-    state = make_initial_state(ME, LeaseTiming.for_ttl(15.0), expires_itself=expires_itself)
+    state = LeaseState(ME, LeaseTiming.for_ttl(15.0), expires_itself=expires_itself)
     moved, passed = shift_state(state, by), 0.0
     for number in range(data.draw(st.integers(1, 12))):
         passed += data.draw(st.integers(0, 40)) / 4
