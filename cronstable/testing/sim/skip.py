@@ -52,6 +52,7 @@ def shift_state(state: LeaseState, by: Seconds) -> LeaseState:
     return structs.replace(
         state,
         grant=None if state.grant is None else _shift_grant(state.grant, by),
+        released=None if state.released is None else _shift_grant(state.released, by),
         deadline=_shift(state.deadline, by),
         quorum_until=_shift(state.quorum_until, by),
         expiry=_shift(state.expiry, by),
