@@ -42,14 +42,14 @@ class Dispatcher:
     _journal: Journal
 
     def start(self, attempt: Attempt, *, is_last_try: bool = False) -> Decision:
-        """Check an attempt and pass it on. Return RUN if nothing has refused it so far, or else the recorded refusal.
+        """Check an attempt and pass it on. Return the recorded refusal, or RUN. Later refusals go to ``on_over``.
 
         After a DEFER, the caller may try once more with ``is_last_try``, which turns a second DEFER into a skip.
         """
-        # Due. Runs that have just ended are recorded first, because the checks depend on them.
+        # Runs that have just ended are recorded first, because the checks depend on them.
         self._active.ends.flush(attempt.job.name)
 
-        # Admitted: the job is enabled, not paused, and this node's to run.
+        # The gate checks that the job is enabled, not paused, and this node's to run.
         decision = self._gate.admit(attempt)
         if decision.verdict is not Verdict.RUN:
             return self._refuse(attempt, make_final(decision) if is_last_try else decision)
@@ -60,7 +60,7 @@ class Dispatcher:
         return self._admissions.admit(attempt, decision, self._claim_or_launch)
 
     def _claim_or_launch(self, attempt: Attempt, decision: Decision) -> Decision:
-        # Claimed: with a claim log, the claims driver calls the launcher once the log has accepted the claim.
+        # With a claim log, the claims driver calls the launcher once the log has accepted the claim.
         if attempt.cause is not Cause.DUE and self._claims.offer(attempt):
             return decision
 

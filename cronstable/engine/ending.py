@@ -30,7 +30,7 @@ class RunEnding:
     _log: logging.Logger
 
     def finish(self, job: Job, record: RunRecord, *, has_result: bool) -> None:
-        """End a run of this daemon. Without ``has_result``, as for an adopted process, it only gets its row."""
+        """End a run. Without ``has_result``, as for an adopted process, it is neither retried nor reported."""
         will_retry = False
         with self._step("store the row", job, record):
             self._journal.add_row(record)
@@ -40,6 +40,7 @@ class RunEnding:
             with self._step("report the result", job, record):
                 self._outcomes.report_result(job, record, will_retry=will_retry)
         with self._step("close the claim", job, record):
+            # The outbox delays this until a crash would lose neither the row nor a report.
             self._outbox.close_claim(record)
 
     def finish_for_lost_daemon(self, job: Job, record: RunRecord) -> None:

@@ -1,4 +1,4 @@
-"""Says whose stored records a node continues, for each kind of election, store and job. See docs/design/scope.md."""
+"""Says which stored records a node treats as its own, by election, store and job. See docs/design/scope.md."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ class OtherRetry(Enum):
     """What a node does with a waiting retry that is stored under another node name."""
 
     TAKE_OVER = auto()
-    """The job's owner makes it."""
+    """The node that owns the job runs the retry."""
     INHERIT = auto()
-    """It makes the retry if the other daemon has stopped in order. Otherwise it reports the failure as permanent."""
+    """This node runs the retry if the other daemon has shut down cleanly. Otherwise it reports a permanent failure."""
     LEAVE = auto()
-    """It warns when the retry is overdue. Only a daemon with that name makes it."""
+    """Only a daemon with that name runs the retry. This node warns when it is overdue."""
 
 
 class StreamChoice(Enum):
@@ -33,7 +33,7 @@ class StreamChoice(Enum):
 
 
 class Scope(Struct, frozen=True):
-    """Whose records count for a job. With ``all_runs``, a run under any name stands for its occurrence."""
+    """Whose records count for a job. With ``all_runs``, an occurrence that another node name has run is not missed."""
 
     all_runs: bool
     other_retry: OtherRetry
@@ -85,12 +85,12 @@ class JobScopes:
         self._state = state
 
     def get(self, job: Job | None) -> Scope:
-        """Return the scope of a job. None stands for a removed job, which counts as one for one node."""
+        """Return the scope of a job. None stands for a removed job, which gets the scope of a ``Leader`` job."""
         return self._look_up("every node" if job is not None and is_every_node(job) else "one node")
 
     @property
     def of_node(self) -> Scope:
-        """The scope of what each node does for itself."""
+        """The scope of an ``EveryNode`` job, and of other work that stays on its node."""
         return self._look_up("every node")
 
     def _look_up(self, policy: str) -> Scope:

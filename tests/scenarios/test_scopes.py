@@ -6,6 +6,7 @@ from itertools import product
 import pytest
 
 from cronstable.api import Outcome
+from cronstable.engine.retry.record_log import RetryLog
 from tests.daemons import DUE, REPORT, Fleet, virtual
 
 ROWS = pytest.mark.parametrize(
@@ -178,3 +179,40 @@ async def test_an_incident_belongs_to_its_job_or_else_to_a_node_name(election, s
         await fleet.wait_until(70)
     is_continued = name == "a" or policy == "Leader"
     assert [message.alert.kind for message in fleet.messages] == ["failing", *["recovered"] * is_continued]
+
+
+@virtual
+async def test_a_left_retry_is_made_although_the_answers_to_its_takeover_are_lost(monkeypatch):
+    append, faults = RetryLog.append, ["refused", "unanswered"]
+
+    async def append_badly(log, name, record):
+        fault = faults.pop() if getattr(record, "claimed_from", None) and faults else None
+        return fault != "refused" and await append(log, name, record) and fault is None
+
+    monkeypatch.setattr(RetryLog, "append", append_badly)
+    async with Volume(**RETRIED).running() as fleet:
+        fleet.failing = {"job"}
+        await fleet.end(await fleet.start("a"), 5)
+        await fleet.start("b")
+        await fleet.wait_until(200)
+    assert fleet.list_starts() == [(0, 0, "a"), (0, 1, "b")]
+
+
+@virtual
+async def test_a_newer_run_ends_the_retry_of_a_killed_name_before_its_record_is_trimmed():
+    async with Volume(schedule="*/10 * * * * * *", **RETRIED).running() as fleet:
+        fleet.failing = {"job"}
+        await fleet.end(await fleet.start("a"), 5, is_killed=True)
+        await fleet.start("b")
+        await fleet.wait_until(125)
+    assert sorted(each.record.key.scheduled_at for each in fleet.messages) == [start.at for start in fleet.starts[:-1]]
+
+
+@virtual
+async def test_the_retry_of_a_removed_job_gets_its_row_under_a_new_name():
+    async with Volume(**RETRIED).running() as fleet:
+        fleet.failing = {"job"}
+        await fleet.end(await fleet.start("a"), 5)
+        fleet.jobs[0]["name"] = "other"
+        await fleet.start("b", wait=120)
+    assert [row["outcome"] for row in fleet.read_stream("runs/job")] == ["failure", "cancelled"]

@@ -37,7 +37,7 @@ class TermView:
     def __init__(self, session: Session) -> None:
         self.session = session
         self.waits = session.waits
-        """The term's waiting occurrences. Each term has a new object."""
+        """The term's waiting occurrences. Each term and each rewind has a new object."""
 
     @property
     def is_current(self) -> bool:
@@ -45,7 +45,7 @@ class TermView:
         return self.session.waits is self.waits
 
     def has_same_term(self, other: TermView | None) -> bool:
-        """Return True if both views belong to one term."""
+        """Return True if both views belong to one term, and the log was not rewound between them."""
         return other is not None and other.waits is self.waits
 
     @property
@@ -63,7 +63,7 @@ class OpenLog(TermView):
 
     @property
     def fence(self) -> int:
-        """The fence in this term's records."""
+        """The fence in this term's records. The log counts it separately from that of the lease."""
         return self._ledger.fence
 
     @property

@@ -17,10 +17,10 @@ from cronstable.engine.claims.rules.types import Ledger
 from cronstable.engine.state.run_lists import RunLists
 from cronstable.model.job import Json
 
-FAILURE_BYTES: Final = 44 * 1024
+TOTAL_BYTES: Final = 44 * 1024
 """The capacity for rows and reports. The claim log has a little more, which is left to retries."""
 SUCCESS_BYTES: Final = 32 * 1024
-"""A success or a skip gets an entry only while all rows and reports together have fewer bytes."""
+"""A success or a skip gets an entry only while all rows and reports together stay below this size."""
 
 
 class OutboxStore:
@@ -38,7 +38,7 @@ class OutboxStore:
     def can_take(self, key: str, value: Mapping[str, Json], *, is_failure: bool) -> bool:
         """Return True if there is capacity for the entry of a row or a report."""
         size, session = measure(OUTBOX + key, dict(value)), self._claims.session
-        capacity = FAILURE_BYTES if is_failure else SUCCESS_BYTES
+        capacity = TOTAL_BYTES if is_failure else SUCCESS_BYTES
         if size > METADATA_BYTES_PER_NOTE // 2 or sum(self._sizes.values()) + size > capacity:
             return False
         if session is None or (session.term is not None and not session.closing):

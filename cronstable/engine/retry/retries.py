@@ -260,13 +260,14 @@ class Retries(RunObserver):
 
     def _leave(self, name: str) -> None:
         """End a sequence at shutdown. Without a state store, its last failure is permanent."""
-        self._ends.announce(name, self._get_next_attempt(name), STOPPING)
         if self._saved.enabled:
+            self._log.info("job %s: retry %d is left to the next daemon", name, self._get_next_attempt(name))
             self._saved.leave(name, self._make_report(name))
             self._step(name, SequenceEnded())
         elif self._claims.covers(self._jobs[name]):
             self._abandon(name, STOPPING)
         else:
+            self._ends.announce(name, self._get_next_attempt(name), STOPPING)
             self._close(name, SettleReason.OWNER_MOVED)
 
     def _give_way(self, job: Job) -> None:

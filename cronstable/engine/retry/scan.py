@@ -57,6 +57,7 @@ from cronstable.engine.retry.rules.records import (
 from cronstable.engine.scope import JobScopes, OtherRetry
 from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.rules.outbox_entries import REPORT, unpack
+from cronstable.engine.state.run_lists import DEAD_AFTER, REFRESH_INTERVAL
 from cronstable.model.clock import Seconds
 from cronstable.model.decision import Verdict
 from cronstable.model.fingerprint import hash_job
@@ -102,7 +103,7 @@ class RetryScan(RunObserver):
     def __attrs_post_init__(self) -> None:
         self._inherited: dict[str, dict[str, Handoff]] = {}  # by job and outbox entry key
         self._undecided: set[str] = set()  # jobs with an attempt that this node saved before its restart
-        self._has_other_names: set[str] = set()  # jobs whose retries stay on a node, with one under another name
+        self._has_other_names: set[str] = set()  # jobs that may have a retry under another node name
         self._warned: set[str] = set()  # tokens of records
         self._unconfirmed: dict[str, Pending] = {}  # takeovers that the store may or may not have
         self._quiet: dict[str, RetryRecord] = {}  # the last record of each stream that had no open attempt
@@ -111,6 +112,8 @@ class RetryScan(RunObserver):
         self._check_at: dict[str, float] = {}
         self._wake = EventWakeup()
         self._must_list = True
+        # The run list of a killed daemon may show that it has already given a retry up.
+        self._lists_read_by = anyio.current_time() + DEAD_AFTER + REFRESH_INTERVAL
 
     def wake(self) -> None:
         """Scan now, after a change of leadership."""
@@ -207,15 +210,15 @@ class RetryScan(RunObserver):
         self._left_alone.discard(name)
         job = self._gate.jobs.get(name)
         async with self._retry_log.get_lock(name):
-            pause = await self._restore(name) if name in self._undecided else None
-            if pause is None:
+            delay = await self._restore(name) if name in self._undecided else None
+            if delay is None:
                 self._undecided.discard(name)
             if self._retry_log.supports_takeover and self._scopes.can_move_retry(job):
-                pause = await self._scan(name) or pause
-            elif pause is None:
-                pause = self._abandon_inherited(name) or await self._check_other_names(name)
-        if pause is not None and pause < SCAN_INTERVAL * (1 + JITTER):
-            self._check_at.setdefault(name, anyio.current_time() + pause)
+                delay = await self._scan(name) or delay
+            elif delay is None:
+                delay = self._abandon_inherited(name) or await self._check_other_names(name)
+        if delay is not None and delay < SCAN_INTERVAL * (1 + JITTER):
+            self._check_at.setdefault(name, anyio.current_time() + delay)
 
     # -- this node's attempts, after the start ------------------------------------------------------------------------
 
@@ -224,21 +227,23 @@ class RetryScan(RunObserver):
         retry_log, job = self._retry_log, self._gate.jobs.get(name)
         if (tail := await retry_log.read_tail(name)) is None:
             return RETRY_DELAY
-        shared, records = self._scopes.can_move_retry(job), retry_log.select_own(job, tail.records)
+        can_move, records = self._scopes.can_move_retry(job), retry_log.select_own(job, tail.records)
         for record in list_open(records):
-            planned, is_left_over = record.planned, isinstance(record, Pending) or not shared
+            planned, is_left_over = record.planned, isinstance(record, Pending) or not can_move
             if get_writer(record) != retry_log.node or not is_left_over or self._is_known(name, planned):
                 continue
             if (runs := await self._history.read_latest(name)) is None:
                 return RETRY_DELAY
-            if self._gate.jobs.get(name) is not job or not await self._restore_one(name, record, runs, shared=shared):
+            if self._gate.jobs.get(name) is not job or not await self._restore_one(
+                name, record, runs, can_move=can_move
+            ):
                 return LEADER_POLL_INTERVAL
         own = [each for each in records if get_writer(each) == retry_log.node]
-        if not shared and any(get_writer(each) != retry_log.node for each in list_open(tail.records)):
+        if not can_move and any(get_writer(each) != retry_log.node for each in list_open(tail.records)):
             self._has_other_names.add(name)
-        return None if shared else await self._check_launch(name, own, shared=False)
+        return None if can_move else await self._check_launch(name, own, can_move=False)
 
-    async def _restore_one(self, name: str, record: OpenRecord, runs: Sequence[RunRecord], *, shared: bool) -> bool:
+    async def _restore_one(self, name: str, record: OpenRecord, runs: Sequence[RunRecord], *, can_move: bool) -> bool:
         job, planned, retry_log = self._gate.jobs.get(name), record.planned, self._retry_log
         pending = record if isinstance(record, Pending) else Pending(planned, retry_log.node, record.token, record.at)
         if pending.logged_in is not None and self._cluster.claims is not None:
@@ -259,7 +264,7 @@ class RetryScan(RunObserver):
                     return await self._take_over(job, record, action, facts, ()) is None
                 self._retries.resume(job, pending, delay, find_failed_run(name, planned, runs), is_stored=True)
             case Settle(reason):
-                return await self._settle(name, planned, reason, runs, check=shared)
+                return await self._settle(name, planned, reason, runs, check=can_move)
         return True
 
     def _was_abandoned(self, record: Pending) -> bool | None:
@@ -276,35 +281,39 @@ class RetryScan(RunObserver):
         """Apply ``OtherRetry.INHERIT`` or ``LEAVE`` to the job's attempts. Return the delay until the next check."""
         job, node = self._gate.jobs.get(name), self._retry_log.node
         # With a claim log, the leader has inherited such an attempt and reports it.
-        if name not in self._has_other_names or job is None or self._claims.covers(job):
+        if name not in self._has_other_names or (job is not None and self._claims.covers(job)):
             return None
         if (tail := await self._retry_log.read_tail(name)) is None:
             return RETRY_DELAY
-        # A takeover whose answer was lost already has this node's name.
-        found = [e for e in list_open(tail.records) if get_writer(e) != node or e == self._unconfirmed.get(name)]
-        return min(filter(None, [await self._check_other_name(job, each) for each in found]), default=None)
+        found = [each for each in list_open(tail.records) if get_writer(each) != node]
+        if name in self._unconfirmed and not any(isinstance(each, Handoff) for each in found):
+            # The store may have written the takeover without an answer. The attempt then has this node's name.
+            del self._unconfirmed[name]
+            self._undecided.add(name)
+            return LEADER_POLL_INTERVAL
+        return min(filter(None, [await self._check_other_name(name, each) for each in found]), default=None)
 
-    async def _check_other_name(self, job: Job, record: OpenRecord) -> Seconds | None:
-        name, planned, now = job.name, record.planned, self._retry_log.read_time()
-        inherits = self._scopes.get_retry_rule(job) is OtherRetry.INHERIT
-        if inherits and (isinstance(record, Handoff) or record == self._unconfirmed.get(name)):
-            return await self._decide(name, record, (), is_stored=True)
-        # A fast clock may have planned the attempt for a time that is far away.
-        is_misdated = inherits and planned.armed_at > now + TAKEOVER_GRACE
-        if not is_misdated and (left := planned.not_before + TAKEOVER_GRACE - now) > 0:
-            # The other daemon may be alive. It then makes the attempt, or leaves it when it stops.
-            return min(left, RETRY_DELAY if inherits and left < 2 * SCAN_INTERVAL else SCAN_INTERVAL)
-        if not inherits:
-            if record.token not in self._warned:
+    async def _check_other_name(self, name: str, record: OpenRecord) -> Seconds | None:
+        job, planned, now = self._gate.jobs.get(name), record.planned, self._retry_log.read_time()
+        # Until then the other daemon may be alive. It makes the attempt, or leaves it when it stops.
+        left = planned.not_before + TAKEOVER_GRACE - now
+        if self._scopes.get_retry_rule(job) is not OtherRetry.INHERIT:
+            if left <= 0 and job is not None and record.token not in self._warned:
                 self._warned.add(record.token)
                 text = "job %s: retry %d is overdue, and only a daemon with the node name %s can make it"
                 self._log.warning(text, name, planned.attempt, get_writer(record))
-            return None
-        if (runs := await self._history.read_latest(name)) is None:
+            return min(left, SCAN_INTERVAL) if left > 0 else None
+        if job is not None and isinstance(record, Handoff):
+            return await self._decide(name, record, (), has_store=True)
+        if anyio.current_time() < self._lists_read_by or (runs := await self._history.read_latest(name)) is None:
             return RETRY_DELAY
         # The attempt is never started here, because a frozen daemon would start it again.
         action = decide_in_scan(record, self._collect_facts(name, runs), grace=None, now=now)
         reason = action.reason if isinstance(action, Settle) else SettleReason.OWNER_MOVED
+        is_misdated = planned.armed_at > now + TAKEOVER_GRACE  # by a fast clock
+        if left > 0 and not is_misdated and reason is not SettleReason.SUPERSEDED_BY_RUN:
+            self._left_alone.add(name)
+            return min(left, RETRY_DELAY if left < 2 * SCAN_INTERVAL else SCAN_INTERVAL)
         return None if await self._settle(name, planned, reason, runs, check=True) else RETRY_DELAY
 
     def _abandon_inherited(self, name: str) -> Seconds | None:
@@ -343,15 +352,15 @@ class RetryScan(RunObserver):
         found = list_open((*offers, *stored))
         self._quiet.pop(name, None)
         waiting: dict[tuple[str, int] | None, Seconds] = {}
-        if (pause := await self._check_launch(name, stored, shared=True)) is not None:
-            waiting[None] = pause
+        if (delay := await self._check_launch(name, stored, can_move=True)) is not None:
+            waiting[None] = delay
         elif stored and not found:
             self._quiet[name] = stored[-1]
         for record in found:
             if not self._saved.holds(name, record.planned):
-                pause = await self._decide(name, record, offers, is_stored=tail is not None)
-                if pause is not None:
-                    waiting[record.planned.identity] = pause
+                delay = await self._decide(name, record, offers, has_store=tail is not None)
+                if delay is not None:
+                    waiting[record.planned.identity] = delay
         for key, offer in inherited.items():
             if offer.planned.identity not in waiting:
                 self._forget_inherited(name, key)
@@ -370,13 +379,13 @@ class RetryScan(RunObserver):
             self._outbox.release(make_entry_key(offer), encode_entry(name, offer))
 
     async def _decide(
-        self, name: str, seen: OpenRecord, offers: Sequence[Handoff], *, is_stored: bool
+        self, name: str, seen: OpenRecord, offers: Sequence[Handoff], *, has_store: bool
     ) -> Seconds | None:
-        """Deal with one open attempt. ``is_stored`` is False if the state store does not answer."""
+        """Deal with one open attempt. ``has_store`` is False if the state store does not answer."""
         planned, now = seen.planned, self._retry_log.read_time()
         unstored = self._earlier.list_unstored(name)
-        runs = await self._history.read_latest(name) if is_stored else None
-        if runs is None and (is_stored or planned.scheduled_at is None):
+        runs = await self._history.read_latest(name) if has_store else None
+        if runs is None and (has_store or planned.scheduled_at is None):
             # Without the store, only a claim can keep an attempt from starting twice.
             return RETRY_DELAY
         runs, job = (*(runs or ()), *unstored), self._gate.jobs.get(name)
@@ -395,10 +404,10 @@ class RetryScan(RunObserver):
                 self._left_alone.add(name)
                 return until - now
             case Settle(reason):
-                return None if await self._settle(name, planned, reason, runs, check=is_stored) else RETRY_DELAY
+                return None if await self._settle(name, planned, reason, runs, check=has_store) else RETRY_DELAY
             case TakeOver():
                 assert job is not None
-                return await self._take_over(job, seen, action, facts, offers if is_stored else None)
+                return await self._take_over(job, seen, action, facts, offers if has_store else None)
             case _:
                 assert_never(action)
 
@@ -408,7 +417,7 @@ class RetryScan(RunObserver):
         """Make an attempt this node's. ``offers`` is None if the state store does not answer."""
         retry_log, name, planned = self._retry_log, job.name, action.planned
         token, now = retry_log.make_token(), retry_log.read_time()
-        # Keep the revoked launches of the outbox entries, because the takeover removes those entries.
+        # An outbox entry may say that a "launched" record led to no start. Copy that, because the entry is removed.
         same = (each for each in (seen, *(offers or ())) if each.planned.identity == planned.identity)
         revoked_tokens = tuple(dict.fromkeys(revoked for each in same for revoked in each.revoked_tokens))
         pending = Pending(planned, retry_log.node, token, now, action.claimed_from, self._saved.boot_id, revoked_tokens)
@@ -425,25 +434,25 @@ class RetryScan(RunObserver):
         )
         return None
 
-    # -- both ---------------------------------------------------------------------------------------------------------
+    # -- ending attempts ----------------------------------------------------------------------------------------------
 
-    async def _check_launch(self, name: str, records: Sequence[RetryRecord], *, shared: bool) -> Seconds | None:
+    async def _check_launch(self, name: str, records: Sequence[RetryRecord], *, can_move: bool) -> Seconds | None:
         """End an attempt whose daemon was lost between its "launched" record and its start. It is never started.
 
-        Return the delay until the next check, or None. In a ``shared`` stream, only the claim log can tell.
+        Return the delay until the next check, or None. With ``can_move``, only the claim log can tell.
         """
         job, found, before = self._gate.jobs.get(name), find_last_launch(records), self._traceless.pop(name, None)
         if job is None or found is None or found[0].failed is None or self._is_known(name, found[0]):
             return None
         (planned, launched), now = found, anyio.current_time()
-        if shared and not (self._claims.covers(job) and job.options.cluster_policy is ClusterPolicy.LEADER):
+        if can_move and not (self._claims.covers(job) and job.options.cluster_policy is ClusterPolicy.LEADER):
             return None
-        if (shared and self._claims.open_log is None) or (runs := await self._history.read_latest(name)) is None:
+        if (can_move and self._claims.open_log is None) or (runs := await self._history.read_latest(name)) is None:
             return RETRY_DELAY
         keys = [run.key for run in self._active.list_runs(name)]
         is_active = any(key.scheduled_at == planned.scheduled_at and key.attempt >= planned.attempt for key in keys)
         has_trace = is_active or not has_no_row(planned, self._collect_facts(name, runs).runs)
-        if has_trace or (shared and not self._earlier.is_unclaimed(name, planned)):
+        if has_trace or (can_move and not self._earlier.is_unclaimed(name, planned)):
             return None
         since = before[1] if before is not None and before[0] == launched.token else now
         self._traceless[name] = launched.token, since
@@ -500,7 +509,7 @@ class RetryScan(RunObserver):
         return view is not None and view.is_leader
 
     def _get_grace(self, job: Job | None) -> Seconds:
-        """Return how long to wait for an overdue attempt's owner. An owner that our term fences out gets no time."""
+        """Return how long to wait for an overdue attempt's owner. It is 0 if that owner can no longer claim it."""
         claims = self._cluster.claims
         fenced = claims is not None and claims.term is not None
         is_exclusive = job is not None and job.options.cluster_policy is ClusterPolicy.LEADER
