@@ -180,7 +180,7 @@ class AdmissionLog(TermView):
         return {run: each for run, each in active.items() if not _has_result(self.session, run)}
 
     def is_trimmed(self, job: str, at: EpochSeconds) -> bool:
-        """Return True if only a trimmed record lists the occurrence as waiting."""
+        """Return True if the occurrence waits, but the record that says so has been trimmed from the log."""
         return is_waiting(self._ledger, job, at) and self._ledger.metadata[WAIT + job].number < self.first_kept
 
     def find_break(self, job: Job) -> EpochSeconds:

@@ -54,7 +54,7 @@ class GarbageScan:
     async def delete_nodes(
         self, former: set[str], manifests: Sequence[rules.Manifest], retention: rules.Retention
     ) -> AsyncIterator[Deleted]:
-        """Delete and yield the streams and documents of ``former`` nodes. A node with a recent record keeps all."""
+        """Delete and yield the streams and documents of each ``former`` node that has no recent record."""
         if not former:
             return
         all_streams = set(await self._call("list", lambda store: store.streams()))
