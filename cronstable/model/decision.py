@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
-from enum import StrEnum
+from enum import Enum, StrEnum, auto
 from types import MappingProxyType
 from typing import Final, Self, TypeAlias
 
@@ -101,6 +101,44 @@ class Reason(StrEnum):
     TOO_MANY_WAITING = "too-many-waiting", "it had to wait, and there was no room for another waiting attempt"
     CANCELLED = "cancelled", "it was cancelled while it waited"
     RULE_ERROR = "rule-error", "an admission rule failed; see the log"
+
+
+class Fate(Enum):
+    """What a reason says about due work. Only the last three end the work without a result."""
+
+    STARTS = auto()
+    WAITS = auto()
+    NOT_HERE = auto()
+    """This node does not start it. Another node or another decision settles it."""
+    ASKED_FOR = auto()
+    """The configuration or an operator leaves it out."""
+    MISSED = auto()
+    """Nobody asked to leave it out. ``onMissed`` and ``alert.onMissed`` apply."""
+    INTERRUPTED = auto()
+    """Its node was lost. ``onUnfinishedClaim`` and ``onFailure`` apply."""
+
+
+_CODES: Final = {
+    Fate.STARTS: "no-election every-node leader owner available manual catch-up taken-over",
+    Fate.WAITS: "queued waiting reboot-deferred",
+    Fate.NOT_HERE: """not-leader not-owner no-quorum conflict converging deadline-passed stale-view due-before-term
+        manager-absent gate-error fenced claim-taken started-unclaimed""",
+    Fate.ASKED_FOR: """concurrency-forbid queue-full slot-held paused disabled cancelled last-not-succeeded not-admitted
+        retry-settled reboot-already-ran""",
+    Fate.MISSED: """stopping late-resync downtime outside-window fate-unknown job-not-remembered catch-up-off coalesced
+        starting-deadline log-full store-unavailable start-failed missed-by-rule wait-expired wait-abandoned
+        too-many-waiting rule-error""",
+    Fate.INTERRUPTED: "claimed-not-started",
+}
+FATES: Final[Mapping[str, Fate]] = MappingProxyType(
+    {Reason(code).value: fate for fate, codes in _CODES.items() for code in codes.split()}
+)
+"""The fate of each reason code. Keys are strings, because a newer node may send unknown codes."""
+
+
+def is_missed(reason: str | None) -> bool:
+    """Return True if a skip for this reason counts as missed."""
+    return reason is not None and FATES.get(reason) is Fate.MISSED
 
 
 SILENT_SKIPS = frozenset({Reason.NOT_LEADER, Reason.NOT_OWNER})

@@ -9,6 +9,7 @@ from enum import StrEnum
 from typing import TypeAlias
 
 from cronstable.model.clock import EpochSeconds, Seconds
+from cronstable.model.decision import is_missed
 
 LAUNCH_FAILED = 127
 """The exit code recorded for a command that could not be started."""
@@ -161,6 +162,11 @@ class RunRecord:
     def fail_text(self) -> str | None:
         """``fail_reason`` in plain words, such as ``exit 1``. It is meant for people, and its wording may change."""
         return self.fail_reason and explain_failure(self.fail_reason)
+
+    @property
+    def missed(self) -> bool:
+        """True for a skip that nobody asked for."""
+        return self.outcome is Outcome.SKIPPED and is_missed(self.skip_reason)
 
     @property
     def interrupted(self) -> bool:

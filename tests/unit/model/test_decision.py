@@ -6,9 +6,11 @@ import copy
 import json
 from collections.abc import Sequence
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from cronstable.model import decision
 from cronstable.model.decision import (
     Decision,
     DecisionRecord,
@@ -128,3 +130,16 @@ def test_a_reason_behaves_as_its_code() -> None:
     assert (Reason.NOT_LEADER.value, str(Reason.NOT_LEADER)) == ("not-leader", "not-leader")
     assert json.dumps(Reason.NOT_LEADER) == '"not-leader"'
     assert copy.deepcopy(Reason.NOT_LEADER) is Reason.NOT_LEADER
+
+
+def test_every_reason_has_one_fate():
+    listed = [code for codes in decision._CODES.values() for code in codes.split()]
+    assert sorted(listed) == sorted(Reason)
+
+
+@pytest.mark.parametrize(
+    ("reason", "expected"),
+    [("downtime", True), ("stopping", True), ("paused", False), ("no-quorum", False), ("new", False), (None, False)],
+)
+def test_only_a_skip_that_nobody_asked_for_is_missed(reason, expected):
+    assert decision.is_missed(reason) is expected
