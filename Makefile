@@ -78,6 +78,8 @@ SEEDS ?= 2000
 # A seed takes about a second.
 FATE_SEEDS ?= 700
 FLOW_SEEDS ?= 300
+# The number of seeds of tests/ordinary. A seed takes about a second.
+ORDINARY_SEEDS ?= 1000
 
 # The number of simulated cluster-years. The backend changes each month.
 YEARS ?= 10
@@ -89,7 +91,7 @@ years: $(READY) ## ten simulated cluster-years under faults, in two processes (a
 LONG_PYTEST = $(BIN)/python -m pytest -o faulthandler_timeout=1800
 
 # Each step is a target, so that a step that failed can be repeated alone.
-ENDURANCE_STEPS := endurance-faults endurance-simulator endurance-fates endurance-repeats
+ENDURANCE_STEPS := endurance-faults endurance-simulator endurance-fates endurance-ordinary endurance-repeats
 .PHONY: $(ENDURANCE_STEPS)
 
 endurance: years test-install $(ENDURANCE_STEPS) ## ten faults of each kind on real daemons, thousands of simulations, the live tests fifty times (hours)
@@ -103,6 +105,9 @@ endurance-simulator: $(READY)
 
 endurance-fates: $(READY)
 	CRONSTABLE_FATE_SEEDS=$(FATE_SEEDS) CRONSTABLE_FLOW_SEEDS=$(FLOW_SEEDS) $(LONG_PYTEST) -n $(WORKERS) tests/fates
+
+endurance-ordinary: $(READY)
+	CRONSTABLE_ORDINARY_SEEDS=$(ORDINARY_SEEDS) $(LONG_PYTEST) -n $(WORKERS) tests/ordinary
 
 endurance-repeats: $(READY)
 	for i in $$(seq $(REPEATS)); do $(BIN)/python -m pytest -q -x tests/live || exit 1; done
