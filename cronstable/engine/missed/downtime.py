@@ -263,21 +263,21 @@ class Downtime:
         holes, tail = past.split(gap, through, is_proven=presence.is_proven)
         self._missed.catch_up_or_skip(job, tail, Reason.DOWNTIME, self._clock.now().wall)
         # A daemon was running at these times, and the row or the start was lost with it.
-        self._missed.skip(job, holes, Reason.FATE_UNKNOWN, is_missed=False)
+        self._missed.skip(job, holes, Reason.FATE_UNKNOWN)
 
     def _decide_late(self, job: Job, past: KnownOccurrences, presence: Presence, through: int | None) -> None:
         now, earlier = self._clock.now().wall, self._find_earlier_uptime(job, presence)
         late = self._take_late(job, earlier.after)
         # A gap that reaches back into the uptime of an earlier daemon comes from a clock that was behind.
         for gap in subtract(late, clip(late, earlier.until)):
-            self._missed.skip(job, past.find_open(gap, is_proven=False), Reason.FATE_UNKNOWN, is_missed=False)
+            self._missed.skip(job, past.find_open(gap, is_proven=False), Reason.FATE_UNKNOWN)
         for gap in clip(late, earlier.until):
             if self._scopes.is_elected(job):
                 holes, tail = past.split(gap, through, is_proven=through is not None)
             else:
                 holes, tail = [], past.find_open(gap, is_proven=True)
             self._missed.catch_up_or_skip(job, tail, Reason.LATE_RESYNC, now)
-            self._missed.skip(job, holes, Reason.FATE_UNKNOWN, is_missed=False)
+            self._missed.skip(job, holes, Reason.FATE_UNKNOWN)
 
     def _find_earlier_uptime(self, job: Job, presence: Presence) -> TimeRange:
         """Return the times for which an earlier daemon has had the job, and may have left occurrences without a row."""
@@ -301,6 +301,8 @@ class Downtime:
         if job.name in (self._down or ()) and has_checkpoint(job):
             text = "job %s: onMissed has no effect: the nodes elect, but share neither a claim log nor the state store"
             self._log.warning(text, job.name)
-        is_owner = self._gate.check_leadership(job).verdict is Verdict.RUN
-        self._missed.skip(job, self._take_late(job, 0), Reason.LATE_RESYNC, is_missed=is_owner)
+        owner = self._gate.check_leadership(job)
+        self._missed.skip(
+            job, self._take_late(job, 0), Reason.LATE_RESYNC if owner.verdict is Verdict.RUN else owner.reason
+        )
         self._finish_job(job.name)

@@ -178,6 +178,16 @@ class JobSetSnapshots:
             return Presence(max(after, stored.through), absent_until, is_proven=True)
         return Presence(after, absent_until, checkpoint is not None)
 
+    def find_edit_time(self, job: Job) -> EpochSeconds:
+        """Return when the job was added or got its present schedule. Return 0 if no such change is known."""
+        loaded_at, stored = self._due.get_loaded_at(job.name), self.get_stored(job) or self._common
+        if not self._due.is_original(job.name):
+            return loaded_at if job.name in self._due else 0
+        if stored is None or len(stored.since) >= MAX_JOBS:
+            return 0
+        since = stored.since.get(identify_job(job), loaded_at)
+        return min(since, loaded_at) if since > stored.began else 0
+
     def list_early(self, job: Job) -> Sequence[TimeRange]:
         """Return the times that an earlier daemon handled early. They do not show that it still ran at those times."""
         stored = self.get_stored(job)

@@ -153,8 +153,8 @@ class LogGaps(RunObserver):
         past = await self._history_reader.read(job, runs, span(ranges), is_tail_enough=False)
         ranges = subtract(ranges, (past or self._history_reader.recall(job, runs)).known)
         recent = clip(ranges, int(leftover.until - self._claims.window))
-        self._missed.skip(job, subtract(ranges, recent), Reason.OUTSIDE_WINDOW, is_missed=True)
-        self._missed.skip(job, recent, Reason.DISABLED, is_missed=False)
+        self._missed.skip(job, subtract(ranges, recent), Reason.OUTSIDE_WINDOW)
+        self._missed.skip(job, recent, Reason.DISABLED)
 
     # -- checkpoints --------------------------------------------------------------------------------------------------
 
@@ -277,7 +277,7 @@ class LogGaps(RunObserver):
         if self._missed.catch_up_or_skip(job, gaps, Reason.OUTSIDE_WINDOW, self._claims.wall, window):
             return True
         if must_give_up:
-            self._missed.skip(job, gaps, Reason.OUTSIDE_WINDOW, is_missed=True)
+            self._missed.skip(job, gaps, Reason.OUTSIDE_WINDOW)
         return must_give_up
 
     def _decide_unclaimed(
@@ -303,7 +303,7 @@ class LogGaps(RunObserver):
                 return self._decide(job, certain, self._get_window(log, job), must_give_up)
         if not self._decide(job, certain, None, must_give_up):
             return False
-        self._missed.skip(job, subtract(parts, certain), Reason.JOB_NOT_REMEMBERED, is_missed=True)
+        self._missed.skip(job, subtract(parts, certain), Reason.JOB_NOT_REMEMBERED)
         return True
 
     def _find_proof(
@@ -340,15 +340,16 @@ class LogGaps(RunObserver):
         certain = [] if proof is None else clip(tail, proof)
         if not self._decide(job, certain, self._get_window(log, job), must_give_up):
             return False
-        if not (gap.after or self._state.shared):
+        first_seconds = int(gap.until - FIRST_SECONDS)
+        if is_alone := not (gap.after or self._state.shared):
             # Other nodes have the rows of the older times.
-            holes = clip(holes, max(self._find_load(log, job), int(gap.until - FIRST_SECONDS)))
-        self._missed.skip(job, holes, Reason.FATE_UNKNOWN, is_missed=False)
+            holes = clip(holes, max(self._find_load(log, job), first_seconds))
+        self._missed.skip(job, holes, Reason.FATE_UNKNOWN, is_expected=is_alone)
         if unknown := subtract(tail, certain):
-            is_old = has_occurrence(job.schedule, TimeRange(unknown[0].after, int(gap.until - FIRST_SECONDS)))
+            is_old = has_occurrence(job.schedule, TimeRange(unknown[0].after, first_seconds))
             others = subtract(past.on_time, self._due.list_handled(job.name))
             has_run = any(each.until <= gap.until for each in others)
-            self._missed.skip(job, unknown, Reason.FATE_UNKNOWN, is_missed=is_old or has_run or gap.after > 0)
+            self._missed.skip(job, unknown, Reason.FATE_UNKNOWN, is_expected=not (is_old or has_run or gap.after))
         return True
 
     def _find_load(self, log: OpenLog, job: Job) -> EpochSeconds:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from attrs import define
@@ -27,8 +27,8 @@ from cronstable.engine.missed.rules.missed import (
 )
 from cronstable.engine.occurrences.ranges import TimeRange
 from cronstable.engine.state.client import StateClient
-from cronstable.model.clock import Clock, EpochSeconds, Seconds
-from cronstable.model.decision import RULE_MISSES, Reason
+from cronstable.model.clock import Clock, Seconds
+from cronstable.model.decision import Reason
 from cronstable.model.job import Job, OnMissed
 from cronstable.model.occurrence import format_scheduled_at
 from cronstable.model.printable import format_count
@@ -42,10 +42,6 @@ SUMMARY_DELAY: Final[Seconds] = 1.0
 MAX_QUEUED_WRITES: Final = 512
 """Gaps wait while this many writes are queued, which leaves capacity for the rows of runs."""
 QUEUE_POLL_INTERVAL: Final[Seconds] = 0.05
-MISSED_SKIPS: Final = RULE_MISSES.union(
-    {Reason.STARTING_DEADLINE, Reason.CATCH_UP_OFF, Reason.OUTSIDE_WINDOW, Reason.LATE_RESYNC, Reason.DOWNTIME}
-)
-"""The reasons for which the skip of a single occurrence counts as missed."""
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -84,26 +80,29 @@ class MissedRuns(RunObserver):
             self._log.info("job %s: %d missed runs are caught up (%s)", job.name, len(plan.run), policy.mode)
         if policy.mode is OnMissed.RUN_ALL and plan.missed and len(plan.run) >= MAX_CATCH_UP_RUNS:
             self._warn("job %s: more than %d runs were missed; the newest are run", job.name, MAX_CATCH_UP_RUNS)
-        self._record(job, plan, reason, self._report)
+        self._record(job, plan, reason, is_expected=False)
         return True
 
-    def skip(self, job: Job, gaps: Sequence[TimeRange], reason: Reason, *, is_missed: bool) -> None:
-        """Record occurrences as skipped, whatever ``onMissed`` says. With ``is_missed``, report them as missed."""
+    def skip(self, job: Job, gaps: Sequence[TimeRange], reason: Reason, *, is_expected: bool = False) -> None:
+        """Record occurrences as skipped, whatever ``onMissed`` says.
+
+        ``is_expected`` is for the first seconds of a new cluster, which are not reported.
+        """
         if gaps:
             plan = plan_gap(job.schedule, gaps, self._list_pauses(job), MissedPolicy(), 0.0, None)
-            self._record(job, plan, reason, self._report if is_missed else self._note)
+            self._record(job, plan, reason, is_expected=is_expected)
 
     def _list_pauses(self, job: Job) -> list[TimeRange]:
         return [
             TimeRange(math.ceil(p.since) - 1, math.ceil(p.until) - 1) for p in self._pauses.list_intervals(job.name)
         ]
 
-    def _record(self, job: Job, plan: GapPlan, reason: Reason, report: Callable[[Job, RunRecord], None]) -> None:
+    def _record(self, job: Job, plan: GapPlan, reason: Reason, *, is_expected: bool) -> None:
         rows = [*((each, Reason.PAUSED) for each in plan.paused), *((each, reason) for each in plan.missed)]
         rows += [(each, Reason.COALESCED) for each in plan.coalesced]
         for stretch, why in sorted(rows, key=lambda row: row[0].first):
             row = self._journal.record_gap(job, stretch.first, stretch.last, stretch.count, why)
-            (report if why is reason else self._note)(job, row)
+            (self._report if row.missed and not is_expected else self._note)(job, row)
 
     async def wait_for_capacity(self) -> None:
         """Wait until the queue of a working state store has capacity for more rows."""
@@ -113,9 +112,10 @@ class MissedRuns(RunObserver):
     # -- reporting ----------------------------------------------------------------------------------------------------
 
     def on_recorded(self, record: RunRecord) -> None:
-        """Report a single skipped occurrence as missed, if its reason is in ``MISSED_SKIPS``."""
-        is_single = record.skip_reason in MISSED_SKIPS and record.skipped_count is None
-        if is_single and (job := self._gate.jobs.get(record.key.job)) is not None:
+        """Report a single skipped occurrence as missed, if nobody asked for the skip."""
+        job = self._gate.jobs.get(record.key.job) if record.missed and record.skipped_count is None else None
+        # A refused manual start is no occurrence, and its caller gets the refusal.
+        if job is not None and (record.key.scheduled_at is not None or job.schedule.reboot):
             was_empty = not self._unnamed
             self._report(job, record)
             if was_empty and self._unnamed:
@@ -156,7 +156,8 @@ class MissedRuns(RunObserver):
 
 
 def _describe(row: RunRecord) -> str:
-    first: EpochSeconds = row.key.scheduled_at or 0
+    if (first := row.key.scheduled_at) is None:
+        return "the start at boot"
     if row.occurrences == 1:
         return f"the occurrence at {format_scheduled_at(first)}"
     last = format_scheduled_at(row.skipped_until or first)

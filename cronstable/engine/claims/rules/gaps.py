@@ -23,13 +23,15 @@ from cronstable.engine.claims.rules.metadata import (
     read_unknown,
 )
 from cronstable.engine.claims.rules.types import ClaimState, Ledger, Skip
-from cronstable.engine.occurrences.ranges import TimeRange, subtract
+from cronstable.engine.occurrences.ranges import TimeRange, has_occurrence, subtract
 from cronstable.model.clock import EpochSeconds
-from cronstable.model.job import Json
+from cronstable.model.job import Job, Json
 
 BACKLOG_BYTES: Final = 24 * 1024
 """The capacity for the backlog in the log."""
 MAX_BACKLOG_PER_JOB: Final = 300
+SCHEDULES: Final = "schedules"
+"""The key of the metadata item that tells the next leader when the jobs were due."""
 
 
 class GapKind(Enum):
@@ -105,6 +107,7 @@ class Gaps:
 
     def forget_waiting(self) -> None:
         """Let the occurrences that the last sweep picked up fall into a gap, if they leave the window."""
+        self._metadata.pop(SCHEDULES, None)  # A full log needs small records.
         if self.swept is not None and self._waiting is not None:
             self.swept, self._waiting, self._nothing_due_until = min(self.swept, self._waiting - 1), None, 0
 
@@ -145,6 +148,11 @@ class Gaps:
         elif gap.after and not (gap.kind is GapKind.UNKNOWN and job in known.unsure):
             after = max(after, since)
         return self.list_undecided(gap, job, TimeRange(after, until), ledger, ran) if after < until else []
+
+    def holds(self, job: Job, state: ClaimState) -> bool:
+        """Return True if an open gap has an undecided occurrence of the job."""
+        ranges = (each for gap in self.open for each in self.list_ranges(gap, job.name, state, ()))
+        return any(has_occurrence(job.schedule, each) for each in ranges)
 
     def list_undecided(
         self, gap: Gap, job: str, part: TimeRange, ledger: Ledger, ran: Iterable[TimeRange]
@@ -190,6 +198,10 @@ class Gaps:
                 else:
                     first[job] = min(at, first.get(job, at))
         return clocks.IdleRange(after, gap.until, first) if gap.until - after > clocks.MAX_BEHIND_FLOOR else None
+
+    def record_schedules(self, schedules: Json) -> None:
+        """Log the schedules that are in force."""
+        self._metadata[SCHEDULES] = schedules
 
     # -- the backlog
 

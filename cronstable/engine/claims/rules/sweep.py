@@ -48,6 +48,7 @@ class ClaimableJob(Struct, frozen=True):
     schedule: Schedule
     coalesce: bool = False  # runs may not overlap, so only the newest due occurrence starts
     deadline: Seconds | None = None  # `startingDeadlineSeconds`
+    takes_turns: bool = False  # under admission rules, its due occurrences start one after another
 
 
 def is_claimable(job: Job) -> bool:
@@ -62,7 +63,8 @@ def is_exclusive(job: Job) -> bool:
 
 def make_claimable(job: Job, order: int) -> ClaimableJob:
     """Extract the settings that the sweep needs from ``job``."""
-    return ClaimableJob(job.name, order, job.schedule, is_exclusive(job), job.options.starting_deadline)
+    forbids = job.options.concurrency_policy is ConcurrencyPolicy.FORBID
+    return ClaimableJob(job.name, order, job.schedule, is_exclusive(job), job.options.starting_deadline, forbids)
 
 
 class DueOccurrences:
@@ -182,6 +184,8 @@ class LocalChecks(Struct, frozen=True):
     started: Callable[[str, EpochSeconds], bool] = lambda job, at: False  # already started here without a claim
     has_rules: Callable[[str], bool] = lambda job: False  # admission rules decide when its occurrences start
     is_waiting: Callable[[str, EpochSeconds], bool] = lambda job, at: False  # already left to those rules
+    is_behind: Callable[[str, EpochSeconds], bool] = lambda job, at: False  # it belongs behind a catch-up
+    has_gap: Callable[[str], bool] = lambda job: False  # an open gap has occurrences of the job
 
 
 class CatchUpRules(Struct, frozen=True):
@@ -258,7 +262,7 @@ def _decide_job(
             candidates.append(at)
         else:
             skips.append(Skip(job.name, at, reason))
-    if job.coalesce or rules.mode is CatchUpMode.LAST:
+    if rules.mode is CatchUpMode.LAST or (job.coalesce and not (job.takes_turns and local.has_rules(job.name))):
         skips += [Skip(job.name, at, Reason.COALESCED) for at in candidates[:-1]]
         candidates = candidates[-1:]
     # With admission rules, the overlap is checked when the occurrence is admitted.

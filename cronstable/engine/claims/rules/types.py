@@ -381,6 +381,7 @@ class SweepResult(Struct, frozen=True):
     later: tuple[Start, ...] = ()  # the late starts past the limit, which follow unless the result gets stale
     expired: Mapping[str, str] = field(default_factory=dict)  # by run id: why a returned claim is too late to start
     ruled: tuple[Start, ...] = ()  # the starts that admission rules must decide on
+    behind: tuple[Start, ...] = ()  # the starts that belong in the backlog
 
 
 class Ready(Struct, frozen=True):

@@ -173,7 +173,7 @@ async def test_a_start_whose_row_is_lost_is_unknown_and_not_repeated():
         rows = world.get_contents().streams["runs/job"]
         del rows[list(rows)[1]]
         node = await world.live(140, 5)
-    assert (list_gaps(node), node.caught_up, count_missed(node)) == ([("fate-unknown", 60, 60, 1)], [], 0)
+    assert (list_gaps(node), node.caught_up, count_missed(node)) == ([("fate-unknown", 60, 60, 1)], [], 1)
 
 
 @virtual
@@ -188,7 +188,7 @@ async def test_a_lost_row_is_found_although_the_next_clock_is_behind():
         node = await world.start(clock=VirtualClock.of_loop(wall=DUE + 140 - 3600))
         node.clock.step_wall(3600)
         await world.wait_until(190)
-        assert (list_gaps(node), count_missed(node)) == ([("fate-unknown", 60, 60, 1)], 0)
+        assert (list_gaps(node), count_missed(node)) == ([("fate-unknown", 60, 60, 1)], 1)
 
 
 @pytest.mark.parametrize("keys", [{}, {"state": "shared", **LOGGED}])
@@ -390,7 +390,7 @@ async def test_in_a_new_log_the_window_coalesces_as_the_sweep_does():
         await end(await world.start(wait=30), "stop")
         world.lease = MemoryLease()
         node = await world.live(250, 20)
-        assert (node.caught_up, count_missed(node)) == ([240], 2)
+        assert (node.caught_up, count_missed(node)) == ([240], 3)
         assert list_gaps(node) == [("outside-window", 60, 120, 2), ("coalesced", 180, 180, 1)]
 
 
