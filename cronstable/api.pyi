@@ -37,6 +37,7 @@ from cronstable.model.decision import DecisionRecord as DecisionRecord
 from cronstable.model.decision import Reason as Reason
 from cronstable.model.decision import Verdict as Verdict
 from cronstable.model.decision import because as because
+from cronstable.model.decision import is_missed as is_missed
 from cronstable.model.definition import Definition as Definition
 from cronstable.model.definition import define_calendars as define_calendars
 from cronstable.model.definition import definitions as definitions

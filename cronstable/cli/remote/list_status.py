@@ -34,7 +34,7 @@ from cronstable.cli.terminal import (
     show_json,
     show_table,
 )
-from cronstable.model.decision import RULE_MISSES
+from cronstable.model.decision import is_missed
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
 from cronstable.model.runs import explain_failure
@@ -262,7 +262,7 @@ def _format_run(row: Row) -> list[Cell]:
         reason = f"{count} occurrences from {first} to {last}: {reason}"
     return [
         Cell(format_time(row.get("started_at")) or format_time(row.get("finished_at"))),
-        Cell("missed", WARNING) if str(skipped) in RULE_MISSES else Cell(outcome, OUTCOMES.get(outcome, "")),
+        Cell("missed", WARNING) if is_missed(str(skipped)) else Cell(outcome, OUTCOMES.get(outcome, "")),
         Cell("" if code is None else str(code)),
         Cell(format_duration(row.get("duration"))),
         Cell(by),
@@ -293,7 +293,7 @@ def _get_state(entry: Row) -> str:
     outcome = str(last.get("outcome"))
     if outcome == "unknown" and str(last.get("fail_reason")).startswith("interrupted"):
         return "interrupted"
-    return "missed" if str(last.get("skip_reason")) in RULE_MISSES else _OUTCOME_STATES.get(outcome, outcome)
+    return "missed" if is_missed(str(last.get("skip_reason"))) else _OUTCOME_STATES.get(outcome, outcome)
 
 
 def _fetch_jobs(node: NodeClient, ran_on: str | None, patterns: Sequence[str]) -> list[dict[str, Json]]:

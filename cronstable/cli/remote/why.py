@@ -1,4 +1,4 @@
-"""``cronstable why``, which explains why a job ran, was skipped or is waiting."""
+"""``cronstable why``, which explains why a job ran, was skipped or missed, or is waiting."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from cronstable.cli.remote.why_not_due import (
 )
 from cronstable.cli.schedule_tools import format_rfc3339, read_clock
 from cronstable.cli.terminal import sanitize, show_json
-from cronstable.model.decision import RULE_MISSES, RULE_SKIPS, VERDICT_TEXTS, Reason, because
+from cronstable.model.decision import RULE_SKIPS, VERDICT_TEXTS, Reason, because, is_missed
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
 from cronstable.model.runs import explain_failure
@@ -71,7 +71,7 @@ class Decisions(Struct, frozen=True):
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
 @click.pass_context
 def why_command(context: click.Context, job: str, when: str | None, node: NodeClient, as_json: bool) -> None:
-    """Explain why JOB ran at T, was skipped or is waiting.
+    """Explain why JOB ran at T, was skipped or missed, or is waiting.
 
     T is a scheduled time, such as 2026-11-30T02:30:00Z, 02:30 for today in the job's time zone, or a whole day such as
     2026-11-30. It defaults to the latest one. If JOB was not due at T, the output explains its schedule. If a calendar
@@ -377,7 +377,9 @@ def _format_decision(row: Row, runs: list[Row], answer: Decisions, *, is_settled
         end = f"missed if it still waits at {_format_time(deadline)}" if deadline else "no deadline"
         yield f"    since {_format_time(row['decided_at'])}; {end}"
         return
-    yield f"  {'missed' if reason in RULE_MISSES else VERDICT_TEXTS.get(verdict, verdict)} on {row['node']}{cause}"
+    # A provisional skip has cost nothing if another node started the occurrence.
+    missed = verdict == "skip" and is_missed(reason) and not (is_settled and row.get("provisional"))
+    yield f"  {'missed' if missed else VERDICT_TEXTS.get(verdict, verdict)} on {row['node']}{cause}"
     if row["run_id"] is not None and row["run_id"] not in [run["run_id"] for run in runs]:
         here = row.get("source") == HISTORY or bool(answer.filter_local([row]))
         yield f"    run {row['run_id']}: " + (

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from typing import Final, TypeAlias
 
 from cronstable.cli.terminal import parse_time
-from cronstable.model.decision import SILENT_SKIPS, Reason
+from cronstable.model.decision import SILENT_SKIPS, Reason, is_missed
 from cronstable.model.job import Json
 
 HISTORY: Final = "history"
@@ -140,6 +140,7 @@ def _to_decision(row: Row, verdict: str, at: Json) -> Row:
         "decided_at": row.get("started_at") or row.get("finished_at"),
         "verdict": verdict,
         "reason": Reason.MANUAL.value if _is_manual(row) else row.get("skip_reason"),
+        **({"missed": True} if is_missed(str(row.get("skip_reason"))) else {}),
         "evidence": evidence,
         "run_id": row["run_id"],
         "provisional": False,

@@ -31,8 +31,10 @@ from cronstable.api import (
     RunKey,
     RunRecord,
     RunStarted,
+    Verdict,
     describe,
     hrw_owner,
+    is_missed,
 )
 from cronstable.builtin.web.documents.conditions import describe_conditions, describe_stopping
 
@@ -81,6 +83,7 @@ def describe_run(record: RunRecord) -> dict[str, Json]:
         "fail_reason": record.fail_reason,
         **({"fail_text": record.fail_text} if record.fail_reason else {}),
         "skip_reason": record.skip_reason,
+        **describe_miss(missed=record.missed),
         **({"skip_detail": record.skip_detail} if record.skip_detail else {}),
         "resources": _describe_usage(record.resources),
         "ranAt": format_time(record.finished_at),
@@ -89,6 +92,11 @@ def describe_run(record: RunRecord) -> dict[str, Json]:
         **_describe_request(record.key),
         **({} if record.cancelled_by is None else {"cancelled_by": record.cancelled_by}),
     }
+
+
+def describe_miss(*, missed: bool) -> dict[str, Json]:
+    """Return the field ``missed``, which only a skip that counts as missed has."""
+    return {"missed": True} if missed else {}
 
 
 def _describe_request(key: RunKey) -> dict[str, Json]:
@@ -164,6 +172,7 @@ def describe_decision(record: DecisionRecord) -> dict[str, Json]:
         "decided_at": format_time(record.decided_at),
         "verdict": decision.verdict.value,
         "reason": decision.reason.value,
+        **describe_miss(missed=decision.verdict is Verdict.SKIP and is_missed(decision.reason)),
         "evidence": {
             name: str(fact) if isinstance(fact, float) and not math.isfinite(fact) else fact
             for name, fact in decision.evidence.items()
@@ -211,7 +220,9 @@ def describe_job_parts(
 
 def describe_history(records: Sequence[RunRecord]) -> Json:
     """Return the ``history`` field of a job."""
-    return [{"outcome": r.outcome.value, "duration": _round(r.duration)} for r in records]
+    return [
+        {"outcome": r.outcome.value, "duration": _round(r.duration), **describe_miss(missed=r.missed)} for r in records
+    ]
 
 
 def describe_pause(pause: Pause) -> dict[str, Json]:

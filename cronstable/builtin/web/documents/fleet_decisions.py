@@ -7,8 +7,8 @@ from typing import Final
 
 import anyio
 
-from cronstable.api import DecisionRecord, FleetReport, Json, NodeDecisions, Seconds
-from cronstable.builtin.web.documents.as_json import describe_decision, dumps
+from cronstable.api import DecisionRecord, FleetReport, Json, NodeDecisions, Seconds, Verdict, is_missed
+from cronstable.builtin.web.documents.as_json import describe_decision, describe_miss, dumps
 
 CHANNEL_TIMEOUT: Final[Seconds] = 3.0
 """Seconds to wait for the peers' decisions. The gossip plugin itself gives up after 2 seconds."""
@@ -33,7 +33,7 @@ def encode(
     Each row is attributed to the node that sent it, even if the row names another node.
     """
     rows: list[Mapping[str, Json]] = [describe_decision(record) for record in own]
-    rows += ({**row, "node": other.node} for other in others for row in other.decisions)
+    rows += (_describe_remote(row, other.node) for other in others for row in other.decisions)
     rows.sort(key=_get_sort_key, reverse=True)
     nodes = [_describe_node(node_name, None, len(own), None, is_self=True)]
     nodes += (_describe_node(other.node, other.host, len(other.decisions), other.problem) for other in others)
@@ -45,6 +45,12 @@ def encode(
         dumps(channel),
         dumps([*nodes]),
     )
+
+
+def _describe_remote(row: Mapping[str, Json], node: str | None) -> Mapping[str, Json]:
+    """Return a peer's decision as the API shows it. Peers do not send the field ``missed``."""
+    missed = row.get("verdict") == Verdict.SKIP and is_missed(_get_text(row.get("reason")))
+    return {**row, "node": node, **describe_miss(missed=missed)}
 
 
 def _get_sort_key(row: Mapping[str, Json]) -> tuple[str, str]:

@@ -6,8 +6,8 @@ import heapq
 from collections.abc import Iterator
 from typing import Final
 
-from cronstable.api import HostSnapshot, Json, Reason, RunKey, Trigger
-from cronstable.builtin.web.documents.as_json import format_time
+from cronstable.api import HostSnapshot, Json, Reason, RunKey, Trigger, is_missed
+from cronstable.builtin.web.documents.as_json import describe_miss, format_time
 from cronstable.builtin.web.documents.cluster_runs import get_job_runs
 
 MAX_OCCURRENCES: Final = 100
@@ -33,7 +33,14 @@ def describe_handover(snapshot: HostSnapshot) -> dict[str, Json]:
     """Return the late starts and the skips among each job's active and latest runs, newest first."""
     found = heapq.nlargest(MAX_OCCURRENCES + 1, _iter_occurrences(snapshot))
     rows: list[Json] = [
-        {"job": job, "node": node, "scheduled_at": format_time(at), "reason": reason, "count": count}
+        {
+            "job": job,
+            "node": node,
+            "scheduled_at": format_time(at),
+            "reason": reason,
+            "count": count,
+            **describe_miss(missed=is_missed(reason)),
+        }
         for at, job, node, reason, count in found[:MAX_OCCURRENCES]
     ]
     return {"occurrences": rows, **({"truncated": True} if len(found) > MAX_OCCURRENCES else {})}

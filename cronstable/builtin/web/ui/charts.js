@@ -2,7 +2,7 @@
 
 import { h, renderDim, renderHint, renderScrollRegion, renderTable, svg } from "./dom.js";
 import { formatBytes, formatDuration, formatTime, renderTime } from "./format.js";
-import { OUTCOMES } from "./health.js";
+import { getRunState } from "./health.js";
 
 const WIDTH = 600;
 const HEIGHT = 80;
@@ -72,7 +72,7 @@ export function renderChart(name, points, format) {
   return h("figure", { class: "curve" }, h("figcaption", {}, label), chart);
 }
 
-// -- sparklines. Shape repeats the colour: a failure is underlined, and a skip is a dot --
+// -- sparklines. Shape repeats the colour: a failure is underlined, a skip is a dot, and a miss is a raised dot --
 
 /** Return a bar chart of a job's latest run durations, on a logarithmic scale. */
 export function renderSparkline(history, limit = 20) {
@@ -95,10 +95,11 @@ export function renderSparkline(history, limit = 20) {
 }
 
 function renderBar(run, index, longest) {
-  const kind = OUTCOMES[run.outcome] ?? "unknown";
+  const kind = getRunState(run);
   const x = index * BAR_WIDTH;
   const title = svg("title", {}, `${kind}${run.duration === null ? "" : `, ${formatDuration(run.duration)}`}`);
   if (kind === "skipped") return svg("circle", { class: `o-${kind}`, cx: x + 2, cy: SPARK_HEIGHT - 3, r: 1.5 }, title);
+  if (kind === "missed") return svg("circle", { class: `o-${kind}`, cx: x + 2, cy: SPARK_HEIGHT / 2, r: 2 }, title);
   const barHeight = Math.max(3, (Math.log1p((run.duration ?? 0) * 1000) / longest) * (SPARK_HEIGHT - 7));
   const body = svg(
     "rect",
@@ -113,7 +114,7 @@ function renderBar(run, index, longest) {
 function describeRuns(runs) {
   const counts = {};
   for (const run of runs) {
-    const kind = OUTCOMES[run.outcome] ?? "unknown";
+    const kind = getRunState(run);
     counts[kind] = (counts[kind] ?? 0) + 1;
   }
   const parts = Object.entries(counts).map(([kind, count]) => `${count} ${kind}`);

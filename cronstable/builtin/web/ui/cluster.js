@@ -168,12 +168,16 @@ function renderClaims(claims) {
 /** List the changes of leadership, and the occurrences that were started late or skipped during a handover. */
 function renderHistory({ transitions, handover, reasons, summary }) {
   const renderClock = (at) => renderTime(at, formatTime(at).slice(now() - Date.parse(at) < DAY_MS ? 11 : 0));
-  const explain = ({ reason, node, count }) =>
+  const explain = ({ reason, node, count, missed }) =>
     reason === "catch-up"
       ? `started late on ${node}`
-      : `${count > 1 ? `${formatCount(count, "occurrence")} ` : ""}skipped: ${reasons?.[reason] ?? reason}`;
+      : [
+          count > 1 ? `${formatCount(count, "occurrence")} ` : "",
+          missed ? h("span", { class: "exit o-missed" }, "missed") : "skipped",
+          `: ${reasons?.[reason] ?? reason}`,
+        ];
   const renderChange = ({ at, text }) => [renderClock(at), ` ${text}`];
-  const renderOccurrence = (row) => [renderClock(row.scheduled_at), " ", h("b", {}, row.job), `: ${explain(row)}`];
+  const renderOccurrence = (row) => [renderClock(row.scheduled_at), " ", h("b", {}, row.job), ": ", explain(row)];
   const known = summary?.runs?.note ? "the runs that this node knows" : "the latest runs of all nodes";
   const nothing = handover ? `No late start or skip is among ${known}.` : "Not known yet.";
   const columns = [

@@ -2,7 +2,7 @@
 
 import { h, renderCard, renderDim, renderHidden, renderIcon, renderLink, setChildren, setText } from "./dom.js";
 import { compareNames, formatAge, formatDuration, formatExit, formatSpan, formatTime } from "./format.js";
-import { OUTCOMES } from "./health.js";
+import { getRunState } from "./health.js";
 import { STATES } from "./model.js";
 import { VirtualList } from "./rows.js";
 
@@ -157,7 +157,7 @@ function renderCell(node, status, isOwner) {
 function getSharedState({ running, enabled, last }) {
   if (running) return "running";
   if (enabled === false) return "off";
-  return last ? (OUTCOMES[last.outcome] ?? "unknown") : "pending";
+  return last ? getRunState(last) : "pending";
 }
 
 function describeLastRun({ last, scheduled_in: wait }) {

@@ -2,14 +2,13 @@
 
 import { formatDuration, formatSpan, isInterrupted, now } from "./format.js";
 
-export const OUTCOMES = {
+const OUTCOMES = {
   success: "ok",
   failure: "failed",
   cancelled: "cancelled",
   unknown: "unknown",
   skipped: "skipped",
 };
-const RULE_MISSES = new Set(["missed-by-rule", "wait-expired", "wait-abandoned", "too-many-waiting", "rule-error"]);
 const LIMITS = {
   maxRuntime: "over its limit of",
   maxTimeSinceSuccess: "no success within",
@@ -18,13 +17,8 @@ const LIMITS = {
 
 /** Return the key in STATES for a finished run. */
 export function getRunState(run) {
-  if (isMissed(run.skip_reason)) return "missed";
+  if (run.missed) return "missed";
   return isInterrupted(run) ? "interrupted" : (OUTCOMES[run.outcome] ?? "unknown");
-}
-
-/** Return true if a reason code says that an admission rule made the job miss a run. */
-export function isMissed(reason) {
-  return RULE_MISSES.has(reason);
 }
 
 /** Return the key in STATES for a job entry. */

@@ -414,6 +414,7 @@ export class JobsView {
     if (!run) return [job.runs_note ? "not known" : "never", null];
     const age = [renderTime(run.finished_at, formatAge(run.finished_at)), on(run.node)];
     if (run.skip_detail) return [`${getRunState(run)}: ${run.skip_detail}`, age];
+    if (run.missed) return [`missed: ${this.#model.explainReason(run.skip_reason)}`, age];
     if (run.skip_reason) return [this.#model.explainReason(run.skip_reason), age];
     if (job.state === "late") return [h("span", { class: "exit o-late" }, job.late), age];
     const took = run.duration === null || run.exit_code === -100 ? "" : ` in ${formatDuration(run.duration)}`;

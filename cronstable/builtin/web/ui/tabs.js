@@ -22,7 +22,7 @@ import {
   getLocalZone,
   renderTime,
 } from "./format.js";
-import { OUTCOMES, describeWait, getRunState, isMissed } from "./health.js";
+import { describeWait, getRunState } from "./health.js";
 import { STATES } from "./model.js";
 import { renderChip, renderHandle, describeNextRun } from "./table.js";
 
@@ -82,8 +82,8 @@ function renderBars(runs) {
   const longest = Math.max(...runs.map((run) => run.duration ?? 0), 0.001);
   const bars = runs.map((run) => {
     const took = run.duration === null ? "" : `, ${formatDuration(run.duration)}`;
-    const title = `${formatTime(run.started_at ?? run.finished_at)}\n${run.outcome}${took}`;
-    const bar = h("span", { class: `o-${OUTCOMES[run.outcome] ?? "unknown"}`, title });
+    const title = `${formatTime(run.started_at ?? run.finished_at)}\n${run.missed ? "missed" : run.outcome}${took}`;
+    const bar = h("span", { class: `o-${getRunState(run)}`, title });
     bar.style.height = `${Math.max(6, ((run.duration ?? 0) / longest) * 100)}%`;
     return bar;
   });
@@ -228,7 +228,7 @@ export function renderDecisions({ decisions, nodes }, runs, job, explain) {
 
 /** Return a decision with the words of an admission rule as its `detail`, and no longer among its evidence. */
 function moveWords(row) {
-  if (!["not-admitted", "starting-deadline", "cancelled"].includes(row.reason) && !isMissed(row.reason)) return row;
+  if (!row.missed && !["not-admitted", "cancelled"].includes(row.reason)) return row;
   const { detail, ...evidence } = row.evidence;
   return { ...row, detail, evidence };
 }
@@ -271,7 +271,7 @@ function renderVerdict({ at, due, decisions: all, runs, skips }, explain) {
     ...stored.filter((skip) => !told(skip)),
   ].sort((a, b) => rank(a) - rank(b));
   const isOpen = FOLLOWER_SKIPS.has(row.reason);
-  const known = VERDICTS[isMissed(row.reason) ? "miss" : row.verdict] ?? [row.verdict, "dim"];
+  const known = VERDICTS[row.missed ? "miss" : row.verdict] ?? [row.verdict, "dim"];
   const [verdict, usual] = isOpen ? ["no result known", "dim"] : known;
   const tone = runs.at(-1)?.outcome ? STATES[getRunState(runs.at(-1))].tone : usual;
   const provisional = row.provisional && !isOpen && h("span", { class: "tag" }, "provisional");

@@ -608,7 +608,7 @@ def test_the_history_answers_for_a_time_in_a_gap(served: FakeNode, hour: int, fo
     assert result.exit_code == 0
     assert result.output.splitlines() == [
         f"job, due {at}Z",
-        f"  skipped on node-b: {Reason.OUTSIDE_WINDOW.clause} (outside-window)",
+        f"  missed on node-b: {Reason.OUTSIDE_WINDOW.clause} (outside-window)",
         "    count: 4, first: 2026-01-01T02:00:00Z, last: 2026-01-01T05:00:00Z",
         "    decided 2026-01-01T06:10:00Z",
         *["  node-a did not start it: another node leads (not-leader)"] * follower,
@@ -628,7 +628,7 @@ def test_the_node_that_recorded_a_gap_shows_it_once(served: FakeNode) -> None:
     own = decision(GAP["skipped_until"], "skip", "outside-window", first=NEW_YEAR + 7200, count=4)
     served.decisions, served.runs = [{**own, "node": "node-b"}], [GAP]
     output = why("job", "03:00", "--url", served.url).output
-    assert (output.splitlines()[0], output.count("skipped on")) == ("job, due 2026-01-01T03:00:00Z", 1)
+    assert (output.splitlines()[0], output.count("missed on")) == ("job, due 2026-01-01T03:00:00Z", 1)
 
 
 def test_a_time_after_a_gap_is_not_explained_by_it(served: FakeNode) -> None:
@@ -643,14 +643,14 @@ def test_a_run_outranks_the_gap_around_it(served: FakeNode, policy: str, skips: 
     served.runs = [GAP, {**run, "started_at": "2026-01-01T03:00:01+00:00"}]
     output = why("job", "03:00", "--url", served.url).output
     assert "  ran on node-c\n    run r1: success in 1.5 s\n" in output
-    assert output.count("skipped on node-b") == skips
+    assert output.count("missed on node-b") == skips
 
 
 def test_a_time_between_the_occurrences_of_a_gap_shows_the_schedule_and_the_gap(served: FakeNode) -> None:
     served.runs, served.schedule = [GAP], {"fires": False, "schedule": "0 * * * *"}
     output = why("job", "03:30", "--url", served.url).output
     assert "was not due" in output
-    assert "the occurrences around that time:\n  skipped on node-b" in output
+    assert "the occurrences around that time:\n  missed on node-b" in output
 
 
 # -- the cluster's verdict --------------------------------------------------------------------------------------------
@@ -689,6 +689,20 @@ def test_the_latest_run_may_be_a_manual_one_on_another_node(served):
         "  ran on node-c: it was started manually (manual)",
         "    run m1 (started by ops): success in 1.5 s",
     ]
+
+
+def test_a_skip_from_the_history_is_marked_as_missed_in_json(served):
+    served.runs = [GAP]
+    (found,) = json.loads(why("job", "03:00", "--json", "--url", served.url).output)["decisions"]
+    assert (found["verdict"], found["missed"]) == ("skip", True)
+
+
+def test_a_provisional_skip_is_not_missed_if_another_node_ran_the_occurrence(served):
+    served.runs = [stored("r1", "success")]
+    served.decisions = [{**decision(served.runs[0]["scheduled_at"], "skip", "late-resync"), "provisional": True}]
+    output = why("job", "--url", served.url).output
+    assert "  ran on node-b" in output
+    assert "  skipped on node-a" in output
 
 
 def test_a_repeat_does_not_hide_why_the_occurrence_was_skipped(served):

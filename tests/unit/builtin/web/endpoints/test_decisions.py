@@ -163,6 +163,20 @@ def set_up_fleet(host: Any, make_job: Any, **report: Any) -> None:
         host.set(fleet=FleetReport("gossip", **report))
 
 
+async def test_the_missed_skips_of_all_nodes_are_marked(serve: Any, host: Any, make_job: Any) -> None:
+    cases = [(Verdict.SKIP, Reason.DOWNTIME), (Verdict.SKIP, Reason.PAUSED), (Verdict.DEFER, Reason.STORE_UNAVAILABLE)]
+
+    async def ask(job: str, limit: int) -> Sequence[NodeDecisions]:
+        return (NodeDecisions("node-b", "b:1", tuple(row(0, verdict.value, why.value) for verdict, why in cases)),)
+
+    set_up_fleet(host, make_job, nodes=(), decisions=ask)
+    host.decided = [decided("a", NOON + at, *case) for at, case in enumerate(cases)]
+    async with serve() as call:
+        rows = (await call("GET", "/jobs/a/decisions?fleet=true")).json["decisions"]
+    marked = sorted((one["node"], one["reason"], one["missed"]) for one in rows if "missed" in one)
+    assert (len(rows), marked) == (6, [("node-a", "downtime", True), ("node-b", "downtime", True)])
+
+
 async def test_fleet_decisions_are_grouped_by_scheduled_time(serve: Any, host: Any, make_job: Any) -> None:
     asked: list[tuple[str, int]] = []
 

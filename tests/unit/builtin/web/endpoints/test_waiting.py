@@ -1,6 +1,5 @@
 """What the API, the metrics and the commands say of waiting attempts, pools and the skips of admission rules."""
 
-import re
 from dataclasses import replace
 
 import anyio
@@ -21,10 +20,9 @@ from cronstable.api import (
     RunRecord,
     WaitingAttempt,
 )
-from cronstable.builtin.web.endpoints.dashboard import FOLDER
 from cronstable.cli.remote.list_status import runs_command, status_command
 from cronstable.cli.remote.why import why_command
-from cronstable.model.decision import RULE_MISSES
+from cronstable.model.decision import FATES, Fate
 
 pytestmark = pytest.mark.anyio
 
@@ -151,28 +149,27 @@ async def test_a_node_s_own_waits_are_in_its_status_and_metrics(host, serve, lea
     }  # fmt: skip
 
 
-def test_the_dashboard_knows_every_reason_that_counts_as_missed():
-    (listed,) = re.findall(r"RULE_MISSES = new Set\((.*?)\)", (FOLDER / "health.js").read_text("utf-8"), re.DOTALL)
-    assert set(re.findall('"(.*?)"', listed)) == RULE_MISSES
-
-
 @pytest.mark.parametrize(
     ("reason", "detail", "state", "words"),
     [
         ("not-admitted", "orders failed", "skipped", "orders failed"),
         ("wait-expired", FULL, "missed", f"it waited for longer than allowed: {FULL}"),
-        ("starting-deadline", "waits", "skipped", "it was later than startingDeadlineSeconds allows: waits"),
+        ("starting-deadline", "waits", "missed", "it was later than startingDeadlineSeconds allows: waits"),
+        ("downtime", None, "missed", "no daemon was running when it was due"),
+        ("paused", None, "skipped", "the job is paused"),
         ("missed-by-rule", "a\n\x1b[2Jb", "missed", "a\\nb"),
     ],
 )
-async def test_a_skip_is_told_in_the_words_of_its_rule(host, serve, invoke, make_job, reason, detail, state, words):
+async def test_commands_tell_a_skip_from_a_miss_and_explain_it(
+    host, serve, invoke, make_job, reason, detail, state, words
+):
     now = host.clock.wall
     row = RunRecord(RunKey("", "job", int(now)), Outcome.SKIPPED, None, None, now, None, None, reason, node="node-b")
     host.add(make_job("job", "* * * * *"))
     host.set(history={"job": (replace(row, skip_detail=detail),)})
     async with serve() as call:
-        assert (await get_valid(call, "/jobs/job/runs", "Runs"))["runs"][0]["skip_detail"] == detail
-        assert (await invoke(status_command))[-1] == f"{state} job just now in 1 min 30 s {words}"
+        assert (await get_valid(call, "/jobs/job/runs", "Runs"))["runs"][0].get("skip_detail") == detail
+        assert (await invoke(status_command))[-1] == f"{state} job just now in 1 min 30 s {words if detail else reason}"
         assert (await invoke(runs_command, "job"))[-1].split()[
             1:
         ] == f"{state} 2027-01-15T08:00:00Z {words} ({reason})".split()
@@ -180,3 +177,21 @@ async def test_a_skip_is_told_in_the_words_of_its_rule(host, serve, invoke, make
             f"{state} on node-b: {words} ({reason})",
             "decided 2027-01-15T08:00:00Z",
         ]
+
+
+@pytest.mark.parametrize("is_remote", [False, True])
+async def test_rows_are_marked_as_missed_by_the_table_of_reasons(host, serve, make_job, is_remote):
+    now, reasons = host.clock.wall, [*FATES, "of-a-later-version", "fenced", "outside-window"]
+    skip = RunRecord(RunKey("", "job", 0), Outcome.SKIPPED, None, None, now, None, node="node-b" if is_remote else None)
+    rows = tuple(replace(skip, key=RunKey("", "job", at), skip_reason=reason) for at, reason in enumerate(reasons))
+    host.add(make_job("job", "* * * * *"))
+    host.set(history={"job": rows}, cluster_runs=Leader(host) if is_remote else None)
+    async with serve() as call:
+        runs = (await get_valid(call, "/jobs/job/runs?limit=100", "Runs"))["runs"]
+        job = await get_valid(call, "/jobs/job", "Job")
+        handover = (await get_valid(call, "/handover", "Handover"))["occurrences"]
+    marks = [True if FATES.get(reason) is Fate.MISSED else None for reason in reasons]
+    assert [(row["outcome"], row.get("missed")) for row in reversed(runs)] == [("skipped", mark) for mark in marks]
+    assert [row.get("missed") for row in job["history"]][-20:] == marks[-20:]
+    assert job["last_run"]["missed"] is True
+    assert [(row["reason"], row.get("missed")) for row in handover[:2]] == [("outside-window", True), ("fenced", None)]

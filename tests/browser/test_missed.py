@@ -1,0 +1,61 @@
+"""The dashboard tells a missed run from a skip that was asked for."""
+
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import expect
+
+from tests.browser.test_page import CLUSTER
+
+CHECKS = Path(__file__).with_name("checks.js").read_text("utf-8")
+CLAUSE = "no daemon was running when it was due"
+
+
+def find_downtime(document):
+    return next((row for row in document["runs"] if row["skip_reason"] == "downtime"), None)
+
+
+@pytest.fixture(scope="module")
+def restarted(daemons, tmp_path_factory):
+    """A daemon whose job "tick" fell due while it was down."""
+    state = {"path": str(tmp_path_factory.mktemp("state"))}
+    node = daemons({"name": "tick", "schedule": "* * * * * * *"}, name="missed", state=state)
+    node.wait_until_ready()
+    node.wait_for("jobs/tick/runs", lambda found: found["runs"])
+    for _ in range(20):  # A quick restart can fit between two occurrences.
+        node.stop()
+        node.start()
+        node.wait_until_ready()
+        node.run("tick")
+        if find_downtime(node.get("jobs/tick/runs")):
+            break
+    yield node
+    node.stop()
+
+
+def test_downtime_is_shown_as_missed_in_the_history_and_the_decisions(restarted, open_page):
+    page = open_page(f"{restarted.url}#/jobs/job/tick/history")
+    expect(page.locator("#panel tbody tr", has_text=CLAUSE).first.locator(".chip.warn")).to_have_text("missed")
+    expect(page.locator("#panel .bars .o-missed").first).to_be_visible()
+    page.goto(f"{restarted.url}#/jobs/job/tick/why")
+    expect(page.locator("#panel .decisions li", has_text=CLAUSE).first.locator(".chip.warn")).to_have_text("missed")
+
+
+def test_a_missed_run_is_marked_in_the_job_table_and_the_handover_list(restarted, open_page, mock_response):
+    missed = find_downtime(restarted.get("jobs/tick/runs?limit=1000"))
+    skipped = {key: value for key, value in missed.items() if key != "missed"} | {"skip_reason": "paused"}
+    job = restarted.get("jobs/tick") | {"running": False, "running_on": None}
+    rows = {"lost": missed, "spared": skipped}
+    late = {"job": "lost", "node": "node-b", "scheduled_at": missed["scheduled_at"], "count": 2, "missed": True}
+    page = open_page("about:blank")
+    mock_response(page, "jobs", [job | {"name": name, "last_run": row, "history": [row]} for name, row in rows.items()])
+    mock_response(page, "cluster", CLUSTER)
+    mock_response(page, "handover", {"occurrences": [{**late, "reason": "outside-window"}]})
+    page.goto(f"{restarted.url}#/jobs")
+    expect(page.locator('[data-job="lost"] .chip.warn')).to_have_text("missed")
+    expect(page.locator('[data-job="spared"] .chip.dim')).to_have_text("skipped")
+    expect(page.locator('[data-job="lost"] .c-last')).to_contain_text(f"missed: {CLAUSE}")
+    expect(page.locator('[data-job="lost"] .spark')).to_have_attribute("aria-label", "last 1: 1 missed")
+    assert page.evaluate(CHECKS) == []
+    page.goto(f"{restarted.url}#/cluster")
+    expect(page.locator(".transitions li", has_text="lost")).to_contain_text("2 occurrences missed: it was older")
