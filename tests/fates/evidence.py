@@ -16,6 +16,8 @@ STATE_FAULTS = frozenset({"state-outage", "state-lossy", "state-slow", "cut-off"
 AMNESIA = frozenset({"rollback", "new-store"})
 MISSED = frozenset({"outside-window", "late-resync", "downtime"})
 """The reasons of occurrences that should have run."""
+UNCERTAIN = frozenset({"fate-unknown", "job-not-remembered", "claimed-not-started"})
+"""The reasons of skips that cannot rule out a start, or cannot tell whether the job was due."""
 OPENING = 4
 """The seconds that a healthy leader may take to decide what is due."""
 
@@ -196,10 +198,24 @@ class Evidence:
         begins = (max(loss, next((at - TTL for at in written if at > loss), loss)) for loss in losses)
         return [begin for begin in begins if start <= begin]
 
-    def has_forgotten(self, at):
-        """Return True if the election store has lost what was written at a time."""
-        lost = (each for each in self.episodes if each.kind in AMNESIA and each.end >= at)
-        return any(each.kind == "new-store" or each.end - each.amount <= at + 2 for each in lost)
+    def find_losses(self, at, until=math.inf):
+        """Return the faults before ``until`` by which the election store has lost what was written at ``at``."""
+        lost = self.find_episodes(AMNESIA, at, until)
+        return [each for each in lost if each.kind == "new-store" or each.end - each.amount <= at + 2]
+
+    def has_forgotten(self, at, until=math.inf):
+        return bool(self.find_losses(at, until))
+
+    def measure_longest(self, kinds, start, end, node):
+        """Return the length of the longest spell of faults on a node that touches a period, up to that period's end.
+
+        Faults count as one spell if the daemon had no time to recover between them.
+        """
+        longest, begin, finish = 0, 0, -math.inf
+        for each in sorted(self.find_episodes(kinds, 0, end, node), key=lambda each: each.start):
+            begin, finish = each.start if each.start > finish + 2 else begin, max(finish, each.end)
+            longest = max(longest, min(finish, end) - begin) if finish >= start else 0
+        return longest
 
     def is_well(self, life, start, end, *, apart_from=()):
         """Return True if a daemon ran throughout a period, and no fault touched it, its clock or its stores."""

@@ -14,6 +14,8 @@ NOTICE_TIME = 3
 """The seconds after which a daemon has noticed a corrected clock. It does so when its next job is due."""
 SCAN_TIME = 61
 """The longest time between two searches of a shared store for the retries of other nodes."""
+BRIDGED = TTL / 2
+"""The seconds of silence after which no other node may take a daemon for dead. Its last word is up to a poll older."""
 NO_LOG = frozenset({*LOG_FAULTS, *AMNESIA, "freeze"})
 
 
@@ -158,8 +160,21 @@ def started_after_step_back(track, row, other):
 
 
 def one_is_unknown(track, row, other):
-    """Where nothing could tell whether an occurrence ran, the row says so. That contradicts no other fate."""
-    return "fate-unknown" in (row.reason, getattr(other, "reason", None))
+    """Where no store could tell whether an occurrence ran, the row says so. That contradicts no other fate."""
+    evidence = track.evidence
+
+    def was_hidden(fate, unknown):
+        if not (evidence.has_shared_state or (evidence.has_state and fate.life.node == unknown.life.node)):
+            return True
+        if getattr(fate, "clock_error", 0):
+            # The store files a run under the time that its daemon's clock showed.
+            return True
+        stored, asked = _get_time(fate), unknown.made
+        spells = [each for life in (fate.life, unknown.life) for each in _list_spells_without_state(evidence, life)]
+        return _is_covered(stored, min(asked, fate.life.end), spells) or _is_covered(asked - 1, asked, spells)
+
+    pairs = ((row, other), (other, row))
+    return any(getattr(one, "reason", None) == "fate-unknown" and was_hidden(two, one) for one, two in pairs)
 
 
 def decided_without_the_log(track, row, other):
@@ -242,9 +257,12 @@ def lost_log_without_state(track, at):
 
 def passed_by_fast_clock(track, at):
     """A clock that is less than a minute ahead is believed. For its leader, the window ends earlier."""
-    clocks = track.evidence.find_episodes({"clock"}, at - 60, at + WINDOW)
-    fast = {each.nodes for each in clocks if 0 < each.amount <= 60}
-    return track.job.on_missed == "skip" and any(row.life.node in fast for row in track.get_skips(at))
+    rows = track.get_skips(at) if track.job.on_missed == "skip" else ()
+    return any(
+        0 < clock.amount <= 60 and at + WINDOW <= min(row.made, clock.end) + clock.amount + 1
+        for row in rows
+        for clock in track.evidence.find_episodes({"clock"}, at - 60, row.made, row.life.node)
+    )
 
 
 def crowded_out_by_fast_clock(track, at):
@@ -394,12 +412,17 @@ def full_log_forgot_the_jobs(track, at):
 
 
 def absence_was_never_stored(track, at):
-    """The daemons that lacked the job could write to no store. To the next one, it looks like any other downtime."""
+    """No store has kept a write of the daemons that lacked the job. To the next one, it looks like any downtime."""
     evidence, name = track.evidence, track.job.name
     lacking = [life for life in track.lives if any(not is_due(c, name, at) for c in life.get_configs(at, at + WINDOW))]
 
     def list_spells(life):
-        return _list_spells(evidence, life, LOG_FAULTS) if track.claimed else _list_spells_without_state(evidence, life)
+        if not track.claimed:
+            return _list_spells_without_state(evidence, life)
+        # After a rollback, a leader can write nothing until its next renewal.
+        rollbacks = evidence.find_episodes({"rollback"}, life.start, evidence.end)
+        forgotten = [(each.end - each.amount, each.end + TTL / 2) for each in rollbacks]
+        return _list_spells(evidence, life, LOG_FAULTS) + forgotten
 
     return bool(lacking) and all(
         _is_covered(max(life.start, at), min(life.end, life.stopping), list_spells(life)) for life in lacking
@@ -503,10 +526,11 @@ def outlived_its_daemon(evidence, run):
 
 
 def silent_when_judged(evidence, run):
-    """A node that is frozen or cut off cannot be told from a dead one. Its result replaces the row later."""
+    """A node that is frozen or cut off for long cannot be told from a dead one. Its result replaces the row later."""
     report = evidence.told[run.id, "onFailure"][0]
     kinds = NO_LOG if run.claimed else {*NO_LOG, *STATE_FAULTS}
-    return bool(evidence.find_episodes(kinds, run.start, min(report.at, run.end + 2), run.life.node))
+    is_touched = bool(evidence.find_episodes(kinds, run.start, min(report.at, run.end + 2), run.life.node))
+    return is_touched and evidence.measure_longest(kinds, run.start, report.at, run.life.node) >= BRIDGED
 
 
 def alert_died_with_its_node(evidence, cause):
@@ -521,10 +545,15 @@ def result_follows_interruption(evidence, first, second):
 
 
 def repeat_after_fault(evidence, first, second):
-    """Promise 4 is "at least once". The first sender died, or could not store that it had delivered."""
-    troubled = evidence.find_episodes({*NO_LOG, *STATE_FAULTS}, first.at - REOPEN_TIME, second.at)
-    is_late = first.record.interrupted and first.life.stopping <= first.at
-    return bool(troubled) or is_late or first.life.end <= first.at + 2
+    """Promise 4 is "at least once". Another daemon repeats a report if it could not learn of the first delivery.
+
+    The first sender died, no store kept its word, or the second sender was frozen with the report in its hands.
+    """
+    life, at, find = first.life, first.at, evidence.find_episodes
+    is_unstored = bool(find({*NO_LOG, *STATE_FAULTS}, at - REOPEN_TIME, at + 2, life.node))
+    is_late = first.record.interrupted and life.stopping <= at
+    is_unheard = evidence.has_forgotten(at, second.at) or bool(find({"freeze"}, at, at, second.life.node))
+    return life is not second.life and (is_unstored or is_unheard or is_late or life.end <= at + 2)
 
 
 def retry_ended_only_locally(evidence, first, second):
@@ -551,17 +580,10 @@ for_repeated_report = _any_of(result_follows_interruption, repeat_after_fault, r
 # -- a retry sequence that ends in silence, or too early
 
 
-def next_occurrence_took_over(track, run):
-    """Promise 5: the next occurrence may cut a sequence short, if a success or a permanent failure follows soon."""
-    newer = track.list_newer(run)
-    if run.attempt >= run.job.retries or not newer:
-        return False
-    return any(each.code == 0 or each.at in track.given_up for each in newer[: 2 * run.job.retries + 2])
-
-
-def newer_occurrence_came_first(track, run, report):
-    """A job has one sequence at a time, and only the newest late start is retried. It ends when that one is due."""
-    return any(min(each.start, each.at or each.start) <= report.at for each in track.list_newer(run))
+def newer_late_start_follows(track, run, report):
+    """Only the newest late start of a job is retried. A newer one was due when this one failed, and is next."""
+    newer = (each for each in track.runs if each.catch_up and run.at < each.at <= run.end)
+    return run.catch_up and any(newer)
 
 
 def job_was_edited(track, run, report):
@@ -580,7 +602,9 @@ def handover_without_state(track, run, report):
 
 def stopped_without_state(track, run, report):
     """A daemon that stops while its state store is away cannot leave the retry there, so it reports the failure."""
-    return run.life.stopping <= report.at and _ended_without_state(track.evidence, run.life, run.life.stopping)
+    evidence, life = track.evidence, run.life
+    is_away = any(start <= life.end <= end for start, end in _list_spells_without_state(evidence, life))
+    return life.stopping <= report.at and is_away and _ended_without_state(evidence, life, max(life.stopping, run.end))
 
 
 def attempt_was_interrupted(track, run, report):
@@ -628,9 +652,9 @@ def node_left_the_cluster(track, run):
 
 
 def retry_died_with_its_node(track, run):
-    """A daemon was killed while a retry waited, and before any store had heard of the run."""
+    """A daemon ended while a retry waited. No store had heard of the run before the kill, or the log forgot it."""
     return (
-        run.life.killed
+        (run.life.killed or (run.claimed and track.evidence.has_forgotten(run.end)))
         and run.attempt < run.job.retries
         and died_with_the_only_copy(track.evidence, run)
         and _is_covered(run.end + run.job.delay, run.life.end, _list_spells(track.evidence, run.life, {"freeze"}))
@@ -645,12 +669,12 @@ def job_was_removed(track, run):
 
 
 def for_open_sequence(track, run):
-    own = _any_of(next_occurrence_took_over, retry_died_with_its_node, job_was_removed, node_left_the_cluster)
+    own = _any_of(retry_died_with_its_node, job_was_removed, node_left_the_cluster)
     return for_lost_report(track.evidence, run) or own(track, run)
 
 
 for_short_sequence = _any_of(
-    newer_occurrence_came_first,
+    newer_late_start_follows,
     job_was_edited,
     handover_without_state,
     stopped_without_state,
@@ -664,13 +688,24 @@ for_short_sequence = _any_of(
 
 
 def log_forgot_the_pause(evidence, pause, run):
-    """A store that loses its log loses the pauses in it, until a node that knows them is heard."""
-    return bool(evidence.find_episodes(AMNESIA, pause.start - 1, run.start))
+    """A store that loses its log loses the pauses in it, until a node or a state store that knows them is heard."""
+    losses = evidence.find_losses(pause.start - 1, run.start)
+    if not losses:
+        return False
+    since = max(losses[-1].end, run.life.start)
+    has_witness = any(
+        life.node in pause.nodes and life.start < pause.start < run.start < life.end for life in evidence.lives
+    )
+    is_calm = not evidence.find_episodes({*LOG_FAULTS, *STATE_FAULTS, "freeze"}, since, run.start)
+    return run.start < since + 2 * TTL or not (is_calm and (has_witness or evidence.has_shared_state))
 
 
 def pause_expired_by_fast_clock(evidence, pause, run):
     """The end of a pause is a wall time, which a fast clock passes early."""
-    return any(each.amount > 0 for each in evidence.find_episodes({"clock"}, pause.start, run.start, run.life.node))
+    asked = (each for each in evidence.find_episodes({"pause"}, pause.start, pause.start) if each.job == pause.job)
+    deadline = max((each.start + each.amount for each in asked), default=pause.end)
+    clocks = evidence.find_episodes({"clock"}, pause.start, run.start, run.life.node)
+    return any(deadline <= min(each.end, run.start) + each.amount for each in clocks)
 
 
 for_start_in_pause = _any_of(log_forgot_the_pause, pause_expired_by_fast_clock)

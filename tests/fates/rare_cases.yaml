@@ -510,3 +510,36 @@ a fast clock planned the retry of a daemon that is killed and renamed:
     - {kind: clock, at: 14.75, length: 8.7, amount: 3600, variant: true}
     - {kind: kill, at: 18.23, length: 7.51, cue: append, variant: true}
     - {kind: freeze, at: 31.31, length: 33.52, cue: failing, variant: true}
+
+the row of a skip is lost in an outage, and its job is renamed:
+  setup: single
+  seed: 91004
+  machines: a
+  jobs:
+    - {name: users, period: 10, offset: 6, lasts: 2.5, on_missed: run-all, flow: true}
+    - {name: report, period: 10, offset: 6, on_missed: run-all, after: [[users, failure]], inherits: true, flow: true}
+  faults:
+    - {kind: state-outage, at: 47.49, length: 51.2, variant: true}
+    - {kind: redeploy, at: 49.52, length: 7.71, job: report, edit: rename}
+
+a run is cancelled in the instant in which its daemon is killed:
+  setup: log
+  seed: 91023
+  machines: ab
+  jobs:
+    - {name: users, period: 10, offset: 7, lasts: 4.95, pool: {name: db, limit: 1}, flow: true}
+    - {name: solo, period: 60, offset: 18, fails: always, pool: {name: db, limit: 1}, flow: true}
+  faults:
+    - {kind: cancel, at: 19.17, length: 1.12, job: users}
+    - {kind: kill, at: 18.5, length: 28.43, cue: failing}
+
+a rollback forgets that a job was removed:
+  setup: log
+  seed: 91030
+  machines: ab
+  jobs:
+    - {name: tick, period: 2}
+    - {name: prefer, period: 3, offset: 1, policy: PreferLeader}
+  faults:
+    - {kind: redeploy, at: 17.15, length: 7.09, variant: true, job: prefer, edit: remove}
+    - {kind: rollback, at: 21.48, length: 13.16}

@@ -326,12 +326,14 @@ def test_a_failure_with_retries_left_is_retried(ending, expected):
     assert case.find() == expected
 
 
-@pytest.mark.parametrize(("last", "expected"), [(54, False), (158, True)])
-def test_sequences_that_are_cut_short_end_in_a_success_or_a_report(last, expected):
-    case = Case(replace(TICK, retries=2))
-    for at in range(50, last + 1, 2):
-        case.tell(case.rerun(at, code=1), "onFailure")
-    assert ("retry-untold" in case.find()) is expected
+@pytest.mark.parametrize(("after", "expected"), [(None, {"retry-untold"}), (0.1, {"retry-dropped"}), (4, set())])
+def test_a_sequence_is_given_up_when_the_next_occurrence_starts(after, expected):
+    case = Case(JobSpec("tick", 4, retries=2, delay=5.0))
+    run = case.rerun(48, code=1)
+    case.tell(run, "onFailure")
+    if after:
+        case.tell(run, "onPermanentFailure", after=after)
+    assert case.find() == expected
 
 
 def test_jobs_run_on_time_after_the_last_fault():

@@ -4,7 +4,7 @@ import re
 
 from tests.fates.evidence import is_due
 from tests.fates.excuses import _ended_without_state
-from tests.fates.flow.plan import get_pool
+from tests.fates.flow.plan import get_parents, get_pool
 
 
 def _find_rows(evidence, text):
@@ -56,10 +56,10 @@ def wait_counts_as_downtime(evidence, text):
 
 
 def row_died_with_its_node(evidence, text):
-    """A daemon gave up a wait when it stopped, and could not store the row. The next one had another schedule."""
+    """A daemon skipped an occurrence, and ended before it could store the row. The next one had another schedule."""
     track, at = _find_occurrence(evidence, text)
-    rows = (row for row in evidence.list_shown(track) if row.at == at and row.reason == "wait-abandoned")
-    is_lost = any(_ended_without_state(evidence, row.life, row.made) for row in rows)
+    rows = (row for row in evidence.list_shown(track) if row.at == at and row.reason)
+    is_lost = evidence.has_state and any(_ended_without_state(evidence, row.life, row.made) for row in rows)
     return is_lost and not track.is_deployed(at, evidence.end)
 
 
@@ -72,12 +72,21 @@ def repeated_before_its_row(evidence, text):
 
 
 def backlog_outlasts_the_test(evidence, text):
-    """A clock that was slow has left a backlog of a hundred runs per job, and a pool is still working it off."""
-    node = next(
-        (each.node for each in evidence.tracks if re.match(rf"{each.job.name}@\S+ on {each.node}\b", text)), None
-    )
-    late = [run for run in evidence.runs if run.catch_up and run.at < evidence.first and node in (None, run.life.node)]
-    return any(run.start > evidence.end - 30 for run in late)
+    """A clock that was slow has left a backlog of a hundred runs per job, and a pool is still working it off.
+
+    That holds up the jobs with the backlog, the other jobs of their pools, and the descendants of all these.
+    """
+    name, node = re.match(r"([^@]+)@\S+(?: on (\w))?", text).groups()
+    jobs = {track.job.name: track.job for track in evidence.tracks}
+    node = node if jobs[name].policy == "EveryNode" else None
+    old = (run for run in evidence.runs if run.catch_up and run.at < evidence.first and node in (None, run.life.node))
+    busy = [run.job for run in old if run.start > evidence.end - 30]
+
+    def is_held_up(job):
+        is_own = any(each.name == job.name or (get_pool(job) and get_pool(job) == get_pool(each)) for each in busy)
+        return is_own or any(is_held_up(jobs[parent]) for parent, _ in get_parents(job))
+
+    return is_held_up(jobs[name])
 
 
 def waited_before_the_edit(evidence, text):

@@ -3,7 +3,7 @@
 import re
 
 from tests.fates import excuses
-from tests.fates.evidence import AMNESIA, show_time
+from tests.fates.evidence import AMNESIA, STATE_FAULTS, UNCERTAIN, show_time
 from tests.fates.flow.plan import get_parents
 from tests.fates.flow.truth import describe_end, find_verdict, is_lost, list_configs
 
@@ -55,9 +55,11 @@ def _excuse_view(evidence, track, at, last, life, now):
     if last is None:
         return None
     if last.start > now:
-        if evidence.find_episodes(AMNESIA, at - 1, last.start):
+        if evidence.find_episodes(AMNESIA, at - 1, now):
             return "the_log_forgot_it"
-        if evidence.find_episodes({"clock"}, at - 60, last.start):
+        # A fast clock has passed the parent's time early, or a slow one had not reached it.
+        clocks = evidence.find_episodes({"clock"}, at - 60, now, life.node)
+        if any(min(each.end, now) + each.amount >= at > each.start or now + each.amount < at for each in clocks):
             return "decided_under_a_wrong_clock"
     if last.life is not life and excuses.died_with_the_only_copy(evidence, last):
         return "died_with_the_only_copy"
@@ -134,10 +136,20 @@ def _has_row(evidence, track, at, said):
     )
 
 
+def _could_read(evidence, skip, row):
+    """Return True if the daemon that made ``row`` could know an earlier skip, and that skip says that nothing ran."""
+    if skip.made > row.made or skip.reason in UNCERTAIN:
+        return False
+    is_stored = evidence.has_state and not evidence.find_episodes(
+        STATE_FAULTS, skip.made - excuses.REOPEN_TIME, row.made
+    )
+    return skip.life is row.life or is_stored
+
+
 def _excuse_ignorance(evidence, track, at, last, row):
     """Name the reason why no store could tell how a parent had ended."""
     if last is None:
-        return "it_never_ran"
+        return None if any(_could_read(evidence, skip, row) for skip in track.get_skips(at)) else "it_never_ran"
     if why := _excuse_view(evidence, track, at, last, row.life, row.made):
         return why
     if last.life is row.life:

@@ -143,16 +143,20 @@ def judge_deadlines(evidence):
                 yield "expired-with-room", f"{row}"
     for track, key, queued in _list_queued(evidence):
         for run in track.attempts.get(key, ()):
-            yield from _judge_overrun(evidence, track, run, queued[0])
+            yield from _judge_overrun(evidence, track, run, queued)
 
 
-def _judge_overrun(evidence, track, run, first):
+def _judge_overrun(evidence, track, run, queued):
+    first = queued[0]
     jobs = [jobs for life in track.lives for jobs in life.get_configs(first.at - 1, run.start)]
     waits = [(pool := get_pool(each.get(run.job.name))) and pool.max_wait for each in jobs]
     if not (waits and all(waits)) or run.start <= first.at + max(waits) + 1 or run.job.queue:
         return
-    excuse = None
-    if evidence.find_episodes(SILENCE, first.at - 1, run.start, run.life.node):
+    excuse, deadline = None, first.at + max(waits)
+    silences = [(each.start, each.end + 2) for each in evidence.find_episodes(SILENCE, 0, run.start, run.life.node)]
+    lives = {first.life, run.life, *(each.life for each in queued)}
+    clocks = [each for life in lives for each in evidence.find_episodes({"clock"}, first.at - 60, run.start, life.node)]
+    if excuses._is_covered(deadline, run.start, silences):
         excuse = "admitted_in_time"
     elif evidence.find_episodes(SILENCE, first.at - 1, first.at + 1, first.life.node):
         excuse = "never_logged"
@@ -160,6 +164,8 @@ def _judge_overrun(evidence, track, run, first):
         excuse = "retry_joins_the_queue_anew"
     elif not track.claimed and first.life.killed and first.life is not run.life:
         excuse = "killed_without_a_log"
-    elif evidence.find_episodes({*AMNESIA, "clock"}, first.at - 1, run.start):
+    elif evidence.has_forgotten(first.at - 1, run.start) or any(
+        run.start <= deadline + abs(each.amount) + 1 for each in clocks
+    ):
         excuse = "deadline_was_lost"
     yield "waited-too-long", f"{run} was in the queue at {show_time(first.at)}", excuse

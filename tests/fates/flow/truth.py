@@ -4,6 +4,7 @@ import math
 
 from cronstable.api import Outcome
 from tests.fates.evidence import AMNESIA, LOG_FAULTS, STATE_FAULTS
+from tests.fates.excuses import BRIDGED
 from tests.fates.flow.plan import get_pool
 from tests.fates.plan import TTL
 
@@ -47,12 +48,12 @@ def is_lost(evidence, run, life, at):
             return None
         if not run.claimed or find_verdict(evidence, run) <= at + 1:
             return "its_daemon_is_dead"
-    if evidence.find_episodes(AMNESIA, run.start - 1, at):
+    if evidence.has_forgotten(run.start - 1, at):
         return "the_log_forgot_it"
-    for node in (run.life.node, life.node):
-        spells = evidence.find_episodes(SILENCE, run.start - TTL * (not run.claimed), at, node)
-        if spells and (not run.claimed or min(each.start for each in spells) <= at - TTL + 1):
-            return "its_daemon_was_silent"
+    # Only notes tell of a run without a claim, so a silence of any length hides it until the next poll.
+    since, least = (run.start, BRIDGED) if run.claimed else (at - TTL, 0)
+    if any(evidence.measure_longest(SILENCE, since, at, node) > least for node in (run.life.node, life.node)):
+        return "its_daemon_was_silent"
     return None
 
 

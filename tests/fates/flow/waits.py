@@ -140,13 +140,18 @@ def _was_outage(track, start, end):
     return any(not track.find_able(at, at + WINDOW, apart_from=STATE_FAULTS - LOG_FAULTS) for at in times)
 
 
+def _find_next_lead(track, since):
+    """Return the first time after ``since`` at which a daemon has led for long enough to take up all waits."""
+    times = range(math.ceil(since), int(track.evidence.end))
+    return next(
+        (at + AFTER_HANDOVER for at in times for life in track.lives if life.led(at, at + AFTER_HANDOVER)), math.inf
+    )
+
+
 def _excuse_loss(evidence, track, at, seen):
     first, last = seen[0], seen[-1]
     rows = track.get_skips(at) if at else ()
     # Promise 2: after an outage that has cost the job a newer occurrence, `onMissed` decides on the waiting one too.
-    newer = [row for row in track.skips if row.reason in MISSED and last.at - 1 < row.until]
-    if rows and track.job.on_missed != "run-all" and any(row.made < rows[0].made + AFTER_TROUBLE for row in newer):
-        return "overtaken_in_an_outage"
     is_missed = bool(rows) and rows[0].reason in MISSED
     if is_missed and track.job.on_missed != "run-all" and _was_outage(track, last.at, rows[0].made):
         return "overtaken_in_an_outage"
@@ -164,7 +169,8 @@ def _excuse_loss(evidence, track, at, seen):
         if excuses._ended_without_state(evidence, last.life, min(last.life.stopping, last.life.end)):
             return "no_store_for_the_wait"
         return None
-    if evidence.find_episodes(AMNESIA, first.at - 1, evidence.end):
+    # Without a row, the wait was lost by the time at which the next leader would have shown it.
+    if evidence.has_forgotten(first.at - 1, rows[0].made if rows else _find_next_lead(track, last.at)):
         return "the_log_forgot_it"
     spells = [(each.start - 1, each.end + 2) for each in evidence.find_episodes(SILENCE, first.at - 1, last.at)]
     return "never_logged" if spells and excuses._is_covered(first.at, last.at, spells) else None

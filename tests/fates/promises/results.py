@@ -7,6 +7,9 @@ from cronstable.api import Outcome
 from tests.fates import excuses
 from tests.fates.evidence import show_time
 
+SPAWN_TIME = 1
+"""The seconds from the admission of a run to the start of its process."""
+
 
 def judge_reports(evidence):
     """Promise 4: every failure is told at least once, and a finished run does not look interrupted."""
@@ -29,7 +32,11 @@ def _judge_result(evidence, track, run):
     told = evidence.told.get((run.id, "onFailure"))
     if run.code and not told:
         yield "failure-untold", f"{run}", excuses.for_lost_report(evidence, run)
-    cancels = evidence.find_episodes({"cancel"}, run.end - 3, run.end) if run.end < run.life.end else ()
+    # A cancellation can end a run in the very instant in which its daemon is killed.
+    has_ended = run.end < run.life.end or any(
+        row.record.outcome is Outcome.CANCELLED for row in track.rows_by_run[run.id]
+    )
+    cancels = evidence.find_episodes({"cancel"}, run.end - 3, run.end) if has_ended else ()
     is_cancelled = any(each.job == run.job.name for each in cancels)
     if run.code is None and run.life.killed and not (told or is_cancelled):
         yield "interruption-untold", f"{run}", excuses.for_lost_interruption(evidence, run)
@@ -62,6 +69,7 @@ def _judge_last_attempt(evidence, track, run):
     if not told and (has_retries_left or (run.id, "onFailure") in evidence.told):
         text = f"{run} failed, and neither a retry nor onPermanentFailure followed"
         yield "retry-untold", text, excuses.for_open_sequence(track, run)
-    if told and has_retries_left:
+    # A job has one sequence at a time, which ends when the next occurrence starts.
+    if told and has_retries_left and not any(each.start <= told.at + SPAWN_TIME for each in track.list_newer(run)):
         text = f"{run} failed with retries left, and was given up at {show_time(told.at)}"
         yield "retry-dropped", text, excuses.for_short_sequence(track, run, told)

@@ -1,0 +1,71 @@
+"""An excuse covers only a fault that is long, large and near enough to explain the finding."""
+
+import pytest
+
+from cronstable.api import Outcome
+from tests.daemons import DUE
+from tests.fates.evidence import Message
+from tests.fates.test_judge import RARE, Case
+from tests.fates.test_judge_by_setup import RETRIED, fail, give_up
+
+
+@pytest.mark.parametrize(("node", "start", "excuse"), [("a", 50, ": repeat_after_fault"), ("b", 50, ""), ("a", 55, "")])
+def test_a_report_is_repeated_only_if_its_sender_could_not_store_the_delivery(node, start, excuse):
+    case = Case()
+    run = case.rerun(50, code=1)
+    case.tell(run, "onFailure", "onPermanentFailure")
+    case.fault("cut-off", start, 58, node)
+    case.evidence.messages.append(Message("onFailure", case.describe(run), case.b, DUE + 60))
+    assert case.find(4) == {f"told-twice{excuse}"}
+
+
+@pytest.mark.parametrize(("end", "excuse"), [(51, ""), (62, ": silent_when_judged")])
+def test_only_a_long_silence_makes_a_node_look_dead(end, excuse):
+    case = Case()
+    case.fault("freeze", 50, end, "a")
+    case.tell(case.rerun(50), "onFailure", after=11, outcome=Outcome.UNKNOWN)
+    assert case.find(4) == {f"false-failure{excuse}"}
+
+
+@pytest.mark.parametrize(("setup", "excuse"), [("log", ": one_is_unknown"), ("both", "")])
+def test_a_fate_is_unknown_only_if_no_store_has_it(setup, excuse):
+    case = Case(setup=setup)
+    case.fault("new-store", 55, 55)
+    case.skip(50, "fate-unknown", made=60)
+    assert case.find(1) == {f"two-fates{excuse}"}
+
+
+@pytest.mark.parametrize(("ahead", "excuse"), [(2, ""), (25, ": passed_by_fast_clock")])
+def test_a_fast_clock_ends_the_window_early_by_its_error(ahead, excuse):
+    case = Case(RARE)
+    case.fault("clock", 28, 32, "a", amount=ahead)
+    case.drop(30)
+    case.skip(30, "outside-window", made=31)
+    assert case.find(2) == {f"not-caught-up{excuse}"}
+
+
+@pytest.mark.parametrize(("ahead", "excuse"), [(2, ""), (25, ": pause_expired_by_fast_clock")])
+def test_a_fast_clock_ends_a_pause_early_by_its_error(ahead, excuse):
+    case = Case(RARE)
+    case.fault("confirmed-pause", 20, 45, "a", job="rare")
+    case.fault("clock", 25, 35, "a", amount=ahead)
+    assert case.find(10) == {f"ran-after-pause{excuse}"}
+
+
+@pytest.mark.parametrize(("lost", "excuse"), [(12, ""), (28, ": log_forgot_the_pause")])
+def test_a_pause_returns_soon_after_its_log_was_lost(lost, excuse):
+    case = Case(RARE)
+    case.fault("confirmed-pause", 10, 45, "b", job="rare")
+    case.fault("new-store", lost, lost)
+    assert case.find(10) == {f"ran-after-pause{excuse}"}
+
+
+@pytest.mark.parametrize(("is_away", "excuse"), [(False, ""), (True, ": stopped_without_state")])
+def test_a_stop_gives_a_retry_up_only_while_the_state_store_is_away(is_away, excuse):
+    case = Case(RETRIED, "single")
+    run = fail(case)
+    case.a.stopping, case.a.end = DUE + 33, DUE + 33.1
+    if is_away:
+        case.fault("state-outage", 29, 40)
+    give_up(case, run, case.a, 33)
+    assert case.find(5) == {f"retry-dropped{excuse}"}
