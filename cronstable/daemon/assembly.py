@@ -124,7 +124,7 @@ def list_phases(layers: Layers) -> Phases:
             layers.dispatching.list_watch.wake,
         ],
         on_stop=[
-            layers.missed.waits.stop,
+            layers.admitting.admissions.stop,
             layers.missed.checkpoints.stop,
             layers.retrying.retries.stop,
             layers.storage.outbox.stop,
@@ -143,6 +143,7 @@ def _list_service_loops(layers: Layers) -> list[Step]:
         layers.dispatching.old_streams.run,
         layers.storage.history.run,
         layers.storage.pauses.run,
+        layers.admitting.stored.run,
         layers.storage.counters.run,
         layers.storage.manifests.run,
         layers.missed.snapshots.run,
@@ -183,6 +184,7 @@ def _list_flush_steps(layers: Layers) -> list[Step]:
     """Return the steps after the last run has ended."""
     return [
         layers.retrying.saved.finish,
+        layers.missed.waits.finish,
         layers.monitoring.plugins.finish,
         layers.reporting.outcomes.finish,
         # Alerts are flushed twice: to queue their messages, and to store that these were delivered.

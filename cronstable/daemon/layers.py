@@ -106,9 +106,12 @@ class CatchingUp:
             log=log,
         )
         self.waits = SavedWaits(
+            current=current,
             gate=gate,
+            scopes=base.scopes,
             claims=claims,
             admissions=admissions,
+            stored=admitting.stored,
             dispatcher=dispatcher,
             due=due,
             snapshots=snapshots,
@@ -199,6 +202,7 @@ class Waiting:
             state=base.state,
             claims=base.claims,
             due=missed.due,
+            snapshots=missed.snapshots,
             downtime=missed.downtime,
             catch_up=missed.catch_up,
             history_reader=missed.history_reader,

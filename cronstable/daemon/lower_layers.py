@@ -12,6 +12,7 @@ from cronstable.daemon.runners import Runners
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.admission.admissions import Admissions, AdmittingLauncher
 from cronstable.engine.admission.context import DaemonAdmissionContext
+from cronstable.engine.admission.stored import StoredWaits
 from cronstable.engine.claims.abandoned import AbandonedClaims
 from cronstable.engine.claims.driver import ClaimsDriver
 from cronstable.engine.claims.launch import ClaimLauncher
@@ -168,10 +169,21 @@ class Admitting:
             current=current, cluster=cluster, pauses=storage.pauses, history=storage.history, clock=clock, log=log
         )
         daemon = DaemonAdmissionContext(
-            current=base.current, gate=self.gate, pauses=storage.pauses, active=base.active, journal=storage.journal
+            current=current,
+            scopes=base.scopes,
+            gate=self.gate,
+            pauses=storage.pauses,
+            active=base.active,
+            journal=storage.journal,
         )
+        self.stored = StoredWaits(state=base.state, clock=clock, ids=base.ids)
         self.admissions = Admissions(
-            daemon=daemon, claims=base.claims, woken=EventWakeup(), lookup_wakeup=EventWakeup(), log=base.log
+            daemon=daemon,
+            claims=base.claims,
+            stored=self.stored,
+            woken=EventWakeup(),
+            lookup_wakeup=EventWakeup(),
+            log=base.log,
         )
 
 

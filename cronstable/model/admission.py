@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
 
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import Verdict
@@ -16,13 +16,19 @@ if TYPE_CHECKING:
     from cronstable.model.runs import Trigger
 
 MAX_WAITING: Final = 2000
-"""The most attempts that may wait on one node. Further ones are missed."""
+"""The most attempts of one wait group that may wait, besides the first of each job. Further ones are missed."""
 MAX_WAITING_PER_JOB: Final = 300
 """The most waiting attempts of one job. They share a metadata item, which must fit into one claim record."""
-WAIT_BYTES: Final = 64 * 1024
-"""The most bytes that waiting occurrences may take in the claim log."""
+WAIT_BYTES: Final = 80 * 1024
+"""The bytes for waiting occurrences in a claim log that must fit into a Kubernetes Lease."""
+WAIT_BYTES_IN_LARGE_LOG: Final = 4 * 1024 * 1024
+GROUP_SHARE: Final = 8
+"""A wait group may take this many times the bytes that are still free, so it always leaves some for other groups."""
 MAX_REASON_LENGTH: Final = 300
 """The most characters of a rule's reason that the host keeps."""
+
+ParentOccurrence: TypeAlias = tuple[str, EpochSeconds]
+"""The name and a scheduled time of a parent."""
 
 
 class OccurrenceStatus(StrEnum):
@@ -123,6 +129,15 @@ class AdmissionView(Protocol):
     def get_status(self, job: str, scheduled_at: EpochSeconds) -> OccurrenceStatus:
         """Return the status of an occurrence of one of the scope's ``parents``."""
 
+    def is_missed(self, job: str, scheduled_at: EpochSeconds) -> bool:
+        """Return True if an occurrence with the status ``SKIPPED`` counts as missed."""
+
+    def find_occurrence(self, job: str, until: EpochSeconds) -> EpochSeconds | None:
+        """Return the newest time up to ``until`` at which a parent was due, under the schedule that it had then.
+
+        While the host looks that up, it returns a time whose status is ``PENDING``.
+        """
+
 
 class AdmissionRule(Protocol):
     """Decides whether attempts may start. Both methods are pure: no I/O, no clock, and no memory of earlier calls."""
@@ -188,6 +203,20 @@ class JobRules:
     def list_pools(self, job: str) -> tuple[str, ...]:
         """Return the pools in which the job's runs are counted."""
         return tuple(scope.pool for scope in self.scopes.get(job, ()) if scope.pool is not None)
+
+    def list_parents(self, job: str) -> tuple[str, ...]:
+        """Return the jobs whose runs and statuses the job's rules read."""
+        return tuple(parent for scope in self.scopes.get(job, ()) for parent in scope.parents)
+
+    def find_group(self, job: str) -> str:
+        """Return the wait group, whose jobs share one capacity: the job's pool, or else its first parent's group."""
+        seen = {job}
+        while not (pools := self.list_pools(job)):
+            parent = next(iter(self.list_parents(job)), job)
+            if parent in seen:
+                return f"job {job}"
+            seen.add(job := parent)
+        return f"pool {pools[0]}"
 
 
 NO_RULES: Final = JobRules({})

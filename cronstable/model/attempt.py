@@ -47,7 +47,7 @@ class Attempt(Struct, frozen=True):
     ``requested_for`` is the scheduled time that the caller of a manual start gave.
     ``params`` and ``started_by`` are that caller's parameters and label.
     ``run_id`` is set if the id must be known before the start. ``late`` is set for a late start through the claim log.
-    ``is_forced`` lets a manual start ignore the admission rules. ``deadline`` ends a wait that an earlier daemon began.
+    ``is_forced`` lets a manual start ignore the admission rules.
     ``on_over`` is called once: with the decision that refused the attempt, or with None when its run has ended.
     """
 
@@ -63,12 +63,16 @@ class Attempt(Struct, frozen=True):
     params: Params = ()
     started_by: str | None = None
     is_forced: bool = False
-    deadline: float | None = None
 
     @property
     def rerun(self) -> int:
         """The attempt's number if it is a rerun, or else 0."""
         return self.number if self.cause is Cause.RERUN else 0
+
+    @property
+    def can_wait(self) -> bool:
+        """Whether it is kept as a wait while it cannot start. A retry is kept by its sequence instead."""
+        return self.scheduled_at is not None and self.cause is not Cause.RETRY
 
     def make_key(self, run_id: str) -> RunKey:
         """Return the identity of this attempt's run."""

@@ -144,12 +144,11 @@ def is_missed(reason: str | None) -> bool:
 SILENT_SKIPS = frozenset({Reason.NOT_LEADER, Reason.NOT_OWNER})
 """The routine skips of a follower. They are recorded as decisions, but get no history row and no log line."""
 
-RULE_MISSES = frozenset(
-    {Reason.MISSED_BY_RULE, Reason.WAIT_EXPIRED, Reason.WAIT_ABANDONED, Reason.TOO_MANY_WAITING, Reason.RULE_ERROR}
+RULE_SKIPS = frozenset(
+    {Reason.NOT_ADMITTED, Reason.MISSED_BY_RULE, Reason.RULE_ERROR}
+    | {Reason.WAIT_EXPIRED, Reason.WAIT_ABANDONED, Reason.TOO_MANY_WAITING}
 )
-"""The skips of admission rules that count as missed."""
-RULE_SKIPS = RULE_MISSES | {Reason.NOT_ADMITTED}
-"""All skips of admission rules. Their evidence has the rule's explanation as ``detail``."""
+"""The skips of admission rules. Their evidence has the rule's explanation as ``detail``."""
 
 VERDICT_TEXTS: Final[Mapping[str, str]] = MappingProxyType(
     {Verdict.RUN.value: "ran", Verdict.SKIP.value: "skipped", Verdict.DEFER.value: "waits"}

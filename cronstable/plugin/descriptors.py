@@ -37,6 +37,8 @@ class Capability(StrEnum):
     """The store removes a dead holder's lease by itself, so the host never takes over an existing record."""
     OCCURRENCE_CLAIMS = "occurrence-claims"
     """The store implements ``ClaimLog``."""
+    LARGE_CLAIM_LOG = "large-claim-log"
+    """The claim log holds 16 MiB or more. Without this, the host keeps it small enough for a Kubernetes Lease."""
     REBOOT_MARKS = "reboot-marks"
     """The store implements ``RebootMarks``."""
     SPREAD = "spread"

@@ -33,6 +33,8 @@ class FakeView:
 
     ``pools`` names the job of each run in a pool. ``active`` names the job of each active run. ``statuses`` is keyed by
     job and scheduled time, or by job alone for all times. Other occurrences are pending.
+    ``missed`` names the jobs whose skips count as missed. ``times`` lists the past times of a job. A job without an
+    entry is due at each time that a rule asks for.
     ``reads`` collects the calls, such as ``("get_status", job, scheduled_at)``.
     """
 
@@ -41,6 +43,8 @@ class FakeView:
     active: Sequence[str] = ()
     statuses: Mapping[str | tuple[str, EpochSeconds], OccurrenceStatus] = field(default_factory=dict)
     reads: list[tuple[str, str, EpochSeconds | None]] = field(default_factory=list, repr=False)
+    missed: Sequence[str] = ()
+    times: Mapping[str, Sequence[EpochSeconds]] = field(default_factory=dict)
 
     def list_pool(self, pool: str) -> Sequence[ActiveAttempt]:
         """Return the attempts that take room in a pool."""
@@ -56,6 +60,16 @@ class FakeView:
         """Return the status of an occurrence."""
         self.reads.append(("get_status", job, scheduled_at))
         return self.statuses.get((job, scheduled_at), self.statuses.get(job, OccurrenceStatus.PENDING))
+
+    def is_missed(self, job: str, scheduled_at: EpochSeconds) -> bool:
+        """Return True if a skipped occurrence counts as missed."""
+        self.reads.append(("is_missed", job, scheduled_at))
+        return job in self.missed
+
+    def find_occurrence(self, job: str, until: EpochSeconds) -> EpochSeconds | None:
+        """Return the newest time up to ``until`` at which a job was due."""
+        self.reads.append(("find_occurrence", job, until))
+        return max((at for at in self.times.get(job, (until,)) if at <= until), default=None)
 
 
 @dataclass(frozen=True, slots=True)

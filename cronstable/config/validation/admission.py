@@ -63,8 +63,8 @@ class RuleBuilder(Struct):
             for name in self.job_set.unscheduled:
                 if name in self.job_set.by_name and name not in self.refused:
                     self.job_set.report_at(name, NO_SCHEDULE, "cronstable")
-        rules, has_claims = JobRules(applied), Capability.OCCURRENCE_CLAIMS in (self.election or ())
-        for name, problem in check_capacity(rules, self.job_set.by_name, has_claims=has_claims):
+        rules = JobRules(applied)
+        for name, problem in check_capacity(rules, self.job_set.by_name, self.election or ()):
             self.job_set.report_at(name, problem, "cronstable")
         return rules
 

@@ -1,29 +1,39 @@
-"""Warns when more jobs of one schedule would wait for pools and parents than the admission queue holds."""
+"""Warns when more jobs of one schedule would wait for pools and parents than the claim log holds."""
 
 from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final
 
-from cronstable.model.admission import MAX_WAITING, WAIT_BYTES, JobRules
+from cronstable.model.admission import GROUP_SHARE, WAIT_BYTES, WAIT_BYTES_IN_LARGE_LOG, JobRules
 from cronstable.model.finding import Problem, Severity
 from cronstable.model.job import ClusterPolicy, Job
+from cronstable.plugin.descriptors import Capability
 
 _BYTES_BESIDE_NAME: Final = 31
 """The bytes that a wait with a deadline takes in the claim log, besides the job's name."""
 
 
-def check_capacity(rules: JobRules, jobs: Mapping[str, Job], *, has_claims: bool) -> Iterator[tuple[str, Problem]]:
-    """Yield a warning for each such schedule, with the first job that does not fit into the queue."""
+def get_wait_bytes(election: Collection[Capability]) -> int:
+    """Return the bytes for waiting occurrences in the claim log of a backend with these capabilities."""
+    return WAIT_BYTES_IN_LARGE_LOG if Capability.LARGE_CLAIM_LOG in election else WAIT_BYTES
+
+
+def check_capacity(
+    rules: JobRules, jobs: Mapping[str, Job], election: Collection[Capability]
+) -> Iterator[tuple[str, Problem]]:
+    """Yield a warning for each such schedule, with the first job that does not fit into the log."""
+    if Capability.OCCURRENCE_CLAIMS not in election:
+        return
     by_schedule: dict[tuple[str, str], list[Job]] = {}
     for job in (jobs[name] for name in rules.by_job if name in jobs):
-        if job.options.enabled and job.schedule.timed:
+        if job.options.enabled and job.schedule.timed and job.options.cluster_policy is not ClusterPolicy.EVERY_NODE:
             by_schedule.setdefault((job.schedule.resolved, str(job.schedule.zone)), []).append(job)
     for due_together in by_schedule.values():
         waiting = _list_waiting(rules, due_together)
-        if (capacity := _count_fitting(waiting, has_claims)) < len(waiting):
+        if (capacity := _count_fitting(waiting, get_wait_bytes(election))) < len(waiting):
             message = (
                 f"{len(waiting):,} jobs with this schedule wait for a pool or a parent at once, but only about "
                 f"{capacity:,} can wait; the others are missed"
@@ -45,11 +55,9 @@ def _list_waiting(rules: JobRules, due_together: Sequence[Job]) -> list[Job]:
     return waiting
 
 
-def _count_fitting(waiting: Sequence[Job], has_claims: bool) -> int:
-    free_bytes = WAIT_BYTES
-    for count, job in enumerate(waiting[:MAX_WAITING]):
-        if has_claims and job.options.cluster_policy is not ClusterPolicy.EVERY_NODE:
-            free_bytes -= len(job.name) + _BYTES_BESIDE_NAME
-        if free_bytes < 0:
+def _count_fitting(waiting: Sequence[Job], capacity: int) -> int:
+    free_bytes = capacity * GROUP_SHARE // (GROUP_SHARE + 1)
+    for count, job in enumerate(waiting):
+        if (free_bytes := free_bytes - len(job.name) - _BYTES_BESIDE_NAME) < 0:
             return count
-    return min(len(waiting), MAX_WAITING)
+    return len(waiting)

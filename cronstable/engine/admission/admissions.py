@@ -6,28 +6,33 @@ import logging
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from types import MappingProxyType
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 from attrs import define
 from msgspec.structs import replace
 
-from cronstable.engine.admission.context import AdmissionContext, attribute_to_pause, get_detail
+from cronstable.engine.admission.context import AdmissionContext, WaitStore, get_detail
 from cronstable.engine.admission.logged import LoggedWaits
-from cronstable.engine.admission.rules.queue import REVIEW_INTERVAL, AdmissionQueue, Waiter
+from cronstable.engine.admission.rules.queue import QUEUE_FULL, REVIEW_INTERVAL, TURN, AdmissionQueue
 from cronstable.engine.admission.rules.statuses import Statuses, is_repair, read_result
+from cronstable.engine.admission.rules.waiter import Waiter
+from cronstable.engine.admission.stored import StoredWait
 from cronstable.engine.claims.launch import RunStarter
 from cronstable.engine.claims.local import NOT_NOW, LocalClaims
 from cronstable.engine.claims.values import should_start_unclaimed
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.runs.launcher import HeldClaim
 from cronstable.engine.scope import is_every_node
-from cronstable.model.admission import ActiveAttempt, AdmissionRequest, PoolUse, WaitingAttempt
+from cronstable.model.admission import ActiveAttempt, Admission, AdmissionRequest, PoolUse, WaitingAttempt
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import EpochSeconds
-from cronstable.model.decision import Decision, Reason, Verdict
-from cronstable.model.job import Job
+from cronstable.model.decision import FATES, SILENT_SKIPS, Decision, Fate, Reason, Verdict
+from cronstable.model.job import ConcurrencyPolicy, Job
 from cronstable.model.runs import MAX_LABEL, LiveRun, Outcome, RunKey, RunRecord, Trigger
 from cronstable.system.wakeup import Wakeup
+
+STORE_CHECK_INTERVAL: Final = 2
+"""Every so many seconds, an attempt whose wait is stored looks whether the state store is back."""
 
 Proceed: TypeAlias = Callable[[Attempt, Decision], Decision]
 """Claims or launches an admitted attempt. It returns the given decision, or a recorded refusal."""
@@ -35,38 +40,64 @@ Proceed: TypeAlias = Callable[[Attempt, Decision], Decision]
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class Admissions(RunObserver):
-    """Queues each attempt until the admission rules let it start. Attempts of jobs without a rule proceed at once.
+    """Queues each attempt that has to wait: for an admission rule, for its job's active run, or for a pause to end.
 
     ``woken`` is set when the queue has work, and ``lookup_wakeup`` when a status has to be looked up.
     """
 
     _daemon: AdmissionContext
     _claims: LocalClaims
+    _stored: WaitStore
     _woken: Wakeup
     lookup_wakeup: Wakeup
     _log: logging.Logger
 
     def __attrs_post_init__(self) -> None:
         self.statuses = Statuses(self._claims.results)
-        self.queue = AdmissionQueue(self.statuses.find, self._report_error)
+        self.queue = AdmissionQueue(self.statuses, self._find_hold, self._report_error)
         self.logged = LoggedWaits(queue=self.queue, statuses=self.statuses, claims=self._claims, daemon=self._daemon)
-        self._unlogged: dict[Waiter, Attempt] = {}  # the waiting attempts that only this process knows
+        self.left_waiting: dict[ActiveAttempt, str] = {}
+        """Why each attempt waited that the stop has taken out of the queue."""
+        self._unlogged: dict[Waiter, Attempt] = {}  # the waiting attempts that no claim log holds
+        self._is_stopped = False
         self._shown: tuple[int, Mapping[str, tuple[WaitingAttempt, ...]], Mapping[str, PoolUse]] = (-1, {}, {})
+        self._daemon.watch_pauses(self._follow_pauses)
 
     def load(self) -> None:
         """Follow the rules of the current configuration."""
         rules, jobs = self._daemon.rules, self._daemon.jobs
-        claimed = {name for name in rules.parents if name in jobs and not is_every_node(jobs[name])}
-        self.statuses.results.load(rules.parents, claimed)
-        is_shared = (name for name in rules.by_job if name in jobs and not is_every_node(jobs[name]))
-        self._claims.set_admission_rules(rules.by_job, filter(rules.list_pools, is_shared))
-        self.queue.load(rules, jobs, {key.run_id: _describe_run(key) for key in self._daemon.list_runs()})
+        self._claims.set_admission_rules(rules.by_job)
+        runs = list(self._daemon.list_runs())
+        self.queue.load(rules, jobs, {key.run_id: _describe_run(key) for key in runs})
+        for key in (key for key in runs if key.job in jobs):
+            self._name_pools(jobs[key.job], key)
         self.logged.load()
         self._woken.set()
 
     def covers(self, job: str) -> bool:
         """Return True if a rule applies to the job."""
         return job in self.queue.rules.by_job
+
+    def may_hold(self, job: Job) -> bool:
+        """Return True if an occurrence of the job may have to wait: for a rule, its active run or a pause."""
+        is_queued = job.options.concurrency_policy is ConcurrencyPolicy.QUEUE
+        return is_queued or self.covers(job.name) or self.is_paused(job)
+
+    def is_paused(self, job: Job) -> bool:
+        """Return True if the job is paused now."""
+        return self._daemon.find_pause_end(job) is not None
+
+    def _find_hold(self, waiter: Waiter) -> Admission | None:
+        if (until := self._daemon.find_pause_end(waiter.request.job)) is not None:
+            return Admission.wait(Reason.PAUSED.clause, ask_at=until)
+        if self._stored.is_stuck(waiter.key):
+            return Admission.wait("waits for the state store", ask_at=int(self._claims.wall) + STORE_CHECK_INTERVAL)
+        return None
+
+    def _follow_pauses(self) -> None:
+        self.queue.touch_all()
+        self._woken.set()
+        self._claims.sweep_again()
 
     def has_capacity(self, job: str, planned: Sequence[str]) -> bool:
         """Return True if the job's pools have a permit for a rerun. Local attempts do not count the old claim."""
@@ -107,13 +138,14 @@ class Admissions(RunObserver):
     # -- attempts -----------------------------------------------------------------------------------------------------
 
     def admit(self, attempt: Attempt, decision: Decision, proceed: Proceed) -> Decision:
-        """Call ``proceed`` once the rules admit the attempt. Return ``decision``, or the refusal of a manual start."""
-        if not self.covers(attempt.job.name) or attempt.is_forced:
-            return proceed(attempt, decision)
+        """Call ``proceed`` once the attempt need not wait. Return ``decision``, or the refusal of a manual start."""
+        job, key = attempt.job, _identify(attempt)
         if attempt.cause is Cause.MANUAL:
-            refusal = self.ask(attempt, is_elsewhere=False)
+            is_full = job.options.concurrency_policy is ConcurrencyPolicy.QUEUE and self.queue.has_queued(job.name)
+            refusal = QUEUE_FULL if is_full else None if attempt.is_forced else self.ask(attempt, is_elsewhere=False)
             return proceed(attempt, decision) if refusal is None else self._refuse(attempt, refusal)
-        key = _identify(attempt)
+        if not (self.covers(job.name) or (attempt.can_wait and (self.may_hold(job) or self._stored.get(key)))):
+            return self._proceed(attempt, decision, proceed)
         if attempt.cause is Cause.RETRY and self.queue.occupancy.is_admitted(key):
             return proceed(attempt, decision)
         if attempt.cause is Cause.DUE:
@@ -121,14 +153,19 @@ class Admissions(RunObserver):
             self.logged.give_up(key)
         if self.queue.has(key):
             attempt.finish(Decision(Verdict.SKIP, Reason.CLAIM_TAKEN))
-        elif (
-            attempt.cause is Cause.RETRY
-            or (waiter := self._enter(attempt, partial(self._answer, attempt, decision, proceed))) is None
-        ):
+        elif attempt.cause is Cause.RETRY:
+            attempt.finish(NOT_NOW)
+        else:
+            self._wait(attempt, decision, proceed)
+        return decision
+
+    def _wait(self, attempt: Attempt, decision: Decision, proceed: Proceed) -> None:
+        if self._is_stopped:
+            self._leave(attempt, None)
+        elif (waiter := self._enter(attempt, partial(self._answer, attempt, decision, proceed))) is None:
             attempt.finish(NOT_NOW)
         elif not self.logged.needs_log(attempt):
             self._unlogged[waiter] = attempt
-        return decision
 
     def ask(self, attempt: Attempt, *, is_elsewhere: bool) -> Decision | None:
         """Return the refusal of a manual start on this node or another, or None. Nothing is recorded."""
@@ -151,9 +188,7 @@ class Admissions(RunObserver):
 
     def list_waiting(self, job: str) -> list[Waiter]:
         """Return the job's attempts in the queue. A retry is left out, because it belongs to its sequence."""
-        return [
-            each for each in self.queue.waiters if each.key.job == job and each.request.trigger is not Trigger.RETRY
-        ]
+        return [each for each in self.queue.list_waiters(job) if each.request.trigger is not Trigger.RETRY]
 
     def cancel(self, job: str, until: float, by: str) -> int:
         """Skip the job's waiting attempts up to a scheduled time. Return their number."""
@@ -180,7 +215,7 @@ class Admissions(RunObserver):
             return True
 
         def answer(_: Waiter, decision: Decision) -> None:
-            if decision.reason is not Reason.WAITING or decision.verdict is Verdict.RUN:
+            if not _is_waiting(decision):
                 on_answer(decision)
 
         if not self.queue.has(key) and self._enter(attempt, answer) is None:
@@ -199,10 +234,10 @@ class Admissions(RunObserver):
         needs_log, key = self.logged.needs_log(attempt), _identify(attempt)
         if needs_log and not self.logged.is_open:
             return None
-        waiter = Waiter(
-            key, _describe_request(attempt), on_answer, self._is_local(attempt), self._claims.wall, attempt.deadline
-        )
-        waiter.is_backlog = attempt.cause is Cause.MISSED
+        waiter = Waiter(key, _describe_request(attempt), on_answer, self._is_local(attempt), self._claims.wall)
+        if (stored := self._stored.get(key)) is not None:
+            waiter.deadline, waiter.awaited = stored.deadline, stored.awaited
+        waiter.is_new, waiter.is_backlog = attempt.cause is Cause.DUE and not stored, attempt.cause is Cause.MISSED
         if key.scheduled_at is not None:
             self.statuses.reopen(key.job, key.scheduled_at)
         self.queue.enter(waiter)
@@ -217,45 +252,88 @@ class Admissions(RunObserver):
 
     def _answer(self, attempt: Attempt, decision: Decision, proceed: Proceed, waiter: Waiter, answer: Decision) -> None:
         attempt = replace(attempt, job=waiter.request.job)
-        if answer.verdict is Verdict.DEFER and answer.reason is Reason.WAITING:
+        if _is_waiting(answer):
             self._daemon.record(attempt.job, attempt.scheduled_at, answer, attempt.rerun)
+            if waiter in self._unlogged and self._daemon.is_own(attempt.job):
+                self._store(attempt, waiter)
             return
         is_logged = self._unlogged.pop(waiter, None) is None
         if answer.verdict is Verdict.RUN:
-            proceed(replace(attempt, on_over=partial(self._finish, attempt)), decision)
+            self._stored.take(waiter.key, partial(self._start, attempt, decision, proceed))
         elif answer.verdict is Verdict.DEFER:
             attempt.finish(answer)
         elif is_logged and attempt.scheduled_at is not None:
-            answer = attribute_to_pause(self._daemon, attempt.job, answer)
             self._claims.skip_in_backlog(attempt.job.name, attempt.scheduled_at, answer.reason, get_detail(answer))
             attempt.finish(answer)
         else:
-            self._refuse(attempt, attribute_to_pause(self._daemon, attempt.job, answer))
+            self._stored.drop(waiter.key)
+            self._refuse(attempt, answer)
 
-    def _finish(self, attempt: Attempt, refusal: Decision | None) -> None:
+    def _start(self, attempt: Attempt, decision: Decision, proceed: Proceed, refusal: Decision | None) -> None:
+        """Go on with an admitted attempt, once the state store has answered about its wait."""
+        if refusal is None:
+            self._proceed(attempt, decision, proceed)
+            return
         self.withdraw(attempt)
-        attempt.finish(refusal)
+        if refusal.verdict is Verdict.DEFER:
+            self._stored.keep(self._stored.get(_identify(attempt)) or _describe_wait(self._daemon.node, attempt, None))
+            self._wait(attempt, decision, proceed)
+        elif FATES[refusal.reason] is Fate.NOT_HERE:
+            attempt.finish(refusal)
+        else:
+            self._refuse(attempt, refusal)
+
+    def _proceed(self, attempt: Attempt, decision: Decision, proceed: Proceed) -> Decision:
+        return proceed(replace(attempt, on_over=partial(self._finish, attempt, decision, proceed)), decision)
+
+    def _finish(self, attempt: Attempt, decision: Decision, proceed: Proceed, refusal: Decision | None) -> None:
+        had_permit = self.queue.occupancy.counts(attempt.job.name)
+        self.withdraw(attempt)
+        if refusal is None or not attempt.can_wait or self._claims.covers(attempt.job):
+            attempt.finish(refusal)
+        elif refusal.verdict is Verdict.DEFER and refusal.reason in (Reason.PAUSED, Reason.STOPPING):
+            # The pause or the stop came between its admission and its spawn.
+            self._wait(attempt, decision, proceed)
+        elif had_permit and refusal.reason in SILENT_SKIPS and attempt.cause is Cause.DUE:
+            # The job has moved to another node, which knows nothing of this attempt.
+            self._refuse(attempt, Decision(Verdict.SKIP, Reason.WAIT_ABANDONED))
+        else:
+            attempt.finish(refusal)
 
     def _refuse(self, attempt: Attempt, refusal: Decision) -> Decision:
         self._daemon.record(attempt.job, attempt.scheduled_at, refusal, attempt.rerun)
         attempt.finish(refusal)
         return refusal
 
-    def take_unlogged(self) -> list[tuple[Attempt, str]]:
-        """Remove the attempts that no successor would find. Return each with its deadline, and why it waits."""
-        taken = [
-            (replace(attempt, deadline=waiter.deadline), "" if waiter.wait is None else waiter.wait.reason)
-            for waiter, attempt in self._unlogged.items()
-        ]
+    def stop(self) -> None:
+        """Take the attempts that no claim log holds out of the queue, and leave them to the next daemon."""
+        self._is_stopped = True
+        for waiter, attempt in self._unlogged.items():
+            self.left_waiting[waiter.key] = "" if waiter.wait is None else waiter.wait.reason
+            self._leave(attempt, waiter)
         while self._unlogged:
             self.queue.withdraw(self._unlogged.popitem()[0].key)
-        return taken
+
+    def _leave(self, attempt: Attempt, waiter: Waiter | None) -> None:
+        if attempt.can_wait and self._daemon.is_own(attempt.job):
+            self._store(attempt, waiter)
+        elif attempt.can_wait and self._claims.needs_claim(attempt.job):
+            # It was to start without a claim. The other nodes have tried the same, or the next leader will.
+            attempt.finish(NOT_NOW)
+        else:
+            evidence = MappingProxyType({"detail": self.left_waiting.get(_identify(attempt), "")})
+            self._refuse(attempt, Decision(Verdict.SKIP, Reason.WAIT_ABANDONED, evidence))
+
+    def _store(self, attempt: Attempt, waiter: Waiter | None) -> None:
+        if attempt.can_wait:
+            self._stored.keep(_describe_wait(self._daemon.node, attempt, waiter))
 
     # -- runs ---------------------------------------------------------------------------------------------------------
 
     def on_admitted(self, job: Job, key: RunKey) -> None:
         if self.queue.occupancy.counts(key.job):
             self.queue.occupancy.add_run(key.run_id, _describe_run(key))
+            self._name_pools(job, key)
             if self.queue.occupancy.is_admitted(own := ActiveAttempt(key.job, key.scheduled_at, key.attempt)):
                 self.queue.withdraw(own)
             if not self.queue.occupancy.counts_admitted:
@@ -264,19 +342,26 @@ class Admissions(RunObserver):
                 self.statuses.reopen(key.job, key.nominal_time)
             self.touch(key.job, key.nominal_time)
 
+    def _name_pools(self, job: Job, key: RunKey) -> None:
+        """Have a run in the handover note if the next leader must count it."""
+        pools = self.queue.occupancy.list_pools(key.job, key.run_id)
+        if (pools or job.options.concurrency_policy is ConcurrencyPolicy.QUEUE) and not is_every_node(job):
+            self._claims.run_pools[key.run_id] = pools
+
     def on_adopted(self, job: Job, run: LiveRun) -> None:
         self.on_admitted(job, run.key)
 
     def on_ended(self, job: Job, key: RunKey, record: RunRecord | None) -> None:
+        self._claims.run_pools.pop(key.run_id, None)
         if self.queue.occupancy.counts(key.job):
             self.queue.occupancy.remove_run(key.job, key.run_id)
             self.touch(key.job, key.nominal_time)
 
     def on_recorded(self, record: RunRecord) -> None:
         job, at = record.key.job, record.key.nominal_time
-        if record.outcome is Outcome.SKIPPED and self.covers(job):
+        if record.outcome is Outcome.SKIPPED:
             self.logged.send_back(ActiveAttempt(job, at, record.key.attempt))
-        if at is None or job not in self.queue.rules.parents:
+        if at is None or not self.statuses.results.tracks(job):
             return
         statuses, result = self.statuses, read_result(record, at)
         if is_repair(record, at) or (result is not None and statuses.results.add(job, at, result)):
@@ -288,6 +373,11 @@ class Admissions(RunObserver):
         self.lookup_wakeup.set()
 
     # -- for display --------------------------------------------------------------------------------------------------
+
+    @property
+    def queued(self) -> frozenset[str]:
+        """The names of the jobs that have an attempt queued behind their active run."""
+        return frozenset(job for job, waits in self.describe()[0].items() if waits[0].reason == TURN.reason)
 
     def describe(self) -> tuple[Mapping[str, tuple[WaitingAttempt, ...]], Mapping[str, PoolUse]]:
         """Return the waiting attempts by job, and the use of each pool. Both stay the same objects until a change."""
@@ -311,6 +401,15 @@ class AdmittingLauncher:
         if claim is not None:
             return self._launcher.launch(attempt, decision, claim)
         return self._admissions.admit(attempt, decision, partial(self._launcher.launch, claim=None))
+
+
+def _is_waiting(answer: Decision) -> bool:
+    return answer.verdict is Verdict.DEFER and FATES[answer.reason] is Fate.WAITS
+
+
+def _describe_wait(node: str, attempt: Attempt, waiter: Waiter | None) -> StoredWait:
+    wait = StoredWait(node, attempt.job.name, attempt.scheduled_at or 0, attempt.number, attempt.cause is not Cause.DUE)
+    return wait if waiter is None else replace(wait, deadline=waiter.deadline, awaited=waiter.awaited)
 
 
 def _identify(attempt: Attempt) -> ActiveAttempt:

@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Protocol
 
 from attrs import define
 
 from cronstable.config.current import Current
+from cronstable.engine.admission.stored import StoredWait
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.gate.pauses import Pauses
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.journal import Journal
-from cronstable.model.admission import JobRules
+from cronstable.engine.scope import JobScopes
+from cronstable.model.admission import ActiveAttempt, JobRules
 from cronstable.model.clock import EpochSeconds
-from cronstable.model.decision import RULE_MISSES, Decision, Reason, Verdict
+from cronstable.model.decision import Decision, Verdict
 from cronstable.model.job import Job
 from cronstable.model.runs import RunKey
 
@@ -27,9 +29,25 @@ class AdmissionContext(Protocol):
     @property
     def rules(self) -> JobRules: ...
     def list_runs(self) -> Iterable[RunKey]: ...
-    def is_paused(self, job: Job) -> bool: ...
+    @property
+    def node(self) -> str: ...
+    def find_pause_end(self, job: Job) -> float | None: ...
+    def watch_pauses(self, on_change: Callable[[], None]) -> None: ...
+    def is_own(self, job: Job) -> bool:
+        """Return True if no election decides which node runs the job."""
+
     def has_started(self, job: str, at: EpochSeconds) -> bool: ...
     def record(self, job: Job, at: EpochSeconds | None, decision: Decision, rerun: int) -> None: ...
+
+
+class WaitStore(Protocol):
+    """The part of ``StoredWaits`` that the admission queue needs."""
+
+    def get(self, key: ActiveAttempt) -> StoredWait | None: ...
+    def is_stuck(self, key: ActiveAttempt) -> bool: ...
+    def keep(self, wait: StoredWait) -> None: ...
+    def take(self, key: ActiveAttempt, on_deleted: Callable[[Decision | None], None]) -> None: ...
+    def drop(self, key: ActiveAttempt) -> None: ...
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -37,6 +55,7 @@ class DaemonAdmissionContext:
     """Implements ``AdmissionContext`` in a daemon."""
 
     _current: Current
+    _scopes: JobScopes
     _gate: Gate
     _pauses: Pauses
     _active: ActiveRuns
@@ -53,8 +72,18 @@ class DaemonAdmissionContext:
     def list_runs(self) -> Iterable[RunKey]:
         return (run.key for run in self._active.list_all())
 
-    def is_paused(self, job: Job) -> bool:
-        return self._pauses.check(job) is not None
+    @property
+    def node(self) -> str:
+        return self._current.node
+
+    def find_pause_end(self, job: Job) -> float | None:
+        return None if self._pauses.check(job) is None else self._pauses.active[job.name].until
+
+    def watch_pauses(self, on_change: Callable[[], None]) -> None:
+        self._pauses.watchers.append(on_change)
+
+    def is_own(self, job: Job) -> bool:
+        return not self._scopes.is_elected(job)
 
     def has_started(self, job: str, at: EpochSeconds) -> bool:
         record = self._journal.decisions.get(job, at)
@@ -62,12 +91,6 @@ class DaemonAdmissionContext:
 
     def record(self, job: Job, at: EpochSeconds | None, decision: Decision, rerun: int) -> None:
         self._journal.record(job, at, decision, rerun=rerun)
-
-
-def attribute_to_pause(daemon: AdmissionContext, job: Job, skip: Decision) -> Decision:
-    """Return the skip to record. The occurrence of a paused job is never missed."""
-    is_missed = skip.reason in RULE_MISSES or skip.reason in (Reason.STARTING_DEADLINE, Reason.OUTSIDE_WINDOW)
-    return Decision(Verdict.SKIP, Reason.PAUSED) if is_missed and daemon.is_paused(job) else skip
 
 
 def get_detail(decision: Decision) -> str:

@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Final
 
-from cronstable.engine.admission.context import AdmissionContext, attribute_to_pause, get_detail
+from cronstable.engine.admission.context import AdmissionContext, get_detail
 from cronstable.engine.admission.rules.breaks import is_overtaken
-from cronstable.engine.admission.rules.queue import AdmissionQueue, Waiter, explain_overflow
+from cronstable.engine.admission.rules.queue import AdmissionQueue, explain_overflow
 from cronstable.engine.admission.rules.statuses import Statuses
+from cronstable.engine.admission.rules.waiter import Waiter
 from cronstable.engine.claims.local import NOT_NOW, LocalClaims
 from cronstable.engine.claims.open_log import AdmissionLog
 from cronstable.engine.claims.values import OccurrenceResult, Skip, Start, Wait, should_start_unclaimed
-from cronstable.model.admission import WAIT_BYTES, ActiveAttempt, AdmissionRequest
+from cronstable.model.admission import ActiveAttempt, AdmissionRequest
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
@@ -78,12 +79,14 @@ class LoggedWaits:
 
     def recall(self, pools: Collection[str]) -> None:
         """Decide again on the admitted occurrences in ``pools``, because a run without a claim has taken a permit."""
+        self._recall(lambda job: any(pool in pools for pool in self._queue.rules.list_pools(job)))
+
+    def _recall(self, is_wanted: Callable[[str], object]) -> None:
         if (log := self._log) is None:
             return
         for start in log.list_unclaimed():
             key = ActiveAttempt(start.job, start.at, start.attempt)
-            shares_pool = any(pool in pools for pool in self._queue.rules.list_pools(start.job))
-            if shares_pool and self._queue.occupancy.is_admitted(key):
+            if is_wanted(start.job) and self._queue.occupancy.is_admitted(key):
                 self._own.pop(key, None)
                 self._queue.withdraw(key)
                 log.waits.recall(start.job, start.at)
@@ -121,14 +124,16 @@ class LoggedWaits:
         for job, at in log.follow():
             self._statuses.reopen(job, at)
             self._queue.touch(job, at)
-        if not self._queue.rules.by_job and log.waits.is_idle:
+        if self._queue.occupancy.is_unused and log.waits.is_idle:
             return
         self._leaving = self._leaving if log.has_outdated_notes else {}
-        self._set_logged(log.list_active({**self._leaving, **self.held}, self._claims.boot))
+        self._set_logged(*log.list_active({**self._leaving, **self.held}, self._claims.boot))
         for start in log.waits.take_done():
             if (key := ActiveAttempt(start.job, start.at, start.attempt)) in self._own:
                 del self._own[key]
                 self._queue.withdraw(key)
+        # An admitted occurrence waits again if its job is paused before its claim.
+        self._recall(lambda job: job in log.jobs and self._daemon.find_pause_end(log.jobs[job]))
         for wait in log.waits.take_new():
             self._enter(log, wait)
         self._miss_trimmed(log)
@@ -145,7 +150,7 @@ class LoggedWaits:
             job, at = log.jobs.get(key.job), key.scheduled_at or 0
             if job is not None and log.is_trimmed(key.job, at):
                 self._queue.withdraw(key)
-                skip = attribute_to_pause(self._daemon, job, explain_overflow("the claim log is full"))
+                skip = explain_overflow("the claim log is full")
                 # The skip may never be logged, so it gets its row now.
                 self._daemon.record(job, at, skip, key.attempt)
                 self._skip(Start(key.job, at), skip)
@@ -157,7 +162,7 @@ class LoggedWaits:
             job = log.jobs.get(start.job)
             if job and (job.options.on_missed == OnMissed.SKIP or is_overtaken(job, start.at, start.at, oldest)):
                 self._queue.withdraw(ActiveAttempt(start.job, start.at))
-                self._skip(start, attribute_to_pause(self._daemon, job, Decision(Verdict.SKIP, Reason.OUTSIDE_WINDOW)))
+                self._skip(start, Decision(Verdict.SKIP, Reason.OUTSIDE_WINDOW))
 
     def _switch(self, log: AdmissionLog | None) -> None:
         self._log, own, bound = log, self._own, self._bound
@@ -167,14 +172,14 @@ class LoggedWaits:
         for key, waiter in bound.items():
             self._queue.dismiss(waiter, NOT_NOW)
             self._queue.withdraw(key)
-        self._set_logged({})
+        self._set_logged({}, {})
         self._queue.occupancy.counts_admitted = True
         for job, at in self._statuses.list_known():
             self._statuses.forget(job, at)
             self._queue.touch(job, at)
 
-    def _set_logged(self, runs: dict[str, ActiveAttempt]) -> None:
-        for attempt in self._queue.occupancy.set_logged(runs):
+    def _set_logged(self, runs: Mapping[str, ActiveAttempt], pools: Mapping[str, Sequence[str]]) -> None:
+        for attempt in self._queue.occupancy.set_logged(runs, pools):
             self._queue.touch(attempt.job, attempt.scheduled_at)
 
     def _enter(self, log: AdmissionLog, wait: Wait) -> None:
@@ -186,7 +191,7 @@ class LoggedWaits:
             # It started while the store was unreachable, or the store has forgotten its claim.
             self._skip(start, Decision(Verdict.SKIP, Reason.STARTED_UNCLAIMED))
         elif wait.is_kept and not start.attempt and is_overtaken(job, start.at, log.find_break(job), oldest):
-            self._skip(start, attribute_to_pause(self._daemon, job, Decision(Verdict.SKIP, Reason.OUTSIDE_WINDOW)))
+            self._skip(start, Decision(Verdict.SKIP, Reason.OUTSIDE_WINDOW))
         else:
             request = AdmissionRequest(
                 job, start.at, start.attempt, Trigger.CATCHUP if start.late else Trigger.SCHEDULE
@@ -198,7 +203,9 @@ class LoggedWaits:
                 # Any result of the rerun outranks this one. An earlier success must not count in the meantime.
                 self._statuses.results.add(start.job, start.at, OccurrenceResult(Outcome.SKIPPED, start.attempt))
             self._statuses.reopen(start.job, start.at)
-            self._queue.enter(Waiter(key, request, answer, False, since, wait.deadline, not_before=start.at))
+            waiter = Waiter(key, request, answer, False, since, wait.deadline, wait.awaited, not_before=start.at)
+            waiter.is_new = not wait.is_kept
+            self._queue.enter(waiter)
 
     # -- into the log -------------------------------------------------------------------------------------------------
 
@@ -215,14 +222,13 @@ class LoggedWaits:
             return
         job = waiter.request.job
         if answer.verdict is Verdict.SKIP:
-            self._skip(start, attribute_to_pause(self._daemon, job, answer))
+            self._skip(start, answer)
         elif answer.verdict is Verdict.DEFER:
-            if log.waits.keep(start.job, start.at, None if waiter.deadline is None else math.ceil(waiter.deadline)):
+            deadline = None if waiter.deadline is None else math.ceil(waiter.deadline)
+            if log.waits.keep(start.job, start.at, deadline, waiter.awaited, self._queue.rules.find_group(start.job)):
                 self._daemon.record(job, start.at, answer, start.attempt)
             else:
-                self._queue.dismiss(
-                    waiter, explain_overflow(f"waiting attempts fill their {WAIT_BYTES >> 10} KiB in the log")
-                )
+                self._queue.dismiss(waiter, explain_overflow("waiting attempts fill their share of the claim log"))
         else:
             log.waits.release(start.job, start.at, self._claims.wall)
         self._claims.wake()

@@ -11,13 +11,12 @@ import anyio
 from attrs import define
 
 from cronstable.engine.admission.admissions import Admissions
-from cronstable.engine.admission.rules.queue import Occurrence
 from cronstable.engine.admission.rules.statuses import STATUSES, is_repair, read_result
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.journal import Journal
-from cronstable.model.admission import OccurrenceStatus
+from cronstable.model.admission import OccurrenceStatus, ParentOccurrence
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.job import Job
 from cronstable.model.runs import Outcome, RunRecord
@@ -39,6 +38,9 @@ class OccurrenceReader(Protocol):
 
     def may_still_start(self, job: Job, at: EpochSeconds) -> bool:
         """Return True if the occurrence is undecided or in the backlog."""
+
+    def was_due(self, job: Job, at: EpochSeconds) -> bool:
+        """Return False if the job's schedule lacks the time, or has only had it since a later edit."""
 
     async def read_rows(self, job: Job, at: EpochSeconds, *, is_thorough: bool) -> Sequence[RunRecord] | None:
         """Return the job's rows back to ``at``, or None if the state store did not answer."""
@@ -75,8 +77,8 @@ class StatusLookups:
         self._queue = self._admissions.queue
         self._statuses = self._admissions.statuses
         self._woken = self._admissions.lookup_wakeup
-        self._reading: set[Occurrence] = set()
-        self._next_read: dict[Occurrence, tuple[float, Seconds]] = {}  # boot time, and the pause before it
+        self._reading: set[ParentOccurrence] = set()
+        self._next_read: dict[ParentOccurrence, tuple[float, Seconds]] = {}  # boot time, and the pause before it
         self._readers = anyio.CapacityLimiter(READERS)
 
     async def run(self) -> None:
@@ -98,7 +100,8 @@ class StatusLookups:
         self._next_read = {key: due for key, due in self._next_read.items() if key in statuses.wanted}
         for key in [key for key in statuses.wanted if key not in self._reading]:
             name, at = key
-            if (job := self._gate.jobs.get(name)) is not None and self._is_open(job, at):
+            job = self._gate.jobs.get(name) or self._queue.former_parents.get(name)
+            if job is not None and self._is_open(job, at):
                 self._next_read.pop(key, None)
             elif job is None or key in statuses.recorded_here:
                 self._conclude(name, at)
@@ -134,6 +137,8 @@ class StatusLookups:
         if results.get(name, at) is None and await self._occurrences.is_listed(job, at):
             return
         rows = await self._occurrences.read_rows(job, at, is_thorough=results.get(name, at) is None)
+        times = (time for row in rows or () for time in (row.key.scheduled_at, row.skipped_until))
+        self._statuses.stored_times[name, at] = {time for time in times if time is not None}
         for found in filter(None, (read_result(row, at) for row in rows or ())):
             if results.add(name, at, found):
                 self._claims.wake()
@@ -154,7 +159,9 @@ class StatusLookups:
             self._conclude(name, at)
 
     def _conclude(self, job: str, at: EpochSeconds) -> None:
-        result = self._statuses.results.get(job, at)
+        result, known = self._statuses.results.get(job, at), self._gate.jobs.get(job)
+        if result is None and known is not None and not self._occurrences.was_due(known, at):
+            self._statuses.never_due.add((job, at))
         self._statuses.conclude(job, at, OccurrenceStatus.UNKNOWN if result is None else STATUSES[result.outcome])
         self._admissions.touch(job, at)
 

@@ -12,6 +12,7 @@ import anyio
 from attrs import define
 
 from cronstable.config.current import Current
+from cronstable.config.validation.queue_capacity import get_wait_bytes
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.claims.abandoned import AbandonedClaims
 from cronstable.engine.claims.entry import SharedEntry
@@ -162,6 +163,7 @@ class ClaimsDriver:
     def _open_log(self, claims: Claims) -> LogWriter:
         settings, token = self._cluster.catch_up, self._ids.token(6)
         window, limit = settings.get("window", "auto"), settings.get("limit", 100)
+        cluster = self._current.config.cluster
         session = Session(
             self._current.node,
             token,
@@ -169,6 +171,7 @@ class ClaimsDriver:
             window=float(window) if isinstance(window, int | float) else compute_auto_window(claims.worst_handover),
             mode=CatchUpMode(str(settings.get("mode", "all"))),
             limit=limit if isinstance(limit, int) else 100,
+            wait_bytes=get_wait_bytes(() if cluster is None else cluster.backend.capabilities),
             runs=self._claims.runs,
         )
         self._tokens.append(token)

@@ -6,6 +6,8 @@ import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, Protocol
 
+from msgspec.structs import replace
+
 from cronstable.engine.claims.entry import SharedEntry
 from cronstable.engine.claims.open_log import AdmissionLog, LoggedAttempt, OpenLog, TermView
 from cronstable.engine.claims.rules import clocks
@@ -65,6 +67,8 @@ class LocalClaims(RunObserver):
         self.runs = RunTracker()
         self.results = self.runs.outcomes
         """The results of the jobs that other jobs wait for."""
+        self.run_pools = self.runs.pools
+        """The local runs that the next leader must count, with their pools, by run id."""
         self.log: Claims | None = None
         self.session: Session | None = None
         """The session on ``log``. The driver replaces both when a reload restarts the election."""
@@ -125,9 +129,15 @@ class LocalClaims(RunObserver):
         has_started = decision is not None and decision.state is OccurrenceState.STARTED and decision.attempt >= attempt
         return LoggedAttempt(has_started, has_open_claim=bool(runs), may_be_running=bool(runs - unused))
 
-    def set_admission_rules(self, jobs: Iterable[str], pooled: Iterable[str]) -> None:
-        """Name the ``jobs`` that have an admission rule, and those whose runs the leader counts in a pool."""
-        self.runs.ruled, self.runs.pooled = frozenset(jobs), frozenset(pooled)
+    def set_admission_rules(self, jobs: Iterable[str]) -> None:
+        """Name the jobs that have an admission rule."""
+        self.runs.ruled = frozenset(jobs)
+
+    def sweep_again(self) -> None:
+        """Have the next append planned anew, because a job may have been paused since the last sweep."""
+        if self.session is not None:
+            self.session.swept_at = -math.inf
+            self.wake()
 
     def forget_retries(self, job: str) -> None:
         """Withdraw the retries of ``job``. Attempts that are already claimed are logged as skipped."""
@@ -280,7 +290,7 @@ class LocalClaims(RunObserver):
             return []
         found, self.session.withdrawn.leftovers = self.session.withdrawn.leftovers, []
         unclaimed = self.pending.list_unclaimed
-        return [Leftover(each.job, subtract(each.ranges, unclaimed(each.job.name)), each.until) for each in found]
+        return [replace(each, ranges=subtract(each.ranges, unclaimed(each.job.name))) for each in found]
 
     def close_gap(self, gap: Gap) -> None:
         """Log that each occurrence in ``gap`` has a row or is in the backlog. Call it only if it was open all along."""
@@ -306,6 +316,10 @@ class LocalClaims(RunObserver):
             return False
         self.wake()
         return session.gaps.add_to_backlog(job, times, session.state.ledger)
+
+    def follow_catch_up(self, is_behind: Callable[[Job, EpochSeconds], bool]) -> None:
+        """Have the sweep ask ``is_behind`` whether a due occurrence belongs in the backlog."""
+        self.pending.backlog_checks.append(is_behind)
 
     def skip_in_backlog(self, job: str, at: EpochSeconds, reason: Reason, detail: str = "") -> None:
         """Take an occurrence out of the backlog by logging a skip. It stays in ``backlog`` until that is written."""

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
+from cronstable.engine.claims.rules.gaps import SCHEDULES
 from cronstable.engine.claims.rules.known_jobs import to_wall
 from cronstable.engine.claims.rules.metadata import WAIT, is_waiting
 from cronstable.engine.claims.rules.pause_metadata import is_confirmed
@@ -18,7 +19,7 @@ from cronstable.engine.gate.rules.pauses import PauseChange
 from cronstable.model.admission import ActiveAttempt
 from cronstable.model.clock import EpochSeconds, Instant
 from cronstable.model.decision import Reason
-from cronstable.model.job import Job
+from cronstable.model.job import Job, Json
 from cronstable.model.open_run import OpenRun
 from cronstable.model.runs import Outcome
 
@@ -90,6 +91,15 @@ class OpenLog(TermView):
     def catch_up_mode(self) -> CatchUpMode:
         """Which occurrences in the catch-up window the sweep starts late."""
         return self.session.mode
+
+    @property
+    def schedules(self) -> Json:
+        """The schedules that a leader has recorded last."""
+        return self._ledger.get_value(SCHEDULES)
+
+    def record_schedules(self, schedules: Json) -> None:
+        """Have the schedules that are in force logged."""
+        self.session.gaps.record_schedules(schedules)
 
     def has_pause(self, change: PauseChange) -> bool:
         """Return True if the log has a pause or a resume, and no run that it forbids is about to start."""
@@ -171,13 +181,19 @@ class AdmissionLog(TermView):
         self.waits.follow(self._ledger)
         return list(self.waits.released)
 
-    def list_active(self, others: Mapping[str, ActiveAttempt], boot: float) -> dict[str, ActiveAttempt]:
-        """Return the runs without a known result, by run id: those in notes, the ``others`` and the open claims."""
-        listed, pooled = self.session.handover.find_remote_runs(boot), self.session.runs.pooled
-        active = {run: ActiveAttempt(job) for job, runs in listed.items() if job in pooled for run in runs}
+    def list_active(
+        self, others: Mapping[str, ActiveAttempt], boot: float
+    ) -> tuple[dict[str, ActiveAttempt], Mapping[str, Sequence[str]]]:
+        """Return the runs without a known result, and the pools that the notes name for them. Both are by run id.
+
+        The runs are those in notes, the ``others`` and the open claims.
+        """
+        notes = self.session.handover.list_live_notes(boot)
+        active = {run: ActiveAttempt(job) for note in notes for run, job in note.runs.items()}
         active |= others
         active |= {run: ActiveAttempt(claim.job, claim.at, claim.attempt) for run, claim in self._ledger.open.items()}
-        return {run: each for run, each in active.items() if not _has_result(self.session, run)}
+        pools = {run: names for note in notes for run, names in note.pools.items()}
+        return {run: each for run, each in active.items() if not _has_result(self.session, run)}, pools
 
     def is_trimmed(self, job: str, at: EpochSeconds) -> bool:
         """Return True if the occurrence waits, but the record that says so has been trimmed from the log."""

@@ -310,7 +310,7 @@ class LogWriter:
         """Resolve the pending append, log the started runs, and write the handover note. The caller sets a timeout."""
         session = self.session
         session.closing = True
-        session.had_pooled_run = any(job.name in session.runs.pooled for job in self._runs.get_jobs().values())
+        session.had_pooled_run = bool(session.runs.pools)
         # A run that is logged as draining counts as finished unless a note lists it, so the note comes first.
         if is_published := session.is_open and bool(session.runs.running):
             await self.notes.publish()

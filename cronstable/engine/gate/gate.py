@@ -28,7 +28,8 @@ class Checks(Struct, frozen=True):
 
     ``ownership``: the job is enabled and not paused, and the election lets this node run it.
     ``conditions``: the job's own conditions hold. See ``Gate.check_conditions``.
-    ``can_defer``: an attempt that is deferred right before its spawn is made again. Otherwise it is skipped.
+    ``can_defer``: an attempt that is deferred right before its spawn is made again. Otherwise it is skipped,
+    unless it can wait for the end of a pause or for the next daemon.
     """
 
     ownership: bool
@@ -82,7 +83,11 @@ class Gate:
         if not CHECKS[attempt.cause].ownership:
             return _STOPPING if self._current.stopping else _MANUAL
         at = attempt.scheduled_at
-        decision = self.check_ownership(attempt.job, at if attempt.cause is Cause.DUE else None)
+        due_at = at if attempt.cause is Cause.DUE else None
+        decision = self.check_ownership(attempt.job, due_at)
+        if self._is_held_by_pause(attempt, decision):
+            # The admission queue holds it until the pause ends.
+            decision = self.check_leadership(attempt.job, due_at)
         if decision.verdict is Verdict.RUN and attempt.cause is Cause.MISSED and at is not None:
             return Decision(Verdict.RUN, Reason.CATCH_UP, MappingProxyType({"late_by": self._clock.now().wall - at}))
         if decision.verdict is Verdict.RUN and attempt.cause is Cause.RERUN:
@@ -105,9 +110,17 @@ class Gate:
         """
         checks = CHECKS[attempt.cause]
         decision = self.check_ownership(attempt.job) if checks.ownership else self.admit(attempt)
+        if self._is_held_by_pause(attempt, decision) or (decision is _STOPPING and attempt.can_wait):
+            return replace(decision, verdict=Verdict.DEFER)
         if decision.verdict is not Verdict.RUN:
             return decision if checks.can_defer else make_final(decision)
         return decision if has_replaced else self.check_conditions(attempt) or decision
+
+    def _is_held_by_pause(self, attempt: Attempt, decision: Decision) -> bool:
+        """Return True if ``decision`` is a pause that does not skip the attempt, because it was due before."""
+        if decision.reason is not Reason.PAUSED or not attempt.can_wait:
+            return False
+        return attempt.cause is not Cause.DUE or not self._pauses.covers(attempt.job, attempt.scheduled_at or 0)
 
     # -- jobs ---------------------------------------------------------------------------------------------------------
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from fnmatch import translate
 from itertools import chain
 from types import MappingProxyType
@@ -68,6 +68,8 @@ class Pauses:
         """The changes that this node exchanges with the other nodes of its cluster."""
         self.active: Mapping[str, Pause] = MappingProxyType({})
         """The latest pause of each job that has not been resumed. It may have expired."""
+        self.watchers: list[Callable[[], None]] = []
+        """The functions to call when ``active`` has changed."""
 
     def check(self, job: Job) -> Decision | None:
         """Return a skip decision if the job is paused now, or else None."""
@@ -185,7 +187,9 @@ class Pauses:
                 active.pop(job, None)
             else:
                 active[job] = Pause(job, last.until, last.note, last.since, last.by, last.channel)
-        self.active = MappingProxyType(active)
+        before, self.active = self.active, MappingProxyType(active)
+        for on_change in self.watchers if before != active else ():
+            on_change()
 
     def _add_up(
         self, shared: Mapping[str, PauseChange], stored: Sequence[PauseChange]

@@ -12,6 +12,7 @@ from cronstable.engine.journal.recent_runs import HISTORY_LENGTH
 from cronstable.engine.missed.catch_up import CatchUp
 from cronstable.engine.missed.downtime import Downtime
 from cronstable.engine.missed.history_reader import HistoryReader
+from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import MAX_SEARCHED_ROWS
@@ -27,6 +28,7 @@ class OccurrenceLookup:
     _state: StateClient
     _claims: LocalClaims
     _due: DueQueue
+    _snapshots: JobSetSnapshots
     _downtime: Downtime
     _catch_up: CatchUp
     _history_reader: HistoryReader
@@ -41,6 +43,10 @@ class OccurrenceLookup:
             return False
         is_ahead = self._due.through is None or at > self._due.through
         return is_ahead or not self._downtime.is_decided(job.name) or self._catch_up.may_start(job, at)
+
+    def was_due(self, job: Job, at: EpochSeconds) -> bool:
+        is_edited = job.options.enabled and at <= self._snapshots.find_edit_time(job)
+        return job.schedule.next_after(at - 1) == at and not is_edited
 
     async def read_rows(self, job: Job, at: EpochSeconds, *, is_thorough: bool) -> Sequence[RunRecord] | None:
         stored: Sequence[RunRecord] | None = ()

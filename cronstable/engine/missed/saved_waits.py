@@ -1,15 +1,18 @@
-"""Saves waiting attempts in the job-set snapshot across an orderly restart, unless a claim log holds them."""
+"""Passes the waiting attempts that no claim log holds from one daemon to the next, through the state store."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from types import MappingProxyType
 from typing import Final
 
 from attrs import define
 
+from cronstable.config.current import Current
 from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.admission.rules.breaks import is_overtaken
+from cronstable.engine.admission.stored import RETRY_DELAY, StoredWait, StoredWaits, WaitDocument
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.claims.values import SHORTEST_WINDOW
 from cronstable.engine.dispatcher import Dispatcher
@@ -18,28 +21,29 @@ from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.recent_runs import HISTORY_LENGTH
 from cronstable.engine.missed.history_reader import HistoryReader
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
-from cronstable.engine.missed.rules.job_snapshot import WAIT_BYTES, SavedWait
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.occurrences.ranges import TimeRange
+from cronstable.engine.scope import JobScopes
 from cronstable.model.attempt import Attempt, Cause
-from cronstable.model.clock import Clock, Seconds
+from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 from cronstable.system.concurrency import for_each
 
-RETRY_DELAY: Final[Seconds] = 1.0
+FOREIGN_WAIT_AGE: Final[Seconds] = 30 * 86_400.0
+"""The age at which a wait is deleted that only a node with another name could resume."""
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class SavedWaits:
-    """Saves the waiting attempts at a stop, and puts them back into the admission queue after the next start.
+    """Puts the stored waits back into the admission queue at the start, and records those that a stop loses."""
 
-    A crash saves nothing. ``Downtime`` then treats them like any other occurrence without a run or a row.
-    """
-
+    _current: Current
     _gate: Gate
+    _scopes: JobScopes
     _claims: LocalClaims
     _admissions: Admissions
+    _stored: StoredWaits
     _dispatcher: Dispatcher
     _due: DueQueue
     _snapshots: JobSetSnapshots
@@ -48,67 +52,82 @@ class SavedWaits:
     _clock: Clock
 
     def __attrs_post_init__(self) -> None:
-        self._is_resuming = False
+        self._is_resumed = False
 
     @property
     def is_restored(self) -> bool:
         """True once the last daemon's waiting attempts are back in the admission queue."""
-        return self._snapshots.is_read and not (self._snapshots.waits or self._is_resuming)
+        return self._is_resumed or (self._snapshots.is_read and not self._snapshots.is_first_store)
 
-    def stop(self) -> None:
-        """Leave the waiting attempts to the next daemon, or record that they are missed."""
-        capacity = WAIT_BYTES - sum(wait.size for wait in self._snapshots.waits)
-        for attempt, why in self._admissions.take_unlogged():
-            job, wait = attempt.job, _describe(attempt)
-            if self._claims.needs_claim(job) and wait is not None:
-                # It was to start without a claim, and the other nodes have tried the same.
-                self._journal.record(job, wait.at, Decision(Verdict.SKIP, Reason.STOPPING))
-            elif wait is not None and self._snapshots.can_write and wait.size <= capacity:
-                capacity -= wait.size
-                self._snapshots.waits.append(wait)
-            else:
-                evidence = MappingProxyType({"detail": why})
-                self._journal.record(job, attempt.scheduled_at, Decision(Verdict.SKIP, Reason.WAIT_ABANDONED, evidence))
+    async def finish(self) -> None:
+        """At the stop, wait until the waits are stored. Record the others as missed."""
+        for wait in await self._stored.finish():
+            if (job := self._gate.jobs.get(wait.job)) is not None:
+                evidence = MappingProxyType({"detail": self._admissions.left_waiting.get(wait.key, "")})
+                skip = Decision(Verdict.SKIP, Reason.WAIT_ABANDONED, evidence)
+                self._journal.record(job, wait.at, skip, rerun=wait.attempt)
 
     async def run(self) -> None:
-        """Resume the saved attempts once."""
+        """Resume the stored attempts once."""
         await self._snapshots.wait_read()
-        saved, rows = self._snapshots.waits, dict[str, Sequence[RunRecord]]()
-        if not saved:
-            return
-
-        async def read(name: str) -> None:
-            job = self._gate.jobs.get(name)
-            while job is not None and (found := await self._history_reader.read_rows(job, HISTORY_LENGTH)) is None:
-                await self._clock.sleep(RETRY_DELAY)
-            rows[name] = () if job is None else [row for row in found or () if self._history_reader.is_own(job, row)]
-
-        await for_each(dict.fromkeys(wait.job for wait in saved), read)
-        self._is_resuming = True
-        # The store must forget them before one starts. Otherwise a crash could start it again.
-        while not await self._snapshots.forget_waits():
+        documents: list[WaitDocument] | None = []
+        while self._snapshots.is_first_store and (documents := await self._stored.read_all()) is None:
             await self._clock.sleep(RETRY_DELAY)
-        for wait in saved:
-            if not any(row.key.scheduled_at == wait.at and row.key.attempt >= wait.attempt for row in rows[wait.job]):
-                self._resume(wait)
-        self._is_resuming = False
+        # Release 2.2 left its waits in the snapshot.
+        node = self._current.node
+        older = [StoredWait(node, w.job, w.at, w.attempt, w.is_late, w.deadline) for w in self._snapshots.waits]
+        own = [each for each in documents or () if self._is_own(each)]
+        rows: dict[str, Sequence[RunRecord]] = {}
+        await for_each({wait.job: None for wait in (*older, *(each.wait for each in own))}, partial(self._read, rows))
+        # The store must forget them before one starts. Otherwise a crash could start it again.
+        while older and not await self._snapshots.forget_waits():
+            await self._clock.sleep(RETRY_DELAY)
+        for document in own:
+            if self._admissions.queue.has(document.wait.key) or self._stored.get(document.wait.key) is not None:
+                self._stored.discard(document)
+            else:
+                self._stored.adopt(document)
+        waits = {wait.key: wait for wait in (*older, *(each.wait for each in own))}.values()
+        newest = {wait.job: wait.at for wait in waits}
+        for wait in waits:
+            if not self._admissions.queue.has(wait.key):
+                self._resume(wait, rows[wait.job], newest[wait.job])
+        self._is_resumed = True
 
-    def _resume(self, wait: SavedWait) -> None:
+    def _is_own(self, document: WaitDocument) -> bool:
+        wait, job = document.wait, self._gate.jobs.get(document.wait.job)
+        # Other daemons may share the store, and have other jobs.
+        scope = self._scopes.of_node if job is None else self._scopes.get(job)
+        is_own = wait.node == self._current.node or scope.all_runs or (bool(job) and self._snapshots.may_be_renamed)
+        if not is_own and wait.at < self._clock.now().wall - FOREIGN_WAIT_AGE:
+            self._stored.discard(document)
+        return is_own
+
+    async def _read(self, rows: dict[str, Sequence[RunRecord]], name: str) -> None:
+        job = self._gate.jobs.get(name)
+        while job is not None and (found := await self._history_reader.read_rows(job, HISTORY_LENGTH)) is None:
+            await self._clock.sleep(RETRY_DELAY)
+        rows[name] = () if job is None else [row for row in found or () if self._history_reader.is_own(job, row)]
+
+    def _resume(self, wait: StoredWait, rows: Sequence[RunRecord], newest: EpochSeconds) -> None:
+        """Dispatch the attempt or skip it. ``newest`` is the last time of its job that waited."""
         job, now = self._gate.jobs.get(wait.job), self._clock.now().wall
+        drop = partial(self._stored.drop, wait.key)
+        if any(row.key.scheduled_at == wait.at and row.key.attempt >= wait.attempt for row in rows):
+            drop()
+            return
         if job is None or self._claims.needs_claim(job):
             key = RunKey("", wait.job, wait.at)
             self._journal.add_row(RunRecord(key, Outcome.SKIPPED, None, None, now, None, None, Reason.DISABLED.value))
+            drop()
             return
         self._due.mark(job.name, TimeRange.of(wait.at))
-        if not wait.attempt and is_overtaken(job, wait.at, self._snapshots.saved_at, now - SHORTEST_WINDOW):
+        alive_at = max(self._snapshots.saved_at, newest, *(row.finished_at for row in rows))
+        if not wait.attempt and is_overtaken(job, wait.at, alive_at, now - SHORTEST_WINDOW):
             self._journal.record(job, wait.at, Decision(Verdict.SKIP, Reason.OUTSIDE_WINDOW))
+            drop()
             return
+        self._stored.keep(self._stored.get(wait.key) or wait)
         cause = Cause.RERUN if wait.attempt else Cause.MISSED if wait.is_late else Cause.DUE
-        self._dispatcher.start(Attempt(job, cause, wait.at, wait.attempt, deadline=wait.deadline), is_last_try=True)
-
-
-def _describe(attempt: Attempt) -> SavedWait | None:
-    if attempt.scheduled_at is None:
-        return None
-    is_late = attempt.cause is not Cause.DUE
-    return SavedWait(attempt.job.name, attempt.scheduled_at, attempt.number, is_late, attempt.deadline)
+        if self._dispatcher.start(Attempt(job, cause, wait.at, wait.attempt), is_last_try=True).verdict is Verdict.SKIP:
+            drop()

@@ -10,7 +10,7 @@ from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.admission.lookups import POLL_INTERVAL
 from cronstable.engine.admission.rules.statuses import STATUSES
 from cronstable.engine.claims.local import LocalClaims
-from cronstable.model.admission import JobRules, OccurrenceStatus
+from cronstable.model.admission import ActiveAttempt, JobRules, OccurrenceStatus
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Decision, DecisionRing, Verdict
 from cronstable.model.job import Job
@@ -24,6 +24,8 @@ IDLE_SLEEP = 3600.0
 
 class SimAdmissionContext:
     """Implements ``AdmissionContext``. Pauses are not simulated."""
+
+    node = ""
 
     def __init__(
         self,
@@ -41,7 +43,13 @@ class SimAdmissionContext:
     def list_runs(self) -> Iterable[RunKey]:
         return (run.key for runs in self._runs.values() for run in runs)
 
-    def is_paused(self, job: Job) -> bool:
+    def find_pause_end(self, job: Job) -> float | None:
+        return None
+
+    def watch_pauses(self, on_change: Callable[[], None]) -> None:
+        pass
+
+    def is_own(self, job: Job) -> bool:
         return False
 
     def has_started(self, job: str, at: EpochSeconds) -> bool:
@@ -50,6 +58,25 @@ class SimAdmissionContext:
 
     def record(self, job: Job, at: EpochSeconds | None, decision: Decision, rerun: int) -> None:
         self._record(job, at, decision)
+
+
+class _NoWaitStore:
+    """Implements ``WaitStore`` for a daemon without a state store."""
+
+    def get(self, key: ActiveAttempt) -> None:
+        return None
+
+    def is_stuck(self, key: ActiveAttempt) -> bool:
+        return False
+
+    def keep(self, wait: object) -> None:
+        pass
+
+    def take(self, key: ActiveAttempt, on_deleted: Callable[[Decision | None], None]) -> None:
+        on_deleted(None)
+
+    def drop(self, key: ActiveAttempt) -> None:
+        pass
 
 
 class HasKey(Protocol):
@@ -67,7 +94,9 @@ class SimAdmissions:
         self._jobs = daemon.jobs
         self._woken = FiberWakeup(process.node)
         log = logging.getLogger("cronstable.simulate")
-        self.component = Admissions(daemon=daemon, claims=claims, woken=self._woken, lookup_wakeup=self._woken, log=log)
+        self.component = Admissions(
+            daemon=daemon, claims=claims, stored=_NoWaitStore(), woken=self._woken, lookup_wakeup=self._woken, log=log
+        )
 
     def run(self, is_open: Callable[[str, EpochSeconds], bool]) -> Steps[None]:
         """Decide until cancelled. ``is_open`` tells if this process will start or retry an occurrence."""

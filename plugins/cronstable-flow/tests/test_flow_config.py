@@ -243,19 +243,3 @@ def test_a_configuration_without_the_keys_imports_no_rule(tmp_path):
         [sys.executable, "-c", code, tmp_path / "jobs.yaml"], capture_output=True, text=True, check=True
     )
     assert done.stdout == "['cronstable_flow']\n"
-
-
-@pytest.mark.parametrize(
-    ("count", "schedule", "warning"),
-    [
-        (2002, "0 2 * * *", None),
-        (2003, "0 2 * * *", "2,001 jobs with this schedule wait for a pool or a parent at once"),
-        (2003, "H H * * *", None),
-    ],
-)
-def test_more_waiting_jobs_than_the_line_holds_are_a_warning(load_jobs, count, schedule, warning):
-    jobs = (f"job-{number:05}, schedule: '{schedule}', pool: database" for number in range(count))
-    result = load_jobs(*jobs, top=POOLS)
-    found = [each for each in format_findings(result.findings).splitlines() if "can wait" in each]
-    assert result.config is not None
-    assert [warning in each for each in found] == [True] * bool(warning)

@@ -2,55 +2,69 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
+from cronstable.engine.scope import is_every_node
 from cronstable.model.admission import ActiveAttempt, JobRules
-from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import ConcurrencyPolicy, Job
 
 
 class Occupancy:
-    """The active attempts of the jobs that have a pool or are a parent."""
+    """The active attempts of the jobs that have a rule, are a parent, or have the policy ``Queue``.
+
+    A run counts in its job's present pools, and in those that the job had when the run began.
+    """
 
     def __init__(self) -> None:
+        self._jobs: Mapping[str, Job] = {}
         self._runs: dict[str, dict[str, ActiveAttempt]] = {}  # this node's, by job and run id
         self._logged: dict[str, dict[str, ActiveAttempt]] = {}  # the claim log's, by job and run id
         self._admitted: dict[str, dict[ActiveAttempt, bool]] = {}  # not launched yet, by job; True if local
         self._pools: dict[str, tuple[str, ...]] = {}  # by job
-        self._busy: dict[str, dict[str, None]] = {}  # by pool: its jobs that have an active attempt
-        self._serial: frozenset[str] = frozenset()  # jobs whose runs on one node never overlap
+        self._own_pools: dict[str, tuple[str, ...]] = {}  # of this node's runs, by run id
+        self._noted_pools: Mapping[str, Sequence[str]] = {}  # of other nodes' runs, by run id
+        self._busy: dict[str, dict[str, None]] = {}  # by pool: the jobs that may have an active attempt in it
         self.counts_admitted = True
         """False while claims cannot be written. Admitted attempts then leave their permits to jobs without claims."""
 
     def load(self, rules: JobRules, jobs: Mapping[str, Job], runs: Mapping[str, ActiveAttempt]) -> None:
-        """Follow a configuration. ``runs`` are this node's, by run id. Those of a removed job stay in its pools."""
-        active = {*self._runs, *self._logged}
-        kept = {job: pools for job, pools in self._pools.items() if job in active and job not in jobs}
-        self._pools = kept | {job: rules.list_pools(job) for job in (*rules.by_job, *rules.parents)}
-        known = (jobs[name] for name in self._pools if name in jobs)
-        self._serial = frozenset(j.name for j in known if j.options.concurrency_policy is not ConcurrencyPolicy.ALLOW)
-        self._runs, self._busy = self._group(runs), {}
-        for job in (*self._runs, *self._logged, *self._admitted):
+        """Follow a configuration. ``runs`` are this node's, by run id."""
+        queued = (name for name, job in jobs.items() if job.options.concurrency_policy is ConcurrencyPolicy.QUEUE)
+        self._jobs, self._pools = jobs, {job: rules.list_pools(job) for job in (*rules.by_job, *rules.parents, *queued)}
+        self._busy = {}
+        for run_id, attempt in runs.items():
+            if self.counts(attempt.job):
+                self.add_run(run_id, attempt)
+        for job in (*self._logged, *self._admitted):
             self._index(job)
 
-    def counts(self, job: str) -> bool:
-        """Return True if the job's runs matter to a rule."""
-        return job in self._pools
+    @property
+    def is_unused(self) -> bool:
+        """Whether no job's runs are counted."""
+        return not (self._pools or self._logged)
 
-    def list_pools(self, job: str) -> tuple[str, ...]:
-        """Return the pools in which the job's runs need a permit."""
-        return self._pools.get(job, ())
+    def counts(self, job: str) -> bool:
+        """Return True if the job's runs matter to a waiting attempt."""
+        return job in self._pools or job in self._runs
+
+    def list_pools(self, job: str, run_id: str = "") -> tuple[str, ...]:
+        """Return the pools in which one of the job's runs needs a permit."""
+        earlier = self._own_pools.get(run_id) or self._noted_pools.get(run_id, ())
+        present = self._pools.get(job, ())
+        return present if not earlier or earlier == present else tuple(dict.fromkeys((*earlier, *present)))
 
     # -- changes
 
     def add_run(self, run_id: str, attempt: ActiveAttempt) -> None:
         """Count a run of this node."""
         self._runs.setdefault(attempt.job, {})[run_id] = attempt
+        self._own_pools[run_id] = self.list_pools(attempt.job, run_id)
         self._index(attempt.job)
 
     def remove_run(self, job: str, run_id: str) -> None:
         """Stop counting a run of this node."""
         self._runs.get(job, {}).pop(run_id, None)
+        self._own_pools.pop(run_id, None)
         self._index(job)
 
     def admit(self, attempt: ActiveAttempt, *, is_local: bool) -> None:
@@ -67,60 +81,66 @@ class Occupancy:
         self._admitted.get(attempt.job, {}).pop(attempt, None)
         self._index(attempt.job)
 
-    def set_logged(self, runs: Mapping[str, ActiveAttempt]) -> list[ActiveAttempt]:
-        """Replace the runs that the claim log knows of, by run id. Return those that have come or gone."""
+    def set_logged(self, runs: Mapping[str, ActiveAttempt], pools: Mapping[str, Sequence[str]]) -> list[ActiveAttempt]:
+        """Replace the runs that the claim log knows of, and the pools that they name. Return the runs that changed."""
         old = {run: attempt for attempts in self._logged.values() for run, attempt in attempts.items()}
-        self._logged = self._group(runs)
-        changed = [attempt for run, attempt in old.items() if run not in runs]
-        changed += [attempt for run, attempt in runs.items() if run not in old and self.counts(attempt.job)]
+        new = {run: attempt for run, attempt in runs.items() if run in pools or self._is_shared(attempt.job)}
+        changed = [attempt for run, attempt in old.items() if run not in new]
+        changed += [a for run, a in new.items() if run not in old or pools.get(run) != self._noted_pools.get(run)]
+        self._logged, self._noted_pools = {}, pools
+        for run_id, attempt in new.items():
+            self._logged.setdefault(attempt.job, {})[run_id] = attempt
         for attempt in changed:
             self._index(attempt.job)
         return changed
 
-    def _group(self, runs: Mapping[str, ActiveAttempt]) -> dict[str, dict[str, ActiveAttempt]]:
-        grouped: dict[str, dict[str, ActiveAttempt]] = {}
-        for run_id, attempt in runs.items():
-            if self.counts(attempt.job):
-                grouped.setdefault(attempt.job, {})[run_id] = attempt
-        return grouped
+    def _is_shared(self, name: str) -> bool:
+        """Return True if other nodes' runs of the job count here. A removed job may be the former name of a parent."""
+        job = self._jobs.get(name)
+        return job is None or (name in self._pools and not is_every_node(job))
 
     def _index(self, job: str) -> None:
-        tables = (self._runs, self._logged, self._admitted)
-        for table in tables:
+        for table in (self._runs, self._logged, self._admitted):
             if job in table and not table[job]:
                 del table[job]
-        for pool in self.list_pools(job):
-            if any(job in table for table in tables):
+        for run_id in ("", *self._runs.get(job, ()), *self._logged.get(job, ())):
+            for pool in self.list_pools(job, run_id):
                 self._busy.setdefault(pool, {})[job] = None
-            else:
-                self._busy.get(pool, {}).pop(job, None)
 
     # -- queries
 
-    def has_attempt(self, job: str, at: EpochSeconds) -> bool:
-        """Return True if an attempt of the occurrence is active."""
-        return any(attempt.scheduled_at == at for attempt in self.list_job(job, is_local=False))
+    def list_used_pools(self, job: str) -> list[str]:
+        """Return the pools in which the job has an attempt, or had one since the pool was last read."""
+        return [pool for pool, jobs in self._busy.items() if job in jobs]
 
     def list_job(self, job: str, *, is_local: bool) -> list[ActiveAttempt]:
         """Return the job's active attempts in the cluster, or only those on this node."""
         here, elsewhere = self._split(job, is_local=is_local)
-        return [*here, *elsewhere]
+        return [attempt for _, attempt in (*here, *elsewhere)]
 
     def list_pool(self, pool: str, *, is_local: bool, but: str | None = None) -> list[ActiveAttempt]:
         """Return the attempts that hold a permit in a pool, except this node's attempts of the job ``but``."""
         found: list[ActiveAttempt] = []
-        for job in self._busy.get(pool, ()):
-            here, elsewhere = self._split(job, is_local=is_local)
-            found += [] if job == but else here[:1] if job in self._serial else here
+        busy = self._busy.get(pool, {})
+        for job in tuple(busy):
+            if not (job in self._runs or job in self._logged or job in self._admitted):
+                del busy[job]
+                continue
+            here, elsewhere = (
+                [attempt for run_id, attempt in part if pool in self.list_pools(job, run_id)]
+                for part in self._split(job, is_local=is_local)
+            )
+            is_serial = job in self._jobs and self._jobs[job].options.concurrency_policy is not ConcurrencyPolicy.ALLOW
+            found += [] if job == but else here[:1] if is_serial else here
             found += elsewhere
         return found
 
-    def _split(self, job: str, *, is_local: bool) -> tuple[list[ActiveAttempt], Iterable[ActiveAttempt]]:
-        """Return the job's attempts on this node, and those that only the claim log knows of."""
+    def _split(self, job: str, *, is_local: bool) -> Iterable[list[tuple[str, ActiveAttempt]]]:
+        """Return the job's attempts on this node, and those that only the claim log knows of. Runs have their ids."""
         runs = self._runs.get(job, {})
         admitted = self._admitted.get(job, {})
         if is_local and not self.counts_admitted:
             admitted = {attempt: True for attempt, needs_no_claim in admitted.items() if needs_no_claim}
         logged = {} if is_local else self._logged.get(job, {})
-        elsewhere = [each for run, each in logged.items() if not (run in runs or each in admitted)]
-        return [*runs.values(), *admitted], elsewhere
+        elsewhere = [(run, each) for run, each in logged.items() if not (run in runs or each in admitted)]
+        return [*runs.items(), *(("", attempt) for attempt in admitted)], elsewhere

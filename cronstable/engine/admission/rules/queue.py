@@ -8,12 +8,15 @@ import math
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from itertools import chain
 from types import MappingProxyType
-from typing import Final, TypeAlias
-
-from msgspec import Struct, field
+from typing import Final
 
 from cronstable.engine.admission.rules.occupancy import Occupancy
+from cronstable.engine.admission.rules.statuses import Statuses
+from cronstable.engine.admission.rules.view import View
+from cronstable.engine.admission.rules.waiter import PoolQueue, Topic, Waiter, match_parents
+from cronstable.engine.scope import is_every_node
 from cronstable.model.admission import (
     MAX_REASON_LENGTH,
     MAX_WAITING,
@@ -24,7 +27,6 @@ from cronstable.model.admission import (
     AdmissionRequest,
     AppliedRule,
     JobRules,
-    OccurrenceStatus,
     PoolUse,
     WaitingAttempt,
 )
@@ -38,78 +40,44 @@ REVIEW_INTERVAL: Final[Seconds] = 10.0
 SHORTEST_PAUSE: Final[Seconds] = 0.05
 """The least time until a rule is asked again because of its ``ask_at``."""
 ADMITTED: Final = Decision(Verdict.RUN, Reason.WAITING)
-
-Occurrence: TypeAlias = tuple[str, EpochSeconds]
-_Topic: TypeAlias = "tuple[str, EpochSeconds | None] | str"
-"""What a rule can read: the status of an occurrence, the runs of a job (without a time), or a pool."""
-_Queue: TypeAlias = tuple[str, bool]
-"""A pool, and whether the attempts in the queue see only this node."""
-
-
-class Waiter(Struct, eq=False):
-    """An attempt in the queue. ``on_answer`` gets a DEFER whenever its wait changes, and finally a RUN or a SKIP.
-
-    ``is_local``: it sees only this node's runs. ``deadline``: the wall time at which a rule's timeout ends its wait.
-    ``not_before``: the rules are not asked before this wall time.
-    ``is_backlog``: its age counts from ``since``, so that a long catch-up does not starve the runs that are due now.
-    """
-
-    key: ActiveAttempt
-    request: AdmissionRequest
-    on_answer: Callable[[Waiter, Decision], None]
-    is_local: bool
-    since: float
-    deadline: float | None = None
-    not_before: float = -math.inf
-    is_backlog: bool = False
-    wait: Admission | None = None
-    rank: tuple[float, int, int] = (0.0, 0, 0)
-    reads: set[_Topic] = field(default_factory=set)
-    queued_at: float = 0.0
-
-    @property
-    def queue(self) -> _Queue | None:
-        """The pool's queue in which it stands."""
-        return None if self.wait is None or self.wait.pool is None else (self.wait.pool, self.is_local)
-
-    @property
-    def deadlines(self) -> Iterator[tuple[float, Reason]]:
-        """The wall times at which its wait ends, each with the reason of the skip."""
-        request, limit = self.request, self.request.job.options.starting_deadline
-        if self.deadline is not None:
-            yield self.deadline, Reason.WAIT_EXPIRED
-        if limit is not None and self.key.scheduled_at is not None and request.attempt == 0:
-            yield self.key.scheduled_at + limit, Reason.STARTING_DEADLINE
+QUEUE_FULL: Final = Decision(Verdict.SKIP, Reason.QUEUE_FULL)
+TURN: Final = Admission.wait("an earlier run is still running")
 
 
 class AdmissionQueue:
     """Holds the waiting attempts, and admits them oldest first.
 
-    ``find_status`` returns the status of an occurrence that has no attempt in the queue or in ``occupancy``.
+    ``statuses`` knows the occurrences that have no attempt in the queue or in ``occupancy``.
+    ``find_hold`` returns a wait for an attempt that must not start now, whatever the rules say.
     ``on_error`` is called when a rule raises an error.
     """
 
     def __init__(
         self,
-        find_status: Callable[[str, EpochSeconds], OccurrenceStatus],
+        statuses: Statuses,
+        find_hold: Callable[[Waiter], Admission | None],
         on_error: Callable[[str, Job, BaseException], None],
     ) -> None:
         self.occupancy = Occupancy()
+        self.statuses = statuses
         self.rules = NO_RULES
+        self.jobs: Mapping[str, Job] = {}
+        self.former_parents: dict[str, Job] = {}
+        """The removed jobs that an attempt waits for. Each has the settings of that attempt's job."""
         self.version = 0
         """Grows whenever what ``list_waiting`` or ``describe_pools`` return may have changed."""
-        self._find_status = find_status
+        self._find_hold = find_hold
         self._on_error = on_error
         self._order: dict[str, int] = {}
         self._waiters: dict[ActiveAttempt, Waiter] = {}
-        self._by_occurrence: dict[tuple[str, EpochSeconds | None], int] = {}  # the number of waiters
-        self._queues: dict[_Queue, list[Waiter]] = {}  # by rank
-        self._readers: dict[_Topic, dict[Waiter, None]] = {}
+        self._by_job: dict[str, dict[ActiveAttempt, Waiter]] = {}
+        self._queues: dict[PoolQueue, list[Waiter]] = {}  # by rank
+        self._readers: dict[Topic, dict[Waiter, None]] = {}
         self._stale: dict[Waiter, None] = {}
         self._heap: list[tuple[tuple[float, int, int], Waiter]] = []  # the stale waiters
         self._waited: dict[str, tuple[int, Seconds]] = {}  # by pool
-        self._held = 0  # the waiters that a rule holds back
-        self._held_by_job: Counter[str] = Counter()
+        self._held_by_job: Counter[str] = Counter()  # the waiters that are held back
+        self._piled_up: Counter[str] = Counter()  # by wait group: those beyond the first of each job
         self._serial = 0
         self._alarm = math.inf
         self._reviewed_at = 0.0
@@ -117,10 +85,16 @@ class AdmissionQueue:
 
     def load(self, rules: JobRules, jobs: Mapping[str, Job], runs: Mapping[str, ActiveAttempt]) -> None:
         """Follow a configuration. ``runs`` are this node's, by run id. All attempts are decided again."""
-        self.rules = rules
+        self.rules, self.jobs, self.former_parents = rules, jobs, {}
         self._order = {name: order for order, name in enumerate(jobs) if name in rules.by_job}
         self._waited = {pool: totals for pool, totals in self._waited.items() if pool in rules.limits}
-        self._held_by_job = +self._held_by_job
+        self._held_by_job, self._piled_up = +self._held_by_job, Counter()
+        for name, count in self._held_by_job.items():
+            self._piled_up[rules.find_group(name)] += count - 1
+        for waiter in self._waiters.values():
+            self._note_former_parents(waiter)
+        parents = {name: jobs[name] for name in rules.parents if name in jobs} | self.former_parents
+        self.statuses.results.load(parents, [name for name, job in parents.items() if not is_every_node(job)])
         self.occupancy.load(rules, jobs, runs)
         self.version += 1
         for waiter in tuple(self._waiters.values()):
@@ -131,6 +105,12 @@ class AdmissionQueue:
                 waiter.request = replace(waiter.request, job=job)
                 self._mark(waiter)
 
+    def _note_former_parents(self, waiter: Waiter) -> None:
+        for name, _ in waiter.awaited:
+            if name not in self.jobs and name not in self.former_parents:
+                self.former_parents[name] = replace(waiter.request.job, name=name)
+                self.statuses.results.track(name, is_claimed=not is_every_node(waiter.request.job))
+
     # -- attempts -----------------------------------------------------------------------------------------------------
 
     def enter(self, waiter: Waiter) -> None:
@@ -138,8 +118,10 @@ class AdmissionQueue:
         key, self._serial = waiter.key, self._serial + 1
         at = waiter.since if key.scheduled_at is None or waiter.is_backlog else key.scheduled_at
         waiter.rank = (at, self._order.get(key.job, 0), self._serial)
-        self._waiters[key] = waiter
-        self._count(key, +1)
+        self._waiters[key] = self._by_job.setdefault(key.job, {})[key] = waiter
+        waiter.overlaps = waiter.is_new and bool(self.occupancy.list_job(key.job, is_local=waiter.is_local))
+        self._note_former_parents(waiter)
+        self._mark_readers((key.job, key.scheduled_at))
         self._mark(waiter)
 
     def has(self, key: ActiveAttempt) -> bool:
@@ -165,18 +147,18 @@ class AdmissionQueue:
         """The attempts in the queue, oldest first."""
         return sorted(self._waiters.values(), key=_get_rank)
 
+    def list_waiters(self, job: str) -> Sequence[Waiter]:
+        """Return the job's attempts in the queue, oldest first."""
+        return sorted(self._by_job.get(job, {}).values(), key=_get_rank)
+
     def _remove(self, waiter: Waiter) -> None:
-        del self._waiters[waiter.key]
+        key = waiter.key
+        del self._waiters[key], self._by_job[key.job][key]
+        if not self._by_job[key.job]:
+            del self._by_job[key.job]
         self._stale.pop(waiter, None)
         self._set_wait(waiter, None, set())
-        self._count(waiter.key, -1)
-
-    def _count(self, key: ActiveAttempt, step: int) -> None:
-        occurrence = (key.job, key.scheduled_at)
-        self._by_occurrence[occurrence] = self._by_occurrence.get(occurrence, 0) + step
-        if not self._by_occurrence[occurrence]:
-            del self._by_occurrence[occurrence]
-        self._mark_readers(occurrence)
+        self._mark_readers((key.job, key.scheduled_at))
 
     # -- changes ------------------------------------------------------------------------------------------------------
 
@@ -185,16 +167,21 @@ class AdmissionQueue:
         self.version += 1
         self._mark_readers((job, at))
         self._mark_readers((job, None))
-        for pool in self.occupancy.list_pools(job):
+        for pool in self.occupancy.list_used_pools(job):
             self._mark_readers(pool)
             self._mark_head((pool, False))
             self._mark_head((pool, True))
 
-    def _mark_readers(self, topic: _Topic) -> None:
+    def touch_all(self) -> None:
+        """Have every attempt decided again."""
+        for waiter in self._waiters.values():
+            self._mark(waiter)
+
+    def _mark_readers(self, topic: Topic) -> None:
         for waiter in self._readers.get(topic, ()):
             self._mark(waiter)
 
-    def _mark_head(self, queue: _Queue) -> None:
+    def _mark_head(self, queue: PoolQueue) -> None:
         if queue in self._queues:
             self._mark(self._queues[queue][0])
 
@@ -209,7 +196,12 @@ class AdmissionQueue:
 
     def has_attempt(self, job: str, at: EpochSeconds) -> bool:
         """Return True if an attempt of the occurrence waits or is active."""
-        return (job, at) in self._by_occurrence or self.occupancy.has_attempt(job, at)
+        return at in self.list_times(job)
+
+    def list_times(self, job: str) -> Iterator[EpochSeconds]:
+        """Yield the scheduled times of the job's waiting and active attempts."""
+        attempts = chain(self._by_job.get(job, ()), self.occupancy.list_job(job, is_local=False))
+        return (each.scheduled_at for each in attempts if each.scheduled_at is not None)
 
     # -- deciding -----------------------------------------------------------------------------------------------------
 
@@ -239,7 +231,7 @@ class AdmissionQueue:
         is_thorough = abs(now - self._reviewed_at) >= REVIEW_INTERVAL
         self._alarm, self._reviewed_at = math.inf, now if is_thorough else self._reviewed_at
         for waiter in self._waiters.values():
-            alarm, queue = _find_alarm(waiter), waiter.queue
+            alarm, queue = waiter.alarm, waiter.queue
             if alarm <= now or (is_thorough and (queue is None or self._queues[queue][0] is waiter)):
                 self._mark(waiter)
             else:
@@ -249,39 +241,74 @@ class AdmissionQueue:
         if now < waiter.not_before:
             self._alarm = min(self._alarm, waiter.not_before)
             return
-        waiter.not_before, before, view = -math.inf, waiter.wait, _View(self, waiter.request, waiter.is_local, now)
+        waiter.not_before, before, name = -math.inf, (waiter.wait, waiter.awaited, waiter.deadline), waiter.key.job
+        parents = self.rules.list_parents(name)
+        view = View(self, waiter.request, match_parents(waiter.awaited, parents, self.jobs), waiter.is_local, now)
         answer = self._ask(waiter.request, view)
+        waiter.awaited = tuple(view.awaited[parent] for parent in dict.fromkeys(parents) if parent in view.awaited)
+        if waiter.request.trigger is not Trigger.RETRY:
+            answer = self._check_host(waiter, answer, view)
         if isinstance(answer, Admission):
             self._hold(waiter, answer, view.reads, now)
-            answer = _check_deadlines(waiter, now) or _explain(Verdict.DEFER, Reason.WAITING, answer.reason)
+            reason = Reason.QUEUED if answer is TURN and waiter.is_queued else Reason.WAITING
+            answer = _check_deadlines(waiter, now) or _explain(Verdict.DEFER, reason, answer.reason)
         elif answer is ADMITTED:
             # A deadline may have passed while no node led.
             answer = _check_deadlines(waiter, now) or answer
-        if answer.verdict is Verdict.DEFER and before is None:
-            answer = self._check_capacity(waiter.key.job) or answer
+        if answer.verdict is Verdict.DEFER and before[0] is None:
+            answer = self._check_capacity(name) or answer
         if answer.verdict is Verdict.DEFER:
-            self._alarm = min(self._alarm, max(_find_alarm(waiter), now + SHORTEST_PAUSE))
-            if waiter.wait != before:
+            self._alarm = min(self._alarm, max(waiter.alarm, now + SHORTEST_PAUSE))
+            if (waiter.wait, waiter.awaited, waiter.deadline) != before:
                 waiter.on_answer(waiter, answer)
             return
         self._count_wait(waiter, now)
         self._remove(waiter)
         if answer is ADMITTED:
             self.occupancy.admit(waiter.key, is_local=waiter.is_local)
-            self.touch(waiter.key.job, waiter.key.scheduled_at)
+            self.touch(name, waiter.key.scheduled_at)
         waiter.on_answer(waiter, answer)
+
+    def _check_host(self, waiter: Waiter, answer: Admission | Decision, view: View) -> Admission | Decision:
+        """Add the host's own reasons to wait to the rules' answer: a hold, and an active run of the same job."""
+        if answer is not ADMITTED and not (isinstance(answer, Admission) and answer.pool is not None):
+            return answer
+        name, policy = waiter.key.job, waiter.request.job.options.concurrency_policy
+        active = self.occupancy.list_job(name, is_local=waiter.is_local)
+        waiter.overlaps = waiter.overlaps and bool(active)
+        if (hold := self._find_hold(waiter)) is not None:
+            # The attempt leaves its pool's queue, so that it holds up no other job. The pool's timeout begins anew.
+            waiter.deadline = None
+            return hold
+        if not active or policy in (ConcurrencyPolicy.ALLOW, ConcurrencyPolicy.REPLACE):
+            return answer
+        if policy is ConcurrencyPolicy.FORBID and (waiter.overlaps or answer is not ADMITTED):
+            # The sweep or the launcher skips an occurrence that overlaps, if the run is really still going.
+            return answer
+        if waiter.overlaps and self.has_queued(name):
+            return QUEUE_FULL
+        waiter.overlaps, waiter.is_queued = False, policy is ConcurrencyPolicy.QUEUE
+        view.reads.add((name, None))
+        return TURN
+
+    def has_queued(self, job: str) -> bool:
+        """Return True if an attempt waits for an active run of its own job, here or in the launcher."""
+        is_queued = any(each.wait is TURN for each in self._readers.get((job, None), ()))
+        return is_queued or len(self.occupancy.list_job(job, is_local=True)) > 1
 
     def _check_capacity(self, job: str) -> Decision | None:
         if self._held_by_job[job] > MAX_WAITING_PER_JOB:
             return explain_overflow(f"{MAX_WAITING_PER_JOB} attempts of this job wait already")
-        return explain_overflow(f"{MAX_WAITING:,} attempts wait already") if self._held > MAX_WAITING else None
+        if self._held_by_job[job] > 1 and self._piled_up[group := self.rules.find_group(job)] > MAX_WAITING:
+            return explain_overflow(f"{MAX_WAITING:,} attempts wait already behind {group}")
+        return None
 
     def ask_now(self, request: AdmissionRequest, *, is_local: bool, is_elsewhere: bool, now: float) -> Decision | None:
         """Return the refusal of an attempt that cannot wait, or None. Call ``decide`` first, so it jumps no queue.
 
         ``is_elsewhere``: another node would run it. The evidence has ``waits`` if a rule would have let it wait.
         """
-        view = _View(self, request, is_local, now)
+        view = View(self, request, {}, is_local, now)
         view.is_elsewhere = is_elsewhere
         answer = self._ask(request, view)
         if isinstance(answer, Admission):
@@ -289,7 +316,7 @@ class AdmissionQueue:
             return Decision(Verdict.SKIP, Reason.NOT_ADMITTED, MappingProxyType(evidence))
         return None if answer is ADMITTED else answer
 
-    def _ask(self, request: AdmissionRequest, view: _View) -> Admission | Decision:
+    def _ask(self, request: AdmissionRequest, view: View) -> Admission | Decision:
         """Return the first wait, unless a rule skips the attempt or all admit it."""
         wait: Admission | None = None
         for applied in self.rules.by_job.get(request.job.name, ()):
@@ -308,10 +335,10 @@ class AdmissionQueue:
                 wait = replace(answer, reason=answer.reason[:MAX_REASON_LENGTH])
         return ADMITTED if wait is None else wait
 
-    def _hold(self, waiter: Waiter, wait: Admission, reads: set[_Topic], now: float) -> None:
+    def _hold(self, waiter: Waiter, wait: Admission, reads: set[Topic], now: float) -> None:
         if wait.timeout is not None and wait.timeout < math.inf:
             waiter.deadline = min(now + wait.timeout, waiter.deadline or math.inf)
-        elif wait.pool is not None or (waiter.wait is not None and waiter.wait.timeout is not None):
+        elif wait.pool is not None or (wait is not TURN and waiter.wait and waiter.wait.timeout is not None):
             # Otherwise the deadline is inherited, and the attempt only waits until its parents are looked up again.
             waiter.deadline = None
         if waiter.wait is None or waiter.wait.pool != wait.pool:
@@ -320,16 +347,18 @@ class AdmissionQueue:
         # A change in the pool wakes only the head of its queue, so the waiter is not registered as a reader.
         self._set_wait(waiter, wait, reads - {wait.pool})
 
-    def _set_wait(self, waiter: Waiter, wait: Admission | None, reads: set[_Topic]) -> None:
+    def _set_wait(self, waiter: Waiter, wait: Admission | None, reads: set[Topic]) -> None:
         for topic in waiter.reads - reads:
             del self._readers[topic][waiter]
             if not self._readers[topic]:
                 del self._readers[topic]
         for topic in reads - waiter.reads:
             self._readers.setdefault(topic, {})[waiter] = None
-        step = (wait is not None) - (waiter.wait is not None)
-        self._held += step
-        self._held_by_job[waiter.key.job] += step
+        if step := (wait is not None) - (waiter.wait is not None):
+            held = self._held_by_job[name := waiter.key.job]
+            self._held_by_job[name] += step
+            if held and held + step:
+                self._piled_up[self.rules.find_group(name)] += step
         self.version += wait != waiter.wait
         left, waiter.wait, waiter.reads = waiter.queue, wait, reads
         if left == waiter.queue:
@@ -357,10 +386,6 @@ class AdmissionQueue:
             for pool in self.rules.list_pools(job)
         )
 
-    def get_status(self, job: str, at: EpochSeconds) -> OccurrenceStatus:
-        """Return the status of an occurrence."""
-        return OccurrenceStatus.PENDING if self.has_attempt(job, at) else self._find_status(job, at)
-
     # -- for display --------------------------------------------------------------------------------------------------
 
     def list_waiting(self) -> Iterator[WaitingAttempt]:
@@ -382,45 +407,6 @@ class AdmissionQueue:
         return PoolUse(limit, active, len(times), *self._waited.get(pool, (0, 0.0)), min(times, default=None))
 
 
-class _View:
-    """Implements ``AdmissionView``, and notes what is read."""
-
-    applied: AppliedRule
-    is_elsewhere = False
-
-    def __init__(self, queue: AdmissionQueue, request: AdmissionRequest, is_local: bool, now: float) -> None:
-        self.now = now
-        self.reads: set[_Topic] = set()
-        self._queue = queue
-        self._request = request
-        self._is_local = is_local
-
-    def list_pool(self, pool: str) -> Sequence[ActiveAttempt]:
-        self.reads.add(pool)
-        job, is_retry = self._request.job, self._request.trigger is Trigger.RETRY
-        # Such an attempt replaces its job's run or is skipped for it, so it needs no second permit.
-        policy = job.options.concurrency_policy
-        is_exclusive = policy is ConcurrencyPolicy.REPLACE or (policy is ConcurrencyPolicy.FORBID and not is_retry)
-        but = job.name if is_exclusive and not self.is_elsewhere else None
-        found = self._queue.occupancy.list_pool(pool, is_local=self._is_local, but=but)
-        # A retry may have won its claim earlier. That claim must not count against it.
-        own = ActiveAttempt(job.name, self._request.scheduled_at, self._request.attempt)
-        return [each for each in found if each != own] if is_retry else found
-
-    def list_active(self, job: str) -> Sequence[ActiveAttempt]:
-        self._read(job, None)
-        return self._queue.occupancy.list_job(job, is_local=self._is_local)
-
-    def get_status(self, job: str, scheduled_at: EpochSeconds) -> OccurrenceStatus:
-        self._read(job, scheduled_at)
-        return self._queue.get_status(job, scheduled_at)
-
-    def _read(self, job: str, at: EpochSeconds | None) -> None:
-        if job not in self.applied.scope.parents:
-            raise ValueError(f"the job {job!r} is not among the parents in the rule's scope")
-        self.reads.add((job, at))
-
-
 def explain_overflow(detail: str) -> Decision:
     """Return the skip of an attempt that cannot wait because too many others do."""
     return _explain(Verdict.SKIP, Reason.TOO_MANY_WAITING, detail)
@@ -432,14 +418,6 @@ def _explain(verdict: Verdict, reason: Reason, detail: str) -> Decision:
 
 def _get_rank(waiter: Waiter) -> tuple[float, int, int]:
     return waiter.rank
-
-
-def _find_alarm(waiter: Waiter) -> float:
-    """Return the wall time at which the waiter must be decided again."""
-    if waiter.not_before > -math.inf:
-        return waiter.not_before
-    ask_at = math.inf if waiter.wait is None or waiter.wait.ask_at is None else waiter.wait.ask_at
-    return min([ask_at, *(at for at, _ in waiter.deadlines)])
 
 
 def _check_deadlines(waiter: Waiter, now: float) -> Decision | None:

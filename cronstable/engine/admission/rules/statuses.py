@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final
 
-from cronstable.engine.admission.rules.queue import Occurrence
 from cronstable.engine.claims.values import OccurrenceResult, Results
-from cronstable.model.admission import OccurrenceStatus
+from cronstable.model.admission import OccurrenceStatus, ParentOccurrence
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.runs import Outcome, RunRecord
 
@@ -25,11 +24,15 @@ class Statuses:
 
     def __init__(self, results: Results) -> None:
         self.results = results
-        self.wanted: dict[Occurrence, None] = {}
+        self.wanted: dict[ParentOccurrence, None] = {}
         """The occurrences that a rule has asked for, and that have no final status yet."""
-        self.recorded_here: set[Occurrence] = set()
+        self.recorded_here: set[ParentOccurrence] = set()
         """The occurrences whose last row this node has just written. They need no lookup in the store."""
-        self._final: dict[Occurrence, OccurrenceStatus] = {}
+        self.never_due: set[ParentOccurrence] = set()
+        """The wanted times that no row has, and that the job's schedule did not have either when they passed."""
+        self.stored_times: dict[ParentOccurrence, set[EpochSeconds]] = {}
+        """The scheduled times in the rows that the lookup of an occurrence has read."""
+        self._final: dict[ParentOccurrence, OccurrenceStatus] = {}
 
     def find(self, job: str, at: EpochSeconds) -> OccurrenceStatus:
         """Return the status of an occurrence that has no waiting or active attempt."""
@@ -40,6 +43,10 @@ class Statuses:
             self.wanted[job, at] = None
         return self._final.get((job, at), OccurrenceStatus.PENDING)
 
+    def list_times(self, job: str, wanted: EpochSeconds) -> Iterable[EpochSeconds]:
+        """Return the job's times that have a result in memory, or in the rows that were read for ``wanted``."""
+        return (*self.results.list_times(job), *self.stored_times.get((job, wanted), ()))
+
     def conclude(self, job: str, at: EpochSeconds, status: OccurrenceStatus) -> None:
         """Give a wanted occurrence its final status."""
         self.wanted.pop((job, at), None)
@@ -49,15 +56,17 @@ class Statuses:
         """Forget a final status, because the occurrence has a new attempt or result."""
         self._final.pop((job, at), None)
         self.recorded_here.discard((job, at))
+        self.never_due.discard((job, at))
 
-    def list_known(self) -> list[Occurrence]:
+    def list_known(self) -> list[ParentOccurrence]:
         """Return the occurrences about which anything but a result is kept."""
-        return [*self.wanted, *self._final, *self.recorded_here]
+        return [*self.wanted, *self._final, *self.recorded_here, *self.stored_times]
 
     def forget(self, job: str, at: EpochSeconds) -> None:
         """Forget all but the result of an occurrence."""
         self.reopen(job, at)
         self.wanted.pop((job, at), None)
+        self.stored_times.pop((job, at), None)
 
 
 def read_result(row: RunRecord, at: EpochSeconds) -> OccurrenceResult | None:
@@ -65,7 +74,8 @@ def read_result(row: RunRecord, at: EpochSeconds) -> OccurrenceResult | None:
     first = row.key.scheduled_at
     if first is None or not first <= at <= (row.skipped_until or first):
         return None
-    return OccurrenceResult(row.outcome, row.key.attempt) if row.key.run_id or row.outcome is Outcome.SKIPPED else None
+    is_result = row.key.run_id or row.outcome is Outcome.SKIPPED
+    return OccurrenceResult(row.outcome, row.key.attempt, row.missed) if is_result else None
 
 
 def is_repair(row: RunRecord, at: EpochSeconds) -> bool:

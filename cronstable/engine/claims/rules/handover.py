@@ -47,12 +47,12 @@ class Handover:
         active: tuple[str, ...] = (),
         results: Mapping[str, RunResult] | None = None,
         outbox: Mapping[str, Json] | None = None,
+        pools: Mapping[str, tuple[str, ...]] | None = None,
     ) -> bytes:
         """Return this process's encoded note, or empty bytes to remove the note if there is nothing to announce."""
         self._has_note = bool(runs or cancel or spawned or active or results or outbox)
-        note = HandoverNote(
-            self._token, nonce, dict(runs), cancel, spawned, active, dict(results or {}), dict(outbox or {})
-        )
+        tables = dict(results or {}), dict(outbox or {}), dict(pools or {})
+        note = HandoverNote(self._token, nonce, dict(runs), cancel, spawned, active, *tables)
         return handover_notes.encode(note) if self._has_note else b""
 
     def is_quiet(self, boot: float) -> bool:
@@ -65,11 +65,14 @@ class Handover:
     def find_remote_runs(self, boot: float) -> Mapping[str, tuple[str, ...]]:
         """Return the run ids that live notes list, by job."""
         active: dict[str, tuple[str, ...]] = {}
-        for observed in self._notes.values():
-            if boot < observed.since + self.ttl:
-                for run_id, job in observed.note.runs.items():
-                    active[job] = (*active.get(job, ()), run_id)
+        for note in self.list_live_notes(boot):
+            for run_id, job in note.runs.items():
+                active[job] = (*active.get(job, ()), run_id)
         return active
+
+    def list_live_notes(self, boot: float) -> list[HandoverNote]:
+        """Return the notes of the other processes that are alive."""
+        return [observed.note for observed in self._notes.values() if boot < observed.since + self.ttl]
 
     # -- as leader
 
@@ -157,7 +160,7 @@ class Handover:
         self._listed_at = {run: at for run, at in self._listed_at.items() if run in open_runs}
 
     def runs_elsewhere(self, job: str, boot: float) -> bool:
-        """Return True if a live note lists a run of this Forbid or Replace job."""
+        """Return True if a live note lists a run of the job."""
         return job in self.find_remote_runs(boot)
 
     def is_blocked(self, job: Job, boot: float) -> bool:

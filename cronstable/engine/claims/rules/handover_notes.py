@@ -49,6 +49,7 @@ class HandoverNote(Struct, frozen=True, omit_defaults=True):
     active: tuple[str, ...] = field(name="a", default=())  # ids of the active claimed runs, and keys of outbox entries
     results: dict[str, RunResult] = field(name="e", default={})  # ends that this process could not log, by run id
     outbox: dict[str, Any] = field(name="m", default={})  # by key; None if finished
+    pools: dict[str, tuple[str, ...]] = field(name="p", default={})  # of the `runs`, by run id
 
 
 def encode(note: HandoverNote) -> bytes:

@@ -43,11 +43,15 @@ T = TypeVar("T")
 
 
 class LoggedWait(Struct, frozen=True, array_like=True):
-    """A waiting occurrence in the log. It is missed ``ends_after`` seconds after ``at``, unless that is 0."""
+    """A waiting occurrence in the log. It is missed ``ends_after`` seconds after ``at``, unless that is 0.
+
+    ``awaited`` names the parent occurrences that it waits for, each with its seconds before ``at``.
+    """
 
     at: EpochSeconds
     ends_after: int = 0
     attempt: int = 0
+    awaited: tuple[tuple[str, int], ...] = ()
 
 
 def read_metadata(ledger: Ledger, key: str, kind: type[T]) -> T | None:

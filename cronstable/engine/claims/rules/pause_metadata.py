@@ -38,8 +38,9 @@ def plan_changes(ledger: Ledger, pause_set: PauseSet) -> dict[str, Json]:
 
 
 def is_confirmed(state: ClaimState, change: PauseChange) -> bool:
-    """Return True if the log holds ``change``, and no run that it forbids is past its last check but not started."""
+    """Return True if the log holds ``change``, and no run that it forbids is about to start."""
     if PAUSE + change.id not in state.ledger.metadata:
         return False
     starting = (state.ledger.open[run].job for run in state.spawning if run in state.ledger.open)
-    return change.pause is None or not any(applies_to(change, job) for job in starting)
+    claimed = (claim.start.job for claim in state.pending if not claim.queued)
+    return change.pause is None or not any(applies_to(change, job) for job in (*starting, *claimed))

@@ -57,7 +57,8 @@ ClaimKey: TypeAlias = tuple[str, EpochSeconds, int]
 class Admitter(Protocol):
     """The part of ``Admissions`` that the sweep needs."""
 
-    def covers(self, job: str) -> bool: ...
+    def may_hold(self, job: Job) -> bool: ...
+    def is_paused(self, job: Job) -> bool: ...
     def update(self) -> None: ...
     def has_capacity(self, job: str, planned: Sequence[str]) -> bool: ...
 
@@ -84,7 +85,10 @@ class PendingClaims:
         self._requested: dict[ClaimKey, Attempt] = {}
         self._cancelled: set[ClaimKey] = set()  # retries whose append was unanswered when their sequence ended
         self._launching: dict[str, None] = {}
+        self._unpaused: set[ClaimKey] = set()  # the starts that the last plan took from a sweep
         self._forgotten_until = 0
+        self.backlog_checks: list[Callable[[Job, EpochSeconds], bool]] = []
+        """The functions that say whether a due occurrence belongs in its job's backlog."""
 
     @property
     def is_idle(self) -> bool:
@@ -127,7 +131,7 @@ class PendingClaims:
 
     def withdraw_all(self, session: Session | None) -> list[Attempt]:
         """Remove and return the requested attempts that are not launching, when a term ends."""
-        claims = session.state.pending if session is not None else ()
+        claims, self._unpaused = session.state.pending if session is not None else (), set()
         launching = {make_claim_key(claim.start) for claim in claims if claim.run_id in self._launching}
         return [self._requested.pop(key) for key in tuple(self._requested) if key not in launching]
 
@@ -184,7 +188,12 @@ class PendingClaims:
             expired=session.find_expired(now.wall),
         )
 
+        if wants.starts:
+            self._unpaused = set(map(make_claim_key, wants.starts))
+
         def is_busy(name: str) -> bool:
+            if facts.admissions.is_paused(session.jobs[name]):
+                return True
             if session.jobs[name].options.concurrency_policy is ConcurrencyPolicy.ALLOW:
                 return False
             is_waiting = name in facts.held or any(start.job == name for start in left.starts)
@@ -213,8 +222,10 @@ class PendingClaims:
             blocked=lambda name: name not in facts.held and is_blocked(name),
             waits=lambda name: name in facts.held or session.handover.is_awaiting_cancel(jobs[name], now.boot),
             started=self._has_run_unclaimed,
-            has_rules=facts.admissions.covers,
+            has_rules=lambda name: facts.admissions.may_hold(jobs[name]),
             is_waiting=session.waits.has,
+            is_behind=lambda name, at: any(check(jobs[name], at) for check in self.backlog_checks),
+            has_gap=lambda name: session.gaps.holds(jobs[name], session.state),
         )
         rules = CatchUpRules(session.mode, session.limit, session.rerun)
         state, horizon = session.state, session.horizon
@@ -222,6 +233,8 @@ class PendingClaims:
         session.begin_sweep(now)
         wants = sweep.sweep(horizon, state.ledger, known, rules, local, now.wall, opened_at)
         session.gaps.end_sweep(now.wall, horizon.oldest_kept, horizon.next_at)
+        for start in wants.behind:
+            session.gaps.add_to_backlog(start.job, [start.at], state.ledger)
         for start in wants.ruled:
             session.waits.add(start)
         facts.admissions.update()
@@ -237,7 +250,8 @@ class PendingClaims:
         retries = tuple(Start(*key) for key in ready)
         older = (key for key in self._list_requested(Cause.MISSED) if key not in claimed and key[0] in jobs)
         overdue = (key for key in older if not (key[0] in facts.held or is_blocked(key[0])))
-        return structs.replace(wants, starts=(*retries, *wants.starts, *(Start(*key, late=True) for key in overdue)))
+        overdue = (key for key in overdue if not facts.admissions.is_paused(jobs[key[0]]))
+        return structs.replace(wants, starts=(*retries, *(Start(*key, late=True) for key in overdue), *wants.starts))
 
     # -- launching ----------------------------------------------------------------------------------------------------
 
@@ -305,6 +319,8 @@ class PendingClaims:
 
         ``gate`` is the gate's current decision. ``may_work`` is whether this session may still claim and start runs.
         """
+        if gate.reason is Reason.PAUSED and gate.verdict is Verdict.DEFER and self._precedes_pause(session, claim):
+            gate = explain_launch(claim)
         if gate.verdict is Verdict.RUN:
             if not may_work or not claim_log.may_spawn(session.state, claim):
                 return Decision(Verdict.DEFER, Reason.FENCED)
@@ -314,6 +330,10 @@ class PendingClaims:
             self._launching.pop(claim.run_id, None)
             return gate
         return replace(gate, verdict=Verdict.SKIP if gate.reason in PERMANENT_REFUSALS else Verdict.DEFER)
+
+    def _precedes_pause(self, session: Session, claim: Claim) -> bool:
+        """Return True if the claim was on its way when its job was paused. The pause is confirmed after its start."""
+        return make_claim_key(claim.start) in self._unpaused and claim in claim_log.list_unspawned(session.state)
 
     def record_spawn(self, session: Session, run_id: str, now: Instant) -> bool:
         """Record that a run's process exists. Return True if the driver must plan an append for it."""

@@ -12,7 +12,7 @@ from cronstable.engine.claims.rules.metadata import RESULT, measure, read_metada
 from cronstable.engine.claims.rules.types import Ledger, OccurrenceState, OpenClaim
 from cronstable.model.admission import MAX_WAITING_PER_JOB
 from cronstable.model.clock import EpochSeconds
-from cronstable.model.decision import Reason
+from cronstable.model.decision import Reason, is_missed
 from cronstable.model.job import Json
 from cronstable.model.runs import Outcome
 
@@ -25,6 +25,8 @@ _NOT_SKIPS: Final = (Reason.STARTED_UNCLAIMED, Reason.CLAIMED_NOT_STARTED)
 """The reasons of logged skips whose occurrence may have run."""
 _CODES: Final = (Outcome.SKIPPED, Outcome.UNKNOWN, Outcome.CANCELLED, Outcome.FAILURE, Outcome.SUCCESS)
 """The outcomes by their number in the log. Of two results of one attempt, the later in this list is the true one."""
+_MISSED: Final = len(_CODES)
+"""The number of a second entry for a skip that counts as missed. Release 2.2 ignores it."""
 
 
 class OccurrenceResult(Struct, frozen=True):
@@ -32,11 +34,12 @@ class OccurrenceResult(Struct, frozen=True):
 
     outcome: Outcome
     attempt: int = 0
+    is_missed: bool = False
 
     @property
-    def rank(self) -> tuple[int, int]:
+    def rank(self) -> tuple[int, int, bool]:
         """Orders the results of one occurrence. Only the skip of a rerun has a higher attempt than a run."""
-        return self.attempt, _CODES.index(self.outcome)
+        return self.attempt, _CODES.index(self.outcome), self.is_missed
 
 
 class Results:
@@ -44,15 +47,28 @@ class Results:
 
     def __init__(self) -> None:
         self._by_job: dict[str, dict[EpochSeconds, OccurrenceResult]] = {}
-        self._parents: Collection[str] = ()
-        self._claimed: Collection[str] = ()  # the parents whose results hold for the cluster
+        self._parents: set[str] = set()
+        self._claimed: set[str] = set()  # the parents whose results hold for the cluster
         self._changed: dict[str, None] = {}  # jobs whose metadata item may be outdated
         self._term: str | None = None  # in which the logged results were read
 
     def load(self, parents: Collection[str], claimed: Collection[str]) -> None:
         """Replace the jobs whose results are kept."""
-        self._parents, self._claimed, self._term = parents, claimed, None
+        self._parents, self._claimed, self._term = set(parents), set(claimed), None
         self._by_job = {job: results for job, results in self._by_job.items() if job in parents}
+
+    def track(self, job: str, *, is_claimed: bool) -> None:
+        """Keep the results of one more job, until the next ``load``."""
+        if job not in self._parents:
+            self.load({*self._parents, job}, {*self._claimed, job} if is_claimed else self._claimed)
+
+    def tracks(self, job: str) -> bool:
+        """Return True if the job's results are kept."""
+        return job in self._parents
+
+    def list_times(self, job: str) -> Collection[EpochSeconds]:
+        """Return the times of the job's known results."""
+        return self._by_job.get(job, {})
 
     def get(self, job: str, at: EpochSeconds) -> OccurrenceResult | None:
         """Return the result of an occurrence, if it is known."""
@@ -92,7 +108,7 @@ class Results:
             for job, at, decision in ledger.list_decisions():
                 is_skip = decision.state is OccurrenceState.SKIPPED and decision.reason not in _NOT_SKIPS
                 if is_skip and not decision.attempt and job in self._claimed:
-                    found.append((job, at, OccurrenceResult(Outcome.SKIPPED)))
+                    found.append((job, at, OccurrenceResult(Outcome.SKIPPED, 0, is_missed(decision.reason))))
         claims = ((ledger.open[run], end) for run, end in ended.items() if run in ledger.open)
         found += [(claim.job, claim.at, OccurrenceResult(end.outcome, claim.attempt)) for claim, end in claims]
         return [(job, at) for job, at, result in found if self.add(job, at, result)]
@@ -118,9 +134,12 @@ class Results:
 
     def _encode(self, job: str) -> Json:
         results = sorted(self._by_job.get(job, {}).items())[-MAX_WAITING_PER_JOB:] if job in self._claimed else ()
-        return [[at, _CODES.index(result.outcome), result.attempt] for at, result in results] or None
+        rows: list[Json] = [[at, _CODES.index(result.outcome), result.attempt] for at, result in results]
+        missed: list[Json] = [[at, _MISSED, result.attempt] for at, result in results if result.is_missed]
+        return rows + missed or None
 
 
 def _decode(ledger: Ledger, job: str) -> list[tuple[EpochSeconds, OccurrenceResult]]:
     rows = read_metadata(ledger, RESULT + job, tuple[tuple[EpochSeconds, int, int], ...]) or ()
-    return [(at, OccurrenceResult(_CODES[code], attempt)) for at, code, attempt in rows if 0 <= code < len(_CODES)]
+    known = ((at, code, attempt) for at, code, attempt in rows if 0 <= code <= _MISSED)
+    return [(at, OccurrenceResult(_CODES[code % _MISSED], attempt, code == _MISSED)) for at, code, attempt in known]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from itertools import starmap
 from typing import Final
 
 from msgspec.structs import replace
@@ -44,6 +45,7 @@ from cronstable.engine.claims.rules.types import (
 )
 from cronstable.engine.claims.rules.waits import Waits
 from cronstable.engine.claims.rules.withdrawn import Withdrawn
+from cronstable.model.admission import WAIT_BYTES
 from cronstable.model.clock import EpochSeconds, Instant, Seconds
 from cronstable.model.fingerprint import identify_schedule
 from cronstable.model.job import Job
@@ -83,6 +85,7 @@ class Session:
         window: Seconds,
         mode: CatchUpMode = CatchUpMode.ALL,
         limit: int = 100,
+        wait_bytes: int = WAIT_BYTES,
         runs: RunTracker | None = None,
     ) -> None:
         self.runs = runs or RunTracker()
@@ -91,9 +94,9 @@ class Session:
         self.limit = limit
         self.horizon = DueOccurrences(window)
         self.gaps = Gaps()
-        self.waits = Waits()
+        self.waits = Waits(wait_bytes)
         self._large: set[int] = set()  # the numbers of large records that are not trimmed yet
-        self.had_pooled_run = False  # a run of a pool was active when this process began to stop
+        self.had_pooled_run = False  # a run that the leader counts was active when this process began to stop
         self.withdrawn = Withdrawn()
         self.health = Health(handover.ttl)
         self._others: dict[object, tuple[float, float]] = {}  # by leader and fence, as in `Term`
@@ -147,7 +150,7 @@ class Session:
 
     def _forget_term(self) -> None:
         self._forget_sweep()
-        self.gaps, self.waits, self.forced_low = Gaps(), Waits(), 0
+        self.gaps, self.waits, self.forced_low = Gaps(), Waits(self.waits.capacity), 0
 
     def _resolve_withdrawn(self, now: Instant) -> None:
         if self.is_open and self.state.pending_append is None:
@@ -234,19 +237,20 @@ class Session:
     def encode_note(self, nonce: str, active: Mapping[str, Job], boot: float) -> bytes:
         """Return the handover note of a former leader. ``active`` holds the job of each local run, by run id."""
         unspawned = {*(claim.run_id for claim in self.state.pending), *self.state.returning}
-        blocking = {run: job.name for run, job in active.items() if self._can_block(job) and run not in unspawned}
+        blocking = {run: job.name for run, job in active.items() if self._can_block(run, job) and run not in unspawned}
+        pools = {run: names for run in blocking if (names := self.runs.pools.get(run))}
         outbox, kept = self.runs.outbox.announce(self.state.ledger)
         spawned, running = self.list_unlogged_starts(boot), (*self.runs.running, *kept)
-        return self.handover.encode_note(nonce, blocking, (), spawned, running, self.runs.results, outbox)
+        return self.handover.encode_note(nonce, blocking, (), spawned, running, self.runs.results, outbox, pools)
 
     def begin_refresh_if_due(self, active: Mapping[str, Job], boot: float) -> bool:
         """Return True if a former leader must write or remove its note now."""
         unlogged = bool(self.list_unlogged_starts(boot)) or not self.runs.is_idle
-        return self.handover.begin_refresh_if_due(unlogged or any(map(self._can_block, active.values())), boot)
+        return self.handover.begin_refresh_if_due(unlogged or any(starmap(self._can_block, active.items())), boot)
 
-    def _can_block(self, job: Job) -> bool:
+    def _can_block(self, run_id: str, job: Job) -> bool:
         """Return True if a run of ``job`` can keep the leader from starting another run."""
-        return is_exclusive(job) or job.name in self.runs.pooled
+        return is_exclusive(job) or run_id in self.runs.pools
 
     @property
     def must_hand_over(self) -> bool:

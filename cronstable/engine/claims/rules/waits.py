@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Container, Iterable, Mapping, Sequence
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from cronstable.engine.claims.rules.metadata import WAIT, LoggedWait, is_waiting, list_waits, measure
 from cronstable.engine.claims.rules.types import Ledger, MetadataItem, Skip, Start
-from cronstable.model.admission import WAIT_BYTES
+from cronstable.model.admission import GROUP_SHARE, ParentOccurrence
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Json
 
 Occurrence: TypeAlias = tuple[str, EpochSeconds]
+
+AWAITED_BYTES_PER_JOB: Final = 4 * 1024
+"""A wait names its parents only while its job's item is smaller than this, so that the item fits into one record."""
 
 
 class Wait(Struct, eq=False):
@@ -22,6 +26,7 @@ class Wait(Struct, eq=False):
 
     start: Start
     deadline: int | None = None
+    awaited: tuple[ParentOccurrence, ...] = ()
     is_kept: bool = False  # it belongs in the log
     is_restored: bool = False  # taken from this process's memory of an earlier term, not from the log
     ready_at: float = 0.0  # wall time of its admission, or its scheduled time if it never had to wait
@@ -34,13 +39,19 @@ class Wait(Struct, eq=False):
     def encode(self) -> Json:
         start = self.start
         fields: list[Json] = [start.at, 0 if self.deadline is None else max(1, self.deadline - start.at), start.attempt]
+        if self.awaited:
+            return [*fields, [[job, start.at - at] for job, at in self.awaited]]
         return fields if start.attempt else fields[:2] if fields[1] else fields[:1]
 
 
 class Waits:
-    """The waiting occurrences of one term. Each stays here until its claim or its skip is logged."""
+    """The waiting occurrences of one term. Each stays here until its claim or its skip is logged.
 
-    def __init__(self) -> None:
+    ``capacity`` is the bytes that they may take in the log.
+    """
+
+    def __init__(self, capacity: int) -> None:
+        self.capacity = capacity
         self._by_job: dict[str, dict[EpochSeconds, Wait]] = {}
         self._is_loaded = False
         self._new: dict[Occurrence, Wait] = {}  # not passed to the admission rules yet
@@ -48,6 +59,8 @@ class Waits:
         self._changed: dict[str, None] = {}  # jobs whose metadata item is outdated
         self._sizes: dict[str, int] = {}  # of the metadata items, by job
         self._bytes = 0
+        self._groups: dict[str, str] = {}  # the wait group of each job in `_sizes`, once it is known
+        self._group_bytes: Counter[str] = Counter()
         self._released: dict[Occurrence, Start] = {}
         self._skips: dict[Occurrence, Skip] = {}
         self._done: list[Start] = []
@@ -117,11 +130,12 @@ class Waits:
 
     def add_all(self, starts: Sequence[Start]) -> bool:
         """Have further attempts logged as waiting, in this order. Return False, and add none, if they do not fit."""
-        if self._bytes + sum(measure(WAIT + start.job, [Wait(start).encode()]) for start in starts) > WAIT_BYTES:
+        if self._bytes + sum(measure(WAIT + start.job, [Wait(start).encode()]) for start in starts) > self.capacity:
             return False
         for start in starts:
             self.add(start)
-            self.keep(start.job, start.at, None)
+            self._by_job[start.job][start.at].is_kept, self._changed[start.job] = True, None
+            self._resize(start.job)
         return True
 
     def get_attempt(self, job: str, at: EpochSeconds) -> int:
@@ -158,11 +172,14 @@ class Waits:
         waits = self._by_job.get(job, {})
         return [waits[at].encode() for at in sorted(waits) if waits[at].is_kept] or None
 
-    def _resize(self, job: str) -> None:
-        self._bytes -= self._sizes.pop(job, 0)
+    def _resize(self, job: str, group: str | None = None) -> None:
+        before, group_before = self._sizes.pop(job, 0), self._groups.pop(job, "")
+        self._bytes -= before
+        self._group_bytes[group_before] -= before
         if (value := self._encode(job)) is not None:
-            self._sizes[job] = measure(WAIT + job, value)
+            self._sizes[job], self._groups[job] = measure(WAIT + job, value), group or group_before
             self._bytes += self._sizes[job]
+            self._group_bytes[self._groups[job]] += self._sizes[job]
 
     # -- for the admission rules
 
@@ -176,14 +193,21 @@ class Waits:
         done, self._done = self._done, []
         return done
 
-    def keep(self, job: str, at: EpochSeconds, deadline: int | None) -> bool:
-        """Have a wait logged. Return False if it is not logged yet and does not fit into the log."""
+    def keep(
+        self, job: str, at: EpochSeconds, deadline: int | None, awaited: tuple[ParentOccurrence, ...], group: str
+    ) -> bool:
+        """Have a wait logged. Return False if it is not logged yet and its wait ``group`` has no capacity left."""
         wait = self._by_job[job][at]
-        if wait.is_kept and wait.deadline == deadline:
+        before = (wait.is_kept, wait.deadline, wait.awaited)
+        if before == (True, deadline, awaited) and self._groups.get(job) == group:
             return True
-        was_kept, wait.is_kept, wait.deadline = wait.is_kept, True, deadline
-        self._resize(job)
-        if self._bytes > WAIT_BYTES and not was_kept:
+        wait.is_kept, wait.deadline, wait.awaited = True, deadline, awaited
+        self._resize(job, group)
+        if awaited != before[2] and (self._sizes[job] > AWAITED_BYTES_PER_JOB or 4 * self._bytes > self.capacity):
+            # The names must not take the place of other waits.
+            wait.awaited = before[2]
+            self._resize(job)
+        if not before[0] and self._group_bytes[group] > GROUP_SHARE * (self.capacity - self._bytes):
             wait.is_kept = False
             self._resize(job)
             return False
@@ -214,4 +238,5 @@ class Waits:
 
 def _decode(job: str, logged: LoggedWait) -> Wait:
     deadline = logged.at + logged.ends_after if logged.ends_after else None
-    return Wait(Start(job, logged.at, logged.attempt, late=logged.attempt > 0), deadline, is_kept=True)
+    awaited = tuple((parent, logged.at - before) for parent, before in logged.awaited)
+    return Wait(Start(job, logged.at, logged.attempt, late=logged.attempt > 0), deadline, awaited, is_kept=True)

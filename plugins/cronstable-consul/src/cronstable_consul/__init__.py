@@ -8,7 +8,15 @@ from cronstable.api import Capability, ElectionBackend, hookimpl
 from cronstable_consul.schema import SCHEMA
 from cronstable_consul.settings import parse
 
-CAPABILITIES = frozenset({Capability.LEASE, Capability.FENCED, Capability.OCCURRENCE_CLAIMS, Capability.REBOOT_MARKS})
+CAPABILITIES = frozenset(
+    {
+        Capability.LEASE,
+        Capability.FENCED,
+        Capability.OCCURRENCE_CLAIMS,
+        Capability.LARGE_CLAIM_LOG,
+        Capability.REBOOT_MARKS,
+    }
+)
 
 
 @hookimpl

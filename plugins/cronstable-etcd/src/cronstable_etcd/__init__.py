@@ -17,6 +17,7 @@ CAPABILITIES = frozenset(
         Capability.EXPIRES_ITSELF,
         Capability.REBOOT_MARKS,
         Capability.OCCURRENCE_CLAIMS,
+        Capability.LARGE_CLAIM_LOG,
     }
 )
 

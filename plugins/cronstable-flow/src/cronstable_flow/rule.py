@@ -95,10 +95,10 @@ def _check_parents(needs: Needs, at: EpochSeconds, view: AdmissionView) -> Admis
     """Return None if all parents have ended as they must. Ask for each, because the host keeps only what was read."""
     pending: list[str] = []
     ruled_out: list[str] = []
-    unknown: list[str] = []
+    missed: list[str] = []
     for parent in needs.parents:
         name = shorten(parent.job.name)
-        due = at if needs.takes_times else parent.job.schedule.prev_before(at + 1)
+        due = at if needs.takes_times else view.find_occurrence(parent.job.name, at)
         status = OccurrenceStatus.UNKNOWN if due is None else view.get_status(parent.job.name, due)
         if status is OccurrenceStatus.PENDING:
             pending.append(name)
@@ -107,16 +107,18 @@ def _check_parents(needs: Needs, at: EpochSeconds, view: AdmissionView) -> Admis
         elif status in (OccurrenceStatus.UNKNOWN, OccurrenceStatus.SKIPPED) and not parent.job.options.enabled:
             ruled_out.append(f"{name} is disabled")
         elif status is OccurrenceStatus.UNKNOWN:
-            unknown.append(f"{name} has not been due yet" if due is None else f"the result of {name} is unknown")
+            missed.append(f"{name} has not been due yet" if due is None else f"the result of {name} is unknown")
+        elif parent.when is When.SUCCESS and due is not None and view.is_missed(parent.job.name, due):
+            missed.append(f"{name} was missed")
         else:
             ruled_out.append(f"{name} {_ENDINGS[status]}")
-    return _choose(ruled_out, unknown, pending)
+    return _choose(ruled_out, missed, pending)
 
 
-def _choose(ruled_out: Sequence[str], unknown: Sequence[str], pending: Sequence[str]) -> Admission | None:
+def _choose(ruled_out: Sequence[str], missed: Sequence[str], pending: Sequence[str]) -> Admission | None:
     if ruled_out:
-        # The parent has sent its own alert.
+        # The parent has sent its own alert, or someone asked for its skip.
         return Admission.skip(list_briefly(ruled_out))
-    if unknown:
-        return Admission.skip(list_briefly(unknown), missed=True)
+    if missed:
+        return Admission.skip(list_briefly(missed), missed=True)
     return Admission.wait(f"waits for {list_briefly(pending)}") if pending else None

@@ -12,7 +12,15 @@ from cronstable.api import Capability, InvalidSettings, Problem, Seconds, Sectio
 
 T = TypeVar("T")
 
-CAPABILITIES = frozenset({Capability.LEASE, Capability.FENCED, Capability.REBOOT_MARKS, Capability.OCCURRENCE_CLAIMS})
+CAPABILITIES = frozenset(
+    {
+        Capability.LEASE,
+        Capability.FENCED,
+        Capability.REBOOT_MARKS,
+        Capability.OCCURRENCE_CLAIMS,
+        Capability.LARGE_CLAIM_LOG,
+    }
+)
 
 DEFAULT_DEPLOYMENT: Final = "default"
 

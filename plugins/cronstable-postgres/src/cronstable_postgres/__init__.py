@@ -8,7 +8,15 @@ from cronstable.api import Capability, CliCommand, ElectionBackend, StateStoreBa
 from cronstable_postgres.schema import CLUSTER_SCHEMA, STATE_SCHEMA
 from cronstable_postgres.settings import parse
 
-CAPABILITIES = frozenset({Capability.LEASE, Capability.FENCED, Capability.REBOOT_MARKS, Capability.OCCURRENCE_CLAIMS})
+CAPABILITIES = frozenset(
+    {
+        Capability.LEASE,
+        Capability.FENCED,
+        Capability.REBOOT_MARKS,
+        Capability.OCCURRENCE_CLAIMS,
+        Capability.LARGE_CLAIM_LOG,
+    }
+)
 
 
 @hookimpl

@@ -17,7 +17,15 @@ from cronstable.api import (
 from cronstable_redis.schema import SCHEMA, STATE_SCHEMA
 from cronstable_redis.settings import describe_weak_tls, parse, parse_state
 
-CAPABILITIES = frozenset({Capability.LEASE, Capability.FENCED, Capability.OCCURRENCE_CLAIMS, Capability.REBOOT_MARKS})
+CAPABILITIES = frozenset(
+    {
+        Capability.LEASE,
+        Capability.FENCED,
+        Capability.OCCURRENCE_CLAIMS,
+        Capability.LARGE_CLAIM_LOG,
+        Capability.REBOOT_MARKS,
+    }
+)
 
 
 @hookimpl

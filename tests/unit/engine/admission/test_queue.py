@@ -1,9 +1,14 @@
 """The admission queue on its own."""
 
+from itertools import product
+
 import pytest
 
-from cronstable.api import ActiveAttempt, Admission, AdmissionRequest, OccurrenceStatus, RuleScope, Trigger
-from cronstable.engine.admission.rules.queue import AdmissionQueue, Waiter
+from cronstable.api import ActiveAttempt, Admission, AdmissionRequest, RuleScope, Trigger
+from cronstable.engine.admission.rules.queue import AdmissionQueue
+from cronstable.engine.admission.rules.statuses import Statuses
+from cronstable.engine.admission.rules.waiter import Waiter
+from cronstable.engine.claims.values import Results
 from cronstable.model.admission import MAX_WAITING, AppliedRule, JobRules
 from tests.daemons import make_job
 
@@ -11,15 +16,15 @@ from tests.daemons import make_job
 class Bench:
     """A queue whose jobs all have the rule ``decide``."""
 
-    def __init__(self, count, decide):
+    def __init__(self, count, decide, times=(100,)):
         self.calls, self.errors, self.answers, self._decide = 0, [], {}, decide
-        self.queue = AdmissionQueue(lambda job, at: OccurrenceStatus.PENDING, lambda *error: self.errors.append(error))
+        self.queue = AdmissionQueue(Statuses(Results()), lambda waiter: None, lambda *error: self.errors.append(error))
         jobs = {f"job-{number}": make_job(f"job-{number}") for number in range(count)}
         applied = [AppliedRule("test", self, RuleScope(("parent",), "db", 1))]
         self.queue.load(JobRules(dict.fromkeys(jobs, applied)), jobs, {})
-        for name, job in jobs.items():
-            request = AdmissionRequest(job, 100, 0, Trigger.SCHEDULE)
-            self.queue.enter(Waiter(ActiveAttempt(name, 100), request, self._note, False, 100.0))
+        for at, (name, job) in product(times, jobs.items()):
+            request = AdmissionRequest(job, at, 0, Trigger.SCHEDULE)
+            self.queue.enter(Waiter(ActiveAttempt(name, at), request, self._note, False, 100.0))
         self.queue.decide(100.0)
 
     def decide(self, request, view):
@@ -44,8 +49,9 @@ def test_a_long_queue_drains_in_order_with_a_few_questions_for_each_attempt():
     assert not bench.queue.waiters
 
 
-def test_the_attempt_past_the_limit_is_missed():
-    answers = Bench(MAX_WAITING + 2, one_at_a_time).answers
+def test_only_further_attempts_of_a_job_count_towards_the_limit():
+    assert len(Bench(MAX_WAITING + 10, one_at_a_time).queue.waiters) == MAX_WAITING + 9
+    answers = Bench(MAX_WAITING + 2, one_at_a_time, times=(99, 100)).answers
     assert answers[f"job-{MAX_WAITING}"] == ("defer", "waiting")
     assert answers[f"job-{MAX_WAITING + 1}"] == ("skip", "too-many-waiting")
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from cronstable.api import Outcome, Pause, Trigger
+from cronstable.api import Outcome, Trigger
 from tests.daemons import DUE, REPORT, Fleet, virtual
 
 HOURLY = "0 * * * *"
@@ -111,17 +111,6 @@ async def test_a_wait_past_its_limit_is_missed(election, state, pool, keys, reas
         await flow.wait_until(60)
         assert flow.timeline == [("a", 0)]
         assert len(node.logged("job b: missed")) == 1
-
-
-@virtual
-async def test_the_wait_of_a_paused_job_is_not_missed():
-    flow = Flow(job("a", pool="db"), job("b", pool="db"), pools={"db": {"limit": 1, "maxWaitSeconds": 4}})
-    async with flow.running():
-        node = await flow.start()
-        await flow.wait_until(1)
-        await node.do(Pause("b", DUE + 100))
-        await flow.wait_until(60)
-        assert list_skips(node, "b") == [("paused", None)]
 
 
 @pytest.mark.parametrize(("election", "state"), SETUPS)

@@ -8,6 +8,7 @@ from cronstable.engine.claims.rules.metadata import is_set_aside
 from cronstable.engine.claims.rules.results import OccurrenceResult, Results
 from cronstable.engine.claims.rules.types import Head, KnownSince, Ledger, Record, RunChanges, Start
 from cronstable.engine.claims.rules.waits import Waits
+from cronstable.model.admission import WAIT_BYTES
 
 
 def append(ledger, *, starts=(), metadata=(), floor=0):
@@ -18,20 +19,20 @@ def append(ledger, *, starts=(), metadata=(), floor=0):
 
 
 def test_waits_rule_a_successor_finds_a_wait_below_the_floor_until_it_is_claimed():
-    ledger, waits = append(Ledger()), Waits()
+    ledger, waits = append(Ledger()), Waits(WAIT_BYTES)
     waits.follow(ledger)
     waits.add(Start("job", 100))
     assert waits.find_oldest_unlogged({}) == 100
-    assert waits.keep("job", 100, 700)
+    assert waits.keep("job", 100, 700, (), "pool db")
     metadata, _ = waits.plan_changes(ledger)
     assert waits.find_oldest_unlogged(metadata) is None
 
-    ledger, successor = append(ledger, metadata=metadata, floor=400), Waits()
+    ledger, successor = append(ledger, metadata=metadata, floor=400), Waits(WAIT_BYTES)
     successor.follow(ledger)
     assert [(wait.start, wait.deadline) for wait in successor.take_new()] == [(Start("job", 100), 700)]
     assert is_set_aside(ledger, "job", 100)
 
-    ledger, third = append(ledger, starts=[Start("job", 100)], floor=400), Waits()
+    ledger, third = append(ledger, starts=[Start("job", 100)], floor=400), Waits(WAIT_BYTES)
     third.follow(ledger)
     assert not is_set_aside(ledger, "job", 100)
     assert third.is_idle

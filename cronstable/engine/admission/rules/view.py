@@ -1,0 +1,100 @@
+"""What an admission rule sees while it decides on one attempt."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Protocol
+
+from cronstable.engine.admission.rules.occupancy import Occupancy
+from cronstable.engine.admission.rules.statuses import Statuses
+from cronstable.engine.admission.rules.waiter import Topic
+from cronstable.model.admission import (
+    ActiveAttempt,
+    AdmissionRequest,
+    AppliedRule,
+    OccurrenceStatus,
+    ParentOccurrence,
+)
+from cronstable.model.clock import EpochSeconds
+from cronstable.model.job import ConcurrencyPolicy, Job
+from cronstable.model.runs import Trigger
+
+
+class QueueState(Protocol):
+    """The part of ``AdmissionQueue`` that a view reads."""
+
+    occupancy: Occupancy
+    statuses: Statuses
+    jobs: Mapping[str, Job]
+
+    def has_attempt(self, job: str, at: EpochSeconds) -> bool: ...
+    def list_times(self, job: str) -> Iterable[EpochSeconds]: ...
+
+
+class View:
+    """Implements ``AdmissionView``, and notes what is read. ``awaited`` is by parent, and gains what is found."""
+
+    applied: AppliedRule
+    is_elsewhere = False
+
+    def __init__(
+        self,
+        queue: QueueState,
+        request: AdmissionRequest,
+        awaited: dict[str, ParentOccurrence],
+        is_local: bool,
+        now: float,
+    ) -> None:
+        self.now = now
+        self.reads: set[Topic] = set()
+        self.awaited = awaited
+        self._queue = queue
+        self._request = request
+        self._is_local = is_local
+
+    def list_pool(self, pool: str) -> Sequence[ActiveAttempt]:
+        self.reads.add(pool)
+        job, is_retry = self._request.job, self._request.trigger is Trigger.RETRY
+        # Such an attempt replaces its job's run, follows it or is skipped for it, so it needs no second permit.
+        policy = job.options.concurrency_policy
+        is_exclusive = policy is ConcurrencyPolicy.REPLACE or (policy is ConcurrencyPolicy.FORBID and not is_retry)
+        but = job.name if is_exclusive and not self.is_elsewhere else None
+        found = self._queue.occupancy.list_pool(pool, is_local=self._is_local, but=but)
+        # A retry may have won its claim earlier. That claim must not count against it.
+        own = ActiveAttempt(job.name, self._request.scheduled_at, self._request.attempt)
+        return [each for each in found if each != own] if is_retry else found
+
+    def list_active(self, job: str) -> Sequence[ActiveAttempt]:
+        return self._queue.occupancy.list_job(self._read(job, None), is_local=self._is_local)
+
+    def get_status(self, job: str, scheduled_at: EpochSeconds) -> OccurrenceStatus:
+        name, statuses = self._read(job, scheduled_at), self._queue.statuses
+        has_attempt = self._queue.has_attempt(name, scheduled_at)
+        if not self.awaited[job][1] and (has_attempt or statuses.results.get(name, scheduled_at) is not None):
+            self.awaited[job] = (name, scheduled_at)
+        return OccurrenceStatus.PENDING if has_attempt else statuses.find(name, scheduled_at)
+
+    def is_missed(self, job: str, scheduled_at: EpochSeconds) -> bool:
+        result = self._queue.statuses.results.get(self._read(job, scheduled_at), scheduled_at)
+        return result is not None and result.is_missed
+
+    def find_occurrence(self, job: str, until: EpochSeconds) -> EpochSeconds | None:
+        if job in self.awaited and (known := self.awaited[job][1]) and until == self._request.scheduled_at:
+            return known
+        parent, statuses = self._queue.jobs.get(job), self._queue.statuses
+        scheduled = None if parent is None else parent.schedule.prev_before(until + 1)
+        # The lookup of this time also finds the times that the parent had under an earlier schedule.
+        at = until if scheduled is None else scheduled
+        if not self._queue.has_attempt(name := self._read(job, at), at):
+            statuses.find(name, at)
+        times = (*self._queue.list_times(name), *statuses.list_times(name, at))
+        newest = max((time for time in times if time <= until), default=None)
+        return newest if (name, at) in statuses.never_due or (newest or 0) > at else at
+
+    def _read(self, job: str, at: EpochSeconds | None) -> str:
+        """Note a read of a parent. Return the name that the parent had when the wait began."""
+        if job not in self.applied.scope.parents:
+            raise ValueError(f"the job {job!r} is not among the parents in the rule's scope")
+        name, _ = self.awaited.setdefault(job, (job, 0))
+        self.reads.add((name, at))
+        return name
