@@ -30,7 +30,7 @@ RESTORE_TIMEOUT: Seconds = 5.0
 """How long the first decisions wait for the state store. A run that is delayed this long still counts as on time."""
 DRAIN_LOG_INTERVAL: Seconds = 30.0
 FORCED_DRAIN_TIMEOUT: Seconds = 10.0
-"""How long the daemon waits for killed runs after the second stop signal."""
+"""How long the daemon waits for the runs that it has ended."""
 
 
 Step: TypeAlias = Callable[[], Coroutine[object, object, object]]
@@ -167,10 +167,10 @@ class Daemon:
         """Begin a graceful shutdown. A second call also ends the running jobs."""
         if self._current.stopping:
             self._log.warning("second stop signal: ending %s", self._count_runs())
-            self._end_runs()
+            self._end_runs("the daemon received a second stop signal")
             self._cluster.hurry()
             return
-        # Record runs that have already ended first, so that their failures are still reported and retried.
+        # Record runs that have already ended first, so that the stop does not count as the cause of their failures.
         self._active.ends.flush_all()
         self._log.info("stopping: no new runs, %d to finish", self._active.count)
         self._stop_asked_at = self._clock.now().boot
@@ -180,8 +180,8 @@ class Daemon:
             stop()
         self._stop.set()
 
-    def _end_runs(self) -> None:
-        self._active.end_all()
+    def _end_runs(self, why: str) -> None:
+        self._active.interrupt_all(why)
         self._forced = True
         self._drain_wait.cancel()
 
@@ -205,7 +205,7 @@ class Daemon:
                 return
             if self._clock.now().boot >= end:
                 self._log.warning("the time to stop is over: ending %s (%s)", self._count_runs(), waiting)
-                self._end_runs()
+                self._end_runs(f"the daemon was stopping, and its grace period of {grace:g} s was over")
                 continue
             self._log.info("waiting for %s to end (%s)", self._count_runs(), waiting)
 

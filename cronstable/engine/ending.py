@@ -29,16 +29,15 @@ class RunEnding:
     _outbox: Outbox
     _log: logging.Logger
 
-    def finish(self, job: Job, record: RunRecord, *, has_result: bool) -> None:
-        """End a run. Without ``has_result``, as for an adopted process, it is neither retried nor reported."""
+    def finish(self, job: Job, record: RunRecord) -> None:
+        """End a run that this daemon has started or adopted."""
         will_retry = False
         with self._step("store the row", job, record):
             self._journal.add_row(record)
-        if has_result:
-            with self._step("plan the retry", job, record):
-                will_retry = self._retries.plan(job, record)
-            with self._step("report the result", job, record):
-                self._outcomes.report_result(job, record, will_retry=will_retry)
+        with self._step("plan the retry", job, record):
+            will_retry = self._retries.plan(job, record)
+        with self._step("report the result", job, record):
+            self._outcomes.report_result(job, record, will_retry=will_retry)
         with self._step("close the claim", job, record):
             # The outbox delays this until a crash would lose neither the row nor a report.
             self._outbox.close_claim(record)
@@ -50,6 +49,10 @@ class RunEnding:
             will_retry = self._scan.plan_for_lost_daemon(job, record)
         with self._step("report the result", job, record):
             self._outcomes.report_for_lost_daemon(job, record, will_retry=will_retry)
+
+    def mark_reported(self, run_id: str) -> None:
+        """Note that an adopted run was reported as interrupted, so that its unknown end is not reported again."""
+        self._outcomes.take(run_id)
 
     @contextmanager
     def _step(self, action: str, job: Job, record: RunRecord) -> Iterator[None]:

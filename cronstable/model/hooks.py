@@ -6,14 +6,11 @@ from dataclasses import dataclass
 from typing import Final, Literal, TypeAlias
 
 from cronstable.model.clock import Seconds
-from cronstable.model.job import Job
-from cronstable.model.runs import Outcome, RunRecord
+from cronstable.model.runs import Outcome
 
 JobEvent: TypeAlias = Literal["onFailure", "onPermanentFailure", "onSuccess", "onLate"]
 """The name of a job hook, as written in the configuration."""
 FAILURE_EVENTS: Final[tuple[JobEvent, ...]] = ("onFailure", "onPermanentFailure")
-STOP_EXIT_CODES: Final = frozenset({-2, -15, 128 + 2, 128 + 15})
-"""The exit codes of a process that SIGINT or SIGTERM has ended, and of a shell whose command they have ended."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,26 +41,15 @@ class Alert:
     last_success_at: float | None = None
 
 
-def is_ended_by_stop(job: Job, record: RunRecord, *, stopping: bool) -> bool:
-    """Return True if a command failed because the signal that stops the daemon has reached it too.
-
-    A service manager may signal all processes of the daemon. A run that the daemon itself ends counts as cancelled.
-    """
-    return stopping and job.runner is None and record.exit_code in STOP_EXIT_CODES
-
-
-def select_hooks(outcome: Outcome, *, will_retry: bool, stopping: bool = False) -> tuple[JobEvent, ...]:
+def select_hooks(outcome: Outcome, *, will_retry: bool) -> tuple[JobEvent, ...]:
     """Return the hooks to fire for a finished run, in order.
 
-    An unknown outcome counts as a failure. A failure is permanent unless ``will_retry``. ``stopping`` means that
-    the daemon's stop caused the failure, which is then not reported.
+    An unknown outcome counts as a failure. A failure is permanent unless ``will_retry``.
     """
     match outcome:
         case Outcome.SUCCESS:
             return ("onSuccess",)
         case Outcome.FAILURE | Outcome.UNKNOWN:
-            if stopping:
-                return ()
             return ("onFailure",) if will_retry else ("onFailure", "onPermanentFailure")
         case Outcome.CANCELLED | Outcome.SKIPPED:
             return ()

@@ -6,7 +6,14 @@ from enum import Enum, auto
 
 from msgspec import Struct
 
-from cronstable.model.runs import INTERRUPTED, Outcome, RunKey, RunRecord
+from cronstable.model.job import Job
+from cronstable.model.runs import INTERRUPTED, Outcome, RunKey, RunRecord, Trigger
+
+
+def needs_rerun(job: Job, key: RunKey) -> bool:
+    """Return True if another attempt follows when the run ``key`` is interrupted."""
+    is_scheduled = key.scheduled_at is not None and key.trigger is not Trigger.MANUAL
+    return is_scheduled and job.options.enabled and job.options.rerun_unfinished
 
 
 class DaemonId(Struct, frozen=True):
@@ -55,7 +62,7 @@ class Fate(Enum):
     FINISHED = auto()
     """It has a result."""
     FOLLOWED = auto()
-    """It is still running, and this daemon will record its end."""
+    """This daemon will find out how it ends, for example because it has adopted the process."""
     INTERRUPTED = auto()
     """It started, and is recorded as interrupted."""
     MAY_HAVE_STARTED = auto()

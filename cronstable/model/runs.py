@@ -16,7 +16,7 @@ LAUNCH_FAILED = 127
 EXECUTION_TIMEOUT = -100
 """The exit code recorded for a run ended by ``executionTimeout``."""
 INTERRUPTED = "interrupted"
-"""The ``fail_reason`` of a run whose node was lost before it recorded a result. Details may follow a colon."""
+"""The ``fail_reason`` of a run whose node was lost, or ended it unasked. Details may follow a colon."""
 LOST = "lost: "
 """Begins the ``fail_reason`` of a run that its runner presumes to have failed, because the engine has no result."""
 MAX_LABEL = 100
@@ -170,8 +170,8 @@ class RunRecord:
 
     @property
     def interrupted(self) -> bool:
-        """True if the run's node was lost before it recorded a result. ``started_at`` is None if no start is known."""
-        return self.outcome is Outcome.UNKNOWN and (self.fail_reason or "").partition(":")[0] == INTERRUPTED
+        """True if the run's node was lost, or ended it unasked. ``started_at`` is None if no start is known."""
+        return self.outcome is Outcome.UNKNOWN and is_interruption(self.fail_reason)
 
 
 @dataclass(frozen=True, slots=True)
@@ -210,6 +210,11 @@ def identify_row(record: RunRecord, own_node: str | None = None) -> RowId:
         return "", record.finished_at, None, None
     reason = f"{record.skip_reason}/{key.attempt}" if key.attempt else record.skip_reason or ""
     return "", key.scheduled_at, reason, None if own_node is None else record.node or own_node
+
+
+def is_interruption(fail_reason: str | None) -> bool:
+    """Return True if a ``fail_reason`` says that the run was interrupted."""
+    return (fail_reason or "").partition(":")[0] == INTERRUPTED
 
 
 def is_lost(record: RunRecord) -> bool:

@@ -111,7 +111,7 @@ def test_a_process_that_outlived_its_daemon_is_not_interrupted(fleet):
             fleet.processes[run.pid].end(signal.SIGKILL)
             await fleet.wait_until(50)
             assert [(row.outcome, row.interrupted) for row in await a.read_rows()] == [(Outcome.UNKNOWN, False)]
-            assert fleet.reports == fleet.completed == []
+            assert ([row.interrupted for row in fleet.reports], fleet.completed) == ([False], [])
 
     run_virtual(scenario)
 
@@ -278,7 +278,7 @@ def test_replace_and_a_lost_lease_end_remote_runs(fleet):
             a.cut_off = True
             await fleet.wait_until(8)
             assert await engine.count_running() == 0
-            assert [row.outcome for row in await a.read_rows()] == ["cancelled"] * 2
+            assert [row.outcome for row in await a.read_rows()] == ["unknown", "cancelled"]
 
     run_virtual(scenario)
 
@@ -300,22 +300,24 @@ def test_an_unconfirmed_cancellation_is_logged(fleet, caplog):
 
 @pytest.mark.parametrize("setup", ["shared", "log shared"])
 @pytest.mark.parametrize("store_is_back_after", [0, 20])
-def test_a_survivor_is_adopted_after_the_leader_has_called_it_interrupted(fleet, store_is_back_after):
+@pytest.mark.parametrize("policy", ["skip", "rerun"])
+def test_a_survivor_is_adopted_after_the_leader_has_called_it_interrupted(fleet, store_is_back_after, policy):
     async def scenario():
         fleet.lasts = 1000.0
-        async with fleet.running(onLeaseLost="kill") as (a, b):
+        async with fleet.running(onLeaseLost="kill", onUnfinishedClaim=policy) as (a, b):
             await fleet.wait_until(1)
             a.kill(with_jobs=False)
             await fleet.wait_until(40)
             assert [row.interrupted for row in await b.read_rows()] == [True]
-            assert not [name for name in fleet.get_contents().documents if name.startswith("running/")]
+            lists = [name for name in fleet.get_contents().documents if name.startswith("running/")]
+            assert len(lists) == (policy == "rerun")
             a = await fleet.start("a", wait=0)
             a.state_down = bool(store_is_back_after)
             await fleet.wait_until(40 + store_is_back_after)
             a.state_down = False
             await fleet.wait_until(90)
-            assert [process.killed_by is not None for process in fleet.starts] == [True]
-            assert [row.outcome for row in await b.read_rows()] == [Outcome.CANCELLED]
+            assert [process.killed_by is not None for process in fleet.starts] == [True] + [False] * (policy == "rerun")
+            assert [row.interrupted for row in await b.read_rows()] == [True]
             assert len(fleet.reports) == 1
 
     run_virtual(scenario)

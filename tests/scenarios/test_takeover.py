@@ -313,7 +313,14 @@ def test_a_run_is_followed_after_a_restart_of_the_whole_cluster(fleet, engine):
 
 
 @pytest.mark.parametrize("setup", ["log"])
-@pytest.mark.parametrize(("fault", "code", "reports"), [("stop", 143, 0), ("cut", 143, 1), ("kill", 0, 1)])
+@pytest.mark.parametrize(
+    ("fault", "code", "reports"),
+    [
+        ("stop", 143, ["interrupted: its node gave up the lease, and onLeaseLost is set"]),
+        ("cut", 143, ["interrupted: the lease under which it was started is lost", 143]),
+        ("kill", 0, [0]),
+    ],
+)
 @pytest.mark.parametrize("is_taken_over", [False, True])
 def test_on_lease_lost_is_applied_by_the_node_that_loses_the_lease(fleet, engine, is_taken_over, fault, code, reports):
     async def scenario():
@@ -326,7 +333,7 @@ def test_on_lease_lost_is_applied_by_the_node_that_loses_the_lease(fleet, engine
             FAULTS[fault](b if is_taken_over else a)
             await fleet.wait_until(32)
             assert [run.exit_code for run in engine.list_runs()] == [code]
-            assert list_reports(fleet) == [(0, 0, code)] * reports
+            assert list_reports(fleet) == [(0, 0, report) for report in reports]
 
     run_virtual(scenario)
 

@@ -36,7 +36,7 @@ class Resolver(Protocol):
 
     async def resolve_claim(self, run: OpenRun) -> Fate: ...
     async def prepare_reviews(self) -> None: ...
-    async def review(self, run: OpenRun) -> bool: ...
+    async def review(self, run: OpenRun) -> Fate | None: ...
     async def find_orphans(self) -> frozenset[str]: ...
 
 
@@ -78,7 +78,11 @@ class AbandonedClaims:
             self._skips.check(session.state.ledger)
             self._expects_reviews = any(claim.draining for claim in session.state.ledger.open.values())
         presumed = session.runs.find_presumed(session.state, session.handover) if session.is_open else []
-        self._presumed |= {run.key.run_id: run for run in presumed}
+        for run in presumed:
+            self._presumed[run.key.run_id] = run
+            if run.key.job in session.rerun:
+                # The claim stays open until the review, because the stop may have interrupted the run.
+                session.runs.record_fate(run.key.run_id, Fate.FOLLOWED)
         if self._expects_reviews or presumed or session.find_abandoned():
             self._found.set()
         for run_id in self._interrupted.keys() & session.handover.results.keys():
@@ -110,11 +114,14 @@ class AbandonedClaims:
             self._expects_reviews = False
             await self._resolver.prepare_reviews()
         for run_id in tuple(self._presumed):
+            fate = await self._resolver.review(self._presumed[run_id])
             run = self._presumed.pop(run_id)
-            if not await self._resolver.review(run):
+            if fate is None:
                 # The state store did not answer. Move this run to the end, so that the next round begins with another.
                 self._presumed[run_id] = run
                 return
+            self._claims.runs.record_fate(run_id, fate)
+            self._claims.wake()
 
     async def _resolve_all(self, session: Session) -> None:
         for run in session.find_abandoned():

@@ -14,7 +14,7 @@ from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.journal.request import FORCED_KILL_GRACE, Cancellation
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job
-from cronstable.model.runs import LiveRun, Resources, RunKey
+from cronstable.model.runs import INTERRUPTED, LiveRun, Resources, RunKey
 
 
 class ActiveRun(Struct, eq=False):
@@ -171,7 +171,7 @@ class ActiveRuns:
         if (active := self.find(job, run_id)) is not None:
             active.cancellation.request(reason, grace=grace)
 
-    def end_all(self) -> None:
-        """End all runs with a short grace period, after a second stop signal."""
+    def interrupt_all(self, why: str) -> None:
+        """End all runs with a short grace period, because the daemon cannot wait. They count as interrupted."""
         for active in self.list_all():
-            active.cancellation.request("the daemon received a second stop signal", grace=FORCED_KILL_GRACE)
+            active.cancellation.request(f"{INTERRUPTED}: {why}", grace=FORCED_KILL_GRACE)

@@ -111,7 +111,7 @@ class DurableRuns(RunObserver):
         self.active[run.id] = run
         live = LiveRun(found.key, 0, found.started_at or self._clock.now().wall)
         follow = partial(self._follow, run, found, live.started_at)
-        return Adoption(request, live, partial(self._supervise, run, follow), has_result=True)
+        return Adoption(request, live, partial(self._supervise, run, follow))
 
     async def _follow(self, run: DurableRun, found: OpenRun, started_at: float) -> RunRecord:
         job, record = run.request.job, None

@@ -18,21 +18,14 @@ from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.recovery.survivors import Survivors
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
-from cronstable.engine.state.once import OncePerCluster, mark_reported
+from cronstable.engine.state.once import OncePerCluster, make_rerun_key, mark_reported
 from cronstable.engine.state.rules.outbox_entries import list_row_keys
 from cronstable.engine.state.rules.records import WriteKind, make_stream_name
 from cronstable.engine.state.run_lists import RunLists, StoredList
 from cronstable.model.clock import Clock
-from cronstable.model.hooks import is_ended_by_stop
 from cronstable.model.job import Job, Json
-from cronstable.model.open_run import Fate, OpenRun
-from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
-
-
-def needs_rerun(job: Job, run: OpenRun) -> bool:
-    """Return True if another attempt follows when ``run`` is interrupted."""
-    is_scheduled = run.key.scheduled_at is not None and run.key.trigger is not Trigger.MANUAL
-    return is_scheduled and job.options.enabled and job.options.rerun_unfinished
+from cronstable.model.open_run import Fate, OpenRun, needs_rerun
+from cronstable.model.runs import Outcome, RunKey, RunRecord
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -75,6 +68,9 @@ class Interruptions:
                 if (stored := await self._history.read_since(unknown)) is None:
                     return False
                 if (row := self._history.find_row(unknown, stored)) is not None and row.interrupted:
+                    # The node that recorded the interruption has settled the rerun, perhaps in the claim log.
+                    if await self._once.win(make_rerun_key(run_id)) is None:
+                        return False
                     await self.resolve(OpenRun(row.key, unknown.node, row.started_at))
         return True
 
@@ -103,6 +99,8 @@ class Interruptions:
                     self._ending.finish_for_lost_daemon(job, row)
                 return Fate.FINISHED
             if job is not None and self._follow(job, run):
+                if row is not None and run_id not in self._presumed:
+                    self._ending.mark_reported(run_id)
                 return Fate.FOLLOWED
             record = row or run.make_interrupted_record(self._clock.now().wall)
             if run_id in self._presumed and all(each.key.run_id != run_id for each in stored or ()):
@@ -128,7 +126,7 @@ class Interruptions:
             if row is None and (is_first is not False or from_claim_log):
                 self._record(record)
             if job is not None and must_report and (from_claim_log or not log_decides):
-                self._observers.notify(RunObserver.on_interrupted, job, record, needs_rerun(job, run))
+                self._observers.notify(RunObserver.on_interrupted, job, record, needs_rerun(job, run.key))
             return Fate.MAY_HAVE_STARTED if record.started_at is None else Fate.INTERRUPTED
 
     async def prepare_reviews(self) -> None:
@@ -136,23 +134,22 @@ class Interruptions:
         if self._state.shared and (keys := await self._once.read_keys()) is not None:
             self._reported = keys
 
-    async def review(self, run: OpenRun) -> bool:
-        """Report the failure of a run whose daemon stopped in order, unless that daemon has noted its report.
+    async def review(self, run: OpenRun) -> Fate | None:
+        """Resolve a claimed run whose daemon stopped in order. Without a row, it counts as finished.
 
-        Return False if the result is not known because the store did not answer. Calls may be repeated.
+        Return None if the store did not answer. Calls may be repeated.
         """
-        job = self._current.jobs.get(run.key.job)
-        if job is None or not self._state.configured:
-            return True
-        if not self._state.shared:
-            return self._state.info is not None
-        stored = await self._history.read_since(run)
+        stored = await self._history.read_since(run) if self._state.configured else ()
         if (row := self._history.find_row(run, stored)) is None:
-            return stored is not None
-        is_stopped = is_ended_by_stop(job, row, stopping=True)
-        if not is_stopped and await self._may_be_unreported(run, row, from_claim_log=True):
-            self._ending.finish_for_lost_daemon(job, row)
-        return True
+            return None if stored is None else Fate.FINISHED
+        # Only a shared store shows whether that daemon has delivered its report.
+        job = self._current.jobs.get(run.key.job) if self._state.shared else None
+        if job is not None and await self._may_be_unreported(run, row, from_claim_log=True):
+            if row.interrupted:
+                self._observers.notify(RunObserver.on_interrupted, job, row, needs_rerun(job, run.key))
+            else:
+                self._ending.finish_for_lost_daemon(job, row)
+        return Fate.INTERRUPTED if row.interrupted else Fate.FINISHED
 
     def inherit(self, stored: StoredList) -> None:
         """Take over the outbox entries in the run list of a dead daemon. Calls may be repeated."""
@@ -169,7 +166,7 @@ class Interruptions:
 
     async def _may_be_unreported(self, run: OpenRun, row: RunRecord, *, from_claim_log: bool) -> bool:
         """Return True if the run failed, and its daemon was lost before it had reported that or passed it on."""
-        if row.outcome is not Outcome.FAILURE:
+        if row.outcome not in (Outcome.FAILURE, Outcome.UNKNOWN):
             return False
         if from_claim_log:
             return not await self._is_reported(run.key.run_id)

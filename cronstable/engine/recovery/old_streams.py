@@ -7,14 +7,14 @@ from typing import Final
 
 import anyio
 from attrs import define
-from msgspec import Struct, to_builtins
+from msgspec import Struct
 
 from cronstable.config.current import Current
-from cronstable.engine.recovery.run_list_watch import RunListWatch, make_rerun_key
-from cronstable.engine.state.client import StateClient, Unavailable
-from cronstable.engine.state.once import OncePerCluster
+from cronstable.engine.recovery.run_list_watch import RunListWatch
+from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.once import OncePerCluster, make_rerun_key
 from cronstable.engine.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
-from cronstable.engine.state.run_lists import PREFIX, RunList, RunLists
+from cronstable.engine.state.run_lists import RunLists
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decoding import decode_as
 from cronstable.model.job import ConcurrencyPolicy, Job, Json
@@ -120,8 +120,7 @@ class OldStreams:
             # The record may be months old, so the run is marked as already repeated.
             if await self._once.win(make_rerun_key(run_id)) is None:
                 return False
-            name, content = f"{PREFIX}{daemon.token}-{run_id}", to_builtins(RunList(daemon, (run,)))
-            if isinstance(await self._state.put(name, content, None), Unavailable):
+            if not await self._lists.abandon(daemon, (run,)):
                 return False
         await self._watch.add_imported(run)
         closed: dict[str, Json] = {"kind": "closed", "reason": "reconciled-crash", "host": self._lists.me.host}

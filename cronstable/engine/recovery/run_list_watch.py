@@ -16,18 +16,18 @@ from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import RunObserver
-from cronstable.engine.recovery.interruptions import Interruptions, needs_rerun
+from cronstable.engine.recovery.interruptions import Interruptions
 from cronstable.engine.recovery.listed_runs import ListedRuns
 from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.client import MAX_RETRY_DELAY, StateClient
-from cronstable.engine.state.once import OncePerCluster
+from cronstable.engine.state.once import OncePerCluster, make_rerun_key
 from cronstable.engine.state.run_lists import DEAD_AFTER, REFRESH_INTERVAL, RunLists, StoredList
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.cluster_view import SPREAD
 from cronstable.model.decision import SILENT_SKIPS, Reason, Verdict
 from cronstable.model.job import ConcurrencyPolicy, Job
-from cronstable.model.open_run import Fate, OpenRun
+from cronstable.model.open_run import Fate, OpenRun, needs_rerun
 from cronstable.model.runs import LiveRun, RunKey
 from cronstable.system.wakeup import EventWakeup
 
@@ -35,11 +35,6 @@ VIEW_INTERVAL: Final[Seconds] = 5.0
 """How often the cluster view, which is in memory, is checked for changes."""
 RESCAN_AFTER: Final[Seconds] = 30.0
 """The shortest time between two scans that are caused by this node's own runs."""
-
-
-def make_rerun_key(run_id: str) -> str:
-    """Return the key that a daemon must win before it repeats an interrupted run."""
-    return f"{run_id}/rerun"
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -184,7 +179,7 @@ class RunListWatch(RunObserver):
         fate = await self._interruptions.resolve(run)
         job = self._current.jobs.get(run.key.job)
         if fate is not None:
-            if fate is not Fate.INTERRUPTED or job is None or run.claimed or not needs_rerun(job, run):
+            if fate is not Fate.INTERRUPTED or job is None or run.claimed or not needs_rerun(job, run.key):
                 return True
             is_foreign = not self._scopes.get(job).all_runs and run.node != self._current.node
             decision = self._gate.check_ownership(job)

@@ -18,12 +18,13 @@ from cronstable.engine.journal.request import RunRequest
 from cronstable.engine.runs.launcher import Adoption, Launcher, RunLeft
 from cronstable.engine.runs.lease_guard import LeaseGuard
 from cronstable.engine.runs.process_group import GroupRunner
+from cronstable.engine.runs.rules.outcome import describe_timeout
 from cronstable.engine.runs.supervisor import RunSupervisor
 from cronstable.engine.state.run_lists import RunLists
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Job
 from cronstable.model.open_run import OpenRun
-from cronstable.model.runs import LiveRun, Outcome, RunRecord
+from cronstable.model.runs import EXECUTION_TIMEOUT, LiveRun, Outcome, RunRecord
 from cronstable.plugin.contract.runner import RunEnd, StartRefused, StartRequest, WriteOutput
 from cronstable.plugin.contract.system import Threads
 from cronstable.process.process_table import Orphan, ProcessTable, is_alive
@@ -79,7 +80,7 @@ class _SurvivorRunner(GroupRunner):
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class Survivors:
-    """Finds and adopts surviving processes. Only a parent learns an exit code, so their runs have no result."""
+    """Finds and adopts surviving processes. Only a parent learns an exit code, so their runs end as unknown."""
 
     _current: Current
     _launcher: Launcher
@@ -117,7 +118,7 @@ class Survivors:
             self._following[run_id] = anyio.CancelScope()
             request = RunRequest(run.key, job)
             follow = partial(self._follow, request, process, live.started_at, run.node)
-            self._launcher.adopt(Adoption(request, live, follow, has_result=False))
+            self._launcher.adopt(Adoption(request, live, follow))
         return replace(run, process=process, started_at=live.started_at)
 
     def leave_all(self) -> None:
@@ -138,5 +139,9 @@ class Survivors:
         del self._following[run_id]
         if scope.cancelled_caught:
             raise RunLeft
-        outcome = Outcome.CANCELLED if group.was_signalled else Outcome.UNKNOWN
-        return RunRecord(request.key, outcome, None, started_at, clock.now().wall, None, LOST, node=node)
+        outcome, code, reason = Outcome.UNKNOWN, None, LOST
+        if group.was_signalled and supervisor.timed_out:
+            outcome, code, reason = Outcome.FAILURE, EXECUTION_TIMEOUT, describe_timeout(limit or 0)
+        elif group.was_signalled:
+            outcome, reason = Outcome.CANCELLED, request.cancellation.reason
+        return RunRecord(request.key, outcome, code, started_at, clock.now().wall, None, reason, node=node)

@@ -26,8 +26,9 @@ from cronstable.engine.state.once import OncePerCluster, mark_reported
 from cronstable.engine.state.rules import outbox_entries as entries
 from cronstable.engine.state.rules.outbox_entries import ALERT, REPORT, Recipient
 from cronstable.model.clock import Clock, Seconds
-from cronstable.model.hooks import FAILURE_EVENTS, JobEvent, is_ended_by_stop, select_hooks
+from cronstable.model.hooks import FAILURE_EVENTS, JobEvent, select_hooks
 from cronstable.model.job import Job, Json
+from cronstable.model.open_run import needs_rerun
 from cronstable.model.runs import Outcome, RunRecord
 from cronstable.plugin.contract.notifier import Report
 from cronstable.system.bounded_dict import BoundedDict
@@ -78,14 +79,15 @@ class Outcomes(RunObserver):
 
     def report_result(self, job: Job, record: RunRecord, *, will_retry: bool) -> None:
         """Report a run of this daemon that has just ended."""
-        is_stopped = is_ended_by_stop(job, record, stopping=self._current.stopping)
-        events = select_hooks(record.outcome, will_retry=will_retry, stopping=is_stopped)
-        self._publish(job, record, events, has_just_ended=True)
+        if record.interrupted and needs_rerun(job, record.key):
+            will_retry = self._claims.is_claimed(record.key.run_id) or self._state.is_lasting
+        if record.outcome is not Outcome.UNKNOWN or record.key.run_id not in self._taken:
+            self._publish(job, record, select_hooks(record.outcome, will_retry=will_retry), has_just_ended=True)
 
     def report_for_lost_daemon(self, job: Job, record: RunRecord, *, will_retry: bool) -> None:
         """Report a failure that another daemon has stored, unless this daemon has reported it before."""
         run_id = record.key.run_id
-        if self._take(run_id):
+        if self.take(run_id):
             self._log.info("job %s: run %s failed on %s, which may not have said so", job.name, run_id, record.node)
             is_final = not (will_retry or GIVEN_UP + run_id in self._taken)
             self._publish(job, record, select_hooks(record.outcome, will_retry=not is_final))
@@ -93,7 +95,7 @@ class Outcomes(RunObserver):
     def report_given_up(self, job: Job, record: RunRecord) -> None:
         """Report a failure as permanent, because its planned retry will not happen."""
         if not self._claims.owns_claim(record.key.run_id) and self._get_fence(record) is not None:
-            self._take(GIVEN_UP + record.key.run_id)
+            self.take(GIVEN_UP + record.key.run_id)
         self._publish(job, record, ("onPermanentFailure",))
 
     def report_error(self, job: Job, record: RunRecord) -> None:
@@ -101,10 +103,10 @@ class Outcomes(RunObserver):
         self._observers.notify(RunObserver.on_report, Report("onFailure", job, record, self._current.hostname))
 
     def on_interrupted(self, job: Job, record: RunRecord, will_rerun: bool) -> None:
-        if self._take(record.key.run_id):
+        if self.take(record.key.run_id):
             self._publish(job, record, select_hooks(record.outcome, will_retry=will_rerun))
 
-    def _take(self, name: str) -> bool:
+    def take(self, name: str) -> bool:
         """Remember that this daemon reports the run ``name``. Return True the first time."""
         is_new, self._taken[name] = name not in self._taken, None
         return is_new
@@ -251,7 +253,7 @@ class Outcomes(RunObserver):
     def on_inherited(self, key: str, entry: Mapping[str, Json]) -> None:
         if key.startswith(REPORT) and (found := self._outbox.inherit_reports(key, entry)) is not None:
             record, recipients = found
-            self._take(record.key.run_id)
+            self.take(record.key.run_id)
             turn, before = anyio.Event(), self._turns.get(record.key.job)
             self._turns[record.key.job] = turn
             self._tasks.start_soon(self._send_inherited, key, record, recipients, before, turn)

@@ -21,6 +21,7 @@ from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.journal.recent_output import RecentOutput
 from cronstable.engine.journal.request import RunRequest, build_variables
+from cronstable.engine.runs.rules.outcome import mark_interruption
 from cronstable.engine.runs.rules.overlap import (
     REPLACE_GRACE,
     Enqueue,
@@ -35,7 +36,7 @@ from cronstable.model.attempt import Attempt
 from cronstable.model.clock import Clock
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job
-from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, RunRecord
+from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, RunRecord, is_interruption
 from cronstable.plugin.contract.system import Ids
 
 Execute: TypeAlias = Callable[[RunRequest, Callable[[LiveRun], None], Callable[[], None]], Awaitable[RunRecord]]
@@ -65,19 +66,15 @@ class HeldClaim(Protocol):
 class Ending(Protocol):
     """The part of ``RunEnding`` in ``engine/ending.py`` that the launcher calls."""
 
-    def finish(self, job: Job, record: RunRecord, *, has_result: bool) -> None: ...
+    def finish(self, job: Job, record: RunRecord) -> None: ...
 
 
 class Adoption(Struct, frozen=True):
-    """A run that another daemon started. ``follow`` waits for its end and returns its record.
-
-    Without ``has_result``, as for a process that is not our child, the end is neither reported nor retried.
-    """
+    """A run that another daemon started. ``follow`` waits for its end and returns its record."""
 
     request: RunRequest
     run: LiveRun
     follow: Callable[[], Awaitable[RunRecord]]
-    has_result: bool
 
 
 class Denied(Exception):
@@ -159,7 +156,7 @@ class Launcher:
             is_over = claim is None or claim.release(refusal)
             if refusal is not None:
                 self._notify(RunObserver.on_denied, job, key, refusal)
-            self._finish(active, record, is_left=is_left, has_result=True)
+            self._finish(active, record, is_left=is_left)
             if is_over:
                 attempt.finish(refusal)
 
@@ -171,6 +168,9 @@ class Launcher:
                 await self._enter_slot(active)
             request = self._make_request(active, claim)
             record = await self._execute(request, partial(self._active.set_started, active), permit)
+            if active.run is None and is_interruption(record.fail_reason):
+                record = None
+                raise Denied(Decision(Verdict.SKIP, Reason.STOPPING))
         except Denied as denied:
             refusal = denied.decision if claim is None else claim.refuse(denied.decision)
             self._journal.record(job, key.scheduled_at, refusal, rerun=attempt.rerun)
@@ -181,20 +181,20 @@ class Launcher:
         finally:
             self._active.ends.submit(job.name, finish)
 
-    def _finish(self, active: ActiveRun, record: RunRecord | None, *, is_left: bool, has_result: bool) -> None:
+    def _finish(self, active: ActiveRun, record: RunRecord | None, *, is_left: bool) -> None:
         """Complete the record, pass it to ``RunEnding``, and then notify the observers."""
         job, key = active.job, active.key
         if record is not None:
             handle = None if active.run is None else active.run.handle
             if handle is not None or active.usage is not None:
                 record = replace(record, handle=handle, resources=active.usage)
+            record = mark_interruption(job, record, stopping=self._current.stopping)
             if record.outcome is Outcome.CANCELLED:
                 record = replace(record, cancelled_by=active.cancellation.by)
             self._log_result(record)
-            self._ending.finish(job, record, has_result=has_result)
-            if has_result:
-                self._notify(RunObserver.on_finished, job, record)
-        elif is_left and has_result:
+            self._ending.finish(job, record)
+            self._notify(RunObserver.on_finished, job, record)
+        elif is_left:
             self._notify(RunObserver.on_left, job, key)
         self._notify(RunObserver.on_ended, job, key, record)
 
@@ -218,7 +218,7 @@ class Launcher:
 
         def finish() -> None:
             self._remove(active)
-            self._finish(active, record, is_left=is_left, has_result=adoption.has_result)
+            self._finish(active, record, is_left=is_left)
 
         try:
             record = await adoption.follow()
@@ -281,6 +281,8 @@ class Launcher:
         name, run = record.key.job, record.key.run_id
         if record.outcome is Outcome.FAILURE:
             self._log.warning("job %s: failed: %s (run %s)", name, record.fail_text, run)
+        elif record.outcome is Outcome.UNKNOWN:
+            self._log.warning("job %s: %s (run %s)", name, record.fail_text, run)
         else:
             self._log.info("job %s: %s in %.3f s (run %s)", name, record.outcome, record.duration or 0.0, run)
 

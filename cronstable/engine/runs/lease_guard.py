@@ -16,7 +16,7 @@ from cronstable.engine.runs.rules.lease_loss import TerminationTimes, plan_termi
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.decision import Reason, Verdict
 from cronstable.model.job import ClusterPolicy, Job, OnLeaseLost
-from cronstable.model.runs import LiveRun, RunKey, RunRecord, Trigger
+from cronstable.model.runs import INTERRUPTED, LiveRun, RunKey, RunRecord, Trigger
 from cronstable.system.wakeup import EventWakeup
 
 CHECK_INTERVAL: Seconds = 1.0
@@ -27,7 +27,8 @@ ADOPTED_RUN_TIMEOUT: Seconds = 5.0
 KILL_WAIT_TIMEOUT: Seconds = 2.0
 """How long a graceful shutdown keeps the lease while killed runs exit."""
 
-END_REASON = "the lease under which it was started is lost"
+LOST = "the lease under which it was started is lost"
+RELEASED = "its node gave up the lease, and onLeaseLost is set"
 _NOT_LOST = frozenset({Reason.GATE_ERROR, Reason.STOPPING, Reason.MANAGER_ABSENT})
 """Skip reasons that do not show that another node leads. The lease deadline still applies."""
 
@@ -41,7 +42,7 @@ class _GuardedRun(Struct):
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class LeaseGuard(RunObserver):
-    """Watches the lease deadline and ends guarded runs before it passes."""
+    """Watches the lease deadline and ends guarded runs before it passes. They count as interrupted."""
 
     _gate: Gate
     _cluster: ClusterManager
@@ -99,7 +100,7 @@ class LeaseGuard(RunObserver):
     async def end_runs_before_release(self) -> None:
         """End all guarded runs, and wait briefly for the killed ones to exit."""
         for run_id, guarded in self._runs.items():
-            self._end(run_id, guarded, 0.0 if guarded.mode is OnLeaseLost.KILL else None)
+            self._end(run_id, guarded, RELEASED, 0.0 if guarded.mode is OnLeaseLost.KILL else None)
         with anyio.move_on_after(KILL_WAIT_TIMEOUT, shield=True):
             while any(guarded.mode is OnLeaseLost.KILL for guarded in self._runs.values()):
                 self._run_ended.clear()
@@ -123,7 +124,7 @@ class LeaseGuard(RunObserver):
             grace = 0.0 if guarded.mode is OnLeaseLost.KILL else max(0.0, gone_by - boot)
             # Without a lease there is no deadline, so the job gets its full killTimeout.
             full_grace = guarded.deadline is None and guarded.mode is OnLeaseLost.TERM
-            self._end(run_id, guarded, None if full_grace else grace)
+            self._end(run_id, guarded, LOST, None if full_grace else grace)
         return pause
 
     def _compute_time_left(self, guarded: _GuardedRun, boot: float) -> Seconds:
@@ -156,9 +157,9 @@ class LeaseGuard(RunObserver):
             self._term = max(self._term, deadline - self._clock.now().boot)
         self._deadline = deadline
 
-    def _end(self, run_id: str, guarded: _GuardedRun, grace: Seconds | None) -> None:
+    def _end(self, run_id: str, guarded: _GuardedRun, why: str, grace: Seconds | None) -> None:
         if guarded.ending:
             return
         guarded.ending = True
-        self._log.warning("job %s: ended, because %s (run %s)", guarded.job.name, END_REASON, run_id)
-        self._active.end(guarded.job.name, run_id, END_REASON, grace=grace)
+        self._log.warning("job %s: ended, because %s (run %s)", guarded.job.name, why, run_id)
+        self._active.end(guarded.job.name, run_id, f"{INTERRUPTED}: {why}", grace=grace)

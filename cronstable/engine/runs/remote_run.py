@@ -20,7 +20,7 @@ from cronstable.engine.runs.rules.overlap import REPLACE_GRACE
 from cronstable.engine.runs.runner_factories import RunnerFactories
 from cronstable.engine.runs.supervisor import RunSupervisor, RunVerdict
 from cronstable.model.clock import Instant, Seconds
-from cronstable.model.runs import EXECUTION_TIMEOUT, LAUNCH_FAILED, LOST, Outcome, RunRecord
+from cronstable.model.runs import EXECUTION_TIMEOUT, LAUNCH_FAILED, LOST, Outcome, RunRecord, is_interruption
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.runner import Occurrence, RunEnd, Runner, RunnerUnavailable, StartRefused, WriteOutput
 
@@ -139,7 +139,7 @@ class RemoteRun:
             result = RunVerdict(Outcome.FAILURE, EXECUTION_TIMEOUT, reason + note)
         elif end is None or cancellation.requested:
             result = RunVerdict(Outcome.CANCELLED, None if end is None else end.exit_code, cancellation.reason + note)
-            if end is None:
+            if end is None and not is_interruption(cancellation.reason):
                 # A cancelled run is not reported, and its log line has no reason.
                 host.log.warning("job %s: %s (run %s)", job.name, result.reason, request.key.run_id)
         elif end.lost:

@@ -124,6 +124,11 @@ class StateClient:
         return self.info is not None and self.info.topology is Topology.SHARED
 
     @property
+    def is_lasting(self) -> bool:
+        """True if the store has been opened, and its data outlives this daemon."""
+        return self.info is not None and self.info.topology is not Topology.PROCESS
+
+    @property
     def fail_closed(self) -> bool:
         """True if ``onStoreUnavailable`` is ``fail-closed``."""
         return self.policy is not None and self.policy.fail_closed

@@ -17,6 +17,11 @@ def mark_reported(run_id: str) -> str:
     return f"{run_id}/told"
 
 
+def make_rerun_key(run_id: str) -> str:
+    """Return the key that a daemon must win before it repeats an interrupted run."""
+    return f"{run_id}/rerun"
+
+
 class OncePerCluster:
     """Keeps one document that maps each key to the ``token`` of the daemon that won it."""
 

@@ -15,14 +15,13 @@ from msgspec.structs import replace
 from cronstable.config.current import Current
 from cronstable.engine.journal.deferred_ends import DeferredEnds
 from cronstable.engine.journal.observer import RunObserver
-from cronstable.engine.state.client import FLUSH_TIMEOUT, Absent, Conflict, StateClient, Stored
+from cronstable.engine.state.client import FLUSH_TIMEOUT, Absent, Conflict, StateClient, Stored, Unavailable
 from cronstable.engine.state.output_archive import Archive
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decoding import decode_as
 from cronstable.model.job import Job, Json
-from cronstable.model.open_run import DaemonId, OpenRun
+from cronstable.model.open_run import DaemonId, OpenRun, needs_rerun
 from cronstable.model.runs import LiveRun, RunRecord
-from cronstable.plugin.contract.state_store import Topology
 from cronstable.process.process_table import ProcessTable, is_alive
 from cronstable.system.wakeup import EventWakeup
 
@@ -81,6 +80,7 @@ class RunLists(RunObserver):
     def __attrs_post_init__(self) -> None:
         self._name = PREFIX + self.me.token
         self._runs: dict[str, OpenRun] = {}
+        self._to_rerun: list[OpenRun] = []  # interrupted here, and not in a list of their own yet
         self._unidentified: set[str] = set()  # run ids
         self._outbox: dict[str, dict[str, Json]] = {}
         self._version: str | None = None
@@ -108,6 +108,9 @@ class RunLists(RunObserver):
             self.add(replace(listed, handle=(job.runner, run.handle)))
 
     def on_recorded(self, record: RunRecord) -> None:
+        run, job = self._runs.get(record.key.run_id), self._current.jobs.get(record.key.job)
+        if record.interrupted and run and not run.claimed and job and needs_rerun(job, run.key):
+            self._to_rerun.append(replace(run, process=None, output={}))
         self.remove(record.key.run_id)
 
     def remove(self, run_id: str) -> None:
@@ -133,7 +136,7 @@ class RunLists(RunObserver):
 
     @property
     def _is_empty(self) -> bool:
-        return not (self._runs or self._outbox)
+        return not (self._runs or self._outbox or self._to_rerun)
 
     def get_own(self, run_id: str) -> OpenRun | None:
         """Return a run of this daemon's list."""
@@ -142,9 +145,7 @@ class RunLists(RunObserver):
     def is_durable(self, run_id: str) -> bool:
         """Return True if the run's entry is stored or can be stored now, and will outlive this daemon."""
         can_store = self._state.is_open and run_id in self._runs and len(self._runs) <= MAX_RUNS
-        info = self._state.info
-        is_lasting = info is not None and info.topology is not Topology.PROCESS
-        return is_lasting and (run_id in self._stored or can_store)
+        return self._state.is_lasting and (run_id in self._stored or can_store)
 
     async def run(self) -> None:
         """Keep the stored list up to date, until cancelled."""
@@ -166,6 +167,10 @@ class RunLists(RunObserver):
     async def write(self) -> bool:
         """Store the list now, or delete it if it is empty. Return True on success."""
         async with self._writing:
+            while runs := tuple(self._to_rerun[:MAX_RUNS]):
+                if not await self.abandon(self.me, runs):
+                    return False
+                del self._to_rerun[: len(runs)]
             if self._is_empty and not self._may_exist:
                 return True
             if self._may_exist and self._version is None:
@@ -187,6 +192,13 @@ class RunLists(RunObserver):
                 self._changed.set()
             self._version = written.version if isinstance(written, Stored) else None
             return self._version is not None
+
+    async def abandon(self, daemon: DaemonId, runs: tuple[OpenRun, ...]) -> bool:
+        """Store runs in a list that is never refreshed, so that they are resolved. Return True on success."""
+        name = f"{PREFIX}{daemon.token}-{runs[0].key.run_id}"
+        written = await self._state.put(name, to_builtins(RunList(daemon, runs)), None)
+        self.scan_wanted = True
+        return not isinstance(written, Unavailable)
 
     async def _build(self) -> RunList:
         # Slow redaction must not delay the heartbeat.

@@ -9,20 +9,18 @@ from cronstable.model.runs import Outcome
 
 
 @pytest.mark.parametrize(
-    ("outcome", "will_retry", "stopping", "hooks"),
+    ("outcome", "will_retry", "hooks"),
     [
-        (Outcome.SUCCESS, False, False, ("onSuccess",)),
-        (Outcome.SUCCESS, False, True, ("onSuccess",)),
-        (Outcome.FAILURE, True, False, ("onFailure",)),
-        (Outcome.FAILURE, False, False, ("onFailure", "onPermanentFailure")),
-        (Outcome.FAILURE, False, True, ()),
-        (Outcome.UNKNOWN, False, False, ("onFailure", "onPermanentFailure")),
-        (Outcome.CANCELLED, False, False, ()),
-        (Outcome.SKIPPED, False, False, ()),
+        (Outcome.SUCCESS, False, ("onSuccess",)),
+        (Outcome.FAILURE, True, ("onFailure",)),
+        (Outcome.FAILURE, False, ("onFailure", "onPermanentFailure")),
+        (Outcome.UNKNOWN, False, ("onFailure", "onPermanentFailure")),
+        (Outcome.CANCELLED, False, ()),
+        (Outcome.SKIPPED, False, ()),
     ],
 )
-def test_the_hooks_of_an_outcome(outcome: Outcome, will_retry: bool, stopping: bool, hooks: tuple[str, ...]) -> None:
-    assert select_hooks(outcome, will_retry=will_retry, stopping=stopping) == hooks
+def test_the_hooks_of_an_outcome(outcome: Outcome, will_retry: bool, hooks: tuple[str, ...]) -> None:
+    assert select_hooks(outcome, will_retry=will_retry) == hooks
 
 
 def test_nothing_but_a_failure_depends_on_retries() -> None:

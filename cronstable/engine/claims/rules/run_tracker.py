@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import OrderedDict
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from typing import Final
 
 from msgspec.structs import replace
@@ -17,7 +17,7 @@ from cronstable.engine.claims.rules.results import Results
 from cronstable.engine.claims.rules.types import ClaimState, OpenClaim, RunKind, Start, SweepResult
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.open_run import Fate, OpenRun
-from cronstable.model.runs import RunKey, Trigger
+from cronstable.model.runs import RunKey, Trigger, is_interruption
 
 RESULT_ANNOUNCEMENTS: Final = 30
 """The number of refreshes of a handover note that list a result. A leader reads the notes several times meanwhile."""
@@ -67,9 +67,18 @@ class RunTracker:
         """Return True if this process has started or adopted a claimed run, and has not logged its end."""
         return run_id in self.running or run_id in self.results
 
+    def has_result(self, run_id: str, handover: Handover) -> bool:
+        """Return True if this process or a handover note has the end of a claimed run, and it is no interruption."""
+        end = self.results.get(run_id) or self._held.get(run_id) or handover.results.get(run_id)
+        return end is not None and not is_interruption(end.fail_reason)
+
     def has_ended(self, run_id: str) -> bool:
         """Return True if this process has the result of a claimed run, although its end may not be logged."""
         return run_id in self.results or run_id in self._held
+
+    def iter_ends(self) -> Iterator[str]:
+        """Iterate over the runs whose end is to be logged. The claim of an interrupted run stays open for its rerun."""
+        return (run for run, end in self.results.items() if not is_interruption(end.fail_reason))
 
     def hold(self, run_id: str) -> bool:
         """Keep an end that was just passed to ``end`` out of the log, until ``release``. Return True if it is held."""
@@ -100,14 +109,15 @@ class RunTracker:
 
         An end is logged at once, unless runs have only just started or other ends were just logged.
         """
-        if self._is_urgent and self.results:
+        has_ends = any(self.iter_ends())
+        if self._is_urgent and has_ends:
             return -math.inf
         starts_due = math.inf if state.spawned_at is None else state.spawned_at + FLUSH_AFTER
         if self.holds_all:
             # These starts are logged with their ends, which follow soon.
             starts_due = math.inf
         starts_due = min(starts_due, self._confirmations_due)
-        if not self.results or any(run in self.running for run in state.spawned) or (state.spawning and state.spawned):
+        if not has_ends or any(run in self.running for run in state.spawned) or (state.spawning and state.spawned):
             return starts_due
         return min(starts_due, self._flushed_at + FLUSH_AFTER) if self.running else -math.inf
 
@@ -132,20 +142,20 @@ class RunTracker:
 
     def find_abandoned(self, state: ClaimState, handover: Handover, durable: Collection[str]) -> list[OpenRun]:
         """Return the open claims that no live process lists as active. Pass the fate of each to ``record_fate``."""
-        handled = self._fates.keys() | self.find_adoptable(state, handover, durable).keys()
+        handled = {*self._fates, *self.results, *handover.results, *self.find_adoptable(state, handover, durable)}
         return [
             describe_claim(run, claim, started=_has_started(run, claim, handover))
             for run, claim in self._list_foreign(state).items()
             if handover.is_abandoned(run)
-            and not (run in handled or self.gone.get(run) or _has_ended(run, claim, handover))
+            and not (run in handled or self.gone.get(run) or _is_presumed(run, claim, handover))
         ]
 
     def find_presumed(self, state: ClaimState, handover: Handover) -> list[OpenRun]:
-        """Return the open claims that the next append closes, although no handover note has their result any more."""
+        """Return the open claims that count as finished, although no handover note has their result any more."""
         return [
             describe_claim(run, claim, started=True)
             for run, claim in self._list_foreign(state).items()
-            if run not in handover.results and _has_ended(run, claim, handover)
+            if not (run in self._fates or run in self.results) and _is_presumed(run, claim, handover)
         ]
 
     def list_unresolved(self, state: ClaimState) -> set[tuple[str, EpochSeconds]]:
@@ -157,7 +167,8 @@ class RunTracker:
         self._fates[run_id] = fate
 
     def _list_foreign(self, state: ClaimState) -> dict[str, OpenClaim]:
-        others = [run for run in state.ledger.open if run not in self.running and run not in self.results]
+        ends = set(self.iter_ends())
+        others = [run for run in state.ledger.open if run not in self.running and run not in ends]
         if not others:
             return {}
         handled = collect_own_runs(state) | state.dropped.keys() | collect_returned(state)
@@ -183,6 +194,8 @@ class RunTracker:
         """Add ends and reruns to the next append. A rerun waits while its job ``is_busy`` or cannot ``take_permit``."""
         ledger = state.ledger
         self._keep_unlogged_results(ledger.open)
+        known = handover.results | self.results
+        self._fates |= {run: Fate.INTERRUPTED for run, end in known.items() if is_interruption(end.fail_reason)}
         self._fates = {run: fate for run, fate in self._fates.items() if run in ledger.open}
         self.gone = {run: repeats for run, repeats in self.gone.items() if run in ledger.open}
         self.confirmed = {
@@ -195,7 +208,9 @@ class RunTracker:
         reruns: dict[str, Start] = {}
         repeats: list[Start] = []
         for run, claim in self._list_foreign(state).items():
-            fate = Fate.FINISHED if _has_ended(run, claim, handover) else self._fates.get(run)
+            fate = self._fates.get(run, Fate.FINISHED if _is_presumed(run, claim, handover) else None)
+            if self.has_result(run, handover):
+                fate = Fate.FINISHED
             if fate is None or fate is Fate.FOLLOWED:
                 unresolved.add(run)
                 if self.gone.get(run):
@@ -210,7 +225,7 @@ class RunTracker:
                 ended.append(run)
             elif claim.job not in reruns and not is_busy(claim.job) and take_permit(claim.job):
                 reruns[claim.job] = Start(claim.job, claim.at, claim.attempt + 1, late=True)
-        is_due = bool(self.results) and boot >= self.compute_flush_time(state)
+        is_due = any(self.iter_ends()) and boot >= self.compute_flush_time(state)
         if is_due:
             self._flushed_at, self._is_urgent = boot, False
         return replace(
@@ -218,7 +233,7 @@ class RunTracker:
             starts=(*reruns.values(), *wants.starts),
             spawned=wants.spawned | spawned,
             unresolved=frozenset(unresolved),
-            ended=(*ended, *self.results),
+            ended=(*ended, *self.iter_ends()),
             confirmed=tuple(self.confirmed),
             repeats=tuple(repeats),
             metadata={**wants.metadata, **self.outbox.plan_changes(ledger, handover)},
@@ -230,10 +245,10 @@ def _has_started(run_id: str, claim: OpenClaim, handover: Handover) -> bool:
     return claim.confirmed if claim.kind else claim.started or handover.has_listed(run_id)
 
 
-def _has_ended(run_id: str, claim: OpenClaim, handover: Handover) -> bool:
-    """Return True if a handover note has the run's result, or probably had it before the store expired the note."""
-    was_awaited = claim.draining and claim.kind is RunKind.LOCAL
-    return run_id in handover.results or (was_awaited and handover.is_settled and not handover.has_listed(run_id))
+def _is_presumed(run_id: str, claim: OpenClaim, handover: Handover) -> bool:
+    """Return True if a handover note probably had the run's end before the store expired the note."""
+    was_awaited = claim.draining and claim.kind is RunKind.LOCAL and run_id not in handover.results
+    return was_awaited and handover.is_settled and not handover.has_listed(run_id)
 
 
 def describe_claim(run_id: str, claim: OpenClaim, *, started: bool) -> OpenRun:

@@ -1,11 +1,18 @@
-"""Applies ``failsWhen`` to a finished process."""
+"""Applies ``failsWhen`` to a finished process, and says which ends are interruptions."""
 
 from __future__ import annotations
 
 from collections.abc import Container
+from dataclasses import replace
+from typing import Final
 
 from cronstable.model.clock import Seconds
-from cronstable.model.job import FailsWhen
+from cronstable.model.job import FailsWhen, Job
+from cronstable.model.open_run import needs_rerun
+from cronstable.model.runs import INTERRUPTED, Outcome, RunRecord, is_interruption
+
+STOP_EXIT_CODES: Final = frozenset({-2, -15, 128 + 2, 128 + 15})
+"""The exit codes of a process that SIGINT or SIGTERM has ended, and of a shell whose command they have ended."""
 
 
 def find_fail_reason(rule: FailsWhen, exit_code: int, streams: Container[str], detail: str | None = None) -> str | None:
@@ -30,6 +37,19 @@ def _match_rules(rule: FailsWhen, exit_code: int, streams: Container[str]) -> st
     if rule.produces_stderr and "stderr" in streams:
         return "failsWhen=producesStderr and stderr is not empty"
     return None
+
+
+def mark_interruption(job: Job, record: RunRecord, *, stopping: bool) -> RunRecord:
+    """Return ``record``, as interrupted if the daemon has ended the run unasked.
+
+    A service manager may send its stop signal to the commands too. That is a failure, unless a rerun can follow.
+    """
+    if record.outcome is Outcome.CANCELLED and is_interruption(record.fail_reason):
+        return replace(record, outcome=Outcome.UNKNOWN)
+    is_signalled = stopping and job.runner is None and record.exit_code in STOP_EXIT_CODES
+    if record.outcome is Outcome.FAILURE and is_signalled and needs_rerun(job, record.key):
+        return replace(record, outcome=Outcome.UNKNOWN, fail_reason=f"{INTERRUPTED}: the stop signal reached it too")
+    return record
 
 
 def describe_timeout(limit: Seconds) -> str:

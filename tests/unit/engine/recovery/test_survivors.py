@@ -15,6 +15,7 @@ from cronstable.process.process_table import ProcTable
 from cronstable.testing.clock import run_virtual, until
 from tests.daemons import REPORT, Fleet, Node
 
+FAILED = ["onFailure", "onPermanentFailure"]
 SOURCES = pytest.mark.parametrize("source", ["run list", "2.0 stream", "2.1 list and stream"])
 RETRY = {"maximumRetries": 1, "initialDelay": 1, "maximumDelay": 1, "backoffMultiplier": 1}
 JOB = {
@@ -321,7 +322,7 @@ def test_invalid_records_are_not_open_runs(streams):
 
 
 @SOURCES
-def test_a_survivor_counts_for_forbid_and_its_end_is_neither_reported_nor_retried(source):
+def test_a_survivor_counts_for_forbid_and_its_end_is_reported_but_not_retried(source):
     async def scenario(fleet):
         process = await fleet.crash()
         node = await fleet.start()
@@ -339,7 +340,8 @@ def test_a_survivor_counts_for_forbid_and_its_end_is_neither_reported_nor_retrie
         assert (row.key, row.outcome.value, row.exit_code) == (process.key, "unknown", None)
         assert (row.started_at, row.node) == (process.when, "a")
         assert fleet.list_stored() == ["skipped", "unknown"]
-        assert (fleet.starts, fleet.messages, fleet.signals) == ([process], [], [])
+        assert (fleet.starts, fleet.signals) == ([process], [])
+        assert [message.event for message in fleet.messages] == FAILED
         assert isinstance(await node.do(StartRun("job")), Done)
 
     Crashes(source).play(scenario)
@@ -364,7 +366,7 @@ def test_a_survivor_is_found_after_each_restart_and_does_not_block_shutdown(sour
         await anyio.sleep(5)
         await node.stop()
         assert list_outcomes(await fleet.start(wait=5)) == fleet.list_stored() == ["unknown"]
-        assert fleet.messages == []
+        assert [message.event for message in fleet.messages] == FAILED
 
     Crashes(source).play(scenario)
 
@@ -422,8 +424,9 @@ def test_a_survivor_does_not_outlive_its_execution_timeout(source):
         await fleet.wait_until(40)
         assert 30 <= process.ended_at - process.when < 32
         assert fleet.list_signals() == [(SIGTERM, 0)]
-        assert list_outcomes(node) == ["cancelled"]
-        assert (list_live(node), fleet.starts, fleet.messages) == ([], [process], [])
+        assert list_outcomes(node) == ["failure"]
+        assert (list_live(node), fleet.starts) == ([], [process])
+        assert [message.event for message in fleet.messages] == FAILED
 
     Crashes(source, executionTimeout=30).play(scenario)
 
@@ -434,7 +437,7 @@ def test_a_follower_ends_a_guarded_survivor_with_a_grace_shorter_than_its_kill_t
         fleet.leader = "b"
         node = await fleet.start(wait=6)
         assert fleet.list_signals() == [(SIGTERM, 0), (SIGKILL, 4.5)]
-        assert list_outcomes(node) == ["cancelled"]
+        assert [row.interrupted for row in node.get_rows()] == [True]
 
     Crashes(election="scripted", onLeaseLost="term", killTimeout=30).play(scenario)
 
@@ -452,8 +455,8 @@ def test_a_later_request_can_shorten_a_survivors_kill_grace():
     Crashes(election="scripted", onLeaseLost="kill", killTimeout=30).play(scenario)
 
 
-@pytest.mark.parametrize(("has_ended", "outcome"), [(False, "cancelled"), (True, "unknown")])
-def test_a_stopping_leader_ends_a_guarded_survivor_unless_it_has_ended(has_ended, outcome):
+@pytest.mark.parametrize("has_ended", [False, True])
+def test_a_stopping_leader_ends_a_guarded_survivor_unless_it_has_ended(has_ended):
     async def scenario(fleet):
         process = await fleet.crash()
         node = await fleet.start(wait=10)
@@ -464,8 +467,8 @@ def test_a_stopping_leader_ends_a_guarded_survivor_unless_it_has_ended(has_ended
         node.request_stop()
         await until(lambda: node.has_exited, within=1.5)
         assert not fleet.processes
-        assert fleet.list_stored() == [outcome]
-        assert bool(node.logged("ended, because the lease")) is not has_ended
+        assert fleet.list_stored() == ["unknown"]
+        assert bool(node.logged("ended, because its node gave up the lease")) is not has_ended
 
     Crashes(election="scripted", onLeaseLost="kill").play(scenario)
 

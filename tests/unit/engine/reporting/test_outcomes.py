@@ -50,13 +50,13 @@ async def test_a_retry_that_is_given_up_is_a_permanent_failure():
         (0, True, ["onSuccess"]),
         (1, True, FAILED),
         (-9, True, FAILED),
-        (-15, True, []),
-        (130, True, []),
+        (-15, True, FAILED),
+        (130, True, FAILED),
         (-15, False, FAILED),
     ],
 )
 @virtual
-async def test_a_stopping_daemon_reports_all_but_the_runs_that_the_stop_signalled(code, stops, events):
+async def test_a_stopping_daemon_reports_also_the_runs_that_the_stop_signalled(code, stops, events):
     async with Fleet(JOB, lasts=5.0).running() as fleet:
         node = await fleet.start()
         await until(lambda: fleet.starts, within=10)
