@@ -2,7 +2,7 @@
 
 import pytest
 
-from cronstable.api import Done, Pause, PauseJobs, Refused, Resume, ResumeJobs, StartJob
+from cronstable.api import Done, Pause, PauseJobs, Refused, Resume, ResumeJobs, StartRun
 from cronstable.model.admission import MAX_WAITING
 from tests.daemons import DUE, REPORT, virtual
 from tests.unit.engine.admission.test_waiting import LASTING, SETUPS, Flow, child, job, list_skips
@@ -225,7 +225,7 @@ async def test_manual_and_scheduled_runs_share_the_one_place_of_queue(election, 
     async with flow.running():
         node = await flow.start()
         await flow.wait_until(2 if first == "manual" else 6)
-        answer = await node.do(StartJob("a"))
+        answer = await node.do(StartRun("a"))
         await flow.wait_until(60)
         assert isinstance(answer, Done if first == "manual" else Refused)
         assert flow.timeline == [("a", 0), ("a", 10)]
