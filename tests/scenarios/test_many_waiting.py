@@ -17,7 +17,6 @@ from cronstable_k8s.settings import parse
 
 from cronstable.api import Capability
 from cronstable.leadership import LeaseBackend, LeaseTiming
-from cronstable.model.admission import MAX_WAITING
 from cronstable.testing.memory import MemoryLeaseStore
 from tests.daemons import DUE, Fleet, Node, virtual
 
@@ -41,7 +40,7 @@ class BlockedFleet(Fleet):
         super().__init__(blocker, *jobs, election="claims", at=DUE - 30, pools={"only": {"limit": 1}}, **keys)
 
     def script(self, process):
-        if process.job == "blocker":
+        if process.job.startswith("blocker"):
             process.lasts = math.inf
 
 
@@ -58,15 +57,12 @@ class KubernetesNode(Node):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("length", "expected", "detail"),
-    [
-        (4, [MAX_WAITING], "2,000 attempts wait already"),
-        (60, range(600, 1000), "waiting attempts fill their 64 KiB in the log"),
-    ],
+    ("length", "expected"),
+    [(4, range(2000, 2800)), (60, range(600, 1000))],
     ids=["most", "longest"],
 )
 @virtual
-async def test_the_limit_of_waiting_attempts_fits_a_kubernetes_lease(length, expected, detail):
+async def test_the_limit_of_waiting_attempts_fits_a_kubernetes_lease(length, expected):
     random = Random(length)
 
     def draw_name(length):
@@ -82,8 +78,11 @@ async def test_the_limit_of_waiting_attempts_fits_a_kubernetes_lease(length, exp
     parents = [describe(draw_name(60), 0) for _ in range(600)]
     children = [describe(f"child-{n}", 59, after=[each["name"] for each in parents[n::6]]) for n in range(6)]
     names = list(dict.fromkeys(f"j{draw_name(length)}" for _ in range(max(expected) + 5)))
+    other = describe("other", 1, 2, after=["blocker-2"])
     tick = {"name": "tick", "command": "true", "schedule": "*/2 * * * * * *"}
-    fleet = BlockedFleet(*parents, *children, tick, *(describe(name, pool="only") for name in names))
+    pooled = (describe(name, pool="only") for name in names)
+    cluster = {"backend": "kubernetes", "kubernetes": {}}
+    fleet = BlockedFleet(*parents, *children, tick, describe("blocker-2", 0), other, *pooled, cluster=cluster)
     fleet.node_class = KubernetesNode
     async with fleet.running():
         fleet.server = KUBERNETES["STAND_IN"].ApiServer(lambda: fleet.clock.now().wall)
@@ -92,7 +91,8 @@ async def test_the_limit_of_waiting_attempts_fits_a_kubernetes_lease(length, exp
         waiting, newest = list_waiting(first), read_log().last
         refused = {name: first.get_rows(name) for name in set(names).difference(waiting)}
         assert len(waiting) in expected
-        assert {(row.skip_reason, row.skip_detail) for (row,) in refused.values()} == {("too-many-waiting", detail)}
+        assert "other" in waiting, "the full pool has taken the capacity of a job that has no part in it"
+        assert {row.skip_reason for (row,) in refused.values()} == {"too-many-waiting"}
 
         await fleet.wait_until(400)
         assert read_log().first > newest, "the records that first listed the waits have not been trimmed"

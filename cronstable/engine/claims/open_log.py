@@ -58,6 +58,9 @@ class TermView:
     def _ledger(self) -> Ledger:
         return self.session.state.ledger
 
+    def _has_result(self, run_id: str) -> bool:
+        return self.session.runs.has_result(run_id, self.session.handover)
+
 
 class OpenLog(TermView):
     """The claims and decisions in the log."""
@@ -109,6 +112,10 @@ class OpenLog(TermView):
         """Return True if the log shows that the previous leader did not have the job."""
         return (known := self.session.state.known) is not None and job in known.added
 
+    def get_edit_time(self, job: str) -> EpochSeconds:
+        """Return since when the job is known to have had its present schedule."""
+        return 0 if (known := self.session.state.known) is None else known.since.get_since(job)
+
     def find_load_time(self, job: str, now: Instant) -> EpochSeconds:
         """Return when this node loaded one of the ``jobs``, by the present clock."""
         return to_wall(self.session.state.sets[0].loaded[job], self.session.correct(now))
@@ -116,7 +123,7 @@ class OpenLog(TermView):
     def is_running(self, job: str, at: EpochSeconds) -> bool:
         """Return True if the occurrence has an open claim without a known result."""
         runs = (run for run, claim in self._ledger.open.items() if (claim.job, claim.at) == (job, at))
-        return not all(_has_result(self.session, run) for run in runs)
+        return not all(self._has_result(run) for run in runs)
 
     def get_last_attempt(self, job: str, at: EpochSeconds) -> int:
         """Return the highest number of a claimed, skipped or waiting attempt of the occurrence, or -1."""
@@ -193,7 +200,7 @@ class AdmissionLog(TermView):
         active |= others
         active |= {run: ActiveAttempt(claim.job, claim.at, claim.attempt) for run, claim in self._ledger.open.items()}
         pools = {run: names for note in notes for run, names in note.pools.items()}
-        return {run: each for run, each in active.items() if not _has_result(self.session, run)}, pools
+        return {run: each for run, each in active.items() if not self._has_result(run)}, pools
 
     def is_trimmed(self, job: str, at: EpochSeconds) -> bool:
         """Return True if the occurrence waits, but the record that says so has been trimmed from the log."""
@@ -207,7 +214,3 @@ class AdmissionLog(TermView):
         ):
             since = at
         return since
-
-
-def _has_result(session: Session, run_id: str) -> bool:
-    return run_id in session.handover.results or session.runs.has_ended(run_id)

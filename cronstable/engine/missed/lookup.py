@@ -45,7 +45,9 @@ class OccurrenceLookup:
         return is_ahead or not self._downtime.is_decided(job.name) or self._catch_up.may_start(job, at)
 
     def was_due(self, job: Job, at: EpochSeconds) -> bool:
-        is_edited = job.options.enabled and at <= self._snapshots.find_edit_time(job)
+        log = self._claims.open_log if self._claims.needs_claim(job) else None
+        edited_at = max(self._snapshots.find_edit_time(job), 0 if log is None else log.get_edit_time(job.name))
+        is_edited = job.options.enabled and at <= edited_at
         return job.schedule.next_after(at - 1) == at and not is_edited
 
     async def read_rows(self, job: Job, at: EpochSeconds, *, is_thorough: bool) -> Sequence[RunRecord] | None:

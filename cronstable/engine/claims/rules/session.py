@@ -260,7 +260,9 @@ class Session:
     def plan_stop(self, now: Instant) -> SweepResult:
         """Return what a stopping leader must log."""
         runs = self.runs
-        wants = SweepResult(ended=tuple(runs.results), draining=tuple(runs.running), confirmed=tuple(runs.confirmed))
+        wants = SweepResult(
+            ended=tuple(runs.iter_ends()), draining=tuple(runs.running), confirmed=tuple(runs.confirmed)
+        )
         if not self.is_open or self.state.pending_append is not None:
             return wants
         wants = self.add_progress(wants, now)
