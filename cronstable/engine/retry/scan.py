@@ -48,8 +48,10 @@ from cronstable.engine.retry.rules.records import (
     Pending,
     PlannedAttempt,
     RetryRecord,
+    Settled,
     SettleReason,
     find_last_launch,
+    find_latest,
     get_writer,
     list_open,
     round_to_microseconds,
@@ -107,7 +109,7 @@ class RetryScan(RunObserver):
         self._warned: set[str] = set()  # tokens of records
         self._unconfirmed: dict[str, Pending] = {}  # takeovers that the store may or may not have
         self._quiet: dict[str, RetryRecord] = {}  # the last record of each stream that had no open attempt
-        self._traceless: dict[str, tuple[str, float]] = {}  # the token of a launch without a trace, and since when
+        self._traceless: dict[str, tuple[tuple[PlannedAttempt, Settled], float]] = {}  # a launch, and since when
         self._left_alone: set[str] = set()  # jobs with an open attempt that a newer run would end
         self._check_at: dict[str, float] = {}
         self._wake = EventWakeup()
@@ -441,10 +443,14 @@ class RetryScan(RunObserver):
 
         Return the delay until the next check, or None. With ``can_move``, only the claim log can tell.
         """
-        job, found, before = self._gate.jobs.get(name), find_last_launch(records), self._traceless.pop(name, None)
+        # A newer sequence may launch a retry during the grace, so the launch that was found first is kept.
+        found, since = self._traceless.pop(name, (None, 0.0))
+        if found is None or find_latest(records, found[0].first_run_id) != found[1]:
+            found, since = find_last_launch(records), anyio.current_time()
+        job = self._gate.jobs.get(name)
         if job is None or found is None or found[0].failed is None or self._is_known(name, found[0]):
             return None
-        (planned, launched), now = found, anyio.current_time()
+        planned, now = found[0], anyio.current_time()
         if can_move and not (self._claims.covers(job) and job.options.cluster_policy is ClusterPolicy.LEADER):
             return None
         if (can_move and self._claims.open_log is None) or (runs := await self._history.read_latest(name)) is None:
@@ -454,9 +460,8 @@ class RetryScan(RunObserver):
         has_trace = is_active or not has_no_row(planned, self._collect_facts(name, runs).runs)
         if has_trace or (can_move and not self._earlier.is_unclaimed(name, planned)):
             return None
-        since = before[1] if before is not None and before[0] == launched.token else now
-        self._traceless[name] = launched.token, since
         if now < since + LAUNCH_GRACE:
+            self._traceless[name] = found, since
             return since + LAUNCH_GRACE - now
 
         def report() -> None:
