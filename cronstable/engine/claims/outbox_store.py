@@ -1,4 +1,4 @@
-"""Keeps outbox entries where another daemon finds them: in the claim log, or else in this daemon's run list."""
+"""Keeps outbox entries where another daemon finds them: in the claim log if they fit, or else in the run list."""
 
 from __future__ import annotations
 
@@ -18,9 +18,11 @@ from cronstable.engine.state.run_lists import RunLists
 from cronstable.model.job import Json
 
 TOTAL_BYTES: Final = 44 * 1024
-"""The capacity for rows and reports. The claim log has a little more, which is left to retries."""
+"""The claim log's capacity for rows and reports. It has a little more, which is left to retries."""
 SUCCESS_BYTES: Final = 32 * 1024
 """A success or a skip gets an entry only while all rows and reports together stay below this size."""
+LIST_BYTES: Final = 512 * 1024
+"""The run list's capacity, which holds over 1,000 reports. The rest of its document is left to the runs."""
 
 
 class OutboxStore:
@@ -33,25 +35,35 @@ class OutboxStore:
         self._claims = claims
         self._lists = lists
         self._own = claims.runs.outbox
-        self._sizes: dict[str, int] = {}  # of the rows and reports, by key
+        self._logged: dict[str, int] = {}  # the sizes of the rows and reports in the claim log, by key
+        self._listed: dict[str, int] = {}  # the same for the run list
 
     def can_take(self, key: str, value: Mapping[str, Json], *, is_failure: bool) -> bool:
         """Return True if there is capacity for the entry of a row or a report."""
-        size, session = measure(OUTBOX + key, dict(value)), self._claims.session
-        capacity = TOTAL_BYTES if is_failure else SUCCESS_BYTES
-        if size > METADATA_BYTES_PER_NOTE // 2 or sum(self._sizes.values()) + size > capacity:
+        if (size := measure(OUTBOX + key, dict(value))) > METADATA_BYTES_PER_NOTE // 2:
             return False
-        if session is None or (session.term is not None and not session.closing):
+        if self._fits_log(size, TOTAL_BYTES if is_failure else SUCCESS_BYTES):
+            return True
+        may_list = not self._claims.has_log or (is_failure and self._lists.can_replace_claim)
+        return may_list and sum(self._listed.values()) + size <= LIST_BYTES
+
+    def _fits_log(self, size: int, capacity: int) -> bool:
+        if (session := self._claims.session) is None or sum(self._logged.values()) + size > capacity:
+            return False
+        if session.term is not None and not session.closing:
             return True
         # The log cannot be written, and a handover note holds less.
         return self._own.measure_unlogged(session.state.ledger) + size <= METADATA_BYTES_PER_NOTE
 
     def put(self, key: str, value: Mapping[str, Json]) -> None:
-        """Add the entry of a row or a report. It reaches the log no later than the end of its run."""
-        self._sizes[key] = measure(OUTBOX + key, dict(value))
-        if self._claims.has_log:
+        """Add the entry of a row or a report. If it fits the log, it gets there no later than the end of its run."""
+        size = measure(OUTBOX + key, dict(value))
+        must_log = self._claims.has_log and (self.find_fence(key) is not None or not self._lists.is_lasting)
+        if must_log or self._fits_log(size, TOTAL_BYTES):
+            self._logged[key] = size
             self.put_in_log(key, value)
         else:
+            self._listed[key] = size
             self._lists.add_outbox_entry(key, value)
 
     def put_in_log(self, key: str, value: Mapping[str, Json]) -> None:
@@ -62,7 +74,8 @@ class OutboxStore:
 
     def remove(self, key: str) -> None:
         """Remove an entry that this daemon has added or inherited. Other keys are ignored."""
-        self._sizes.pop(key, None)
+        self._logged.pop(key, None)
+        self._listed.pop(key, None)
         self._lists.remove_outbox_entry(key)
         if self._own.finish(key):
             self._claims.wake()

@@ -277,6 +277,7 @@ class Outbox(RunObserver):
     def stop(self) -> None:
         """Save all pending results as entries, because the last records and handover notes are about to be written."""
         self._make_due(math.inf)
+        self._save_more()
 
     def _make_due(self, now: float) -> None:
         others = len(self._recent) - 1

@@ -9,6 +9,7 @@ its next try. ``outcomes.py`` resends the reports of a lost daemon, and ``alerts
 from __future__ import annotations
 
 import json
+import math
 from collections import deque
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
@@ -383,7 +384,7 @@ class Reports(RunObserver):
             if reason is None:
                 self.counts[target.name].sent += 1
                 self._undelivered.clear(_find_route(entry), target.key)
-            if pause is None or attempt == attempts:
+            if pause is None or pause == math.inf or attempt == attempts:
                 return reason, pause is not None and not entry.is_delivered
             subject = _describe_message(entry.message)
             self._log.info("%s: %s: %s; retrying in %.1f s", subject, target.name, reason, pause)
@@ -394,7 +395,10 @@ class Reports(RunObserver):
     async def _send_once(
         self, notifier: Notifier, entry: _QueuedMessage, deadline: Seconds, attempt: int
     ) -> tuple[str | None, Seconds | None]:
-        """Send once. Return the error (None on success) and the delay before a retry (None for no retry)."""
+        """Send once. Return the error (None on success) and the delay before a retry (None for no retry).
+
+        The delay after a timeout is infinite: only the backlog tries again, so that the queue is not held up.
+        """
         backoff = RETRY_DELAY * 4 ** (attempt - 1) * (0.75 + self._rng.random() / 2)
         with anyio.move_on_after(deadline) as limit:
             try:
@@ -412,7 +416,7 @@ class Reports(RunObserver):
             except Exception as error:  # noqa: BLE001 - a notifier comes from a plugin
                 return _describe_error(error), None
         assert limit.cancelled_caught
-        return f"timed out after {deadline:g} s", None
+        return f"timed out after {deadline:g} s", math.inf
 
 
 def _get_sections(job: Job, event: str) -> Mapping[str, Json]:

@@ -39,7 +39,7 @@ MAX_OUTPUT: Final = 12_000
 
 
 class RunList(Struct, frozen=True, omit_defaults=True):
-    """The stored list of one daemon's active runs. ``outbox`` has its outbox entries if there is no claim log."""
+    """The stored list of one daemon's active runs. ``outbox`` has the outbox entries that no claim log holds."""
 
     daemon: DaemonId
     runs: tuple[OpenRun, ...]
@@ -133,6 +133,16 @@ class RunLists(RunObserver):
         """Stop listing an outbox entry, if it is listed."""
         if self._outbox.pop(key, None) is not None:
             self._changed.set()
+
+    @property
+    def is_lasting(self) -> bool:
+        """True if the list outlives this daemon."""
+        return self._state.is_lasting
+
+    @property
+    def can_replace_claim(self) -> bool:
+        """True if an entry here is as safe as an open claim. Only this node's next daemon reads a local store."""
+        return self.is_lasting and self._state.is_open and (self._state.shared or self._current.stopping)
 
     @property
     def _is_empty(self) -> bool:

@@ -261,12 +261,12 @@ def test_a_hung_send_times_out_and_is_counted() -> None:
         await until(lambda: world.logged("timed out after"), within=SEND_TIMEOUT + 1)
         world.hang.clear()
         over(world, job(onFailure=to("stuck")), "2")
-        await world.delivered(1)
+        await world.delivered(2)
 
     done = world(body)
     assert done.logged("could not be told") == ["job job: onFailure: post could not be told: timed out after 60 s"]
     assert done.reports.counts["post"].failed == 1
-    assert done.reported == [("stuck", "job onFailure 2")]
+    assert done.reported == [("stuck", "job onFailure 1"), ("stuck", "job onFailure 2")]
 
 
 def test_a_notifier_can_set_its_own_timeout() -> None:
