@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from cronstable.model.runs import Outcome, RunRecord, rank_certainty
@@ -33,6 +33,16 @@ def update_last_run(before: LastRun | None, rows: Iterable[RunRecord]) -> LastRu
     if run is None or (before is not None and run is before.run and judged is before.judged):
         return before
     return LastRun(run, judged)
+
+
+def select_results(rows: Sequence[RunRecord]) -> list[RunRecord]:
+    """Return the rows that decisions need: the last success, the last success or failure, and the last run.
+
+    ``rows`` and the result are oldest first.
+    """
+    kinds = ({Outcome.SUCCESS}, {Outcome.SUCCESS, Outcome.FAILURE}, set(Outcome) - {Outcome.SKIPPED})
+    latest = {max((i for i, row in enumerate(rows) if row.outcome in kind), default=-1) for kind in kinds}
+    return [row for index, row in enumerate(rows) if index in latest]
 
 
 def _pick_later(old: RunRecord | None, new: RunRecord) -> RunRecord:

@@ -5,8 +5,9 @@ from __future__ import annotations
 import logging
 from collections import deque
 from collections.abc import Sequence
+from functools import partial
 from types import MappingProxyType
-from typing import Final
+from typing import Any, Final
 
 import anyio
 from attrs import define
@@ -26,13 +27,15 @@ from cronstable.engine.state.rules.records import (
 from cronstable.engine.state.write_queue import Write
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
-from cronstable.model.job import Job
+from cronstable.model.decoding import decode_as
+from cronstable.model.job import Job, Json
+from cronstable.model.last_run import select_results
 from cronstable.model.open_run import OpenRun
 from cronstable.model.printable import format_count
 from cronstable.model.runs import Outcome, RunRecord, merge_rows
 
 MAX_SEARCHED_ROWS: Final = 1000
-"""The most rows that are searched for a job's last run when its newest rows are all skips."""
+"""The most rows that are searched for an older result. The history of a parent job keeps at least this many."""
 MAX_AGE: Final[Seconds] = 20.0
 """How long a job's last run, as read from a shared store, counts as up to date."""
 READERS: Final = 8
@@ -42,6 +45,11 @@ A local disk is otherwise read one job at a time, which takes about half the CPU
 """
 POLL_INTERVAL: Final[Seconds] = 5.0
 """How often missing history is requested from the store."""
+
+
+def _has_success(rows: Sequence[RunRecord]) -> bool:
+    """Return True if no decision needs a row from before these."""
+    return any(row.outcome is Outcome.SUCCESS for row in rows)
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -71,10 +79,28 @@ class RunHistory:
             row = {**row, IN_ORDER: True}
         while self._writes and self._writes[0].over.is_set():
             self._writes.popleft()
-        stream = make_stream_name("runs", record.key.job)
-        if write := self._state.write(WriteKind.RUN_RECORD, stream, row, keep=policy.max_runs_per_job):
+        job, keep = record.key.job, policy.max_runs_per_job
+        if keep is not None and job in self._current.config.rules.parents:
+            keep = max(keep, MAX_SEARCHED_ROWS)
+        if write := self._state.write(WriteKind.RUN_RECORD, make_stream_name("runs", job), row, keep=keep):
             self._writes.append(write)
+            if record.outcome is not Outcome.SUCCESS:
+                write.before_trim = partial(self._keep_results, job, keep)
         return write
+
+    async def _keep_results(self, job: str, keep: int | None) -> bool:
+        """Copy the rows that decisions need to ``results/<job>``. Return False if the store did not answer."""
+        if (newest := await self._read(job, HISTORY_LENGTH, gaps=True)) is None:
+            return False
+        if (keep is None or keep > 2 * HISTORY_LENGTH) and (len(newest) < HISTORY_LENGTH or _has_success(newest)):
+            return True
+        if (rows := await self._read(job, MAX_SEARCHED_ROWS, gaps=True, with_results=True)) is None:
+            return False
+        if not (results := select_results(merge_rows(len(rows), rows))):
+            return True
+        copies: list[Json] = [{**encode_run(row, self._current.node), IN_ORDER: True} for row in results]
+        data: dict[str, Json] = {"rows": copies, "at": self._clock.now().wall}
+        return await self._state.append(WriteKind.RUN_RECORD, make_stream_name("results", job), data, keep=1)
 
     async def wait_stored(self, timeout: Seconds) -> bool:
         """Wait for the rows that are queued now. Return False if one is dropped or not stored within ``timeout``."""
@@ -87,6 +113,8 @@ class RunHistory:
     async def runs(self, job: str, limit: int) -> Sequence[RunRecord]:
         """Return a job's latest runs, newest first. Only rows in memory are returned if the store does not answer."""
         stored = await self._read(job, limit, gaps=True) if limit > 0 and self._state.configured else ()
+        if stored and len(stored) < limit and not _has_success(stored):
+            stored = await self._read(job, limit, gaps=True, with_results=True)
         return self._recent.combine(job, stored or (), limit)[::-1]
 
     async def read_latest(self, job: str) -> Sequence[RunRecord] | None:
@@ -94,8 +122,17 @@ class RunHistory:
         stored = await self._read(job, HISTORY_LENGTH)
         return None if stored is None else self._recent.combine(job, stored, HISTORY_LENGTH)
 
-    async def _read(self, job: str, limit: int, *, gaps: bool = False) -> Sequence[RunRecord] | None:
+    async def _read(
+        self, job: str, limit: int, *, gaps: bool = False, with_results: bool = False
+    ) -> Sequence[RunRecord] | None:
+        """Read the newest rows. ``with_results`` puts the copies of ``_keep_results`` before them."""
         rows = await self._state.read(make_stream_name("runs", job), limit=limit, gaps=gaps)
+        if rows is not None and with_results:
+            if (newest := await self._state.newest(make_stream_name("results", job), gaps=gaps)) is None:
+                return None
+            copies = decode_as(list[dict[str, Any]], (newest.record or {}).get("rows")) or ()
+            stored = {row.get("runId") for row in rows if isinstance(row.get("runId"), str)}
+            rows = [*(copy for copy in copies if str(copy.get("runId")) not in stored), *rows]
         return None if rows is None else decode_runs(job, rows, self._clock.now().wall)
 
     # -- runs of other daemons ----------------------------------------------------------------------------------------
@@ -171,6 +208,11 @@ class RunHistory:
             )
             await self._clock.sleep(POLL_INTERVAL)
 
+    def _follows_last_read(self, job: str, rows: Sequence[RunRecord]) -> bool:
+        """Return True if ``rows`` reach back to the last read of the job, so that no row was missed."""
+        now = self._clock.now()
+        return job in self._read_at and now.wall - rows[0].finished_at > now.boot - self._read_at[job]
+
     async def _restore(self, names: Sequence[str], readers: int) -> None:
         started = self._clock.now().boot
         if not names:
@@ -188,9 +230,8 @@ class RunHistory:
                 gated = job.options.only_if_last_succeeded
                 # A gated job allows no gaps, because an older row must not stand in for its last run.
                 rows = await self._read(name, MAX_SEARCHED_ROWS if first and gated else HISTORY_LENGTH, gaps=not gated)
-                has_only_skips = rows and all(row.outcome is Outcome.SKIPPED for row in rows)
-                if first and has_only_skips and len(rows or ()) >= HISTORY_LENGTH:
-                    rows = await self._read(name, MAX_SEARCHED_ROWS, gaps=not gated)
+                if rows and not _has_success(rows) and not self._follows_last_read(name, rows):
+                    rows = await self._read(name, MAX_SEARCHED_ROWS, gaps=not gated, with_results=True)
                 if rows is None and self._state.is_open:
                     continue
                 if rows is None:

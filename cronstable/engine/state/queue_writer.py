@@ -21,6 +21,8 @@ BATCH_PAUSE: Final[Seconds] = 0.05
 """The pause after a batch that has emptied the queue, so that the next writes share a call."""
 TRIM_SLACK: Final = 8
 """A stream is trimmed after it has grown by an eighth of its retention, but by at least this many records."""
+MAX_GROWTH: Final = 125
+"""The most records by which a stream grows between two trims."""
 
 T = TypeVar("T")
 
@@ -51,7 +53,7 @@ class QueueWriter:
         self._connection = connection
         self._clock = clock
         self._appends_since_trim: dict[str, int] = {}
-        self._to_trim: dict[str, int] = {}  # the records to keep, by stream
+        self._to_trim: dict[str, Write] = {}  # the last write, by stream
         self._has_grown = EventWakeup()
 
     async def run(self) -> None:
@@ -119,14 +121,15 @@ class QueueWriter:
     def _settle(self, write: Write) -> None:
         """Finish a stored write. Its stream is trimmed after this process's first write, and whenever it has grown."""
         self._queue.settle(write, is_stored=True)
-        if write.keep is None:
+        if write.keep is None and write.before_trim is None:
             return
         appends = self._appends_since_trim.get(write.stream)
-        if appends is not None and appends + 1 < max(TRIM_SLACK, write.keep // 8):
+        growth = MAX_GROWTH if write.keep is None else min(max(TRIM_SLACK, write.keep // 8), MAX_GROWTH)
+        if appends is not None and appends + 1 < growth and write.stream not in self._to_trim:
             self._appends_since_trim[write.stream] = appends + 1
             return
         self._appends_since_trim[write.stream] = 0
-        self._to_trim[write.stream] = write.keep
+        self._to_trim[write.stream] = write
         self._has_grown.set()
 
     # -- trimming -----------------------------------------------------------------------------------------------------
@@ -137,7 +140,10 @@ class QueueWriter:
             self._has_grown.clear()
             while self._to_trim:
                 await self._connection.wait_writable(is_probe=False)
-                keep = {stream: self._to_trim.pop(stream) for stream in tuple(islice(self._to_trim, BATCH_STREAMS))}
+                keep = {}
+                for write in map(self._to_trim.pop, tuple(islice(self._to_trim, BATCH_STREAMS))):
+                    if (write.before_trim is None or await write.before_trim()) and write.keep is not None:
+                        keep[write.stream] = write.keep
                 done = set(await self._trim_many(keep))
                 for stream in (stream for stream in keep if stream not in done):
                     await self._connection.trim(stream, keep[stream])

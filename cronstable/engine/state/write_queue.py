@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import OrderedDict, deque
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Final
 
 import anyio
@@ -21,6 +21,7 @@ class Write(Struct, eq=False):
     """A queued record. ``keep`` is its stream's retention in records. A caller waits for an urgent one.
 
     When it is written or dropped, ``over`` is set and ``on_over`` is called with ``is_stored``.
+    ``before_trim`` is called when the stream has grown, and returns False to postpone the trim.
     """
 
     kind: WriteKind
@@ -32,6 +33,7 @@ class Write(Struct, eq=False):
     is_stored: bool = False
     over: anyio.Event = field(default_factory=anyio.Event)
     on_over: Callable[[bool], None] | None = None
+    before_trim: Callable[[], Awaitable[bool]] | None = None
 
 
 class WriteQueue:
