@@ -352,7 +352,7 @@ class Daemon:
             retries=layers.retrying.retries.pending,
             late=monitoring.lateness.late,
             resources=self._active.get_usage(),
-            queued=self._active.queued,
+            queued=self._active.queued | (frozenset() if has_left else layers.admitting.admissions.queued),
             ready=self._ready,
             stopping=self._current.stopping,
             state=self._state.status(),

@@ -36,7 +36,6 @@ class RunTracker:
         self.outbox = LoggedOutbox()
         self.outcomes = Results()
         self.ruled: frozenset[str] = frozenset()  # jobs with an admission rule
-        self.pooled: frozenset[str] = frozenset()  # jobs whose runs the leader must count in a pool
         self.pools: dict[str, tuple[str, ...]] = {}  # by run id: the pools of the local runs that a leader must count
         self._held: dict[str, RunResult] = {}  # ends that may not be logged yet; their runs count as running
         self._logged: OrderedDict[str, RunResult] = OrderedDict()
