@@ -142,6 +142,7 @@ async def test_a_failure_that_is_only_in_the_history_is_reported(setup):
 @virtual
 async def test_failures_beyond_the_capacity_of_the_outbox_keep_their_claims_open(monkeypatch):
     monkeypatch.setattr(outbox_store, "TOTAL_BYTES", 600)
+    monkeypatch.setattr(outbox_store, "LIST_BYTES", 600)
     async with Cluster(*(JOB | {"name": f"job{n}"} for n in range(8))).running() as f:
         a, _ = await f.start_two()
         f.down = {"onFailure"}

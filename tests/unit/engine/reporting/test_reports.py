@@ -355,7 +355,7 @@ def test_a_full_queue_drops_the_oldest_and_logs_it() -> None:
             await anyio.lowlevel.checkpoint()
         assert world.reports.counts["post"] == NotifierCounts(dropped=2)
         world.hang.clear()
-        await world.delivered(QUEUE_LIMIT)
+        await world.delivered(QUEUE_LIMIT + 1)
 
     done = world(body)
     assert done.reports.counts["post"].dropped == 2
@@ -363,7 +363,7 @@ def test_a_full_queue_drops_the_oldest_and_logs_it() -> None:
         done.logged("was not notified")[-1]
         == "job job: onFailure: post was not notified, 1000 others are queued (2 dropped)"
     )
-    assert [text.split()[-1] for _, text in done.reported] == [str(i) for i in range(3, QUEUE_LIMIT + 3)]
+    assert [text.split()[-1] for _, text in done.reported] == [str(i) for i in (0, *range(3, QUEUE_LIMIT + 3))]
 
 
 def test_an_idle_target_is_discarded() -> None:
