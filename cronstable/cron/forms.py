@@ -29,6 +29,7 @@ _OTHER_KEYS: Final = {
 }
 """The keys that select a form of mapping, each with the keys that may accompany it."""
 _KEYS: Final = frozenset({*_OTHER_KEYS, *_OTHER_KEYS["cron"]})
+_ALL_DAYS: Final = " (dayMatch: all)"
 
 
 def parse_schedule(value: object, *, job_name: str, zone: tzinfo) -> Schedule:
@@ -53,7 +54,7 @@ def parse_schedule_text(text: str, *, job_name: str, zone: tzinfo, day_match: Da
         return Schedule.parse(text, job_name=job_name, zone=zone, day_match=day_match)
     items: list[dict[str, str]] = []
     for item in text.split(";"):
-        words = item.split()
+        words = item.removesuffix(_ALL_DAYS).split()
         keys = {}
         while len(words) > 2 and words[-2] in ("from", "until") and words[-2] not in keys:
             keys[words[-2]] = words[-1]
@@ -61,7 +62,9 @@ def parse_schedule_text(text: str, *, job_name: str, zone: tzinfo, day_match: Da
         if len(words) == 2 and words[0] in ("every", "at"):
             items.append({words[0]: words[1], **keys})
         else:
-            items.append({"cron": " ".join(words), "dayMatch": day_match, **keys})
+            items.append(
+                {"cron": " ".join(words), "dayMatch": "all" if item.endswith(_ALL_DAYS) else day_match, **keys}
+            )
     return parse_schedule(items, job_name=job_name, zone=zone)
 
 
@@ -76,7 +79,7 @@ def _parse_list(values: Sequence[object], job_name: str, zone: tzinfo) -> Schedu
         return items[0]
     if any(item.manual for item in items):
         raise FieldError("", "@manual cannot have other items beside it", "remove it: any job can be started by hand")
-    notes = ["" if item.day_match == "any" else " (dayMatch: all)" for item in items]
+    notes = ["" if item.day_match == "any" else _ALL_DAYS for item in items]
     return Schedule(
         text="; ".join(item.text + note for item, note in zip(items, notes, strict=True)),
         zone=zone,

@@ -84,7 +84,10 @@ class CatchingUp:
         )
         self.catch_up = CatchUp(
             gate=gate,
+            pauses=pauses,
             claims=claims,
+            due=due,
+            snapshots=snapshots,
             checkpoints=checkpoints,
             admissions=admissions,
             dispatcher=dispatcher,
@@ -97,7 +100,6 @@ class CatchingUp:
         self.runs = MissedRuns(
             state=state,
             gate=gate,
-            pauses=pauses,
             catch_up=self.catch_up,
             journal=journal,
             observers=base.observers,

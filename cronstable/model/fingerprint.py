@@ -11,9 +11,12 @@ import hashlib
 import json
 import re
 from collections.abc import Callable, Iterable, Mapping
+from datetime import tzinfo
 from types import MappingProxyType
 from typing import TypeAlias
 
+from cronstable.cron.expression import Schedule, ScheduleError
+from cronstable.cron.forms import parse_schedule_text
 from cronstable.cron.lint import get_zone_name
 from cronstable.model.job import (
     FAILS_WHEN_FIELDS,
@@ -83,8 +86,26 @@ def list_digests(jobs: Iterable[Job], env_names: EnvNames | None = None) -> list
 
 
 def identify_schedule(job: Job) -> str:
-    """Identify the job's schedule, zone and names of calendars. A checkpoint for another schedule is ignored."""
+    """Identify the job's schedule, zone and names of calendars."""
     return f"{job.schedule.text}|{job.schedule.day_match}|{get_zone_name(job.schedule)}"
+
+
+def read_schedule(
+    definition: str, job: Job, find_zone: Callable[[str], tzinfo | None]
+) -> tuple[Schedule, list[str]] | None:
+    """Reverse ``identify_schedule``. Return the schedule without calendars and their names, or else None."""
+    if (found := re.fullmatch(r"(.+?)(?: except (.+))?\|(any|all)\|([^|]+)", definition)) is None:
+        return None
+    zone = job.schedule.zone if found[4] == get_zone_name(job.schedule) else find_zone(found[4])
+    if zone is None:
+        return None
+    try:
+        schedule = parse_schedule_text(
+            found[1], job_name=job.name, zone=zone, day_match="all" if found[3] == "all" else "any"
+        )
+    except ScheduleError:
+        return None
+    return schedule, found[2].split(", ") if found[2] else []
 
 
 def _hash_document(job: Job, options: str) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import math
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from itertools import filterfalse
 from types import MappingProxyType
 from typing import Final
@@ -15,23 +15,33 @@ from attrs import define
 
 from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.open_log import OpenLog
 from cronstable.engine.claims.values import is_exclusive
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
+from cronstable.engine.gate.pauses import Pauses
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.journal.recent_runs import HISTORY_LENGTH
 from cronstable.engine.missed.checkpoints import Checkpoints, has_checkpoint
+from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.missed.rules.missed import compute_catch_up_delay
+from cronstable.engine.occurrences.due import DueQueue
+from cronstable.engine.occurrences.ranges import TimeRange, has_occurrence, subtract
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
-from cronstable.model.job import ConcurrencyPolicy, Job
+from cronstable.model.job import ConcurrencyPolicy, Job, OnMissed
+from cronstable.model.runs import RunKey, Trigger
 from cronstable.system.wakeup import Wakeup
 
 MAX_CONCURRENT_JOBS: Final = 16
 """The most jobs that catch up at once. Each job runs its missed occurrences one after another."""
 RETRY_DELAY: Final[Seconds] = 1.0
+MAX_BEHIND: Final = 200
+"""A due occurrence does not join a backlog of this length."""
+RUNS_AVERAGED: Final = 5
 BLOCKED_INTERVAL: Final[Seconds] = 5.0
 """How often a backlog is checked whose job is paused or not this node's to run."""
 
@@ -41,7 +51,10 @@ class CatchUp(RunObserver):
     """Starts each job's backlog after its jitter, oldest first and one at a time."""
 
     _gate: Gate
+    _pauses: Pauses
     _claims: LocalClaims
+    _due: DueQueue
+    _snapshots: JobSetSnapshots
     _checkpoints: Checkpoints
     _admissions: Admissions
     _dispatcher: Dispatcher
@@ -56,7 +69,11 @@ class CatchUp(RunObserver):
         self._ready: deque[str] = deque()
         self._busy: set[str] = set()  # the jobs that are in `_ready` or catching up
         self._taken: dict[str, EpochSeconds] = {}  # by job: the occurrence that is being started
+        self._urgent: set[str] = set()  # the jobs whose due occurrences wait for their backlog
+        self._logged: Mapping[str, Sequence[EpochSeconds]] = {}  # a copy of the backlog in the log of `_term`
+        self._term: OpenLog | None = None
         self._workers = 0
+        self._claims.follow_catch_up(self.is_behind)
 
     # -- the backlog --------------------------------------------------------------------------------------------------
 
@@ -86,6 +103,58 @@ class CatchUp(RunObserver):
                 evidence = MappingProxyType({"late_by": self._clock.now().wall - at})
                 self._journal.record(job, at, Decision(Verdict.SKIP, reason, evidence))
 
+    def list_pauses(self, job: Job) -> list[TimeRange]:
+        """Return the times that the job's pauses cover."""
+        pauses = self._pauses.list_intervals(job.name)
+        return [TimeRange(math.ceil(each.since) - 1, math.ceil(each.until) - 1) for each in pauses]
+
+    # -- its order ----------------------------------------------------------------------------------------------------
+
+    def is_behind(self, job: Job, at: EpochSeconds) -> bool:
+        """Return True if ``run-all`` is catching up, so that the due occurrence ``at`` has to join the backlog.
+
+        That holds only while the job's runs are shorter than its period. Otherwise the backlog would never end.
+        """
+        if job.options.on_missed is not OnMissed.RUN_ALL:
+            return False
+        if (log := self._claims.open_log) is not None and not log.has_same_term(self._term):
+            self._term, self._logged = log, self._claims.backlog
+        name = job.name
+        backlog = self._logged.get(name) or self._checkpoints.backlog.get(name, ())
+        runs = () if job.options.concurrency_policy is ConcurrencyPolicy.ALLOW else self._active.list_runs(name)
+        if not (backlog or name in self._taken or any(run.key.trigger is Trigger.CATCHUP for run in runs)):
+            return False
+        rows = self._journal.recent.combine(name, (), HISTORY_LENGTH)
+        durations = [row.duration for row in rows if row.duration is not None][-RUNS_AVERAGED:]
+        period = at - (job.schedule.prev_before(at) or 0)
+        if len(backlog) >= MAX_BEHIND or sum(durations) >= period * max(1, len(durations)):
+            return False
+        self.hurry(name)
+        return True
+
+    def hurry(self, name: str) -> None:
+        """Start the job's backlog without waiting for its jitter or a worker, because a due occurrence is in it."""
+        self._urgent.add(name)
+        self.wake()
+
+    def is_overtaken(self, job: Job, at: EpochSeconds, now: float) -> bool:
+        """Return True if ``run-once`` must not start ``at``, because a newer time has fallen due outside a pause."""
+        if job.options.on_missed is not OnMissed.RUN_ONCE:
+            return False
+        is_new = (log := self._claims.open_log) is not None and log.is_new_job(job.name)
+        since = self._due.get_loaded_at(job.name) if is_new else self._snapshots.find_edit_time(job)
+        later = subtract([TimeRange(max(at, since), int(now))], self.list_pauses(job))
+        return any(has_occurrence(job.schedule, each) for each in later)
+
+    def on_admitted(self, job: Job, key: RunKey) -> None:
+        """Skip what ``run-once`` has picked, if a newer time starts first."""
+        if job.options.on_missed is OnMissed.RUN_ONCE and (job.name in self._ready_at or job.name in self._taken):
+            newer = key.scheduled_at or 0
+            self.drop(job, [at for at in self.list_backlog(job) if at < newer], Reason.COALESCED)
+            for waiter in self._admissions.list_waiting(job.name):
+                if waiter.request.trigger is Trigger.CATCHUP and (waiter.key.scheduled_at or newer) < newer:
+                    self._admissions.queue.dismiss(waiter, Decision(Verdict.SKIP, Reason.COALESCED))
+
     # -- starting it --------------------------------------------------------------------------------------------------
 
     def wake(self) -> None:
@@ -98,6 +167,7 @@ class CatchUp(RunObserver):
             self.wake()
 
     def on_gap(self) -> None:
+        self._logged = self._claims.backlog
         self.wake()
 
     async def run(self) -> None:
@@ -106,14 +176,17 @@ class CatchUp(RunObserver):
             while True:
                 self._woken.clear()
                 delay = self._select_ready()
-                # A job with admission rules takes no worker, because it may wait for a job that needs one.
-                for name in filter(self._admissions.covers, self._ready):
+                for name in filterfalse(self._needs_worker, self._ready):
                     tasks.start_soon(self._catch_up, name)
-                self._ready = deque(filterfalse(self._admissions.covers, self._ready))
+                self._ready = deque(filter(self._needs_worker, self._ready))
                 for _ in range(min(len(self._ready), MAX_CONCURRENT_JOBS - self._workers)):
                     self._workers += 1
                     tasks.start_soon(self._work)
                 await self._woken.wait(delay)
+
+    def _needs_worker(self, name: str) -> bool:
+        """A job with admission rules takes no worker, because it may wait for a job that needs one."""
+        return not (name in self._urgent or self._admissions.covers(name))
 
     def _select_ready(self) -> Seconds:
         """Queue the jobs that may catch up now. Return the seconds until the next look."""
@@ -126,7 +199,7 @@ class CatchUp(RunObserver):
             if job is None or (name not in logged and self._claims.needs_claim(job)):
                 continue
             at = known[name] if name in known else boot + compute_catch_up_delay(name, job.options.catch_up_jitter)
-            self._ready_at[name] = at
+            at = self._ready_at[name] = boot if name in self._urgent else at
             if name in self._busy:
                 continue
             if at > boot or not self._gate.may_start(job):
@@ -163,6 +236,7 @@ class CatchUp(RunObserver):
             self._log.exception("job %s: catching up missed runs failed", name)
         self._ready_at[name] = self._clock.now().boot + RETRY_DELAY
         self._busy.discard(name)
+        self._urgent.discard(name)
         self._taken.pop(name, None)
         if not self._ready:
             self.wake()
@@ -179,14 +253,20 @@ class CatchUp(RunObserver):
         if deadline is not None and now - at > deadline:
             self.drop(job, [each for each in times if now - each > deadline], Reason.STARTING_DEADLINE)
             return not is_claimed
+        if self.is_overtaken(job, at, now):
+            self.drop(job, [at], Reason.COALESCED)
+            return not is_claimed
         if is_claimed and not has_checkpoint(job):
             return await self._start_window(job, times)
-        # The claim log makes an attempt wait for an active run in the same way.
-        is_blocked = job.options.concurrency_policy is not ConcurrencyPolicy.ALLOW and self._active.is_active(name)
         self._taken[name] = at
-        if not is_claimed and (is_blocked or not await self._checkpoints.take(job, at)):
+        if is_exclusive(job) and self._active.is_active(name):
+            return False
+        if not (is_claimed or await self._checkpoints.take(job, at)):
             return False
         if not is_claimed and self._was_due_since(name, at):
+            return True
+        if not is_claimed and self.is_overtaken(job, at, self._clock.now().wall):
+            self._checkpoints.put_back(job, at)
             return True
         refusal = await self._start(job, at)
         if refusal is not None and not is_claimed and refusal.verdict is not Verdict.SKIP:

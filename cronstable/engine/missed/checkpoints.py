@@ -90,7 +90,13 @@ class Checkpoints(RunObserver):
         stored = found.get_through(job, now)
         through = max(through, int(now) if stored is None else stored, min(self.unwritten.pop(job.name, 0), int(now)))
         self._adopting = job.name
-        self._set(job, replace(found if found.is_for(job) else Checkpoint(identify_schedule(job), 0), through=through))
+        self._set(
+            job,
+            replace(
+                found if found.is_for(job) else Checkpoint(identify_schedule(job), 0, backlog=found.backlog),
+                through=through,
+            ),
+        )
         try:
             yield
         finally:
@@ -105,17 +111,21 @@ class Checkpoints(RunObserver):
         self.backlog.pop(name, None)
 
     def load(self) -> None:
-        """Follow a reload. A job that is removed, disabled or rescheduled loses its backlog."""
+        """Follow a reload. A removed or disabled job loses its backlog, and an edited one the times that it lacks."""
         for name, (old, checkpoint) in list(self._held.items()):
-            job = self._gate.jobs.get(name)
-            is_same = job and job.schedule.is_written_like(old.schedule) and job.options.enabled == old.options.enabled
-            if job and is_same and has_checkpoint(job) and self._list_streams(job) == self._list_streams(old):
-                self._held[name] = (job, checkpoint)
-                if job.schedule.calendars != old.schedule.calendars and self._may_write(job):
-                    self._pass_excluded(job, old.schedule, checkpoint)
+            job, now = self._gate.jobs.get(name), int(self._clock.now().wall)
+            is_kept = job and has_checkpoint(job) and job.options.enabled == old.options.enabled
+            if job and is_kept and self._list_streams(job) == self._list_streams(old):
+                self._held[name], due = (job, checkpoint), checkpoint.list_due(job)
+                if not job.schedule.is_written_like(old.schedule):
+                    self._set(job, Checkpoint(identify_schedule(job), max(checkpoint.through, now), backlog=due))
+                elif job.schedule.calendars != old.schedule.calendars and self._may_write(job):
+                    self._set(job, replace(checkpoint, backlog=due))
+                    self._pass_excluded(job, old.schedule, self._held[name][1])
+                self.record_dropped(old, (at for at in checkpoint.backlog if at not in self.backlog.get(name, ())))
                 continue
             self.release(name)
-            self._write(old, Checkpoint(checkpoint.definition, max(checkpoint.through, int(self._clock.now().wall))))
+            self._write(old, Checkpoint(checkpoint.definition, max(checkpoint.through, now)))
             self.record_dropped(old, checkpoint.backlog)
 
     def stop(self) -> None:
@@ -195,7 +205,8 @@ class Checkpoints(RunObserver):
     def set_backlog(self, job: Job, times: Iterable[EpochSeconds], gap: TimeRange | None = None) -> None:
         """Replace what is left to catch up, if the checkpoint is held."""
         if (held := self._held.get(job.name)) is not None:
-            self._set(job, replace(held[1], gap=gap, backlog=tuple(sorted(times))))
+            backlog = tuple(sorted(times))
+            self._set(job, replace(held[1], through=max((held[1].through, *backlog)), gap=gap, backlog=backlog))
 
     async def take(self, job: Job, at: EpochSeconds) -> bool:
         """Remove an occurrence from the backlog before it starts. Return False unless that is stored."""

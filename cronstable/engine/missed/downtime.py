@@ -27,9 +27,9 @@ from cronstable.engine.occurrences.due import DueQueue, Missed
 from cronstable.engine.occurrences.ranges import KnownOccurrences, TimeRange, clip, has_occurrence, span, subtract
 from cronstable.engine.scope import JobScopes, StreamChoice
 from cronstable.engine.state.client import StateClient
-from cronstable.model.clock import Clock, Seconds, time_until_next_tick
+from cronstable.model.clock import Clock, EpochSeconds, Seconds, time_until_next_tick
 from cronstable.model.decision import SILENT_SKIPS, Reason, Verdict
-from cronstable.model.job import Job
+from cronstable.model.job import Job, OnMissed
 from cronstable.system.concurrency import for_each
 from cronstable.system.wakeup import Wakeup
 
@@ -73,11 +73,30 @@ class Downtime:
         """Queue a gap for the occurrences that the scheduler has noticed too late."""
         job = missed.job
         earlier = self._late.get(job.name, [])[1 - LATE_GAPS_KEPT :]
-        self._late[job.name] = [*earlier, TimeRange(missed.first - 1, missed.last)]
+        follows = bool(earlier) and job.schedule.next_after(earlier[-1].until) == missed.first
+        after = earlier.pop().after if follows else missed.first - 1
+        self._late[job.name] = [*earlier, TimeRange(after, missed.last)]
         self._waiting[job.name] = None
         if self._scopes.is_cluster_wide(job):
             self._checkpoints.release(job.name)
         self.wake()
+
+    def put_behind(self, job: Job, at: EpochSeconds) -> bool:
+        """Queue a due occurrence behind the older ones that ``run-all`` catches up. Return False if it starts now."""
+        if (
+            job.options.on_missed is not OnMissed.RUN_ALL
+            or self._claims.needs_claim(job)
+            or not self._gate.may_start(job)
+        ):
+            return False
+        if self._scopes.get(job).snapshot is StreamChoice.NONE or (self._state.configured and not self._state.is_open):
+            return False
+        if not self.is_decided(job.name):
+            self.add_late(Missed(job, at, at))
+            self._catch_up.hurry(job.name)
+            return True
+        is_behind = self._checkpoints.is_held(job.name) and self._catch_up.is_behind(job, at)
+        return is_behind and self._catch_up.add_to_backlog(job, [at])
 
     def follow_step_back(self, wall: float, step: Seconds) -> None:
         """After the clock was set back, correct the load times that lie ahead, and queue the gaps up to ``wall``."""
@@ -213,7 +232,7 @@ class Downtime:
         if (found := await self._checkpoints.read(job)) is None:
             return False
         is_held, is_cluster_wide = self._checkpoints.is_held(name), self._scopes.is_cluster_wide(job)
-        through = None if is_held else found.get_through(job, self._clock.now().wall)
+        through = None if is_held else self._snapshots.find_through(job, found)
         presence = self._snapshots.find(job, through) if name in self._due else Presence()
         down = TimeRange(presence.after, self._due.since) if is_down and presence.after is not None else None
         down = down if down is not None and has_occurrence(job.schedule, down) else None
@@ -244,12 +263,12 @@ class Downtime:
         left, now = found.list_unfinished(), self._clock.now().wall
         if not left:
             return past
-        is_in_force = job.name in self._due and found.is_for(job)
+        due = found.list_due(job, presence.absent_until) if job.name in self._due else ()
         backlog = [at for at in found.backlog if subtract([TimeRange.of(at)], past.known)]
-        kept = [at for at in backlog if is_in_force and presence.absent_until < at]
+        kept = [at for at in backlog if at in due]
         self._checkpoints.set_backlog(job, kept)
         self._checkpoints.record_dropped(job, (at for at in backlog if at not in kept))
-        if found.gap is not None and is_in_force:
+        if found.gap is not None and job.name in self._due and found.is_for(job):
             gaps = clip(past.find_open(found.gap, is_proven=True), presence.absent_until)
             self._missed.catch_up_or_skip(job, gaps, Reason.DOWNTIME, now)
         return replace(past, known=(*past.known, *left))
@@ -260,7 +279,7 @@ class Downtime:
         if early := self._snapshots.list_early(job):
             past = replace(past, on_time=tuple(subtract(past.on_time, early)))
             through = through if through is not None and subtract([TimeRange.of(through)], early) else None
-        holes, tail = past.split(gap, through, is_proven=presence.is_proven)
+        holes, tail = (presence.keep_due(job, each) for each in past.split(gap, through, is_proven=presence.is_proven))
         self._missed.catch_up_or_skip(job, tail, Reason.DOWNTIME, self._clock.now().wall)
         # A daemon was running at these times, and the row or the start was lost with it.
         self._missed.skip(job, holes, Reason.FATE_UNKNOWN)

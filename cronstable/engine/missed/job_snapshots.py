@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from itertools import islice
 from typing import Final
 
@@ -13,24 +13,30 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from cronstable.config.current import Current
+from cronstable.config.zones import find_zone
 from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.missed.rules.job_snapshot import (
+    ID_BYTES,
     MAX_EARLY_JOBS,
     MAX_EARLY_RANGES,
     MAX_JOBS,
+    SCHEDULE_BYTES,
     JobSetSnapshot,
     SavedWait,
     hash_definition,
     identify_job,
 )
+from cronstable.engine.missed.rules.missed import Checkpoint
+from cronstable.engine.missed.rules.schedules import FormerSchedule, Schedules
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.occurrences.ranges import TimeRange, clip, subtract
-from cronstable.engine.scope import JobScopes, StreamChoice
+from cronstable.engine.scope import JobScopes, StreamChoice, is_every_node
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.rules.records import WriteKind, make_stream_name
 from cronstable.engine.state.write_queue import Write
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
+from cronstable.model.fingerprint import identify_schedule
 from cronstable.model.job import Job
 from cronstable.system.wakeup import EventWakeup
 
@@ -46,11 +52,19 @@ class Presence(Struct, frozen=True):
     ``after``: the job has been in force since this time, and earlier times need no run or row. None if unknown.
     ``absent_until``: the last time at which it is known not to have been in force, or 0.
     ``is_proven``: no daemon is known to have run since ``after``.
+    ``former``: the schedule that the job had until ``edited_at``, if the times after ``after`` began under another.
     """
 
     after: EpochSeconds | None = None
     absent_until: EpochSeconds = 0
     is_proven: bool = False
+    former: FormerSchedule | None = None
+    edited_at: EpochSeconds = 0
+
+    def keep_due(self, job: Job, gaps: Iterable[TimeRange]) -> list[TimeRange]:
+        """Return the parts of ``gaps`` in which the job's occurrences were due."""
+        gaps = clip(gaps, self.absent_until)
+        return gaps if self.former is None else self.former.keep_due(job, gaps, self.edited_at)
 
 
 def _find_added_at(loaded_at: EpochSeconds, stored: JobSetSnapshot | None, now: float) -> EpochSeconds:
@@ -93,11 +107,6 @@ class JobSetSnapshots:
         """The waiting attempts that the next snapshot lists. At first they are those of the last daemon."""
         self.saved_at = 0.0
         """The wall time at which that daemon saved them."""
-
-    @property
-    def can_write(self) -> bool:
-        """True if a snapshot that is written now will probably reach the next daemon."""
-        return self._read.is_set() and self._state.is_open
 
     async def forget_waits(self) -> bool:
         """Store a snapshot without ``waits``. Return False, and keep them, if that is not confirmed."""
@@ -157,7 +166,31 @@ class JobSetSnapshots:
         loaded_at, stored = self._due.get_loaded_at(job.name), self.get_stored(job)
         if not self._due.is_original(job.name):
             return Presence(loaded_at, loaded_at)
-        since = None if stored is None else stored.since.get(identify_job(job))
+        if stored is None or (former := self._find_former(job)) is None:
+            return self._find_since(job, None if stored is None else stored.since.get(identify_job(job)), checkpoint)
+        since = stored.since[hash_definition(job.name, former.definition, is_every_node(job))]
+        return replace(self._find_since(job, since, checkpoint), former=former, edited_at=loaded_at)
+
+    def find_through(self, job: Job, found: Checkpoint) -> EpochSeconds | None:
+        """Like ``Checkpoint.get_through``, but also for the schedule that the last daemon had."""
+        if not found.is_for(job) and (former := self._find_former(job)) and former.definition == found.definition:
+            found = replace(found, definition=identify_schedule(job))
+        return found.get_through(job, self._clock.now().wall)
+
+    def _find_former(self, job: Job) -> FormerSchedule | None:
+        """Return the schedule that the last daemon had for the job, if a restart has changed it."""
+        stored = self.get_stored(job) if self._due.is_original(job.name) else None
+        if stored is None or identify_job(job) in stored.since:
+            return None
+        former = stored.schedules.find_former(job, find_zone)
+        return (
+            former
+            if former and hash_definition(job.name, former.definition, is_every_node(job)) in stored.since
+            else None
+        )
+
+    def _find_since(self, job: Job, since: EpochSeconds | None, checkpoint: EpochSeconds | None) -> Presence:
+        loaded_at, stored = self._due.get_loaded_at(job.name), self.get_stored(job)
         now = self._clock.now().wall
         if stored is None or since is None:
             # A later checkpoint comes from a daemon that keeps no snapshot.
@@ -292,4 +325,8 @@ class JobSetSnapshots:
             if number % JOBS_PER_STEP == 0:
                 await anyio.lowlevel.checkpoint()
         began = min([due.since, *(stored.began for stored in (self._common, self._own) if stored is not None)])
-        return JobSetSnapshot(now, began, due.running_since, since, through, early, set_back, tuple(self.waits))
+        jobs = (job for job in self._gate.jobs.values() if job.name in due)
+        schedules = Schedules.record(jobs, now, SCHEDULE_BYTES - ID_BYTES * len(since))
+        return JobSetSnapshot(
+            now, began, due.running_since, since, through, early, set_back, tuple(self.waits), schedules
+        )

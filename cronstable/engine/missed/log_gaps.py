@@ -12,9 +12,10 @@ from functools import partial
 from typing import Final
 
 from attrs import define
-from msgspec import Struct, field
+from msgspec import Struct, field, to_builtins
 from msgspec.structs import replace
 
+from cronstable.config.zones import find_zone
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.claims.open_log import OpenLog
 from cronstable.engine.claims.values import CatchUpMode, Gap, GapKind, Leftover, is_exclusive
@@ -27,12 +28,14 @@ from cronstable.engine.missed.job_snapshots import JobSetSnapshots, Presence
 from cronstable.engine.missed.last_leader import LastLeader
 from cronstable.engine.missed.missed import MissedRuns
 from cronstable.engine.missed.rules.missed import Checkpoint, Window
+from cronstable.engine.missed.rules.schedules import WEEK, FormerSchedule, Schedules
 from cronstable.engine.occurrences.due import REPLAY_LIMIT, DueQueue
 from cronstable.engine.occurrences.ranges import KnownOccurrences, TimeRange, clip, has_occurrence, span, subtract
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
 from cronstable.model.clock import Clock, EpochSeconds, Seconds, time_until_next_tick
 from cronstable.model.decision import Reason
+from cronstable.model.decoding import decode_as
 from cronstable.model.job import Job
 from cronstable.system.concurrency import for_each
 from cronstable.system.wakeup import Wakeup
@@ -45,6 +48,7 @@ BACKLOG_TIMEOUT: Final[Seconds] = 900.0
 """How long a gap waits for a full backlog that does not shrink. What does not fit is then missed."""
 FIRST_SECONDS: Final[Seconds] = 30.0
 """Unknown occurrences of a new job count as missed only if they begin this long before the end of the gap."""
+LOGGED_SCHEDULE_BYTES: Final = 6 * 1024
 MAX_WINDOW_RUNS: Final = 200
 """The most occurrences of a job that are caught up because they are in the window of a new log."""
 
@@ -63,6 +67,8 @@ class _Term(Struct):
     """What this leader has learnt in its term. ``found`` has the time in each checkpoint when it was first read."""
 
     log: OpenLog
+    schedules: Schedules  # those of the last leader
+    recorded: tuple[object, int] = (None, 0)  # the jobs and the week of this leader's
     jobs: object = None
     unread: list[str] = field(default_factory=list)
     found: dict[str, EpochSeconds | None] = field(default_factory=dict)
@@ -115,9 +121,10 @@ class LogGaps(RunObserver):
 
     async def _step(self) -> bool:
         """Follow a change of the term, adopt checkpoints and decide the open gaps. Return False if work is left."""
-        if leftovers := self._claims.take_leftovers():
-            await for_each(leftovers, partial(self._record_leftover, await self._history_reader.read_runs()))
-        claims, log = self._claims, self._claims.open_log
+        claims = self._claims
+        if (claims.open_log or not claims.has_lease) and (leftovers := claims.take_leftovers()):
+            await for_each(leftovers, partial(self._decide_leftover, await self._history_reader.read_runs()))
+        log = claims.open_log
         if self._term is not None and not self._term.log.has_same_term(log):
             for name in self._term.found:
                 self._checkpoints.release(name)
@@ -131,7 +138,7 @@ class LogGaps(RunObserver):
                 await for_each(list(self._checkpoints.unwritten), self._save_unclaimed_start)
             return not claims.has_lease
         if self._term is None:
-            self._term, self._led = _Term(log), log
+            self._term, self._led = _Term(log, decode_as(Schedules, log.schedules) or Schedules()), log
             self._last_leader.begin_term()
         term = self._term
         is_done = await self._last_leader.announce()
@@ -142,16 +149,35 @@ class LogGaps(RunObserver):
         }
         for gap, work in term.work.items():
             is_done &= await self._decide_gap(term, gap, work)
+        self._record_schedules(term)
         return is_done
 
-    async def _record_leftover(self, runs: RunsSnapshot, leftover: Leftover) -> None:
-        """Record as skipped the undecided occurrences of a job that is not in force any more."""
+    def _record_schedules(self, term: _Term) -> None:
+        """Log the schedules for the next leader, as soon as no gap needs those of the last."""
+        jobs, week = term.log.jobs, int(self._claims.wall) // WEEK
+        is_new = term.recorded[0] is not jobs or term.recorded[1] != week
+        if is_new and term.log.has_same_term(self._claims.open_log) and not self._claims.gaps:
+            term.recorded, found = (
+                (jobs, week),
+                Schedules.record(jobs.values(), self._claims.wall, LOGGED_SCHEDULE_BYTES),
+            )
+            if found != decode_as(Schedules, term.log.schedules):
+                self._claims.wake()
+                term.log.record_schedules(to_builtins(found))
+
+    async def _decide_leftover(self, runs: RunsSnapshot, leftover: Leftover) -> None:
+        """Catch up the undecided occurrences of an old definition that the job still has, and skip the others."""
         job = leftover.job
         if not (ranges := [each for each in leftover.ranges if has_occurrence(job.schedule, each)]):
             return
         await self._missed.wait_for_capacity()
         past = await self._history_reader.read(job, runs, span(ranges), is_tail_enough=False)
         ranges = subtract(ranges, (past or self._history_reader.recall(job, runs)).known)
+        log = self._claims.open_log
+        if log is not None and log.nonce == leftover.term and (edited := log.jobs.get(job.name)) is not None:
+            common = FormerSchedule("", job.schedule).keep_due(edited, ranges, leftover.until)
+            self._decide(edited, common, self._get_window(log, edited), must_give_up=True)
+            ranges = subtract(ranges, common)
         recent = clip(ranges, int(leftover.until - self._claims.window))
         self._missed.skip(job, subtract(ranges, recent), Reason.OUTSIDE_WINDOW)
         self._missed.skip(job, recent, Reason.DISABLED)
@@ -182,7 +208,7 @@ class LogGaps(RunObserver):
         self._checkpoints.release(name)
         found = await self._checkpoints.read(job)
         if found is not None and self._gate.jobs.get(name) is job:
-            term.found.setdefault(name, found.get_through(job, self._clock.now().wall))
+            term.found.setdefault(name, self._snapshots.find_through(job, found))
             with self._checkpoints.adopt(job, found, 0):
                 pass
             if not found.list_unfinished() or await self._continue(job, found, runs):
@@ -192,15 +218,16 @@ class LogGaps(RunObserver):
     async def _continue(self, job: Job, found: Checkpoint, runs: RunsSnapshot) -> bool:
         """Move a catch-up from the checkpoint into the log. Return False if that has to wait."""
         gaps: Sequence[TimeRange] = ()
-        if self._state.shared and found.is_for(job):
-            left = found.list_unfinished()
+        absent_until = self._snapshots.find(job, found.through).absent_until
+        left = [*map(TimeRange.of, found.list_due(job, absent_until))]
+        left += clip([found.gap] if found.gap and found.is_for(job) else (), absent_until)
+        if self._state.shared and left:
             if (past := await self._history_reader.read(job, runs, span(left), is_tail_enough=False)) is None:
                 return False
             # The sweep decides what is in the window.
             others = [TimeRange(int(self._claims.wall - self._claims.window), span(left).until)]
             others += map(TimeRange.of, self._claims.backlog.get(job.name, ()))
             gaps = subtract((part for gap in left for part in past.find_open(gap, is_proven=True)), others)
-            gaps = clip(gaps, self._snapshots.find(job, found.through).absent_until)
         if not self._checkpoints.is_held(job.name) or (held := await self._checkpoints.read(job)) is None:
             return False
         # The times leave the checkpoint first, so that no other leader finds them both there and in the log.
@@ -257,7 +284,9 @@ class LogGaps(RunObserver):
             return
         through = term.found.get(name) if self._state.shared and past is not None else None
         presence = self._snapshots.find(job, through)
-        ranges = clip(self._list_ranges(gap, job), presence.absent_until)
+        if gap.kind is GapKind.UNLISTED and term.log.is_new_job(name):
+            presence = self._follow_edit(term, job, presence)
+        ranges = presence.keep_due(job, self._list_ranges(gap, job))
         must_give_up = boot >= work.shrunk_at + BACKLOG_TIMEOUT
         if gap.kind is GapKind.UNKNOWN:
             proof = self._find_proof(job, past, through, gap.until)
@@ -269,6 +298,14 @@ class LogGaps(RunObserver):
         if not is_done:
             work.is_full = True
             work.left.append(name)
+
+    def _follow_edit(self, term: _Term, job: Job, presence: Presence) -> Presence:
+        """Return the job's past by the last leader's schedule, if that was another. The state store may lack it."""
+        if (former := term.schedules.find_former(job, find_zone)) is None:
+            return presence
+        loaded_at = self._due.get_loaded_at(job.name)
+        # Another daemon may have had the present schedule before this one.
+        return Presence(0, former=former, edited_at=self._snapshots.find_edit_time(job) or loaded_at)
 
     def _list_ranges(self, gap: Gap, job: Job) -> list[TimeRange]:
         return [each for each in self._claims.list_ranges(gap, job.name) if has_occurrence(job.schedule, each)]

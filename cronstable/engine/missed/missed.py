@@ -13,7 +13,6 @@ from typing import Final
 from attrs import define
 
 from cronstable.engine.gate.gate import Gate
-from cronstable.engine.gate.pauses import Pauses
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.missed.catch_up import CatchUp
@@ -25,7 +24,7 @@ from cronstable.engine.missed.rules.missed import (
     list_superseded,
     plan_gap,
 )
-from cronstable.engine.occurrences.ranges import TimeRange
+from cronstable.engine.occurrences.ranges import TimeRange, span
 from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Reason
@@ -50,7 +49,6 @@ class MissedRuns(RunObserver):
 
     _state: StateClient
     _gate: Gate
-    _pauses: Pauses
     _catch_up: CatchUp
     _journal: Journal
     _observers: Observers
@@ -68,10 +66,12 @@ class MissedRuns(RunObserver):
     ) -> bool:
         """Decide occurrences that are known not to have started. Return False if the backlog is full.
 
-        Paused times get a row. The catch-up ``window`` and then ``onMissed`` pick what runs. The rest is missed.
+        Paused times get a row. ``onMissed``, or else the catch-up ``window``, picks what runs. The rest is missed.
         """
-        policy = MissedPolicy(job.options.on_missed, job.options.starting_deadline)
-        plan = plan_gap(job.schedule, gaps, self._list_pauses(job), policy, now, window)
+        is_overtaken = bool(gaps) and self._catch_up.is_overtaken(job, span(gaps).until, now)
+        policy = MissedPolicy(OnMissed.SKIP if is_overtaken else job.options.on_missed, job.options.starting_deadline)
+        window = window if job.options.on_missed is OnMissed.SKIP else None
+        plan = plan_gap(job.schedule, gaps, self._catch_up.list_pauses(job), policy, now, window)
         if plan.run:
             superseded = list_superseded(self._catch_up.list_backlog(job), plan, policy)
             if not self._catch_up.add_to_backlog(job, plan.run):
@@ -89,13 +89,8 @@ class MissedRuns(RunObserver):
         ``is_expected`` is for the first seconds of a new cluster, which are not reported.
         """
         if gaps:
-            plan = plan_gap(job.schedule, gaps, self._list_pauses(job), MissedPolicy(), 0.0, None)
+            plan = plan_gap(job.schedule, gaps, self._catch_up.list_pauses(job), MissedPolicy(), 0.0, None)
             self._record(job, plan, reason, is_expected=is_expected)
-
-    def _list_pauses(self, job: Job) -> list[TimeRange]:
-        return [
-            TimeRange(math.ceil(p.since) - 1, math.ceil(p.until) - 1) for p in self._pauses.list_intervals(job.name)
-        ]
 
     def _record(self, job: Job, plan: GapPlan, reason: Reason, *, is_expected: bool) -> None:
         rows = [*((each, Reason.PAUSED) for each in plan.paused), *((each, reason) for each in plan.missed)]

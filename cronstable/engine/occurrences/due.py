@@ -108,7 +108,9 @@ class DueQueue:
                 job, order, None, now, is_first, before.handled if before else ()
             )
             if before is None or not before.job.schedule.is_written_like(job.schedule):
-                entry.next_at = entry.find_next(now)
+                # An occurrence that is due and not yet taken stays, if the new schedule has it too.
+                at = before and before.next_at
+                entry.next_at = at if at and at <= now and entry.find_next(at - 1) == at else entry.find_next(now)
                 continue
             entry.next_at = before.next_at
             if before.job.schedule.calendars != job.schedule.calendars:

@@ -108,9 +108,12 @@ class Scheduler:
         return deferred
 
     def _start(self, job: Job, at: EpochSeconds, *, is_last_try: bool) -> Decision:
-        decision = self._dispatcher.start(Attempt(job, Cause.DUE, at), is_last_try=is_last_try)
-        if decision.reason in SILENT_SKIPS or self._claims.needs_claim(job):
-            # Another node or the claim log decides. A start here is marked when it happens.
+        if is_behind := self._downtime.put_behind(job, at):
+            self._journal.record(job, at, decision := Decision(Verdict.DEFER, Reason.QUEUED))
+        else:
+            decision = self._dispatcher.start(Attempt(job, Cause.DUE, at), is_last_try=is_last_try)
+        if is_behind or decision.reason in SILENT_SKIPS or self._claims.needs_claim(job):
+            # The catch-up, another node or the claim log decides. A start here is marked when it happens.
             self._due.unmark(job.name, at)
         return decision
 

@@ -150,7 +150,9 @@ class Gaps:
         return self.list_undecided(gap, job, TimeRange(after, until), ledger, ran) if after < until else []
 
     def holds(self, job: Job, state: ClaimState) -> bool:
-        """Return True if an open gap has an undecided occurrence of the job."""
+        """Return True if an open gap has an undecided occurrence of the job, or its backlog is not logged yet."""
+        if job.name in self._backlog and not self._backlog[job.name].issubset(list_backlog(state.ledger, job.name)):
+            return True
         ranges = (each for gap in self.open for each in self.list_ranges(gap, job.name, state, ()))
         return any(has_occurrence(job.schedule, each) for each in ranges)
 

@@ -11,8 +11,10 @@ from enum import StrEnum
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from cronstable.cron.expression import Schedule
+from cronstable.engine.claims.rules.metadata import list_backlog
 from cronstable.engine.claims.rules.types import KnownSince, Ledger, Skip, Start, SweepResult
 from cronstable.engine.scope import is_every_node
 from cronstable.model.clock import EpochSeconds, Seconds
@@ -49,6 +51,7 @@ class ClaimableJob(Struct, frozen=True):
     coalesce: bool = False  # runs may not overlap, so only the newest due occurrence starts
     deadline: Seconds | None = None  # `startingDeadlineSeconds`
     takes_turns: bool = False  # under admission rules, its due occurrences start one after another
+    on_missed: OnMissed = OnMissed.SKIP
 
 
 def is_claimable(job: Job) -> bool:
@@ -63,8 +66,10 @@ def is_exclusive(job: Job) -> bool:
 
 def make_claimable(job: Job, order: int) -> ClaimableJob:
     """Extract the settings that the sweep needs from ``job``."""
-    forbids = job.options.concurrency_policy is ConcurrencyPolicy.FORBID
-    return ClaimableJob(job.name, order, job.schedule, is_exclusive(job), job.options.starting_deadline, forbids)
+    options, forbids = job.options, job.options.concurrency_policy is ConcurrencyPolicy.FORBID
+    return ClaimableJob(
+        job.name, order, job.schedule, is_exclusive(job), options.starting_deadline, forbids, options.on_missed
+    )
 
 
 class DueOccurrences:
@@ -185,7 +190,7 @@ class LocalChecks(Struct, frozen=True):
     has_rules: Callable[[str], bool] = lambda job: False  # admission rules decide when its occurrences start
     is_waiting: Callable[[str, EpochSeconds], bool] = lambda job, at: False  # already left to those rules
     is_behind: Callable[[str, EpochSeconds], bool] = lambda job, at: False  # it belongs behind a catch-up
-    has_gap: Callable[[str], bool] = lambda job: False  # an open gap has occurrences of the job
+    has_gap: Callable[[str], bool] = lambda job: False  # older occurrences are on their way to the backlog
 
 
 class CatchUpRules(Struct, frozen=True):
@@ -213,17 +218,29 @@ def sweep(
     starts: list[Start] = []
     skips: list[Skip] = []
     ruled: list[Start] = []
+    behind: list[Start] = []
+    kept: list[tuple[str, EpochSeconds]] = []
     order: dict[str, int] = {}
     for job, due in horizon.find_undecided(ledger, known, wall):
-        undecided = [at for at in due if not local.is_waiting(job.name, at)]
-        job_starts, job_skips = _decide_job(job, undecided, rules, local, wall, opened_at)
-        if job_starts and local.has_rules(job.name):
-            ruled += job_starts
-        else:
-            starts += job_starts
+        backlog = list_backlog(ledger, job.name)
+        undecided = [at for at in due if not (at in backlog or local.is_waiting(job.name, at))]
+        found, job_skips = _decide_job(job, undecided, rules, local, wall, opened_at)
+        if found and job.on_missed is OnMissed.RUN_ALL and local.has_gap(job.name):
+            # The older times of the gap reach the backlog first.
+            kept += [(job.name, start.at) for start in found]
+        elif found:
+            count = _count_direct(job, found, local, horizon, has_backlog=bool(backlog))
+            behind += found[count:]
+            if local.has_rules(job.name):
+                # The overlap is checked when the occurrence is admitted.
+                ruled += found[:count]
+            elif local.blocked(job.name):
+                job_skips += [Skip(job.name, start.at, Reason.CONCURRENCY_FORBID) for start in found[:count]]
+            else:
+                starts += found[:count]
         skips += job_skips
         order[job.name] = job.order
-    horizon.keep([(start.job, start.at) for start in starts] + [(skip.job, skip.at) for skip in skips])
+    horizon.keep(kept + [(each.job, each.at) for each in (*starts, *behind)] + [(skip.job, skip.at) for skip in skips])
     held = {start for start in starts if local.waits(start.job)}
     starts = [start for start in starts if start not in held]
     starts.sort(key=lambda start: (start.late, start.at, order[start.job]))
@@ -231,7 +248,23 @@ def sweep(
     rest = [start.at for start in (*starts[count:], *held)]
     waiting = min([*rest, *(skip.at for skip in skips)], default=None)
     later = tuple(starts[count:])
-    return SweepResult(tuple(starts[:count]), tuple(skips), waiting, rules.rerun, later=later, ruled=tuple(ruled))
+    result = SweepResult(tuple(starts[:count]), tuple(skips), waiting, rules.rerun, later=later)
+    return replace(result, ruled=tuple(ruled), behind=tuple(behind))
+
+
+def _count_direct(
+    job: ClaimableJob, found: list[Start], local: LocalChecks, horizon: DueOccurrences, *, has_backlog: bool
+) -> int:
+    """Return how many of a job's starts the sweep makes itself. The others join the backlog."""
+    if job.on_missed is OnMissed.SKIP:
+        return len(found)
+    follows_backlog = has_backlog and job.on_missed is OnMissed.RUN_ALL
+    if local.is_behind(job.name, found[-1].at) or (found[0].late and (follows_backlog or local.blocked(job.name))):
+        return 0
+    if len(found) > 1 and (found[0].late or job.coalesce):
+        # If the backlog had no room at the last sweep, the oldest does not wait for it.
+        return int(horizon.is_kept(job.name, found[0].at) and not has_backlog)
+    return len(found)
 
 
 def is_late(at: EpochSeconds, wall: float, opened_at: float) -> bool:
@@ -246,9 +279,13 @@ def find_expiry(job: Job, at: EpochSeconds, ledger: Ledger, wall: float, window:
         return Reason.STARTING_DEADLINE
     if at > boundary or on_missed is OnMissed.RUN_ALL:
         return None
-    newest = job.schedule.prev_before(boundary + 1) or at
-    is_picked = on_missed is OnMissed.RUN_ONCE and (newest <= at or ledger.is_claimed(job.name, newest))
+    newest = job.schedule.prev_before(int(wall) + 1) or at
+    is_picked = on_missed is OnMissed.RUN_ONCE and (newest <= at or _is_paused(ledger, job.name, newest))
     return None if is_picked else Reason.OUTSIDE_WINDOW
+
+
+def _is_paused(ledger: Ledger, job: str, at: EpochSeconds) -> bool:
+    return (decision := ledger.get_decision(job, at)) is not None and decision.reason == Reason.PAUSED
 
 
 def _decide_job(
@@ -262,14 +299,19 @@ def _decide_job(
             candidates.append(at)
         else:
             skips.append(Skip(job.name, at, reason))
-    if rules.mode is CatchUpMode.LAST or (job.coalesce and not (job.takes_turns and local.has_rules(job.name))):
+    has_late = bool(candidates) and is_late(candidates[0], wall, opened_at)
+    if _keeps_newest(job, rules, local, has_late=has_late):
         skips += [Skip(job.name, at, Reason.COALESCED) for at in candidates[:-1]]
         candidates = candidates[-1:]
-    # With admission rules, the overlap is checked when the occurrence is admitted.
-    if candidates and not local.has_rules(job.name) and local.blocked(job.name):
-        skips += [Skip(job.name, at, Reason.CONCURRENCY_FORBID) for at in candidates]
-        candidates = []
     return [Start(job.name, at, late=is_late(at, wall, opened_at)) for at in candidates], skips
+
+
+def _keeps_newest(job: ClaimableJob, rules: CatchUpRules, local: LocalChecks, *, has_late: bool) -> bool:
+    """Return True if only the newest due occurrence starts. ``onMissed`` takes the place of ``catchUp.mode``."""
+    if job.on_missed is OnMissed.RUN_ALL:
+        return False
+    is_last = has_late if job.on_missed is OnMissed.RUN_ONCE else rules.mode is CatchUpMode.LAST
+    return is_last or (job.coalesce and not (job.takes_turns and local.has_rules(job.name)))
 
 
 def _find_skip_reason(
@@ -281,6 +323,6 @@ def _find_skip_reason(
         return Reason.PAUSED
     if job.deadline is not None and wall - at > job.deadline:
         return Reason.STARTING_DEADLINE
-    if rules.mode is CatchUpMode.NONE and is_late(at, wall, opened_at):
+    if rules.mode is CatchUpMode.NONE and job.on_missed is OnMissed.SKIP and is_late(at, wall, opened_at):
         return Reason.CATCH_UP_OFF
     return None

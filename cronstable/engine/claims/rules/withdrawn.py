@@ -15,11 +15,15 @@ from cronstable.model.job import Job
 
 
 class Leftover(Struct, frozen=True):
-    """The ``ranges`` in which the old definition of a job has no decision. It was in force ``until`` that time."""
+    """The ``ranges`` in which the old definition of a job has no decision. It was in force ``until`` that time.
+
+    ``term`` is the nonce of the term that has found them.
+    """
 
     job: Job
     ranges: list[TimeRange]
     until: EpochSeconds
+    term: str = ""
 
 
 class Withdrawn:
@@ -51,4 +55,4 @@ class Withdrawn:
                 after = max(gap.after, to_wall(loaded, now))
                 if after < (job.schedule.prev_before(gap.until + 1) or 0):
                     ranges = gaps.list_undecided(gap, job.name, TimeRange(after, gap.until), ledger, ())
-                    self.leftovers.append(Leftover(job, ranges, gap.until))
+                    self.leftovers.append(Leftover(job, ranges, gap.until, ledger.term))

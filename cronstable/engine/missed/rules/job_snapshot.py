@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import hashlib
-import json
 from collections.abc import Mapping
 from typing import Final
 
 from msgspec import Struct, to_builtins
 
+from cronstable.engine.missed.rules.schedules import Schedules
 from cronstable.engine.occurrences.ranges import TimeRange
 from cronstable.engine.scope import is_every_node
 from cronstable.model.clock import EpochSeconds
@@ -19,10 +19,10 @@ from cronstable.model.job import Job, Json
 ID_BYTES: Final = 5
 MAX_JOBS: Final = 120_000
 """The most jobs in a snapshot. With the other limits here, it keeps the record below 1 MiB."""
+SCHEDULE_BYTES: Final = 512 * 1024
+"""The most bytes for schedules. Each job in the snapshot takes ``ID_BYTES`` of them away."""
 MAX_EARLY_JOBS: Final = 500
 MAX_EARLY_RANGES: Final = 4
-WAIT_BYTES: Final = 128 * 1024
-"""The most bytes that waiting attempts may take in a snapshot."""
 
 
 def identify_job(job: Job) -> bytes:
@@ -45,11 +45,6 @@ class SavedWait(Struct, frozen=True, array_like=True):
     is_late: bool
     deadline: float | None
 
-    @property
-    def size(self) -> int:
-        """An upper bound for its bytes in the record."""
-        return len(json.dumps(self.job)) + 44
-
 
 class _Stored(Struct, rename="camel"):
     at: float
@@ -60,6 +55,7 @@ class _Stored(Struct, rename="camel"):
     early: list[tuple[bytes, tuple[TimeRange, ...]]] = []
     set_back: TimeRange | None = None
     waits: tuple[SavedWait, ...] = ()
+    schedules: Schedules = Schedules()
 
 
 class JobSetSnapshot(Struct, frozen=True):
@@ -73,6 +69,7 @@ class JobSetSnapshot(Struct, frozen=True):
     ``set_back``: a daemon started at ``after``, before the first snapshot, and found one written at ``until``.
     Its clock was probably wrong, so the times in ``since`` are kept. While they lie ahead, ``after`` is used.
     ``waits``: the attempts that the next daemon resumes. They are the exception to ``through``.
+    ``schedules``: when the jobs were due, for a next daemon that has other schedules.
     """
 
     at: float
@@ -83,6 +80,7 @@ class JobSetSnapshot(Struct, frozen=True):
     early: Mapping[bytes, tuple[TimeRange, ...]]
     set_back: TimeRange | None = None
     waits: tuple[SavedWait, ...] = ()
+    schedules: Schedules = Schedules()
 
     def encode(self) -> Mapping[str, Json]:
         """Return the record. Jobs with the same ``since`` share one entry."""
@@ -91,7 +89,8 @@ class JobSetSnapshot(Struct, frozen=True):
             groups.setdefault(since, []).append(job)
         jobs = [(since, b"".join(ids)) for since, ids in groups.items()]
         early = list(self.early.items())
-        stored = _Stored(self.at, self.began, self.running_since, jobs, self.through, early, self.set_back, self.waits)
+        times = self.at, self.began, self.running_since
+        stored = _Stored(*times, jobs, self.through, early, self.set_back, self.waits, self.schedules)
         record: Mapping[str, Json] = to_builtins(stored)
         return record
 
@@ -103,4 +102,4 @@ class JobSetSnapshot(Struct, frozen=True):
             return None
         since = {ids[i : i + ID_BYTES]: at for at, ids in found.jobs for i in range(0, len(ids), ID_BYTES)}
         times = found.at, found.began, found.running_since
-        return cls(*times, since, found.through, dict(found.early), found.set_back, found.waits)
+        return cls(*times, since, found.through, dict(found.early), found.set_back, found.waits, found.schedules)

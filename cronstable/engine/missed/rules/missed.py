@@ -63,6 +63,11 @@ class Checkpoint(Struct, frozen=True):
         """Return the times of the unfinished catch-up."""
         return [*([] if self.gap is None else [self.gap]), *map(TimeRange.of, self.backlog)]
 
+    def list_due(self, job: Job, absent_until: EpochSeconds = 0) -> tuple[EpochSeconds, ...]:
+        """Return the backlog's times that the job's schedule still has, unless the job has been absent since."""
+        after = absent_until if self.through < absent_until else 0
+        return tuple(at for at in self.backlog if at > after and job.schedule.next_after(at - 1) == at)
+
     def encode(self, at: float) -> dict[str, Json]:
         """Return the record for the stream ``catchup/<job>``. Garbage collection uses the wall time ``at``."""
         kind = "close" if self.gap is None else "open"
@@ -83,7 +88,7 @@ NO_CHECKPOINT: Final = Checkpoint("", 0)
 
 
 class Window(Struct, frozen=True):
-    """The catch-up window of a cluster. The newest ``limit`` occurrences later than ``after`` run.
+    """The catch-up window, for a job without ``onMissed``. The newest ``limit`` occurrences later than ``after`` run.
 
     With a limit of 1, the others are coalesced, as in the sweep.
     """
@@ -93,10 +98,9 @@ class Window(Struct, frozen=True):
 
 
 class GapPlan(Struct, frozen=True):
-    """What happens to a gap's occurrences, oldest first. ``onMissed`` chose the first ``picked`` of ``run``."""
+    """What happens to a gap's occurrences, oldest first."""
 
     run: tuple[EpochSeconds, ...]
-    picked: int
     paused: Sequence[Stretch]
     missed: Sequence[Stretch]
     coalesced: Sequence[Stretch]
@@ -113,14 +117,13 @@ def plan_gap(
     """Plan a late run or a skip for each occurrence in ``gaps``. The time needed does not depend on their number."""
     unpaused = subtract(gaps, pauses)
     in_time = unpaused if policy.deadline is None else clip(unpaused, math.ceil(now - policy.deadline) - 1)
-    recent = [] if window is None else clip(in_time, window.after)
-    picked = _list_newest(schedule, subtract(in_time, recent), policy.limit)
-    run = (*picked, *_list_newest(schedule, recent, 0 if window is None else window.limit))
+    recent = in_time if window is None else clip(in_time, window.after)
+    run = tuple(_list_newest(schedule, recent, (window or policy).limit))
     paused = list_stretches(schedule, subtract(gaps, unpaused)) if pauses else []
     rest = subtract(unpaused, map(TimeRange.of, run))
     missed = subtract(rest, recent) if window is not None and window.limit == 1 else rest
     coalesced = list_stretches(schedule, subtract(rest, missed))
-    return GapPlan(run, len(picked), paused, list_stretches(schedule, missed), coalesced)
+    return GapPlan(run, paused, list_stretches(schedule, missed), coalesced)
 
 
 def _list_newest(schedule: Schedule, gaps: Sequence[TimeRange], limit: int) -> list[EpochSeconds]:
@@ -134,5 +137,5 @@ def _list_newest(schedule: Schedule, gaps: Sequence[TimeRange], limit: int) -> l
 
 def list_superseded(backlog: Sequence[EpochSeconds], plan: GapPlan, policy: MissedPolicy) -> Sequence[EpochSeconds]:
     """Return the times of an earlier backlog that exceed the policy's limit together with the newly picked ones."""
-    older = [at for at in backlog if at < plan.run[0]] if plan.picked else []
-    return older[: max(0, len(older) + plan.picked - policy.limit)]
+    older = [at for at in backlog if at < plan.run[0]] if policy.limit else []
+    return older[: max(0, len(older) + len(plan.run) - policy.limit)]

@@ -235,7 +235,7 @@ async def test_on_missed_applies_to_a_suspension(state):
         node.pause()
         await world.wait_until(602)
         node.heal()
-    assert (node.on_time, node.caught_up) == ([0, 600], [480, 540])
+    assert (node.on_time, node.caught_up) == ([0], [480, 540, 600])
     assert (list_gaps(node), count_missed(node)) == ([("late-resync", 60, 420, 7)], 7)
 
 
@@ -259,7 +259,7 @@ async def test_after_a_fast_clock_jobs_run_at_once_and_early_starts_are_not_repe
         # By now the early rows have left the recent history.
         await node.stop()
         await world.live(ahead - 9, 80)
-    assert len(early) == 31
+    assert len(early) == 30
     assert len(list_times(world)) == len(set(list_times(world)))
     assert {ahead - 4, ahead + 62} <= set(list_times(world))
 
@@ -306,9 +306,9 @@ async def test_on_missed_applies_to_an_outage_of_the_log(state):
         node.election_down = True
         await world.wait_until(610)
         node.election_down = False
-    assert sorted(node.caught_up) == [480, 540, 600]
-    assert (list_gaps(node), count_missed(node)) == ([("outside-window", 60, 420, 7)], 7)
-    assert node.get_decision("job", DUE + 480).decision.reason is Reason.CATCH_UP
+    assert node.caught_up == [600]
+    assert (list_gaps(node), count_missed(node)) == ([("outside-window", 60, 480, 8), ("coalesced", 540, 540, 1)], 9)
+    assert node.get_decision("job", DUE + 600).decision.reason is Reason.CATCH_UP
 
 
 @virtual
@@ -370,7 +370,7 @@ async def test_the_first_seconds_of_a_new_log_are_recorded_but_not_missed():
     [
         ("stop", {}, [540, 600], [("outside-window", 60, 480, 8)]),
         ("kill", {}, [], [("fate-unknown", 60, 600, 10)]),
-        ("kill", {"onMissed": "run-once"}, [480, 540, 600], [("outside-window", 60, 420, 7)]),
+        ("kill", {"onMissed": "run-once"}, [600], [("outside-window", 60, 540, 9)]),
     ],
 )
 @virtual

@@ -162,7 +162,7 @@ async def test_a_kill_with_slow_writes_repeats_at_most_one_run(lives):
     assert len(ran) <= 21
 
 
-@pytest.mark.parametrize("change", [{"schedule": "*/5 * * * *"}, {"enabled": False}])
+@pytest.mark.parametrize("change", [{"schedule": "45 * * * *"}, {"enabled": False}])
 @virtual
 async def test_a_reload_in_the_middle_of_a_catch_up_ends_it(change):
     async with World(job(onMissed="run-all")).after_first_life() as world:
@@ -177,11 +177,11 @@ async def test_a_reload_in_the_middle_of_a_catch_up_ends_it(change):
 
 @virtual
 async def test_a_late_store_is_read_before_the_checkpoint_is_written():
-    async with World(job(TEN_MINUTES, onMissed="run-once")).after_first_life() as world, world.life(3601, 900) as node:
+    async with World(job(TEN_MINUTES, onMissed="run-all")).after_first_life() as world, world.life(3601, 900) as node:
         node.state_down = True
         await anyio.sleep(700)
         node.state_down = False
-    assert (node.caught_up, node.on_time) == ([3600], [4200])
+    assert (node.caught_up, node.on_time) == ([*range(600, 3601, 600)], [4200])
     assert world.checkpoint.through == DUE + 4200
 
 
@@ -192,9 +192,9 @@ async def test_jitter_delays_the_catch_up():
 
 
 @virtual
-async def test_a_changed_schedule_or_disabled_job_is_not_caught_up():
+async def test_a_job_is_not_caught_up_for_the_time_in_which_it_was_disabled():
     async with World(job(onMissed="run-once")).after_first_life() as world:
-        for at, enabled, caught_up in [(3601, True, []), (7201, False, []), (7450, True, []), (7570, True, [7560])]:
+        for at, enabled, caught_up in [(3601, True, [3600]), (7201, False, []), (7450, True, []), (7570, True, [7560])]:
             world.jobs = [job("*/2 * * * *", onMissed="run-once", enabled=enabled)]
             assert (await world.live(at, 30)).caught_up == caught_up
 
@@ -310,7 +310,7 @@ async def test_a_catch_up_that_its_leader_did_not_finish_is_finished_once_by_the
             # A node that only follows leaves the checkpoint as the last owner wrote it.
             assert world.read_stream("catchup/job") == written
             world.leader = "b"
-        assert (node.caught_up, node.on_time) == ([3000, 3600], [4200])
+        assert (node.caught_up, node.on_time) == ([3000, 3600, 4200], [])
         assert (world.checkpoint.through, world.checkpoint.gap) == (DUE + 4200, None)
         world.leader = "a"
         assert (await world.live(4300, 30)).caught_up == []
@@ -340,10 +340,10 @@ async def test_every_node_has_its_own_checkpoint():
     [("* * * * *", 610, [540, 600], range(60, 481, 60)), (TEN_MINUTES, 3601, [3600], range(600, 3001, 600))],
 )
 @virtual
-async def test_with_claims_the_occurrences_older_than_the_window_follow_the_sweep(schedule, back, swept, older):
+async def test_with_claims_the_occurrences_older_than_the_window_come_first(schedule, back, swept, older):
     async with World(job(schedule, onMissed="run-all"), **CLAIMED).after_first_life() as world:
         node = await world.live(back, 30)
-    assert node.caught_up == [*swept, *older]
+    assert node.caught_up == [*older, *swept]
     assert node.logged(f"{len(older)} missed runs are caught up")
     assert all(start.fence for start in world.starts)
 
@@ -359,7 +359,7 @@ async def test_expired_occurrences_are_caught_up_after_a_slow_election():
         world.before_election = hide_the_log
         await world.wait_until(669)
         assert node.logged("missed runs are caught up") == []
-    assert node.caught_up == [600, 660, *range(60, 541, 60)]
+    assert node.caught_up == [*range(60, 661, 60)]
 
 
 @pytest.mark.parametrize("policy", ["Leader", "PreferLeader"])

@@ -85,10 +85,10 @@ def test_a_reload_that_keeps_the_schedule_keeps_the_next_fire_even_on_the_very_m
     assert [(d.scheduled_at - NOON, d.job.command) for d in due] == [(0, "other")]
 
 
-def test_a_reload_that_changes_the_schedule_seeds_strictly_into_the_future() -> None:
-    queue = make_queue(NOON - 30, job("a"))
-    queue.load([job("a", "*/5 * * * *")], NOON + 0.2)
-    assert queue.next_at == NOON + 300
+def test_a_reload_that_changes_the_schedule_keeps_a_due_time_only_if_both_have_it() -> None:
+    queue = make_queue(NOON - 30, job("a"), job("b", "1 * * * *"))
+    queue.load([job("a", "*/5 * * * *"), job("b", "*/5 * * * *")], NOON + 0.2)
+    assert queue.get_next_occurrences() == {"a": NOON, "b": NOON + 300}
 
 
 def test_a_changed_schedule_never_fires_an_occurrence_again_that_the_job_already_had() -> None:

@@ -78,10 +78,10 @@ def test_pause_is_skipped_in_one_step() -> None:
     assert run("* * * * *", TimeRange(NOON - 600, NOON), ONCE, pauses=[TimeRange(0, NOON)]) == []
 
 
-def test_the_window_decides_first_and_on_missed_what_is_older() -> None:
+def test_without_on_missed_the_window_picks_what_runs() -> None:
     gap = TimeRange(NOON - 600, NOON)
     assert run("* * * * *", gap, MissedPolicy(), window=Window(NOON - 120, 200)) == [-60, 0]
-    assert run("* * * * *", gap, ONCE, window=Window(NOON - 120, 1)) == [-120, 0]
+    assert run("* * * * *", gap, MissedPolicy(), window=Window(NOON - 120, 1)) == [0]
 
 
 GAPS = st.lists(

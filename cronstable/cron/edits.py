@@ -1,0 +1,48 @@
+"""Compares a job's schedule with the one that it had before an edit."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import tzinfo
+from typing import Final
+
+from cronstable.cron.clock_changes import EARLIEST, LATEST
+from cronstable.cron.exclusions import NamedCalendar
+from cronstable.cron.expression import Schedule
+
+MAX_STEPS: Final = 1000
+"""The most occurrences of a schedule that one comparison looks at."""
+MAX_EXCLUDED_RANGES: Final = 32
+
+
+def find_common(old: Schedule, new: Schedule, after: int, until: int) -> Iterator[tuple[int, int]]:
+    """Yield ranges (after, until] in which the two schedules have the same occurrences, newest first.
+
+    The ranges hold the occurrences that both have in the given range. Of a long range, only the end is searched.
+    """
+    if not old.calendars and old.is_written_like(new.without_calendars):
+        yield after, until
+        return
+    found: tuple[int, int] | None = None
+    for _ in range(MAX_STEPS):
+        times = old.prev_before(until + 1) or 0, new.prev_before(until + 1) or 0
+        if (at := min(times)) <= after:
+            break
+        if times[0] == times[1]:
+            found, until = (at - 1, at if found is None else found[1]), at - 1
+            continue
+        if found is not None:
+            yield found
+        found, until = None, at
+    if found is not None:
+        yield found
+
+
+def list_excluded(calendar: NamedCalendar, zone: tzinfo, since: int) -> list[list[int]]:
+    """Return the next ranges (after, until] that a calendar excludes. All times before and after them are added."""
+    found, at = [[EARLIEST, since - 1]], since
+    while (start := calendar.find_free_end(at, zone)) is not None and start < LATEST:
+        excluded = calendar.find_range(start, zone) if len(found) <= MAX_EXCLUDED_RANGES else (start, LATEST)
+        at = start + 1 if excluded is None else excluded[1]
+        found.append([start - 1, at - 1])
+    return found

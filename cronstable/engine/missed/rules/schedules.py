@@ -1,0 +1,82 @@
+"""A record of the jobs' schedules. After an edit, it shows which earlier times were due under the old one too."""
+
+from __future__ import annotations
+
+import hashlib
+from base64 import b64encode
+from collections.abc import Callable, Iterable, Sequence
+from datetime import tzinfo
+from itertools import islice
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct
+
+from cronstable.cron.edits import find_common, list_excluded
+from cronstable.cron.expression import Schedule
+from cronstable.cron.lint import get_zone_name
+from cronstable.engine.occurrences.ranges import TimeRange, clip, subtract
+from cronstable.model.clock import EpochSeconds
+from cronstable.model.fingerprint import identify_schedule, read_schedule
+from cronstable.model.job import Job, OnMissed
+
+NAME_DIGITS: Final = 8
+WEEK: Final = 7 * 86_400
+MAX_COMMON_RANGES: Final = 100
+"""The most separate ranges that an edit leaves of one gap. Each may become a row."""
+
+
+class FormerSchedule(Struct, frozen=True):
+    """The schedule that a job had before an edit, and the times that its calendars ``excluded``."""
+
+    definition: str
+    schedule: Schedule
+    excluded: Sequence[TimeRange] = ()
+
+    def keep_due(self, job: Job, gaps: Sequence[TimeRange], edited_at: EpochSeconds) -> list[TimeRange]:
+        """Return ``gaps`` without the times up to ``edited_at`` that only the job's present schedule has."""
+        later = clip(gaps, edited_at)
+        earlier = reversed(subtract(gaps, [*later, *self.excluded]))
+        common = (each for gap in earlier for each in find_common(self.schedule, job.schedule, gap.after, gap.until))
+        return [*sorted(TimeRange(*each) for each in islice(common, MAX_COMMON_RANGES)), *later]
+
+
+class Schedules(Struct, frozen=True, omit_defaults=True):
+    """``jobs``: the joined hashes of the job names, by schedule. ``excluded``: ranges, by calendar and zone."""
+
+    jobs: dict[str, str] = {}
+    excluded: dict[str, list[Annotated[list[int], Meta(min_length=2, max_length=2)]]] = {}
+
+    @classmethod
+    def record(cls, jobs: Iterable[Job], now: float, capacity: int) -> Schedules:
+        """Describe as many jobs as fit into about ``capacity`` bytes. Those with ``onMissed`` come first."""
+        found, since = cls(), (int(now) // WEEK - 1) * WEEK
+        for job in sorted(jobs, key=lambda job: job.options.on_missed is OnMissed.SKIP):
+            definition, schedule = identify_schedule(job), job.schedule
+            keys = ((f"{each.name}|{get_zone_name(schedule)}", each) for each in schedule.calendars)
+            dates = {key: list_excluded(each, schedule.zone, since) for key, each in keys if key not in found.excluded}
+            capacity -= NAME_DIGITS + (len(ascii(dates)) if dates else 0)
+            capacity -= 0 if definition in found.jobs else len(definition) + 10
+            if capacity < 0:
+                break
+            found.jobs[definition] = found.jobs.get(definition, "") + _hash_name(job.name)
+            found.excluded.update(dates)
+        return found
+
+    def find_former(self, job: Job, find_zone: Callable[[str], tzinfo | None]) -> FormerSchedule | None:
+        """Return the job's recorded schedule, unless it is the present one or cannot be read."""
+        name, present = _hash_name(job.name), identify_schedule(job)
+        if name in self.jobs.get(present, ""):
+            return None
+        definition = next((each for each, names in self.jobs.items() if name in names), "")
+        if (found := read_schedule(definition, job, find_zone)) is None:
+            return None
+        schedule, calendars = found
+        keys = [f"{each}|{get_zone_name(schedule)}" for each in calendars]
+        if not all(key in self.excluded for key in keys):
+            return None
+        return FormerSchedule(definition, schedule, [TimeRange(*each) for key in keys for each in self.excluded[key]])
+
+
+def _hash_name(name: str) -> str:
+    """Return a hash that begins with a dot, so that a search in joined hashes finds only whole ones."""
+    return "." + b64encode(hashlib.sha256(name.encode("utf-8", "surrogatepass")).digest()).decode()[: NAME_DIGITS - 1]
