@@ -6,14 +6,16 @@ import math
 import runpy
 import string
 from collections import Counter
+from dataclasses import replace
 from pathlib import Path
 from random import Random
 
 import anyio
 import pytest
-from cronstable_k8s import claim_log, record
+from cronstable_k8s import CAPABILITIES, claim_log, record
 from cronstable_k8s.backend import KubernetesElection
 from cronstable_k8s.settings import parse
+from msgspec import structs
 
 from cronstable.api import Capability
 from cronstable.leadership import LeaseBackend, LeaseTiming
@@ -46,6 +48,13 @@ class BlockedFleet(Fleet):
 
 class KubernetesNode(Node):
     """A daemon that elects through the Kubernetes plugin, on the plugin's stand-in for an apiserver."""
+
+    def load(self):
+        result = super().load()
+        cluster = result.config.cluster
+        backend = replace(cluster.backend, capabilities=CAPABILITIES)
+        result.config = structs.replace(result.config, cluster=structs.replace(cluster, backend=backend))
+        return result
 
     def make_election(self, config, context, host):
         connection = KUBERNETES["Connection"](self.fleet.server)
@@ -81,8 +90,7 @@ async def test_the_limit_of_waiting_attempts_fits_a_kubernetes_lease(length, exp
     other = describe("other", 1, 2, after=["blocker-2"])
     tick = {"name": "tick", "command": "true", "schedule": "*/2 * * * * * *"}
     pooled = (describe(name, pool="only") for name in names)
-    cluster = {"backend": "kubernetes", "kubernetes": {}}
-    fleet = BlockedFleet(*parents, *children, tick, describe("blocker-2", 0), other, *pooled, cluster=cluster)
+    fleet = BlockedFleet(*parents, *children, tick, describe("blocker-2", 0), other, *pooled)
     fleet.node_class = KubernetesNode
     async with fleet.running():
         fleet.server = KUBERNETES["STAND_IN"].ApiServer(lambda: fleet.clock.now().wall)

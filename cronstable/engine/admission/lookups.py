@@ -39,6 +39,9 @@ class OccurrenceReader(Protocol):
     def may_still_start(self, job: Job, at: EpochSeconds) -> bool:
         """Return True if the occurrence is undecided or in the backlog."""
 
+    def has_all_rows(self, job: Job) -> bool:
+        """Return False if other nodes may have rows of the job that this node cannot read."""
+
     def was_due(self, job: Job, at: EpochSeconds) -> bool:
         """Return False if the job's schedule lacks the time, or has only had it since a later edit."""
 
@@ -137,8 +140,9 @@ class StatusLookups:
         if results.get(name, at) is None and await self._occurrences.is_listed(job, at):
             return
         rows = await self._occurrences.read_rows(job, at, is_thorough=results.get(name, at) is None)
-        times = (time for row in rows or () for time in (row.key.scheduled_at, row.skipped_until))
-        self._statuses.stored_times[name, at] = {time for time in times if time is not None}
+        if self._occurrences.has_all_rows(job):
+            times = (time for row in rows or () for time in (row.key.scheduled_at, row.skipped_until))
+            self._statuses.stored_times[name, at] = {time for time in times if time is not None}
         for found in filter(None, (read_result(row, at) for row in rows or ())):
             if results.add(name, at, found):
                 self._claims.wake()

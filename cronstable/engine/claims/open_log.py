@@ -104,6 +104,11 @@ class OpenLog(TermView):
         """Have the schedules that are in force logged."""
         self.session.gaps.record_schedules(schedules)
 
+    @property
+    def edited_at(self) -> EpochSeconds:
+        """The time at which a job was last added or rescheduled."""
+        return self._ledger.known.since
+
     def has_pause(self, change: PauseChange) -> bool:
         """Return True if the log has a pause or a resume, and no run that it forbids is about to start."""
         return is_confirmed(self.session.state, change)
@@ -111,10 +116,6 @@ class OpenLog(TermView):
     def is_new_job(self, job: str) -> bool:
         """Return True if the log shows that the previous leader did not have the job."""
         return (known := self.session.state.known) is not None and job in known.added
-
-    def get_edit_time(self, job: str) -> EpochSeconds:
-        """Return since when the job is known to have had its present schedule."""
-        return 0 if (known := self.session.state.known) is None else known.since.get_since(job)
 
     def find_load_time(self, job: str, now: Instant) -> EpochSeconds:
         """Return when this node loaded one of the ``jobs``, by the present clock."""

@@ -44,11 +44,14 @@ class OccurrenceLookup:
         is_ahead = self._due.through is None or at > self._due.through
         return is_ahead or not self._downtime.is_decided(job.name) or self._catch_up.may_start(job, at)
 
+    def has_all_rows(self, job: Job) -> bool:
+        return self._state.shared or not self._claims.needs_claim(job)
+
     def was_due(self, job: Job, at: EpochSeconds) -> bool:
-        log = self._claims.open_log if self._claims.needs_claim(job) else None
-        edited_at = max(self._snapshots.find_edit_time(job), 0 if log is None else log.get_edit_time(job.name))
-        is_edited = job.options.enabled and at <= edited_at
-        return job.schedule.next_after(at - 1) == at and not is_edited
+        edited_at = self._snapshots.find_edit_time(job)
+        if not self.has_all_rows(job) and (log := self._claims.open_log) is not None:
+            edited_at = max(edited_at, log.edited_at)
+        return job.schedule.next_after(at - 1) == at and (at > edited_at or not job.options.enabled)
 
     async def read_rows(self, job: Job, at: EpochSeconds, *, is_thorough: bool) -> Sequence[RunRecord] | None:
         stored: Sequence[RunRecord] | None = ()
