@@ -13,6 +13,7 @@ from cronstable.election.manager import ClusterManager
 from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.peers.rules.messages import Work
+from cronstable.engine.peers.rules.waits import View
 from cronstable.engine.retry.retries import Retries
 from cronstable.engine.scope import JobScopes
 from cronstable.model.cluster_runs import Cancelled
@@ -60,6 +61,10 @@ class OwnWork:
         if times := [each.key.scheduled_at or 0 for each in self._admissions.list_waiting(name)]:
             ids.add(f"{WAITING_UNTIL}{max(times)}")
         return Work(tuple(sorted(ids)), bool(self.is_per_node(name)))
+
+    def describe_waits(self) -> View:
+        """Return the waiting attempts and the pools. A stopping node has left both to the next leader."""
+        return ({}, {}) if self._current.stopping else self._admissions.describe()
 
     def has_unlogged_skips(self, name: str) -> bool:
         """Return True while the claim log lacks the skip of a waiting attempt of the job."""

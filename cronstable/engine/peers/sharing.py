@@ -35,7 +35,7 @@ from cronstable.engine.state.output_archive import Archive
 from cronstable.model.clock import Seconds
 from cronstable.model.cluster_runs import Coverage, JobRuns, Member
 from cronstable.model.daily_counts import Day
-from cronstable.model.decision import SILENT_SKIPS, DecisionRecord
+from cronstable.model.decision import SILENT_SKIPS, DecisionRecord, Verdict
 from cronstable.model.events import LeaderChanged
 from cronstable.model.job import Job, Json
 from cronstable.model.runs import LiveRun, RunKey, RunRecord
@@ -44,6 +44,8 @@ from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.state_store import Topology
 from cronstable.system.shared_call import MAX_WAIT, SharedCall
 
+WAITS_PER_SECOND: Final = 2000
+"""A list of more waiting attempts is read again only after a second for every so many, because that takes long."""
 PRUNE_INTERVAL: Final[Seconds] = 3600.0
 NOT_CONNECTED: Final = (
     "only this node's runs are shown, because nothing connects the nodes; "
@@ -76,6 +78,8 @@ class RunSharing(RunObserver):
             return Sender(current.node, instance(), __version__, address, self._term)
 
         self._term: int | None = None
+        self._waits: View = ({}, {})
+        self._waits_read_at = 0.0
         clock, share_call = host.clock, partial(SharedCall, tasks=self._tasks, clock=host.clock, log=host.log)
         listening = self._listening = Listening(clock, own.is_busy)
         replica = self._replica = Replica(
@@ -162,15 +166,15 @@ class RunSharing(RunObserver):
     def on_decided(self, record: DecisionRecord) -> None:
         if self._state.shared and record.decision.reason in SILENT_SKIPS and record.scheduled_at is not None:
             self._store.expect(record.job, record.scheduled_at)
-        elif record.job in self._current.config.rules.by_job:
+        elif record.decision.verdict is Verdict.DEFER or record.job in self._current.config.rules.by_job:
             self._waits_checker.request()
 
     def _read_waits(self) -> View:
         """Return this node's waiting attempts and pools."""
-        if not self._current.config.rules.by_job:
-            return {}, {}
-        snapshot = self._host.snapshot()
-        return snapshot.waiting, snapshot.pools
+        boot = self._host.clock.now().boot
+        if boot >= self._waits_read_at + len(self._waits[0]) // WAITS_PER_SECOND:
+            self._waits, self._waits_read_at = self._own.describe_waits(), boot
+        return self._waits
 
     async def _check_waits(self) -> None:
         """Notify the other nodes if the waiting attempts or the pools have changed since the last update."""

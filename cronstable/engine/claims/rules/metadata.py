@@ -97,13 +97,15 @@ def remove_decided(
     metadata: Mapping[str, MetadataItem], decided: Iterable[tuple[str, EpochSeconds]]
 ) -> Mapping[str, MetadataItem]:
     """Return ``metadata`` without the ``decided`` occurrences in the backlog and among the waits."""
+    left: dict[str, MetadataItem] | None = None  # a copy, made at the first change
     for job, at in decided:
         for key in (BACKLOG + job, WAIT + job):
-            item = metadata.get(key)
+            item = (metadata if left is None else left).get(key)
             if item is not None and isinstance(item.value, list) and at in (times := _list_times(item.value)):
                 rest: Json = [entry for entry, time in zip(item.value, times, strict=True) if time != at] or None
-                metadata = apply_changes(metadata, {key: rest}, item.number)
-    return metadata
+                left = dict(metadata) if left is None else left
+                _set_item(left, key, rest, item.number)
+    return metadata if left is None else left
 
 
 def keep_harmless(metadata: Mapping[str, MetadataItem]) -> Mapping[str, MetadataItem]:
@@ -139,10 +141,16 @@ def apply_changes(
     """Return the metadata items after record ``number``. A change to None removes its metadata item."""
     if not changes:
         return before
-    written = {
-        key: MetadataItem(value, number, measure(key, value)) for key, value in changes.items() if value is not None
-    }
-    return {key: item for key, item in before.items() if key not in changes} | written
+    after = dict(before)
+    for key, value in changes.items():
+        _set_item(after, key, value, number)
+    return after
+
+
+def _set_item(metadata: dict[str, MetadataItem], key: str, value: Json, number: int) -> None:
+    metadata.pop(key, None)
+    if value is not None:
+        metadata[key] = MetadataItem(value, number, measure(key, value))
 
 
 class LoggedOutbox:

@@ -71,10 +71,6 @@ class RunTracker:
         end = self.results.get(run_id) or self._held.get(run_id) or handover.results.get(run_id)
         return end is not None and not is_interruption(end.fail_reason)
 
-    def has_ended(self, run_id: str) -> bool:
-        """Return True if this process has the result of a claimed run, although its end may not be logged."""
-        return run_id in self.results or run_id in self._held
-
     def iter_ends(self) -> Iterator[str]:
         """Iterate over the runs whose end is to be logged. The claim of an interrupted run stays open for its rerun."""
         return (run for run, end in self.results.items() if not is_interruption(end.fail_reason))
