@@ -48,7 +48,9 @@ BACKLOG_TIMEOUT: Final[Seconds] = 900.0
 """How long a gap waits for a full backlog that does not shrink. What does not fit is then missed."""
 FIRST_SECONDS: Final[Seconds] = 30.0
 """Unknown occurrences of a new job count as missed only if they begin this long before the end of the gap."""
-LOGGED_SCHEDULE_BYTES: Final = 6 * 1024
+LOGGED_BYTES: Final = 8 * 1024
+"""The capacity for schedules in the claim log. The log's list of jobs takes its share first."""
+BYTES_PER_LISTED_JOB: Final = 6
 MAX_WINDOW_RUNS: Final = 200
 """The most occurrences of a job that are caught up because they are in the window of a new log."""
 
@@ -155,15 +157,14 @@ class LogGaps(RunObserver):
     def _record_schedules(self, term: _Term) -> None:
         """Log the schedules for the next leader, as soon as no gap needs those of the last."""
         jobs, week = term.log.jobs, int(self._claims.wall) // WEEK
-        is_new = term.recorded[0] is not jobs or term.recorded[1] != week
-        if is_new and term.log.has_same_term(self._claims.open_log) and not self._claims.gaps:
-            term.recorded, found = (
-                (jobs, week),
-                Schedules.record(jobs.values(), self._claims.wall, LOGGED_SCHEDULE_BYTES),
-            )
-            if found != decode_as(Schedules, term.log.schedules):
-                self._claims.wake()
-                term.log.record_schedules(to_builtins(found))
+        is_recorded = term.recorded[0] is jobs and term.recorded[1] == week
+        if is_recorded or self._claims.gaps or not term.log.has_same_term(self._claims.open_log):
+            return
+        term.recorded = (jobs, week)
+        found = Schedules.record(jobs.values(), self._claims.wall, LOGGED_BYTES - BYTES_PER_LISTED_JOB * len(jobs))
+        if found != (decode_as(Schedules, term.log.schedules) or Schedules()):
+            term.log.record_schedules(to_builtins(found))
+            self._claims.wake()
 
     async def _decide_leftover(self, runs: RunsSnapshot, leftover: Leftover) -> None:
         """Catch up the undecided occurrences of an old definition that the job still has, and skip the others."""

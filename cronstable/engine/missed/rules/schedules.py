@@ -6,6 +6,7 @@ import hashlib
 from base64 import b64encode
 from collections.abc import Callable, Iterable, Sequence
 from datetime import tzinfo
+from functools import cached_property
 from itertools import islice
 from typing import Annotated, Final
 
@@ -40,7 +41,7 @@ class FormerSchedule(Struct, frozen=True):
         return [*sorted(TimeRange(*each) for each in islice(common, MAX_COMMON_RANGES)), *later]
 
 
-class Schedules(Struct, frozen=True, omit_defaults=True):
+class Schedules(Struct, frozen=True, omit_defaults=True, dict=True):
     """``jobs``: the joined hashes of the job names, by schedule. ``excluded``: ranges, by calendar and zone."""
 
     jobs: dict[str, str] = {}
@@ -49,25 +50,30 @@ class Schedules(Struct, frozen=True, omit_defaults=True):
     @classmethod
     def record(cls, jobs: Iterable[Job], now: float, capacity: int) -> Schedules:
         """Describe as many jobs as fit into about ``capacity`` bytes. Those with ``onMissed`` come first."""
-        found, since = cls(), (int(now) // WEEK - 1) * WEEK
+        names, excluded, since = dict[str, list[str]](), dict[str, list[list[int]]](), (int(now) // WEEK - 1) * WEEK
         for job in sorted(jobs, key=lambda job: job.options.on_missed is OnMissed.SKIP):
             definition, schedule = identify_schedule(job), job.schedule
             keys = ((f"{each.name}|{get_zone_name(schedule)}", each) for each in schedule.calendars)
-            dates = {key: list_excluded(each, schedule.zone, since) for key, each in keys if key not in found.excluded}
+            dates = {key: list_excluded(each, schedule.zone, since) for key, each in keys if key not in excluded}
             capacity -= NAME_DIGITS + (len(ascii(dates)) if dates else 0)
-            capacity -= 0 if definition in found.jobs else len(definition) + 10
+            capacity -= 0 if definition in names else len(definition) + 10
             if capacity < 0:
                 break
-            found.jobs[definition] = found.jobs.get(definition, "") + _hash_name(job.name)
-            found.excluded.update(dates)
-        return found
+            names.setdefault(definition, []).append(_hash_name(job.name))
+            excluded |= dates
+        return cls({definition: "".join(each) for definition, each in names.items()}, excluded)
+
+    @cached_property
+    def _by_name(self) -> dict[str, str]:
+        starts = (
+            (definition, at) for definition, names in self.jobs.items() for at in range(0, len(names), NAME_DIGITS)
+        )
+        return {self.jobs[definition][at : at + NAME_DIGITS]: definition for definition, at in starts}
 
     def find_former(self, job: Job, find_zone: Callable[[str], tzinfo | None]) -> FormerSchedule | None:
         """Return the job's recorded schedule, unless it is the present one or cannot be read."""
-        name, present = _hash_name(job.name), identify_schedule(job)
-        if name in self.jobs.get(present, ""):
+        if (definition := self._by_name.get(_hash_name(job.name), "")) == identify_schedule(job):
             return None
-        definition = next((each for each, names in self.jobs.items() if name in names), "")
         if (found := read_schedule(definition, job, find_zone)) is None:
             return None
         schedule, calendars = found
@@ -78,5 +84,4 @@ class Schedules(Struct, frozen=True, omit_defaults=True):
 
 
 def _hash_name(name: str) -> str:
-    """Return a hash that begins with a dot, so that a search in joined hashes finds only whole ones."""
-    return "." + b64encode(hashlib.sha256(name.encode("utf-8", "surrogatepass")).digest()).decode()[: NAME_DIGITS - 1]
+    return b64encode(hashlib.sha256(name.encode("utf-8", "surrogatepass")).digest()).decode()[:NAME_DIGITS]

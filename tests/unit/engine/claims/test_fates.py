@@ -142,9 +142,9 @@ async def test_through_rule_gives_every_cause_of_a_gap_the_same_fates(cause, mon
         node = node if node.is_running else await f.start()
         await f.wait_until(75)
         assert sorted(f.times()) == [-10, 0, 40, 50, 60, 70]
-        assert sorted(f.times("billing")) == [-10, 0, 30, 40, 50, 60, 70]
+        assert f.times("billing") == [-10, 0, 50, 60, 70]
         assert await read_skips(node) == [("outside-window", 10, 30)]
-        assert await read_skips(node, "billing") == [("outside-window", 10, 20)]
+        assert await read_skips(node, "billing") == [("outside-window", 10, 30), ("coalesced", 40, 40)]
 
 
 @pytest.mark.slow
@@ -397,7 +397,8 @@ async def test_withdrawn_rule_records_nothing_that_another_leader_has_decided():
         ({}, 15, None),
         ({}, 45, "outside-window"),
         ({"startingDeadlineSeconds": 10}, 15, "starting-deadline"),
-        ({"onMissed": "run-once"}, 75, None),
+        ({"onMissed": "run-once"}, 45, None),
+        ({"onMissed": "run-once"}, 75, "outside-window"),
         ({"onMissed": "run-once"}, 85, "outside-window"),
         ({"onMissed": "run-all"}, 85, None),
     ],
