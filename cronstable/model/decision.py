@@ -103,7 +103,7 @@ class Reason(StrEnum):
     RULE_ERROR = "rule-error", "an admission rule failed; see the log"
 
 
-class Fate(Enum):
+class ReasonKind(Enum):
     """What a reason says about due work. Only the last three end the work without a result."""
 
     STARTS = auto()
@@ -119,26 +119,26 @@ class Fate(Enum):
 
 
 _CODES: Final = {
-    Fate.STARTS: "no-election every-node leader owner available manual catch-up taken-over",
-    Fate.WAITS: "queued waiting reboot-deferred",
-    Fate.NOT_HERE: """not-leader not-owner no-quorum conflict converging deadline-passed stale-view due-before-term
-        manager-absent gate-error fenced claim-taken started-unclaimed""",
-    Fate.ASKED_FOR: """concurrency-forbid queue-full slot-held paused disabled cancelled last-not-succeeded not-admitted
-        retry-settled reboot-already-ran""",
-    Fate.MISSED: """stopping late-resync downtime outside-window fate-unknown job-not-remembered catch-up-off coalesced
-        starting-deadline log-full store-unavailable start-failed missed-by-rule wait-expired wait-abandoned
+    ReasonKind.STARTS: "no-election every-node leader owner available manual catch-up taken-over",
+    ReasonKind.WAITS: "queued waiting reboot-deferred",
+    ReasonKind.NOT_HERE: """not-leader not-owner no-quorum conflict converging deadline-passed stale-view
+        due-before-term manager-absent gate-error fenced claim-taken started-unclaimed""",
+    ReasonKind.ASKED_FOR: """concurrency-forbid queue-full slot-held paused disabled cancelled last-not-succeeded
+        not-admitted retry-settled reboot-already-ran""",
+    ReasonKind.MISSED: """stopping late-resync downtime outside-window fate-unknown job-not-remembered catch-up-off
+        coalesced starting-deadline log-full store-unavailable start-failed missed-by-rule wait-expired wait-abandoned
         too-many-waiting rule-error""",
-    Fate.INTERRUPTED: "claimed-not-started",
+    ReasonKind.INTERRUPTED: "claimed-not-started",
 }
-FATES: Final[Mapping[str, Fate]] = MappingProxyType(
-    {Reason(code).value: fate for fate, codes in _CODES.items() for code in codes.split()}
+REASON_KINDS: Final[Mapping[str, ReasonKind]] = MappingProxyType(
+    {Reason(code).value: kind for kind, codes in _CODES.items() for code in codes.split()}
 )
-"""The fate of each reason code. Keys are strings, because a newer node may send unknown codes."""
+"""The kind of each reason code. Keys are strings, because a newer node may send unknown codes."""
 
 
 def is_missed(reason: str | None) -> bool:
     """Return True if a skip for this reason counts as missed."""
-    return reason is not None and FATES.get(reason) is Fate.MISSED
+    return reason is not None and REASON_KINDS.get(reason) is ReasonKind.MISSED
 
 
 SILENT_SKIPS = frozenset({Reason.NOT_LEADER, Reason.NOT_OWNER})

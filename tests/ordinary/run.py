@@ -16,7 +16,7 @@ from tests.fates.run import _init_scope, _receive_no_signals
 from tests.fates.world import World
 from tests.ordinary.judge import judge
 from tests.ordinary.plan import CALENDARS, WINDOW, apply_edit, format_time
-from tests.ordinary.story import Story
+from tests.ordinary.story import POLL, Story
 
 QUIET = 8
 """A run of a plan ends after so many seconds without a process, a row or a waiting attempt."""
@@ -31,7 +31,7 @@ class OrdinaryWorld(World):
     def __init__(self, plan):
         super().__init__(plan)
         self.at, self.plugins, self.expects_tracebacks = DUE - 9.7, add_ranges(self.plugins), False
-        self.timing, self.state_keys = replace(LeaseTiming.for_ttl(15), poll=2.0), {"maxRunsPerJob": plan.history}
+        self.timing, self.state_keys = replace(LeaseTiming.for_ttl(15), poll=POLL), {"maxRunsPerJob": plan.history}
         self.shutdown_grace = plan.event and plan.event.grace
         self.sections["pools"] = describe_pools(plan.jobs)
         self.sections["calendars"] = {

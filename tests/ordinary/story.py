@@ -9,6 +9,8 @@ from tests.ordinary.plan import Plan, apply_edit, list_times
 
 MOMENT = 0.1
 """The seconds that a daemon may take to act on what it knows."""
+POLL = 2.0
+"""The seconds that a node may take to learn of the end of another node's run."""
 ACCEPTED = {"success": {"success"}, "failure": {"failure", "interrupted"}}
 """The ends of a parent that start a child. ``always`` accepts any."""
 
@@ -65,8 +67,12 @@ class Story:
         return any(run.start - MOMENT <= when <= run.end + MOMENT for run in self.runs_of[name])
 
     def is_replaced(self, run):
-        starts = (each.start for each in self.runs_of[run.job.name] if each.at != run.at)
-        return run.job.overlap == "Replace" and any(0 <= start - run.end <= MOMENT for start in starts)
+        return self._has_successor(run.job, run.at, run.end)
+
+    def _has_successor(self, job, at, end):
+        """Return True if a newer occurrence of a ``Replace`` job was due at ``end``, and took the place at once."""
+        newer = (each for each in self.runs_of[job.name] if at < each.at <= end)
+        return job.overlap == "Replace" and any(0 <= each.start - end <= POLL for each in newer)
 
     def get_end(self, name, at):
         """Return "success", "failure", "replaced" or "interrupted", or None if the occurrence never started."""
@@ -111,6 +117,8 @@ class Story:
     def _is_refused(self, job, at):
         if job.gated:
             return self.is_blocked(job.name, max([at, *(row.made for row in self.list_rows(job.name, at))]))
+        if job.overlap == "Replace":
+            return any(self._has_successor(job, at, row.made) for row in self.list_rows(job.name, at))
         if job.overlap == "Queue":
             return self.is_running(job.name, at) and self._has_queued(job.name, at)
         return job.overlap == "Forbid" and self.is_running(job.name, at)
@@ -125,7 +133,7 @@ class Story:
         for parent, time, when in self.list_parents(child, at):
             if time is not None and when != "always":
                 end = self.get_end(parent, time)
-                if end not in ACCEPTED[when] and (end or self.is_left_out(parent, time)):
+                if end not in ACCEPTED[when] and (end or when == "failure" or self.is_left_out(parent, time)):
                     return True
         return False
 

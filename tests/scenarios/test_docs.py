@@ -22,7 +22,7 @@ from cronstable.builtin.web.settings import WebSettings
 from cronstable.cli.main import COMMANDS
 from cronstable.config import LoadResult, compose_schema, format_findings, load
 from cronstable.cron.expression import NICKNAMES
-from cronstable.model.decision import FATES, Reason
+from cronstable.model.decision import REASON_KINDS, Reason
 from cronstable.model.occurrence import build_occurrence_env
 from cronstable.model.runs import RunKey
 from cronstable.plugin import hookspecs
@@ -107,10 +107,10 @@ def test_every_reason_is_explained_once() -> None:
     assert sorted(explained) == sorted(reason.value for reason in Reason)
 
 
-def test_each_reason_is_listed_with_its_fate() -> None:
+def test_each_reason_is_listed_with_its_kind() -> None:
     rule, _, section = read_page("operations/reasons.md").partition("## Reason codes")
     listed = {row[0].strip("`"): row[2] for row in parse_table_rows(section) if row[0].startswith("`")}
-    assert listed == {code: fate.name.lower().replace("_", " ") for code, fate in FATES.items()}
+    assert listed == {code: kind.name.lower().replace("_", " ") for code, kind in REASON_KINDS.items()}
     assert set(listed.values()) <= {row[0] for row in parse_table_rows(rule)}
 
 

@@ -26,7 +26,7 @@ from cronstable.engine.scope import is_every_node
 from cronstable.model.admission import ActiveAttempt, Admission, AdmissionRequest, PoolUse, WaitingAttempt
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import EpochSeconds
-from cronstable.model.decision import FATES, SILENT_SKIPS, Decision, Fate, Reason, Verdict
+from cronstable.model.decision import REASON_KINDS, SILENT_SKIPS, Decision, Reason, ReasonKind, Verdict
 from cronstable.model.job import ConcurrencyPolicy, Job
 from cronstable.model.runs import MAX_LABEL, LiveRun, Outcome, RunKey, RunRecord, Trigger
 from cronstable.system.wakeup import Wakeup
@@ -278,7 +278,7 @@ class Admissions(RunObserver):
         if refusal.verdict is Verdict.DEFER:
             self._stored.keep(self._stored.get(_identify(attempt)) or _describe_wait(self._daemon.node, attempt, None))
             self._wait(attempt, decision, proceed)
-        elif FATES[refusal.reason] is Fate.NOT_HERE:
+        elif REASON_KINDS[refusal.reason] is ReasonKind.NOT_HERE:
             attempt.finish(refusal)
         else:
             self._refuse(attempt, refusal)
@@ -404,7 +404,7 @@ class AdmittingLauncher:
 
 
 def _is_waiting(answer: Decision) -> bool:
-    return answer.verdict is Verdict.DEFER and FATES[answer.reason] is Fate.WAITS
+    return answer.verdict is Verdict.DEFER and REASON_KINDS[answer.reason] is ReasonKind.WAITS
 
 
 def _describe_wait(node: str, attempt: Attempt, waiter: Waiter | None) -> StoredWait:

@@ -8,7 +8,6 @@ from functools import partial
 from typing import Final
 
 from cronstable.engine.admission.context import AdmissionContext, get_detail
-from cronstable.engine.admission.rules.breaks import is_overtaken
 from cronstable.engine.admission.rules.queue import AdmissionQueue, explain_overflow
 from cronstable.engine.admission.rules.statuses import Statuses
 from cronstable.engine.admission.rules.waiter import Waiter
@@ -157,10 +156,8 @@ class LoggedWaits:
 
     def _miss_stuck(self, log: AdmissionLog) -> None:
         """Skip the admitted occurrences that a full log has delayed for a window, unless ``onMissed`` runs them."""
-        oldest = self._claims.wall - self._claims.window
-        for start in log.waits.list_stuck(oldest):
-            job = log.jobs.get(start.job)
-            if job and (job.options.on_missed == OnMissed.SKIP or is_overtaken(job, start.at, start.at, oldest)):
+        for start in log.waits.list_stuck(self._claims.wall - self._claims.window):
+            if (job := log.jobs.get(start.job)) and job.options.on_missed is OnMissed.SKIP:
                 self._queue.withdraw(ActiveAttempt(start.job, start.at))
                 self._skip(start, Decision(Verdict.SKIP, Reason.OUTSIDE_WINDOW))
 
@@ -183,15 +180,13 @@ class LoggedWaits:
             self._queue.touch(attempt.job, attempt.scheduled_at)
 
     def _enter(self, log: AdmissionLog, wait: Wait) -> None:
-        start, oldest = wait.start, self._claims.wall - self._claims.window
+        start = wait.start
         key, job = ActiveAttempt(start.job, start.at, start.attempt), log.jobs.get(start.job)
         if job is None:
             self._skip(start, Decision(Verdict.SKIP, Reason.DISABLED))
         elif self._queue.has(key) or (start.attempt == 0 and self._daemon.has_started(start.job, start.at)):
             # It started while the store was unreachable, or the store has forgotten its claim.
             self._skip(start, Decision(Verdict.SKIP, Reason.STARTED_UNCLAIMED))
-        elif wait.is_kept and not start.attempt and is_overtaken(job, start.at, log.find_break(job), oldest):
-            self._skip(start, Decision(Verdict.SKIP, Reason.OUTSIDE_WINDOW))
         else:
             request = AdmissionRequest(
                 job, start.at, start.attempt, Trigger.CATCHUP if start.late else Trigger.SCHEDULE

@@ -206,12 +206,3 @@ class AdmissionLog(TermView):
     def is_trimmed(self, job: str, at: EpochSeconds) -> bool:
         """Return True if the occurrence waits, but the record that says so has been trimmed from the log."""
         return is_waiting(self._ledger, job, at) and self._ledger.metadata[WAIT + job].number < self.first_kept
-
-    def find_break(self, job: Job) -> EpochSeconds:
-        """Return the time up to which each occurrence of the job is decided or logged as waiting."""
-        ledger, since = self._ledger, self.decided_until
-        while (at := job.schedule.next_after(since)) is not None and (
-            is_waiting(ledger, job.name, at) or ledger.get_decision(job.name, at) is not None
-        ):
-            since = at
-        return since

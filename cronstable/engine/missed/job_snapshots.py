@@ -105,8 +105,6 @@ class JobSetSnapshots:
         self._writes: Sequence[Write | None] = ()  # of the last snapshot
         self.waits: list[SavedWait] = []
         """The waiting attempts that the next snapshot lists. At first they are those of the last daemon."""
-        self.saved_at = 0.0
-        """The wall time at which that daemon saved them."""
 
     async def forget_waits(self) -> bool:
         """Store a snapshot without ``waits``. Return False, and keep them, if that is not confirmed."""
@@ -275,7 +273,7 @@ class JobSetSnapshots:
             return False
         self._common, self._own = snapshots[0], snapshots[1] if len(snapshots) > 1 else None
         if (last := self._select(self._scopes.of_node.snapshot)) is not None:
-            self.waits, self.saved_at = list(last.waits), last.at
+            self.waits = list(last.waits)
         return True
 
     def _list_streams(self) -> list[str]:

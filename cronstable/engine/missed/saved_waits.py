@@ -11,10 +11,8 @@ from attrs import define
 
 from cronstable.config.current import Current
 from cronstable.engine.admission.admissions import Admissions
-from cronstable.engine.admission.rules.breaks import is_overtaken
 from cronstable.engine.admission.stored import RETRY_DELAY, StoredWait, StoredWaits, WaitDocument
 from cronstable.engine.claims.local import LocalClaims
-from cronstable.engine.claims.values import SHORTEST_WINDOW
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.journal import Journal
@@ -25,7 +23,7 @@ from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.occurrences.ranges import TimeRange
 from cronstable.engine.scope import JobScopes
 from cronstable.model.attempt import Attempt, Cause
-from cronstable.model.clock import Clock, EpochSeconds, Seconds
+from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 from cronstable.system.concurrency import for_each
@@ -87,11 +85,9 @@ class SavedWaits:
                 self._stored.discard(document)
             else:
                 self._stored.adopt(document)
-        waits = {wait.key: wait for wait in (*older, *(each.wait for each in own))}.values()
-        newest = {wait.job: wait.at for wait in waits}
-        for wait in waits:
+        for wait in {wait.key: wait for wait in (*older, *(each.wait for each in own))}.values():
             if not self._admissions.queue.has(wait.key):
-                self._resume(wait, rows[wait.job], newest[wait.job])
+                self._resume(wait, rows[wait.job])
         self._is_resumed = True
 
     def _is_own(self, document: WaitDocument) -> bool:
@@ -109,8 +105,8 @@ class SavedWaits:
             await self._clock.sleep(RETRY_DELAY)
         rows[name] = () if job is None else [row for row in found or () if self._history_reader.is_own(job, row)]
 
-    def _resume(self, wait: StoredWait, rows: Sequence[RunRecord], newest: EpochSeconds) -> None:
-        """Dispatch the attempt or skip it. ``newest`` is the last time of its job that waited."""
+    def _resume(self, wait: StoredWait, rows: Sequence[RunRecord]) -> None:
+        """Dispatch the attempt or skip it."""
         job, now = self._gate.jobs.get(wait.job), self._clock.now().wall
         drop = partial(self._stored.drop, wait.key)
         if any(row.key.scheduled_at == wait.at and row.key.attempt >= wait.attempt for row in rows):
@@ -122,11 +118,6 @@ class SavedWaits:
             drop()
             return
         self._due.mark(job.name, TimeRange.of(wait.at))
-        alive_at = max(self._snapshots.saved_at, newest, *(row.finished_at for row in rows))
-        if not wait.attempt and is_overtaken(job, wait.at, alive_at, now - SHORTEST_WINDOW):
-            self._journal.record(job, wait.at, Decision(Verdict.SKIP, Reason.OUTSIDE_WINDOW))
-            drop()
-            return
         self._stored.keep(self._stored.get(wait.key) or wait)
         cause = Cause.RERUN if wait.attempt else Cause.MISSED if wait.is_late else Cause.DUE
         if self._dispatcher.start(Attempt(job, cause, wait.at, wait.attempt), is_last_try=True).verdict is Verdict.SKIP:

@@ -8,13 +8,14 @@ from cronstable.api import Admission, OccurrenceStatus
 from cronstable.engine.admission.lookups import StatusLookups
 from cronstable.engine.admission.rules import queue as line
 from cronstable.engine.admission.rules.occupancy import Occupancy
+from cronstable.engine.admission.rules.view import View
 from cronstable.engine.claims.rules.waits import Waits
 from tests.fates.flow.plan import draw_plan
 from tests.fates.flow.run import run_plan
 
 pytestmark = pytest.mark.endurance
 
-_ENTER, _SKIP, _STATUS = line.AdmissionQueue.enter, Admission.skip, line.AdmissionQueue.get_status
+_ENTER, _SKIP, _STATUS = line.AdmissionQueue.enter, Admission.skip, View.get_status
 
 
 def _enter_first(self, waiter):
@@ -33,7 +34,7 @@ BUGS = {
     "child-too-early": (
         "single",
         "none",
-        line.AdmissionQueue,
+        View,
         "get_status",
         _take_for(*map(OccurrenceStatus, ("failure", "success"))),
     ),

@@ -10,6 +10,7 @@ A, B = "a, schedule: '0 2 * * *'", "b, schedule: '0 2 * * *'"
 POOLS = "pools: {database: {limit: 2}}"
 CALENDARS = "calendars: {bank: {dates: [2027-01-02, 2040-01-01]}, own: {dates: [2027-01-03, 2040-01-01]}}"
 CLAIMS = "cluster: {backend: filesystem, filesystem: {path: /srv/lease}}"
+LEASE = "cluster: {backend: kubernetes}"
 PEERS = "peers: [{host: 'b:1'}, {host: 'c:1'}]"
 GOSSIP = f"cluster: {{electLeader: true, listen: '127.0.0.1:1', tls: {{ca: a, cert: b, key: c}}, {PEERS}}}"
 EVERY = "clusterPolicy: EveryNode"
@@ -99,8 +100,9 @@ def test_what_is_accepted_with_one_warning(load_jobs, top, jobs, words):
 @pytest.mark.parametrize(
     ("top", "count", "schedule", "warning"),
     [
-        (CLAIMS, 1600, "0 2 * * *", None),
-        (CLAIMS, 1700, "0 2 * * *", "only about 1,638 can wait"),
+        (LEASE, 1700, "0 2 * * *", None),
+        (LEASE, 1900, "0 2 * * *", "only about 1,820 can wait"),
+        (CLAIMS, 1900, "0 2 * * *", None),
     ],
 )
 def test_more_waiting_jobs_than_the_line_holds_are_a_warning(load_jobs, top, count, schedule, warning):

@@ -280,12 +280,14 @@ class AdmissionQueue:
             # The attempt leaves its pool's queue, so that it holds up no other job. The pool's timeout begins anew.
             waiter.deadline = None
             return hold
-        if not active or policy in (ConcurrencyPolicy.ALLOW, ConcurrencyPolicy.REPLACE):
+        # With Replace, the older attempt must be launched first. Otherwise it could replace the newer one.
+        is_launching = policy is ConcurrencyPolicy.REPLACE and any(map(self.occupancy.is_admitted, active))
+        if not active or (policy in (ConcurrencyPolicy.ALLOW, ConcurrencyPolicy.REPLACE) and not is_launching):
             return answer
         if policy is ConcurrencyPolicy.FORBID and (waiter.overlaps or answer is not ADMITTED):
             # The sweep or the launcher skips an occurrence that overlaps, if the run is really still going.
             return answer
-        if waiter.overlaps and self.has_queued(name):
+        if waiter.overlaps and policy is ConcurrencyPolicy.QUEUE and self.has_queued(name):
             return QUEUE_FULL
         waiter.overlaps, waiter.is_queued = False, policy is ConcurrencyPolicy.QUEUE
         view.reads.add((name, None))

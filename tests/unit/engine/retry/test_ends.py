@@ -369,12 +369,13 @@ async def test_of_several_missed_occurrences_only_the_newest_is_retried():
 async def test_an_older_late_start_is_not_retried_and_displaces_no_sequence(newest_fails):
     def script(process):
         process.exit_code = int(process.at in (DUE + 60, DUE + 120) or (newest_fails and process.at == DUE + 180))
-        process.lasts = 30.0 if process.at == DUE + 60 else 0.0
+        # The first run outlasts the period, so a due occurrence does not wait for the backlog.
+        process.lasts = {DUE: 100.0, DUE + 60: 30.0}.get(process.at, 0.0)
 
     async with World(job("0-3 8 * * *", onMissed="run-all"), **ALONE).running() as world:
         world.script = script
         (node,) = await world.start_until(5)
-        await node.stop()
+        node.request_stop()
         await world.wait_until(170)
         await world.start_until(400)
     numbers = [(0, 0), (60, 0), (180, 0), (120, 0)] + [(180, 1)] * newest_fails

@@ -372,7 +372,7 @@ async def test_a_stop_takes_the_waiting_run_out_of_the_queue():
         node.request_stop()
     assert world.attempts == [(0, 0)]
     assert node.snapshot().queued == frozenset()
-    assert node.get_rows()[-1].skip_reason == "stopping"
+    assert node.get_rows()[-1].skip_reason == "wait-abandoned"
 
 
 # -- any interleaving

@@ -8,7 +8,7 @@ import pytest
 from cronstable.api import OccurrenceStatus
 from cronstable.config import load
 from cronstable.engine.admission.rules.occupancy import Occupancy
-from cronstable.engine.admission.rules.queue import AdmissionQueue
+from cronstable.engine.admission.rules.view import View
 from cronstable.testing.sim import Kind, Setup, simulate
 from tests.daemons import get_plugins
 
@@ -42,7 +42,7 @@ def test_order_and_limits_hold_under_faults(setup, backend):
 
 @pytest.mark.parametrize(
     ("owner", "method", "answer", "invariant"),
-    [(Occupancy, "list_pool", [], "A1"), (AdmissionQueue, "get_status", OccurrenceStatus.SUCCESS, "A2")],
+    [(Occupancy, "list_pool", [], "A1"), (View, "get_status", OccurrenceStatus.SUCCESS, "A2")],
 )
 def test_a_queue_that_ignores_pools_or_parents_is_found(setup, monkeypatch, owner, method, answer, invariant):
     monkeypatch.setattr(owner, method, lambda *_, **__: answer)

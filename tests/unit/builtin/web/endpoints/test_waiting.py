@@ -22,7 +22,7 @@ from cronstable.api import (
 )
 from cronstable.cli.remote.list_status import runs_command, status_command
 from cronstable.cli.remote.why import why_command
-from cronstable.model.decision import FATES, Fate
+from cronstable.model.decision import REASON_KINDS, ReasonKind
 
 pytestmark = pytest.mark.anyio
 
@@ -181,7 +181,7 @@ async def test_commands_tell_a_skip_from_a_miss_and_explain_it(
 
 @pytest.mark.parametrize("is_remote", [False, True])
 async def test_rows_are_marked_as_missed_by_the_table_of_reasons(host, serve, make_job, is_remote):
-    now, reasons = host.clock.wall, [*FATES, "of-a-later-version", "fenced", "outside-window"]
+    now, reasons = host.clock.wall, [*REASON_KINDS, "of-a-later-version", "fenced", "outside-window"]
     skip = RunRecord(RunKey("", "job", 0), Outcome.SKIPPED, None, None, now, None, node="node-b" if is_remote else None)
     rows = tuple(replace(skip, key=RunKey("", "job", at), skip_reason=reason) for at, reason in enumerate(reasons))
     host.add(make_job("job", "* * * * *"))
@@ -190,7 +190,7 @@ async def test_rows_are_marked_as_missed_by_the_table_of_reasons(host, serve, ma
         runs = (await get_valid(call, "/jobs/job/runs?limit=100", "Runs"))["runs"]
         job = await get_valid(call, "/jobs/job", "Job")
         handover = (await get_valid(call, "/handover", "Handover"))["occurrences"]
-    marks = [True if FATES.get(reason) is Fate.MISSED else None for reason in reasons]
+    marks = [True if REASON_KINDS.get(reason) is ReasonKind.MISSED else None for reason in reasons]
     assert [(row["outcome"], row.get("missed")) for row in reversed(runs)] == [("skipped", mark) for mark in marks]
     assert [row.get("missed") for row in job["history"]][-20:] == marks[-20:]
     assert job["last_run"]["missed"] is True
