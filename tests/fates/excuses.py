@@ -521,7 +521,7 @@ def interrupted_job_was_removed(evidence, run):
 
 
 def outlived_its_daemon(evidence, run):
-    """Only a parent learns an exit code. A process that the next daemon adopts is neither reported nor retried."""
+    """Only a parent learns an exit code. The end of a process that the next daemon adopts is reported as unknown."""
     return run.life.killed and run.code is not None and run.end > run.life.end
 
 
@@ -569,7 +569,7 @@ def retry_ended_only_locally(evidence, first, second):
 
 for_lost_run = _any_of(died_with_the_only_copy)
 for_lost_interruption = _any_of(died_with_the_only_copy, interrupted_job_was_removed)
-for_lost_report = _any_of(report_had_nowhere_to_go, reporter_was_removed, outlived_its_daemon)
+for_lost_report = _any_of(report_had_nowhere_to_go, reporter_was_removed)
 for_lost_result = _any_of(outlived_its_daemon, result_was_never_stored)
 for_false_failure = _any_of(
     outlived_its_daemon, result_was_never_stored, silent_when_judged, rollback_forgot_the_result

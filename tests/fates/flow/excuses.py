@@ -45,16 +45,6 @@ def wait_died_with_its_node(evidence, text):
     return not is_claimed and last.life.killed
 
 
-def wait_counts_as_downtime(evidence, text):
-    """Without a claim, only an orderly stop stores a wait. The next daemon cannot tell it from its downtime."""
-    for row in (row for row in _find_rows(evidence, text) if row.reason == "downtime"):
-        track = evidence.get_track(row.job, row.life)
-        for seen in evidence.get_waits(track).get((row.at, 0), ())[-1:]:
-            life = seen.life
-            return not track.claimed and (life.killed or _ended_without_state(evidence, life, life.stopping))
-    return False
-
-
 def row_died_with_its_node(evidence, text):
     """A daemon skipped an occurrence, and ended before it could store the row. The next one had another schedule."""
     track, at = _find_occurrence(evidence, text)
@@ -139,7 +129,7 @@ _BY_KIND = {
     "idle-wait": (backlog_outlasts_the_test,),
     "wait-lost": (backlog_outlasts_the_test,),
     "new-job-caught-up": (waited_before_the_edit,),
-    "wrong-reason": (wait_counts_as_downtime, trimmed_without_a_record),
+    "wrong-reason": (trimmed_without_a_record,),
     "two-fates": (decided_again_by_slow_clock, missed_time_was_repeated),
 }
 

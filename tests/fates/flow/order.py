@@ -19,6 +19,7 @@ WORDS = {
     "cancelled": "cancelled",
     "interrupted": "interrupted",
     "skipped": "nothing",
+    "missed": "nothing",
     "disabled": "nothing",
 }
 """The end that a word in the reason of a skip asserts."""

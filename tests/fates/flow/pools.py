@@ -33,7 +33,7 @@ def _list_configs(evidence, run):
 def _list_crowd(evidence, run, jobs, earlier):
     if not (pool := get_pool(jobs.get(run.job.name))):
         return None
-    others = [each for each in list_members(evidence, pool, run.job, run.life, run.start, jobs) if each in earlier]
+    others = [each for each in list_members(evidence, pool, run.job, run.life, run.start) if each in earlier]
     return (others, pool.limit) if len(others) >= pool.limit else None
 
 
@@ -162,8 +162,6 @@ def _judge_overrun(evidence, track, run, queued):
         excuse = "never_logged"
     elif first.life is not run.life and not evidence.follows_parents(track, run.at, run.attempt):
         excuse = "retry_joins_the_queue_anew"
-    elif not track.claimed and first.life.killed and first.life is not run.life:
-        excuse = "killed_without_a_log"
     elif evidence.has_forgotten(first.at - 1, run.start) or any(
         run.start <= deadline + abs(each.amount) + 1 for each in clocks
     ):

@@ -21,13 +21,12 @@ def list_configs(evidence, life, at):
     return life.get_configs(since, at)
 
 
-def list_members(evidence, pool, job, life, at, jobs):
-    """Return the active runs that ``job`` shares a pool with on a daemon. ``jobs`` is that daemon's job set."""
+def list_members(evidence, pool, job, life, at):
+    """Return the active runs that ``job`` shares a pool with on a daemon. A run stays in the pool it began in."""
 
     def is_member(run):
         is_local = "EveryNode" in (job.policy, run.job.policy)
-        is_in_pool = pool == get_pool(run.job) == get_pool(jobs.get(run.job.name))
-        return is_in_pool and (run.life.node == life.node or not is_local)
+        return pool.name == getattr(get_pool(run.job), "name", None) and (run.life.node == life.node or not is_local)
 
     return [run for run in evidence.runs if run.start <= at < run.end and is_member(run)]
 

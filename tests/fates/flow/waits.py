@@ -3,7 +3,7 @@
 import math
 
 from tests.fates import excuses
-from tests.fates.evidence import AMNESIA, LOG_FAULTS, MISSED, STATE_FAULTS, show_time
+from tests.fates.evidence import AMNESIA, MISSED, show_time
 from tests.fates.flow.plan import get_parents, get_pool
 from tests.fates.flow.truth import SILENCE, TROUBLE, find_end
 from tests.fates.flow.world import Sighting
@@ -134,12 +134,6 @@ def judge_reruns(evidence):
             yield "rerun-lost", f"{track.name(each.at)}#{each.attempt}, added at {show_time(each.made)}", excuse
 
 
-def _was_outage(track, start, end):
-    """Return True if a newer occurrence has passed its whole window between two times, with no daemon to start it."""
-    times = (at for at in track.possible if start - 1 < at <= end - WINDOW)
-    return any(not track.find_able(at, at + WINDOW, apart_from=STATE_FAULTS - LOG_FAULTS) for at in times)
-
-
 def _find_next_lead(track, since):
     """Return the first time after ``since`` at which a daemon has led for long enough to take up all waits."""
     times = range(math.ceil(since), int(track.evidence.end))
@@ -151,10 +145,7 @@ def _find_next_lead(track, since):
 def _excuse_loss(evidence, track, at, seen):
     first, last = seen[0], seen[-1]
     rows = track.get_skips(at) if at else ()
-    # Promise 2: after an outage that has cost the job a newer occurrence, `onMissed` decides on the waiting one too.
     is_missed = bool(rows) and rows[0].reason in MISSED
-    if is_missed and track.job.on_missed != "run-all" and _was_outage(track, last.at, rows[0].made):
-        return "overtaken_in_an_outage"
     if is_missed and any(
         each.start + WINDOW <= rows[0].made for each in evidence.find_episodes(_FULL, last.at, last.at)
     ):
@@ -164,9 +155,7 @@ def _excuse_loss(evidence, track, at, seen):
     if not track.claimed:
         if not evidence.has_state and last.life.end < evidence.end:
             return "no_store_for_the_wait"
-        if last.life.killed:
-            return "killed_without_a_log"
-        if excuses._ended_without_state(evidence, last.life, min(last.life.stopping, last.life.end)):
+        if excuses._ended_without_state(evidence, last.life, first.at - 1):
             return "no_store_for_the_wait"
         return None
     # Without a row, the wait was lost by the time at which the next leader would have shown it.

@@ -94,9 +94,7 @@ def _is_reason_true(evidence, track, row):
         case reason if reason in track.job.own_reasons:
             return True
         case "paused":
-            # A pause also stops a late start of an earlier occurrence.
-            is_stopped = row.count == 1 and track.may_be_paused(row.made)
-            return is_stopped or (track.may_be_paused(row.at) and track.may_be_paused(row.until))
+            return track.may_be_paused(row.at) and track.may_be_paused(row.until)
         case "concurrency-forbid":
             return track.job.forbid
         case "coalesced":
