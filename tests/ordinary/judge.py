@@ -64,7 +64,7 @@ def _check_starts(story):
             "overlap": job.overlap != "Allow" and any(each in active for each in own),
             "pool-overfilled": job.pool and sum(each.job.pool == job.pool for each in active) >= job.pool.limit,
             "parent-ignored": versions and not any(_follows_parents(story, each, run) for each in versions),
-            "block-ignored": job.gated and not repeats and story.is_blocked(job.name, run.start - MOMENT),
+            "block-ignored": job.gated and not repeats and all(story.list_last_failures(job.name, run.start - MOMENT)),
             f"{job.on_missed}-goes-backwards": _goes_backwards(story, run, own),
         }
         yield from ((kind, job.name, run.at) for kind, is_broken in broken.items() if is_broken)

@@ -98,10 +98,10 @@ class Story:
         """Return the name, the awaited time and the ``when`` of each parent."""
         return [(parent, self.find_awaited(child, parent, at), when) for parent, when in child.after]
 
-    def is_blocked(self, name, when):
-        """Return True if the job's last run before a time did not succeed."""
+    def list_last_failures(self, name, when):
+        """Return for the job's last run before a time whether it failed. Runs that end together are all the last."""
         ended = [run for run in self.runs_of[name] if run.end <= when]
-        return bool(ended) and ended[-1].code != 0
+        return [run.code != 0 for run in ended if run.end == max(each.end for each in ended)] or [False]
 
     # -- why an occurrence has no result
 
@@ -116,7 +116,8 @@ class Story:
 
     def _is_refused(self, job, at):
         if job.gated:
-            return self.is_blocked(job.name, max([at, *(row.made for row in self.list_rows(job.name, at))]))
+            decided = max([at, *(row.made for row in self.list_rows(job.name, at))])
+            return any(self.list_last_failures(job.name, decided))
         if job.overlap == "Replace":
             return any(self._has_successor(job, at, row.made) for row in self.list_rows(job.name, at))
         if job.overlap == "Queue":

@@ -199,7 +199,7 @@ class LoggedWaits:
                 self._statuses.results.add(start.job, start.at, OccurrenceResult(Outcome.SKIPPED, start.attempt))
             self._statuses.reopen(start.job, start.at)
             waiter = Waiter(key, request, answer, False, since, wait.deadline, wait.awaited, not_before=start.at)
-            waiter.is_new = not wait.is_kept
+            waiter.is_new = not (wait.is_kept or start.late)
             self._queue.enter(waiter)
 
     # -- into the log -------------------------------------------------------------------------------------------------

@@ -41,7 +41,7 @@ CHECKS: Final[Mapping[Cause, Checks]] = {
     Cause.DUE: Checks(ownership=True, conditions=True, can_defer=False),
     Cause.REBOOT: Checks(ownership=True, conditions=True, can_defer=False),
     Cause.RETRY: Checks(ownership=True, conditions=False, can_defer=True),
-    Cause.MISSED: Checks(ownership=True, conditions=False, can_defer=True),
+    Cause.MISSED: Checks(ownership=True, conditions=True, can_defer=True),
     Cause.RERUN: Checks(ownership=True, conditions=False, can_defer=True),
     Cause.MANUAL: Checks(ownership=False, conditions=False, can_defer=False),
 }

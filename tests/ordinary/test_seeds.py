@@ -1,0 +1,26 @@
+"""One orderly event costs no work."""
+
+import os
+
+import pytest
+
+from tests.ordinary.plan import EDITS, EVENTS, SETUPS, draw_plan
+from tests.ordinary.run import run_pair
+
+QUICK = range(3)
+RARE = (31, 132, 173, 286)
+"""The seeds of a wait through a long restart, two waits of a Replace job, a late Queue run, and a blocked catch-up."""
+SEEDS = sorted({*range(int(os.environ.get("CRONSTABLE_ORDINARY_SEEDS", "20"))), *RARE})
+
+
+@pytest.mark.parametrize("seed", [pytest.param(n, marks=() if n in QUICK else pytest.mark.slow) for n in SEEDS])
+def test_the_same_work_succeeds_or_a_message_names_it(seed):
+    *_, findings = run_pair(draw_plan(seed))
+    assert [str(each) for each in findings] == [], f"python -m tests.ordinary --seed {seed} --verbose"
+
+
+def test_every_event_and_edit_is_drawn_in_each_setup():
+    plans = [draw_plan(seed) for seed in range(600)]
+    drawn = {(plan.setup, plan.event.kind) for plan in plans}
+    assert drawn == {(setup, kind) for setup in SETUPS for kind in EVENTS} - {("single", "drain")}
+    assert {plan.event.edit for plan in plans} == {"", *EDITS}
