@@ -91,7 +91,9 @@ class Admissions(RunObserver):
         if (until := self._daemon.find_pause_end(waiter.request.job)) is not None:
             return Admission.wait(Reason.PAUSED.clause, ask_at=until)
         if self._stored.is_stuck(waiter.key):
-            return Admission.wait("waits for the state store", ask_at=int(self._claims.wall) + STORE_CHECK_INTERVAL)
+            now = self._claims.wall
+            left = None if waiter.deadline is None else max(0.0, waiter.deadline - now)
+            return Admission.wait("waits for the state store", timeout=left, ask_at=int(now) + STORE_CHECK_INTERVAL)
         return None
 
     def _follow_pauses(self) -> None:

@@ -28,7 +28,15 @@ WORDS = {
 def _list_parents(evidence, jobs, name, at, life):
     """Yield the track, the awaited time and the ``when`` of each parent of an occurrence."""
     for parent, when in get_parents(jobs.get(name)):
-        yield evidence.get_track(parent, life), jobs[name].find_awaited(jobs[parent], at), when
+        track, awaited = evidence.get_track(parent, life), jobs[name].find_awaited(jobs[parent], at)
+        if not jobs[name].inherits and jobs[parent].enabled and _was_off(track, awaited):
+            awaited = max((time for time in track.started if time <= at), default=awaited)
+        yield track, awaited, when
+
+
+def _was_off(track, at):
+    """Return True if a time of the present schedule was no occurrence, because the job had another definition."""
+    return not (track.was_attempted(at) or track.get_skips(at) or track.is_deployed(at - 1, track.evidence.end))
 
 
 def judge_order(evidence):

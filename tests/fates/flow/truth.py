@@ -4,7 +4,7 @@ import math
 
 from cronstable.api import Outcome
 from tests.fates.evidence import AMNESIA, LOG_FAULTS, STATE_FAULTS
-from tests.fates.excuses import BRIDGED
+from tests.fates.excuses import BRIDGED, WRITE_TIME
 from tests.fates.flow.plan import get_pool
 from tests.fates.plan import TTL
 
@@ -102,6 +102,8 @@ def find_end(track, at):
     if last.code and last.attempt < last.job.retries:
         # The sequence was cut short: it was given up, or a newer run took its place.
         ends = [each.at for each in track.given_up.get(at, ())] + [made for made in rows if made > last.end + 1]
-        ends += [run.start for run in track.runs if run.start > last.start and run.at not in (None, at)][:1]
+        newer = [run for run in track.runs if run.start > last.start and run.at not in (None, at)][:1]
+        # If its daemon was killed at once, the store still has the retry.
+        ends += [run.start for run in newer if not (run.life.killed and run.life.end < run.start + WRITE_TIME)]
         return max(last.end, min(ends, default=math.inf))
     return last.end

@@ -48,7 +48,8 @@ def _has_stand_in(track, at):
     """Return True if ``run-once`` is satisfied: the next occurrence that was not missed was handled late."""
     for later in track.possible if track.job.on_missed == "run-once" else ():
         if later > at and (run := track.started.get(later)):
-            return run.start > later + 1 or run.catch_up
+            # It never goes backwards, so a run that came before the gap was found stands in too.
+            return run.start > later + 1 or run.catch_up or any(run.start < row.made for row in track.get_skips(at))
         if later > at and (track.was_attempted(later) or _is_skipped_on_purpose(track, later)):
             return True
     return False
@@ -67,6 +68,8 @@ def _judge_late_starts(evidence, track):
         elif other := _find_decision_without(evidence, run):
             yield "new-job-caught-up", f"{run} started, although the leader of {other} had passed that time without it"
     old = [run for run in runs if run.start - run.at > limit and not track.job.own_reasons]
+    # A pause holds an occurrence that was due before it.
+    old = [run for run in old if not any(map(track.may_be_paused, range(run.at, run.at + limit)))]
     for run in old if track.job.on_missed == "skip" else ():
         yield "started-too-late", f"{run} has onMissed: skip", excuses.for_old_start(evidence, run)
     for one, two in pairwise(old if track.job.on_missed == "run-once" else ()):

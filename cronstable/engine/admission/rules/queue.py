@@ -277,8 +277,8 @@ class AdmissionQueue:
         active = self.occupancy.list_job(name, is_local=waiter.is_local)
         waiter.overlaps = waiter.overlaps and bool(active)
         if (hold := self._find_hold(waiter)) is not None:
-            # The attempt leaves its pool's queue, so that it holds up no other job. The pool's timeout begins anew.
-            waiter.deadline = None
+            # The attempt leaves its pool's queue, so that it holds up no other job. A pause ends the pool's timeout.
+            waiter.deadline = None if hold.timeout is None else waiter.deadline
             return hold
         # With Replace, the older attempt must be launched first. Otherwise it could replace the newer one.
         is_launching = policy is ConcurrencyPolicy.REPLACE and any(map(self.occupancy.is_admitted, active))
