@@ -454,12 +454,12 @@ def test_only_a_daemon_without_state_may_lose_the_times_of_its_fast_boot(setup, 
     assert case.find(1) == {f"no-fate-under-wrong-clock{excuse}"}
 
 
-@pytest.mark.parametrize(("made", "expected"), [(55, set()), (65, {"wrong-reason"})])
-def test_a_pause_also_skips_the_late_start_of_an_earlier_occurrence(made, expected):
+@pytest.mark.parametrize(("start", "expected"), [(48, set()), (53, {"wrong-reason"})])
+def test_a_pause_skips_only_the_occurrences_that_fall_into_it(start, expected):
     case = Case()
-    case.fault("pause", 53, 60, job="tick")
+    case.fault("pause", start, 58, job="tick")
     case.drop(50)
-    case.skip(50, "paused", made=made)
+    case.skip(50, "paused", made=55)
     assert case.find(1) == expected
 
 

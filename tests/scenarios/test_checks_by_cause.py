@@ -101,7 +101,7 @@ class Story:
         ("due_as_the_store_fails", {"paused", "last run failed"}),
         ("reboot", {"paused", "last run failed"}),
         ("retry", {"paused"}),
-        ("missed", {"paused"}),
+        ("missed", {"paused", "last run failed"}),
         ("rerun", {"paused"}),
         ("manual", set()),
     ],

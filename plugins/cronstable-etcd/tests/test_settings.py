@@ -37,6 +37,7 @@ def test_descriptor_declares_the_capabilities_of_the_store() -> None:
         Capability.EXPIRES_ITSELF,
         Capability.REBOOT_MARKS,
         Capability.OCCURRENCE_CLAIMS,
+        Capability.LARGE_CLAIM_LOG,
     }
 
 

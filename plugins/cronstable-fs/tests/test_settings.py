@@ -59,6 +59,7 @@ def test_the_hook_describes_the_backend() -> None:
         Capability.FENCED,
         Capability.REBOOT_MARKS,
         Capability.OCCURRENCE_CLAIMS,
+        Capability.LARGE_CLAIM_LOG,
     }
     assert backend.parse is parse
 

@@ -3,6 +3,7 @@
 import math
 
 from cronstable.api import Outcome
+from cronstable.engine.retry.rules.ownership import LOCK_TTL
 from tests.fates.evidence import AMNESIA, LOG_FAULTS, STATE_FAULTS
 from tests.fates.excuses import BRIDGED, WRITE_TIME
 from tests.fates.flow.plan import get_pool
@@ -87,6 +88,12 @@ def describe_end(evidence, track, at, now):
     return "cancelled" if is_cancelled or last.end < last.life.end else "interrupted", last
 
 
+def _find_lock_wait(evidence, at):
+    """Return how long a killed daemon's lock can keep the end of a retry out of the shared store."""
+    is_locked = evidence.has_shared_state and evidence.find_episodes({"kill"}, at - LOCK_TTL, at)
+    return LOCK_TTL if is_locked else 0
+
+
 def find_end(track, at):
     """Return the time from which nothing more could come of an occurrence."""
     runs = [run for run in track.runs if run.at == at]
@@ -105,5 +112,6 @@ def find_end(track, at):
         newer = [run for run in track.runs if run.start > last.start and run.at not in (None, at)][:1]
         # If its daemon was killed at once, the store still has the retry.
         ends += [run.start for run in newer if not (run.life.killed and run.life.end < run.start + WRITE_TIME)]
-        return max(last.end, min(ends, default=math.inf))
+        end = max(last.end, min(ends, default=math.inf))
+        return end + _find_lock_wait(track.evidence, end)
     return last.end

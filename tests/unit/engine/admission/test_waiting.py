@@ -202,9 +202,9 @@ async def test_waits_survive_a_restart_once(election, state):
 
 
 @pytest.mark.parametrize(("election", "state"), LASTING)
-@pytest.mark.parametrize(("until", "starts"), [(3000, ["a", "b"]), (4000, ["a"])])
+@pytest.mark.parametrize("until", [3000, 4000])
 @virtual
-async def test_a_wait_is_missed_if_a_newer_occurrence_was_missed_meanwhile(election, state, until, starts):
+async def test_a_wait_survives_a_downtime_in_which_a_newer_occurrence_is_missed(election, state, until):
     flow = Flow(job("a"), child("b", "a"), election=election, state=state)
     async with flow.running():
         node = await flow.start()
@@ -212,9 +212,8 @@ async def test_a_wait_is_missed_if_a_newer_occurrence_was_missed_meanwhile(elect
         await node.stop()
         await flow.wait_until(until)
         node = await flow.start(wait=60)
-        if state is not None or len(starts) == 1:
-            assert [start.job for start in flow.starts] == starts
-        assert len(list_skips(node, "b")) == 1
+        assert [(start.job, start.at) for start in flow.starts] == [("a", DUE), ("b", DUE)]
+        assert [row.outcome for row in node.get_rows("b") if row.key.scheduled_at == DUE] == ["success"]
 
 
 @virtual
