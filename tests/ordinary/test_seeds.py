@@ -8,8 +8,9 @@ from tests.ordinary.plan import EDITS, EVENTS, SETUPS, draw_plan
 from tests.ordinary.run import run_pair
 
 QUICK = range(3)
-RARE = (31, 132, 173, 286)
-"""The seeds of a wait through a long restart, two waits of a Replace job, a late Queue run, and a blocked catch-up."""
+RARE = (31, 132, 173, 286, 1093, 1291)
+"""Each has a rare case: a wait through a long restart, two waits of a Replace job, a late Queue run, a blocked
+catch-up, a Forbid job that loses its pool, and a Queue run that ends just after a handover."""
 SEEDS = sorted({*range(int(os.environ.get("CRONSTABLE_ORDINARY_SEEDS", "20"))), *RARE})
 
 

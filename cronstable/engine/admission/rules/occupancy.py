@@ -10,7 +10,7 @@ from cronstable.model.job import ConcurrencyPolicy, Job
 
 
 class Occupancy:
-    """The active attempts of the jobs that have a rule, are a parent, or have the policy ``Queue``.
+    """The active attempts of the jobs that have a rule or a wait, are a parent, or have the policy ``Queue``.
 
     A run counts in its job's present pools, and in those that the job had when the run began.
     """
@@ -27,16 +27,24 @@ class Occupancy:
         self.counts_admitted = True
         """False while claims cannot be written. Admitted attempts then leave their permits to jobs without claims."""
 
-    def load(self, rules: JobRules, jobs: Mapping[str, Job], runs: Mapping[str, ActiveAttempt]) -> None:
-        """Follow a configuration. ``runs`` are this node's, by run id."""
+    def load(
+        self, rules: JobRules, jobs: Mapping[str, Job], runs: Mapping[str, ActiveAttempt], waiting: Iterable[str]
+    ) -> None:
+        """Follow a configuration. ``runs`` are this node's, by run id. ``waiting`` are the jobs in the queue."""
         queued = (name for name, job in jobs.items() if job.options.concurrency_policy is ConcurrencyPolicy.QUEUE)
         self._jobs, self._pools = jobs, {job: rules.list_pools(job) for job in (*rules.by_job, *rules.parents, *queued)}
         self._busy = {}
+        for job in waiting:
+            self.track(job)
         for run_id, attempt in runs.items():
             if self.counts(attempt.job):
                 self.add_run(run_id, attempt)
         for job in (*self._logged, *self._admitted):
             self._index(job)
+
+    def track(self, job: str) -> None:
+        """Count the runs of a job that has waiting attempts, which take turns even if it has lost its rule."""
+        self._pools.setdefault(job, ())
 
     @property
     def is_unused(self) -> bool:

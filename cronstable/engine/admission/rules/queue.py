@@ -39,6 +39,8 @@ REVIEW_INTERVAL: Final[Seconds] = 10.0
 """How often the rules are asked again although nothing has changed. It bounds the effect of a stepped clock."""
 SHORTEST_PAUSE: Final[Seconds] = 0.05
 """The least time until a rule is asked again because of its ``ask_at``."""
+NEWS_DELAY: Final[Seconds] = 7.0
+"""How long the leader may take to learn that a run on another node has ended."""
 ADMITTED: Final = Decision(Verdict.RUN, Reason.WAITING)
 QUEUE_FULL: Final = Decision(Verdict.SKIP, Reason.QUEUE_FULL)
 TURN: Final = Admission.wait("an earlier run is still running")
@@ -95,7 +97,7 @@ class AdmissionQueue:
             self._note_former_parents(waiter)
         parents = {name: jobs[name] for name in rules.parents if name in jobs} | self.former_parents
         self.statuses.results.load(parents, [name for name, job in parents.items() if not is_every_node(job)])
-        self.occupancy.load(rules, jobs, runs)
+        self.occupancy.load(rules, jobs, runs, self._by_job)
         self.version += 1
         for waiter in tuple(self._waiters.values()):
             job = jobs.get(waiter.key.job)
@@ -119,6 +121,7 @@ class AdmissionQueue:
         at = waiter.since if key.scheduled_at is None or waiter.is_backlog else key.scheduled_at
         waiter.rank = (at, self._order.get(key.job, 0), self._serial)
         self._waiters[key] = self._by_job.setdefault(key.job, {})[key] = waiter
+        self.occupancy.track(key.job)
         waiter.overlaps = waiter.is_new and bool(self.occupancy.list_job(key.job, is_local=waiter.is_local))
         self._note_former_parents(waiter)
         self._mark_readers((key.job, key.scheduled_at))
@@ -288,7 +291,11 @@ class AdmissionQueue:
             # The sweep or the launcher skips an occurrence that overlaps, if the run is really still going.
             return answer
         if waiter.overlaps and policy is ConcurrencyPolicy.QUEUE and self.has_queued(name):
-            return QUEUE_FULL
+            if self.occupancy.list_job(name, is_local=True) or view.now >= waiter.since + NEWS_DELAY:
+                return QUEUE_FULL
+            # The run is another node's, and may have ended already.
+            view.reads.add((name, None))
+            return replace(TURN, ask_at=waiter.since + NEWS_DELAY)
         waiter.overlaps, waiter.is_queued = False, policy is ConcurrencyPolicy.QUEUE
         view.reads.add((name, None))
         return TURN
