@@ -423,9 +423,10 @@ async def test_a_later_store_outage_also_blocks_a_job_that_needs_a_success(fail_
     assert (node.last_reason is Reason.STORE_UNAVAILABLE) is fail_closed
 
 
+@pytest.mark.parametrize(("failing", "expected"), [(set(), [3600]), ({"job"}, [])])
 @virtual
-async def test_catch_up_ignores_the_last_outcome():
+async def test_a_failure_holds_back_the_catch_up_of_a_job_that_needs_a_success(failing, expected):
     world = World(job(onlyIfLastSucceeded=True, onMissed="run-once"))
-    world.failing = {"job"}
+    world.failing = failing
     async with world.after_first_life():
-        assert (await world.live(3601, 20)).caught_up == [3600]
+        assert (await world.live(3601, 20)).caught_up == expected
