@@ -67,7 +67,9 @@ class Story:
         return any(run.start - MOMENT <= when <= run.end + MOMENT for run in self.runs_of[name])
 
     def is_replaced(self, run):
-        return self._has_successor(run.job, run.at, run.end)
+        grace = self.plan.event and self.plan.event.grace
+        is_cut_short = bool(grace) and run.end >= run.life.stopping + grace - MOMENT / 10
+        return not is_cut_short and self._has_successor(run.job, run.at, run.end)
 
     def _has_successor(self, job, at, end):
         """Return True if a newer occurrence of a ``Replace`` job was due at ``end``, and took the place at once."""
