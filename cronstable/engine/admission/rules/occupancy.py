@@ -10,8 +10,9 @@ from cronstable.model.job import ConcurrencyPolicy, Job
 
 
 class Occupancy:
-    """The active attempts of the jobs that have a rule or a wait, are a parent, or have the policy ``Queue``.
+    """The active attempts that a waiting attempt may depend on.
 
+    It counts parents, ``Queue`` jobs, jobs with an admission rule, and jobs that have waited since the last ``load``.
     A run counts in its job's present pools, and in those that the job had when the run began.
     """
 
@@ -30,7 +31,7 @@ class Occupancy:
     def load(
         self, rules: JobRules, jobs: Mapping[str, Job], runs: Mapping[str, ActiveAttempt], waiting: Iterable[str]
     ) -> None:
-        """Follow a configuration. ``runs`` are this node's, by run id. ``waiting`` are the jobs in the queue."""
+        """Apply a configuration. ``runs`` are this node's, by run id. ``waiting`` names the jobs in the queue."""
         queued = (name for name, job in jobs.items() if job.options.concurrency_policy is ConcurrencyPolicy.QUEUE)
         self._jobs, self._pools = jobs, {job: rules.list_pools(job) for job in (*rules.by_job, *rules.parents, *queued)}
         self._busy = {}
@@ -43,7 +44,7 @@ class Occupancy:
             self._index(job)
 
     def track(self, job: str) -> None:
-        """Count the runs of a job that has waiting attempts, which take turns even if it has lost its rule."""
+        """Count a job's runs until the next ``load``. Its waiting attempts then take turns, even without a rule."""
         self._pools.setdefault(job, ())
 
     @property

@@ -39,7 +39,7 @@ REVIEW_INTERVAL: Final[Seconds] = 10.0
 """How often the rules are asked again although nothing has changed. It bounds the effect of a stepped clock."""
 SHORTEST_PAUSE: Final[Seconds] = 0.05
 """The least time until a rule is asked again because of its ``ask_at``."""
-NEWS_DELAY: Final[Seconds] = 7.0
+REMOTE_END_DELAY: Final[Seconds] = 7.0
 """How long the leader may take to learn that a run on another node has ended."""
 ADMITTED: Final = Decision(Verdict.RUN, Reason.WAITING)
 QUEUE_FULL: Final = Decision(Verdict.SKIP, Reason.QUEUE_FULL)
@@ -280,7 +280,7 @@ class AdmissionQueue:
         active = self.occupancy.list_job(name, is_local=waiter.is_local)
         waiter.overlaps = waiter.overlaps and bool(active)
         if (hold := self._find_hold(waiter)) is not None:
-            # The attempt leaves its pool's queue, so that it holds up no other job. A pause ends the pool's timeout.
+            # The attempt leaves its pool's queue, so that it holds up no other job. Only a pause resets its deadline.
             waiter.deadline = None if hold.timeout is None else waiter.deadline
             return hold
         # With Replace, the older attempt must be launched first. Otherwise it could replace the newer one.
@@ -291,11 +291,11 @@ class AdmissionQueue:
             # The sweep or the launcher skips an occurrence that overlaps, if the run is really still going.
             return answer
         if waiter.overlaps and policy is ConcurrencyPolicy.QUEUE and self.has_queued(name):
-            if self.occupancy.list_job(name, is_local=True) or view.now >= waiter.since + NEWS_DELAY:
+            if self.occupancy.list_job(name, is_local=True) or view.now >= waiter.since + REMOTE_END_DELAY:
                 return QUEUE_FULL
             # The run is another node's, and may have ended already.
             view.reads.add((name, None))
-            return replace(TURN, ask_at=waiter.since + NEWS_DELAY)
+            return replace(TURN, ask_at=waiter.since + REMOTE_END_DELAY)
         waiter.overlaps, waiter.is_queued = False, policy is ConcurrencyPolicy.QUEUE
         view.reads.add((name, None))
         return TURN
