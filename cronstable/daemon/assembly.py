@@ -115,6 +115,7 @@ def list_phases(layers: Layers) -> Phases:
         on_leadership_change=[
             layers.base.claims.wake,
             layers.base.state.wake,
+            layers.storage.history.wake,
             layers.launching.guard.wake,
             layers.scheduling.reboot.wake,
             layers.retrying.retries.follow_leadership,

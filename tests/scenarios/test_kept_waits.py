@@ -172,6 +172,22 @@ async def test_a_stored_wait_starts_only_when_the_store_is_back_and_holds_up_no_
         assert (list_times(flow, "b"), list_documents(flow)) == ([0], [])
 
 
+@pytest.mark.parametrize("down_at", [5, 9.99])
+@virtual
+async def test_a_wait_for_the_store_ends_at_the_limit_of_its_pool(down_at):
+    jobs = [job("a", pool="db"), job("b", pool="db")]
+    flow = Flow(*jobs, state="local", pools={"db": {"limit": 1, "maxWaitSeconds": 25}})
+    async with flow.running():
+        node = await flow.start()
+        await flow.wait_until(down_at)
+        node.state_down = True
+        await flow.wait_until(26)
+        assert [why for why, _ in list_skips(node, "b")] == ["wait-expired"]
+        node.state_down = False
+        await flow.wait_until(100)
+        assert (flow.timeline, list_documents(flow)) == ([("a", 0)], [])
+
+
 @virtual
 async def test_a_queued_run_is_missed_if_its_job_moves_to_a_node_that_shares_no_log():
     flow = Flow(job("a", at(0, 2), concurrencyPolicy="Queue", **TELL), election="scripted")

@@ -161,6 +161,9 @@ class StoredWaits:
         """Bring the store up to date until cancelled."""
         async with anyio.create_task_group() as tasks:
             while True:
+                for document in () if self._state.is_open else tuple(self._changed):
+                    if document.on_deleted:
+                        document.on_deleted(STORE_AWAY)
                 self._woken.clear()
                 for _ in range(min(len(self._changed), TASKS - self._workers) if self._state.is_open else 0):
                     self._workers += 1

@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Protocol
+from typing import Final, Protocol
 
 from attrs import define
 
@@ -15,6 +15,9 @@ from cronstable.engine.journal.deferred_ends import DeferredEnds
 from cronstable.model.clock import Clock
 from cronstable.model.job import Job
 from cronstable.plugin.contract.system import Ids
+
+LOOKS_PER_REFRESH: Final = 10
+"""How often a stopping daemon looks for ended runs between two refreshes of its note."""
 
 
 class LocalRuns(Protocol):
@@ -51,8 +54,9 @@ class HandoverNotes:
 
     async def read_if_due(self) -> bool:
         """Read the notes as leader if a read is due. Return False until they have been read in this term."""
-        boot = self._clock.now().boot
-        if not self._handover.is_read_due(boot):
+        now, next_at = self._session.correct(self._clock.now()), self._session.horizon.next_at
+        boot = now.boot
+        if not self._handover.is_read_due(boot, has_due_jobs=next_at is not None and next_at <= now.wall):
             return True
         notes = await self._store.entries()
         if notes is not None:
@@ -69,12 +73,16 @@ class HandoverNotes:
     async def drain(self) -> None:
         """Refresh this node's note until cancelled, and end the runs that the new leader wants to replace."""
         while True:
-            await self._clock.sleep(self._handover.refresh_interval)
+            for _ in range(LOOKS_PER_REFRESH):
+                await self._clock.sleep(self._handover.refresh_interval / LOOKS_PER_REFRESH)
+                if self._handover.lists_ended_run(self._active.get_jobs()):
+                    break
             await self._refresh()
 
     async def refresh_if_due(self) -> None:
         """Refresh this node's note once if that is due. The log writer calls this while the node does not lead."""
-        if self._session.begin_refresh_if_due(self._active.get_jobs(), self._clock.now().boot):
+        active = self._active.get_jobs()
+        if self._session.begin_refresh_if_due(active, self._clock.now().boot) or self._handover.lists_ended_run(active):
             await self._refresh()
 
     async def _refresh(self) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from cronstable.engine.claims.rules.gaps import Gap, GapKind
+from cronstable.engine.claims.rules.handover import NOTE_POLL_INTERVAL
 from cronstable.engine.claims.rules.pending import should_start_unclaimed
 from cronstable.engine.claims.rules.results import OccurrenceResult, Results
 from cronstable.engine.claims.rules.sweep import SHORTEST_WINDOW, CatchUpMode, is_exclusive
@@ -11,6 +12,7 @@ from cronstable.engine.claims.rules.waits import Wait
 from cronstable.engine.claims.rules.withdrawn import Leftover
 
 __all__ = [
+    "NOTE_POLL_INTERVAL",
     "SHORTEST_WINDOW",
     "CatchUpMode",
     "Gap",

@@ -33,6 +33,7 @@ from cronstable.model.last_run import select_results
 from cronstable.model.open_run import OpenRun
 from cronstable.model.printable import format_count
 from cronstable.model.runs import Outcome, RunRecord, merge_rows
+from cronstable.system.wakeup import EventWakeup
 
 MAX_SEARCHED_ROWS: Final = 1000
 """The most rows that are searched for an older result. The history of a parent job keeps at least this many."""
@@ -67,6 +68,7 @@ class RunHistory:
         self._known: set[str] = set()
         self._read_at: dict[str, float] = {}
         self._restored = anyio.Event()
+        self._woken = EventWakeup()
         self._writes: deque[Write] = deque()
 
     def store(self, record: RunRecord) -> Write | None:
@@ -190,11 +192,16 @@ class RunHistory:
 
     # -- after the start ----------------------------------------------------------------------------------------------
 
+    def wake(self) -> None:
+        """Read the last runs now, because this node may have taken over from the node that ran them."""
+        self._woken.set()
+
     async def run(self) -> None:
         """Read the stored history for each new store and each new job, until cancelled."""
         generation = 0
         while True:
             opened = await self._state.wait_open()
+            self._woken.clear()
             if opened != generation:
                 self._known.clear()
                 self._read_at.clear()
@@ -206,7 +213,7 @@ class RunHistory:
             await self._restore(
                 [name for name in jobs if name not in self._known], READERS if self._state.shared else 1
             )
-            await self._clock.sleep(POLL_INTERVAL)
+            await self._woken.wait(POLL_INTERVAL)
 
     def _follows_last_read(self, job: str, rows: Sequence[RunRecord]) -> bool:
         """Return True if ``rows`` reach back to the last read of the job, so that no row was missed."""

@@ -154,8 +154,6 @@ def _judge_overrun(evidence, track, run, queued):
         return
     excuse, deadline = None, first.at + max(waits)
     silences = [(each.start, each.end + 2) for each in evidence.find_episodes(SILENCE, 0, run.start, run.life.node)]
-    # Without a claim, an admitted attempt starts once the state store has deleted its wait.
-    silences += [] if track.claimed else excuses._list_spells_without_state(evidence, run.life)
     lives = {first.life, run.life, *(each.life for each in queued)}
     clocks = [each for life in lives for each in evidence.find_episodes({"clock"}, first.at - 60, run.start, life.node)]
     if excuses._is_covered(deadline, run.start, silences):

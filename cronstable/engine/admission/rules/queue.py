@@ -16,6 +16,7 @@ from cronstable.engine.admission.rules.occupancy import Occupancy
 from cronstable.engine.admission.rules.statuses import Statuses
 from cronstable.engine.admission.rules.view import View
 from cronstable.engine.admission.rules.waiter import PoolQueue, Topic, Waiter, match_parents
+from cronstable.engine.claims.values import NOTE_POLL_INTERVAL
 from cronstable.engine.scope import is_every_node
 from cronstable.model.admission import (
     MAX_REASON_LENGTH,
@@ -39,7 +40,7 @@ REVIEW_INTERVAL: Final[Seconds] = 10.0
 """How often the rules are asked again although nothing has changed. It bounds the effect of a stepped clock."""
 SHORTEST_PAUSE: Final[Seconds] = 0.05
 """The least time until a rule is asked again because of its ``ask_at``."""
-REMOTE_END_DELAY: Final[Seconds] = 7.0
+REMOTE_END_DELAY: Final[Seconds] = NOTE_POLL_INTERVAL + 2.0
 """How long the leader may take to learn that a run on another node has ended."""
 ADMITTED: Final = Decision(Verdict.RUN, Reason.WAITING)
 QUEUE_FULL: Final = Decision(Verdict.SKIP, Reason.QUEUE_FULL)

@@ -33,6 +33,7 @@ class Handover:
         self._cancel: tuple[str, ...] = ()
         self._refreshed_at: float | None = None
         self._has_note = False
+        self._blocking: frozenset[str] = frozenset()  # the `runs` of this process's note
         self._listed_at: dict[str, float] = {}  # by run id: when a note that lists the run as active last changed
         self._active: set[str] = set()  # run ids, from the notes last read
         self.results: dict[str, RunResult] = {}  # by run id, from the notes last read
@@ -51,6 +52,7 @@ class Handover:
     ) -> bytes:
         """Return this process's encoded note, or empty bytes to remove the note if there is nothing to announce."""
         self._has_note = bool(runs or cancel or spawned or active or results or outbox)
+        self._blocking = frozenset(runs)
         tables = dict(results or {}), dict(outbox or {}), dict(pools or {})
         note = HandoverNote(self._token, nonce, dict(runs), cancel, spawned, active, *tables)
         return handover_notes.encode(note) if self._has_note else b""
@@ -104,9 +106,9 @@ class Handover:
         """True from a call of ``read_again`` until the notes have been read."""
         return self._changed_at is not None
 
-    def is_read_due(self, boot: float) -> bool:
-        """Return True if the notes should be read now."""
-        if self._read_at is None or self.is_outdated:
+    def is_read_due(self, boot: float, *, has_due_jobs: bool = False) -> bool:
+        """Return True if the notes should be read now. A run that has just ended must not block the due jobs."""
+        if self._read_at is None or self.is_outdated or (has_due_jobs and self.find_remote_runs(boot)):
             return True
         # Read once more as soon as former holders have had one ttl to report.
         report_deadline = self._term_began_at + self.ttl
@@ -193,6 +195,10 @@ class Handover:
     def refresh_interval(self) -> Seconds:
         """Seconds between refreshes of this process's note."""
         return min(ACTIVE_NOTE_INTERVAL, self.ttl / 3)
+
+    def lists_ended_run(self, active: Collection[str]) -> bool:
+        """Return True if this process's note blocks a job for a run that is no longer among the ``active`` ones."""
+        return any(run not in active for run in self._blocking)
 
     def begin_refresh_if_due(self, has_content: bool, boot: float) -> bool:
         """Return True if a former leader must write or remove its note now, and restart the refresh interval if so.
