@@ -159,6 +159,11 @@ class AdmissionLog(TermView):
         return self._ledger.decided
 
     @property
+    def opened_at(self) -> float:
+        """The wall time at which the term opened."""
+        return 0.0 if (term := self.session.state.term) is None else term.opened_at
+
+    @property
     def is_full(self) -> bool:
         """True while the store refuses records for lack of space."""
         return bool(self.session.state.full)

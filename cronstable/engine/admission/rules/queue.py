@@ -284,9 +284,10 @@ class AdmissionQueue:
             # The attempt leaves its pool's queue, so that it holds up no other job. Only a pause resets its deadline.
             waiter.deadline = None if hold.timeout is None else waiter.deadline
             return hold
-        # With Replace, the older attempt must be launched first. Otherwise it could replace the newer one.
-        is_launching = policy is ConcurrencyPolicy.REPLACE and any(map(self.occupancy.is_admitted, active))
-        if not active or (policy in (ConcurrencyPolicy.ALLOW, ConcurrencyPolicy.REPLACE) and not is_launching):
+        # With Replace, an attempt must not replace a newer one. So an admitted attempt is launched first.
+        is_older = any((each.scheduled_at or 0) > (waiter.key.scheduled_at or math.inf) for each in active)
+        may_replace = not (is_older or any(map(self.occupancy.is_admitted, active)))
+        if not active or policy is ConcurrencyPolicy.ALLOW or (policy is ConcurrencyPolicy.REPLACE and may_replace):
             return answer
         if policy is ConcurrencyPolicy.FORBID and (waiter.overlaps or answer is not ADMITTED):
             # The sweep or the launcher skips an occurrence that overlaps, if the run is really still going.
