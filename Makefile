@@ -78,7 +78,7 @@ SEEDS ?= 2000
 # A seed takes about a second.
 FATE_SEEDS ?= 700
 FLOW_SEEDS ?= 300
-# The number of seeds of tests/ordinary. A seed takes about a second.
+# The number of seeds of tests/ordinary, and of the repairs. A seed takes about a second.
 ORDINARY_SEEDS ?= 1000
 
 # The number of simulated cluster-years. The backend changes each month.
@@ -108,6 +108,7 @@ endurance-fates: $(READY)
 
 endurance-ordinary: $(READY)
 	CRONSTABLE_ORDINARY_SEEDS=$(ORDINARY_SEEDS) $(LONG_PYTEST) -n $(WORKERS) tests/ordinary
+	CRONSTABLE_REPAIR_SEEDS=0-$(ORDINARY_SEEDS) $(LONG_PYTEST) -n $(WORKERS) tests/scenarios/test_repair_seeds.py
 
 endurance-repeats: $(READY)
 	for i in $$(seq $(REPEATS)); do $(BIN)/python -m pytest -q -x tests/live || exit 1; done

@@ -63,7 +63,6 @@ from cronstable.model.job import FailsWhen as FailsWhen
 from cronstable.model.job import Job as Job
 from cronstable.model.job import JobOptions as JobOptions
 from cronstable.model.job import Json as Json
-from cronstable.model.last_run import LastRun as LastRun
 from cronstable.model.lease import Appended as Appended
 from cronstable.model.lease import Fenced as Fenced
 from cronstable.model.lease import Full as Full
@@ -96,6 +95,7 @@ from cronstable.model.quorum import hrw_owner as hrw_owner
 from cronstable.model.quorum import quorum_size as quorum_size
 from cronstable.model.redaction import is_secret_variable as is_secret_variable
 from cronstable.model.redaction import list_secret_parts as list_secret_parts
+from cronstable.model.results import LastRun as LastRun
 from cronstable.model.runs import Line as Line
 from cronstable.model.runs import LiveRun as LiveRun
 from cronstable.model.runs import Outcome as Outcome

@@ -32,7 +32,8 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
         gate=layers.admitting.gate,
         dispatcher=layers.dispatching.dispatcher,
         permits=layers.control.permits,
-        rerunning=layers.control.rerunning,
+        repairs=layers.repairing.repairs,
+        rerunning=layers.repairing.rerunning,
         pausing=layers.control.pausing,
         draining=layers.control.draining,
         cancelling=layers.monitoring.sharing.cancelling,
@@ -80,6 +81,7 @@ def list_observers(layers: Layers) -> list[RunObserver]:
         layers.reporting.reports,
         layers.monitoring.lateness,
         layers.monitoring.sharing,
+        layers.repairing.repairs,
     ]
 
 
@@ -131,6 +133,7 @@ def list_phases(layers: Layers) -> Phases:
             layers.storage.outbox.stop,
             layers.recovery.survivors.leave_all,
             layers.launching.durable.leave_all,
+            layers.control.status_exchange.stop,
         ],
         flush_steps=_list_flush_steps(layers),
     )
@@ -156,6 +159,7 @@ def _list_service_loops(layers: Layers) -> list[Step]:
         layers.monitoring.sharing.run,
         layers.monitoring.sharing.serve,
         layers.monitoring.sharing.follow_term,
+        layers.control.status_exchange.run_during_stop,
     ]
 
 
@@ -167,7 +171,7 @@ def _list_scheduling_loops(layers: Layers) -> list[Step]:
         layers.waiting.lookups.run,
         layers.control.status_exchange.run,
         layers.scheduling.reboot.run,
-        partial(layers.retrying.retries.run, layers.dispatching.dispatcher),
+        partial(layers.retrying.retries.run, layers.dispatching.dispatcher, layers.repairing.repairs.holds_retry),
         layers.retrying.scan.run,
         layers.monitoring.lateness.run,
         layers.reporting.alerts.run,
@@ -199,6 +203,8 @@ def _list_flush_steps(layers: Layers) -> list[Step]:
         layers.scheduling.scheduler.finish,
         layers.missed.last_leader.finish,
         layers.storage.counters.finish,
+        layers.repairing.repairs.finish,
+        layers.control.status_exchange.finish,
         layers.monitoring.sharing.finish,
         layers.base.state.finish,
     ]

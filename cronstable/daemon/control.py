@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 from cronstable.daemon.lower_layers import Admitting, Base, Dispatching, Launching, Storage
-from cronstable.engine.admission.lookups import StatusLookups
 from cronstable.engine.commands.draining import Draining
 from cronstable.engine.commands.pausing import Pausing
 from cronstable.engine.commands.pool_permits import PoolPermits
-from cronstable.engine.commands.rerunning import Rerunning
 from cronstable.engine.peers.differences import Differences
 from cronstable.engine.peers.leader_calls import LeaderCalls
 from cronstable.engine.peers.status_exchange import StatusExchange
 
 
 class Control:
-    """Pauses, drains, reruns, pool permits for manual starts, and the comparison of job sets."""
+    """Pauses, drains, pool permits for manual starts, and the comparison of job sets."""
 
     def __init__(
         self,
@@ -23,7 +21,6 @@ class Control:
         admitting: Admitting,
         launching: Launching,
         dispatching: Dispatching,
-        lookups: StatusLookups,
     ) -> None:
         current, host, cluster, claims, state = base.current, base.host, base.cluster, base.claims, base.state
         pauses, guard, driver, admissions = storage.pauses, launching.guard, dispatching.driver, admitting.admissions
@@ -59,6 +56,7 @@ class Control:
             current=current,
             cluster=cluster,
             claims=claims,
+            gate=admitting.gate,
             status_exchange=status_exchange,
             clock=clock,
             ids=ids,
@@ -66,15 +64,4 @@ class Control:
         )
         self.permits = PoolPermits(
             current=current, claims=claims, admissions=admissions, status_exchange=status_exchange, calls=calls
-        )
-        self.rerunning = Rerunning(
-            current=current,
-            gate=admitting.gate,
-            claims=claims,
-            admissions=admissions,
-            lookups=lookups,
-            dispatcher=dispatching.dispatcher,
-            calls=calls,
-            clock=clock,
-            log=log,
         )

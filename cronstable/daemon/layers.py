@@ -21,6 +21,8 @@ from cronstable.daemon.lower_layers import (
 )
 from cronstable.daemon.plugin_observers import DaemonContext, PluginObservers
 from cronstable.engine.admission.lookups import StatusLookups
+from cronstable.engine.commands.repairs import Repairs
+from cronstable.engine.commands.rerunning import Rerunning
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.ending import RunEnding
 from cronstable.engine.gate.gate import Gate
@@ -200,7 +202,7 @@ class Waiting:
     def __init__(
         self, base: Base, storage: Storage, admitting: Admitting, missed: CatchingUp, retrying: Retrying
     ) -> None:
-        occurrences = OccurrenceLookup(
+        occurrences = self.occurrences = OccurrenceLookup(
             state=base.state,
             claims=base.claims,
             due=missed.due,
@@ -273,6 +275,49 @@ class Monitoring:
         )
 
 
+class Repairing:
+    """Keeps manual runs, reruns and retries from doing the work of one occurrence twice."""
+
+    def __init__(
+        self,
+        base: Base,
+        admitting: Admitting,
+        retrying: Retrying,
+        dispatching: Dispatching,
+        waiting: Waiting,
+        control: Control,
+        sharing: RunSharing,
+    ) -> None:
+        self.repairs = Repairs(
+            tasks=base.tasks,
+            current=base.current,
+            scopes=base.scopes,
+            recent=base.recent,
+            admissions=admitting.admissions,
+            retries=retrying.retries,
+            planned=retrying.lookup,
+            occurrences=waiting.occurrences,
+            lookups=waiting.lookups,
+            runs=sharing,
+            status_exchange=control.status_exchange,
+            calls=control.calls,
+            clock=base.clock,
+        )
+        self.rerunning = Rerunning(
+            current=base.current,
+            gate=admitting.gate,
+            claims=base.claims,
+            admissions=admitting.admissions,
+            lookups=waiting.lookups,
+            retries=retrying.retries,
+            repairs=self.repairs,
+            dispatcher=dispatching.dispatcher,
+            calls=control.calls,
+            clock=base.clock,
+            log=base.log,
+        )
+
+
 class Layers:
     """All layers of one daemon."""
 
@@ -296,5 +341,8 @@ class Layers:
         missed = self.missed = CatchingUp(base, storage, admitting, dispatching.dispatcher)
         self.scheduling = Scheduling(base, storage, admitting.gate, launching, dispatching.dispatcher, missed)
         self.waiting = Waiting(base, storage, admitting, missed, retrying)
-        self.control = Control(base, storage, admitting, launching, dispatching, self.waiting.lookups)
+        self.control = Control(base, storage, admitting, launching, dispatching)
         self.monitoring = Monitoring(deps, base, storage, admitting, retrying.retries, self.control)
+        self.repairing = Repairing(
+            base, admitting, retrying, dispatching, self.waiting, self.control, self.monitoring.sharing
+        )

@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from cronstable.model.admission import PoolUse, WaitingAttempt
-from cronstable.model.last_run import LastRun
-from cronstable.model.runs import LiveRun, RunRecord
+from cronstable.model.results import LastRun
+from cronstable.model.runs import LiveRun, PendingRetry, RunRecord
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +36,8 @@ class Member:
     """A node of the cluster. ``address`` is the URL of its web API, and ``last_contact`` is a Unix time.
 
     ``waiting``: the attempts that admission rules hold back there, by job, oldest first. ``pools``: the pools that it
-    sees in use, without their counters. Both are empty for this node, and for a node that is not up.
+    sees in use, without their counters. ``retries``: its pending retries, by job. All three are empty for this node,
+    and for a node that is not up.
     """
 
     name: str
@@ -46,6 +47,7 @@ class Member:
     last_contact: float | None = None
     waiting: Mapping[str, tuple[WaitingAttempt, ...]] = field(default_factory=dict, hash=False)
     pools: Mapping[str, PoolUse] = field(default_factory=dict, hash=False)
+    retries: Mapping[str, PendingRetry] = field(default_factory=dict, hash=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,7 +23,7 @@ MAX_LABEL = 100
 """The most characters of a caller's label that a run keeps."""
 
 Params: TypeAlias = tuple[tuple[str, str], ...]
-"""The names and values of the parameters that differ from a job's defaults, sorted by name."""
+"""The names and values of parameters, sorted by name. A ``RunKey`` has those that differ from the job's defaults."""
 
 
 class Outcome(StrEnum):
@@ -126,6 +126,7 @@ class RunRecord:
     ``sorts_at``: replaces ``finished_at`` in the order of rows, if a wrong clock dated the row. It is not stored.
     ``cancelled_by``: the label of the caller who cancelled the run.
     ``skip_detail``: an admission rule's reason for the skip, in words.
+    ``param_values``: all parameters as the run had them, including the defaults. Rows from before 2.3 lack them.
     """
 
     key: RunKey
@@ -147,6 +148,7 @@ class RunRecord:
     sorts_at: float | None = field(default=None, compare=False, repr=False)
     cancelled_by: str | None = None
     skip_detail: str | None = None
+    param_values: Params = field(default=(), repr=False)
 
     @property
     def order(self) -> float:
@@ -176,12 +178,16 @@ class RunRecord:
 
 @dataclass(frozen=True, slots=True)
 class PendingRetry:
-    """A retry planned for wall time ``at``. ``maximum`` is the number of retries allowed, None if unlimited."""
+    """A retry planned for wall time ``at``. ``maximum`` is the number of retries allowed, None if unlimited.
+
+    ``scheduled_at`` is the time of the occurrence, if the failed run had one.
+    """
 
     attempt: int
     maximum: int | None
     at: float
     delay: Seconds
+    scheduled_at: EpochSeconds | None = field(default=None, repr=False, compare=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -205,6 +205,8 @@ def _format_details(report: Report, reason: str) -> str:
         attempt = str(record.key.attempt + 1) if record.key.attempt else ""
         lines += [("exit code", code), ("started", _format_time(record.started_at) or ""), ("took", took)]
         lines += [("attempt", attempt), ("run", record.key.run_id)]
+    if alert is not None and alert.kind != "recovered" and (at := record.key.scheduled_at) is not None:
+        lines += [("to repair", f"cronstable rerun {shlex.quote(report.job.name)} --scheduled-at {_format_time(at)}")]
     return "\n".join(f"{name}: {text}" for name, text in lines if text)
 
 

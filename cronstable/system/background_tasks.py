@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import contextmanager
 from typing import TypeAlias
 
 import anyio
@@ -32,9 +33,21 @@ class BackgroundTasks:
         try:
             await work()
         finally:
-            self._unfinished -= 1
-            if self._unfinished == 0:
-                self._done.set()
+            self._end()
+
+    @contextmanager
+    def counting(self) -> Iterator[None]:
+        """Count the work inside the block as an unfinished task."""
+        self._unfinished += 1
+        try:
+            yield
+        finally:
+            self._end()
+
+    def _end(self) -> None:
+        self._unfinished -= 1
+        if self._unfinished == 0:
+            self._done.set()
 
     async def finish(self, within: Seconds = FINISH_TIMEOUT) -> None:
         """Wait for at most ``within`` seconds until all tasks have ended."""

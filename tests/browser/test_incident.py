@@ -182,7 +182,8 @@ def test_every_node_explains_the_failure_of_a_dead_leader(daemons, open_page, pa
         )
         if node is survivors[0]:
             expect(incident).to_contain_text("Not running")
-            incident.get_by_role("button", name="Run again").click()  # click 2
+            incident.get_by_role("button", name="Run now").click()  # click 2
+            page.get_by_role("dialog").get_by_role("button", name="Run", exact=True).click()
         expect(incident).to_contain_text(re.compile("running again for .* on node-b"))
         expect(page.locator('[data-name="cut"]')).to_contain_text("interrupted")
         expect(page.locator("#incident-count")).to_have_text("2")

@@ -70,7 +70,7 @@ def test_a_row_of_the_history_is_explained_and_run_again(pair, open_page):
     page.get_by_role("tab", name="History").click()
     rows = page.get_by_role("region", name="Runs").locator("tbody tr")
     for count in (2, 3):
-        rows.first.get_by_role("button", name="Run again").click()
+        rows.first.get_by_role("button", name="Rerun").click()
         expect(page.get_by_label("REGION")).to_have_value("us")
         confirm(page, "Run")
         expect(rows).to_have_count(count)
@@ -121,7 +121,8 @@ def test_a_start_is_forced_into_a_full_pool_and_an_occurrence_is_rerun(daemons, 
     page = open_page(f"{node.url}#/jobs/job/orders/log")
     drawer, dialog, toasts = page.locator("#drawer"), page.get_by_role("dialog"), page.locator("#toasts")
     drawer.get_by_role("button", name="Rerun").click()
-    expect(toasts).to_contain_text("has no known result")
+    expect(dialog).to_contain_text("It may already have succeeded.")
+    confirm(page, "Cancel")
 
     drawer.get_by_role("button", name="Run now").click()
     expect(dialog).to_contain_text("Not started: pool db is full: hog.")
@@ -138,8 +139,7 @@ def test_a_start_is_forced_into_a_full_pool_and_an_occurrence_is_rerun(daemons, 
 
     node.request("POST", "jobs/hog/cancel")
     drawer.get_by_role("button", name="Rerun").click()
-    expect(dialog.get_by_role("listitem")).to_have_text(
-        [re.compile(f"{name} for .*skipped") for name in ("orders", "report")]
-    )
+    expect(dialog).to_contain_text(re.compile("This runs again: orders for .*skipped"))
+    expect(dialog.get_by_role("listitem")).to_have_text([re.compile("report for .*skipped")])
     confirm(page, "Rerun")
     node.wait_for("jobs/orders/runs", lambda rows: any(row["attempt"] == 2 for row in rows["runs"]))

@@ -82,6 +82,7 @@ class Run:
     claimed: bool = True
     catch_up: bool = False
     clock_error: float = 0.0
+    stands_for: int | None = None  # the occurrence whose pending retry a manual run has held
 
     def __str__(self):
         times = f"{show_time(self.start)}..{show_time(self.end)}"

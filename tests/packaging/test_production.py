@@ -111,7 +111,7 @@ def chat(free_ports):
 
 def test_a_new_user_sets_up_a_cluster_and_operates_it(shell, database, chat, free_ports, tmp_path):
     now = datetime.now(UTC)
-    days = {f"2026-11-{30 - i}": f"{now - timedelta(days=1 + i):%F}" for i in (0, 2)}
+    days = {f"2026-11-{30 - i}": f"{now - timedelta(days=1 + i):%F}" for i in range(3)}
     # The job must not fall due during the test.
     hour = 2 if now.hour > 3 else 12
     replacements = {
@@ -147,6 +147,14 @@ def test_a_new_user_sets_up_a_cluster_and_operates_it(shell, database, chat, fre
 
     leader = reader.find_leader()
     follower = next(node for node in NODES if node != leader)
+    # Three nights fail, and the edit mends the job.
+    shell.run("sed -i 's/_AT\"$/&; false/' ~/cronstable.d/jobs.yaml")
+    roll_out("export", "; false")
+    for day in days.values():
+        # A new cluster refuses until it has decided on its past.
+        rerun = f"cronstable rerun export --scheduled-at {day}T{hour:02}:30:00Z --force --wait || true"
+        wait_until(lambda rerun=rerun: ": failure" in shell.run(rerun), 60, "a failed night")
+    shell.run("sed -i 's/; false$//' ~/cronstable.d/jobs.yaml")
     heading, change = reader.follow("Roll out an edit").splitlines()
     assert (heading, "now exporting" in change) == ("~ export", True)
     roll_out("export", "now exporting")
@@ -156,9 +164,7 @@ def test_a_new_user_sets_up_a_cluster_and_operates_it(shell, database, chat, fre
     assert reader.follow("Pause a job", on=follower).count("confirmed by the leader") == 2
     reader.follow("Rename a job", on=follower)
     runs = json.loads((tmp_path / "export-history.json").read_text())["runs"]
-    assert sorted((run["node"], run["outcome"]) for run in runs) == sorted(
-        (node, "success") for node in (follower, leader, leader)
-    )
+    assert [(run["node"], run["outcome"]) for run in runs] == [(leader, "success")] * 3 + [(leader, "failure")] * 3
     roll_out("export-orders", "now exporting")
     assert "drained node-a, which is idle" in reader.follow("Drain a node")
 
@@ -173,7 +179,9 @@ def test_a_new_user_sets_up_a_cluster_and_operates_it(shell, database, chat, fre
     shell.run("sed -i s/export-orders/export/ ~/cronstable.d/jobs.yaml")
     roll_out("export", "now exporting")
     assert reader.follow("Pause a job").count("confirmed by the leader") == 2
-    assert len(reader.get("node-c", "/jobs/export/runs")["runs"]) == 3
+    assert len(reader.get("node-c", "/jobs/export/runs")["runs"]) == 6
 
-    assert chat.subjects == ["Cron job 'alert-test' is failing", "Cron job 'alert-test' has recovered"]
+    assert chat.subjects == [
+        f"Cron job '{job}' {news}" for job in ("alert-test", "export") for news in ("is failing", "has recovered")
+    ]
     assert not reader.unused

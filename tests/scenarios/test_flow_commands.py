@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 import anyio
 import pytest
 
-from cronstable.api import CancelRun, Done, Drain, Pause, Refused, RerunOccurrence, StartRun
+from cronstable.api import CancelRun, Done, Drain, Pause, RerunOccurrence, StartRun
 from cronstable.testing.clock import until
 from tests.daemons import DUE, REPORT, Fleet, virtual
 
@@ -226,8 +226,6 @@ async def test_the_rerun_of_an_older_occurrence_has_all_its_retries(setup, how):
     retry = {"retry": {"maximumRetries": 2, "initialDelay": 10, "maximumDelay": 600, "backoffMultiplier": 2}}
     jobs = job("orders", "* * * * *", onFailure=retry), job("report", after=["orders"])
     async with running(setup, *jobs, failing={"orders"}) as (fleet, node):
-        await fleet.wait_until(10)
-        assert isinstance(await node.do(RerunOccurrence("orders")), Refused)
         await fleet.wait_until(55)
         fleet.failing = set()
         await fleet.wait_until(61)

@@ -16,7 +16,7 @@ from cronstable.cli.terminal import is_terminal, sanitize, show_json
 from cronstable.cron.exclusions import NamedCalendar
 from cronstable.model.definition import define_calendars, definitions, get_default, seal, sealing_key
 from cronstable.model.fingerprint import REDACTED
-from cronstable.model.job import Job, Json
+from cronstable.model.job import JOB_KEYS, InId, Job, Json
 
 if TYPE_CHECKING:
     from cronstable.cli.remote.source_locations import KeyLocator
@@ -74,7 +74,8 @@ def diff_command(path: str, node: NodeClient, as_json: bool) -> int:
     + marks an added job, - a removed job and ~ a changed job. Each changed key is shown with its old value, new value
     and position in CONFIG. Values of variables and secrets are never shown. They are compared only if the token has
     the scope `control`. Otherwise the output counts the jobs that could not be fully compared. A calendar
-    is shown with the dates that it gains and loses.
+    is shown with the dates that it gains and loses. A warning names each pending retry that the edit would end, and
+    each history that it would hide.
 
     \b
     cronstable diff ./cronstable.yaml --url http://node-a:8080
@@ -88,11 +89,32 @@ def diff_command(path: str, node: NodeClient, as_json: bool) -> int:
     running, configured = node.get("/definitions"), config.job_set_id
     difference = compare(running, config.jobs, configured, node.token, config.calendars)
     locator = KeyLocator(config.section_files)
+    losses = [*_list_losses(difference, node.get_rows("/jobs"))] if difference.removed or difference.changed else []
     if as_json:
-        show_json({"running": running.get("job_set_id"), "configured": configured, **_to_json(difference, locator)})
+        ids = {"running": running.get("job_set_id"), "configured": configured}
+        show_json({**ids, **_to_json(difference, locator), **({"warnings": [*losses]} if losses else {})})
     else:
         _show(difference, locator)
+        for text in losses:
+            click.echo(f"warning: {sanitize(text)}")
     return DIFFERENT if difference else 0
+
+
+def _list_losses(difference: Difference, entries: Iterable[Mapping[str, Json]]) -> Iterator[str]:
+    """Yield the pending retries that the edit would end, and the histories that it would hide."""
+    changed = {job.name for job, changes in difference.changed if any(_ends_retry(job, each) for each in changes)}
+    for entry in entries:
+        name = entry.get("name")
+        if isinstance(retry := entry.get("retry"), dict) and (name in changed or name in difference.removed):
+            yield f"{name}: the edit ends its pending retry {retry.get('attempt')}, so the failure becomes permanent"
+        if name in difference.removed and entry.get("last_run"):
+            yield f"{name}: the edit hides its history; under a new name, no occurrence counts as done"
+
+
+def _ends_retry(job: Job, change: KeyChange) -> bool:
+    """Return True if the key is part of the job's digest, which a pending retry must match."""
+    key = JOB_KEYS.get(change.path[0])
+    return not change.hidden and (change.path[0] == job.runner or (key is not None and key.in_id is not InId.NEVER))
 
 
 def compare(

@@ -13,7 +13,7 @@ import click
 
 from cronstable.cli.remote.client import NodeClient, build_job_path, to_rows
 from cronstable.cli.remote.node_options import EPILOG, JOB, build_query, node_options, ran_on_option
-from cronstable.cli.remote.waiting import explain_reason, format_pools, format_waiting
+from cronstable.cli.remote.waiting import explain_reason, format_pools, format_retry, format_waiting
 from cronstable.cli.schedule_tools import read_clock
 from cronstable.cli.terminal import (
     BAD,
@@ -224,8 +224,13 @@ def _split_by_node(entry: Row) -> list[Row]:
         return [entry]
     per_node = ("running", "running_on", "failure_streak", "retry", "queued")
     shared, waiting = {key: entry[key] for key in entry if key not in per_node}, to_rows(entry.get("waiting", []))
+    retries = {str(retry.get("node")): {"retry": retry} for retry in to_rows([entry.get("retry")])}
     return [
-        shared | part | {"waiting": [row for row in waiting if row.get("node") == part.get("node")]} for part in nodes
+        shared
+        | part
+        | {"waiting": [row for row in waiting if row.get("node") == part.get("node")]}
+        | retries.get(str(part.get("node")), {})
+        for part in nodes
     ]
 
 
@@ -290,7 +295,8 @@ def _get_state(entry: Row) -> str:
         return "blocked"
     if not isinstance(last, dict):
         return "not known here" if entry.get("runs_note") else "no run yet"
-    outcome = str(last.get("outcome"))
+    # A later success may have been for other parameters or an older time.
+    outcome = "failure" if entry.get("failing") and last.get("outcome") == "success" else str(last.get("outcome"))
     if outcome == "unknown" and str(last.get("fail_reason")).startswith("interrupted"):
         return "interrupted"
     return "missed" if is_missed(str(last.get("skip_reason"))) else _OUTCOME_STATES.get(outcome, outcome)
@@ -373,6 +379,8 @@ def _format_note(entry: Row, run: Row, now: float) -> str:
         notes.append(f"until {until:%Y-%m-%dT%H:%M:%SZ}{f': {note}' if note else ''}" if until else str(note or ""))
     if isinstance(sla, dict) and sla.get("state") == "late":
         notes.append("late")
+    if retry := format_retry(entry, now):
+        notes.append(retry)
     if waiting := to_rows(entry.get("waiting", [])):
         notes.append(format_waiting(waiting, now))
     elif run.get("skip_detail"):

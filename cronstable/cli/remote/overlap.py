@@ -1,9 +1,10 @@
-"""Starts a job, and asks or warns if another node already runs it."""
+"""Starts a job, and asks or warns if another node already runs it or its time has succeeded."""
 
 from __future__ import annotations
 
 import sys
 from collections.abc import Callable
+from typing import Final
 
 import click
 
@@ -11,25 +12,34 @@ from cronstable.cli.remote.client import ErrorResponse
 from cronstable.cli.terminal import sanitize
 from cronstable.model.job import Json
 
+_QUERIES: Final = {"overlaps": "onOverlap", "repeats": "onRepeat"}
+"""The query parameter that causes each kind of refusal, by the field that marks it."""
 
-def start_with_consent(post: Callable[[str], dict[str, Json]], *, yes: bool) -> dict[str, Json]:
+
+def start_with_consent(post: Callable[[dict[str, str]], dict[str, Json]], *, yes: bool) -> dict[str, Json]:
     """Return the response to a start. ``post`` sends the request with the given query.
 
-    A user at a terminal is asked before an overlap, unless ``yes`` is set. Anyone else gets a warning on stderr.
+    A user at a terminal is asked before an overlap or a repeat, unless ``yes`` is set. Anyone else gets a warning.
     """
-    if not yes and can_ask():
+    query = dict.fromkeys(_QUERIES.values(), "refuse") if not yes and can_ask() else {}
+    answered: list[str] = []
+    while True:
         try:
-            return post("?onOverlap=refuse")
+            response = post(query)
         except ErrorResponse as error:
-            if not error.document.get("overlaps"):
+            if not (names := [name for field, name in _QUERIES.items() if error.document.get(field) and name in query]):
                 raise
-            if not click.confirm(f"{sanitize(error.document.get('error'))}. Start another run?", err=True):
+            answered.append(str(error.document.get("error")))
+            if not click.confirm(f"{sanitize(answered[-1])}. Start another run?", err=True):
                 raise click.ClickException("not started") from None
-            return post("")
-    response = post("")
-    if warning := response.get("warning"):
-        click.echo(f"cronstable: warning: {sanitize(warning)}", err=True)
-    return response
+            del query[names[0]]
+            continue
+        warning = str(response.get("warning") or "")
+        for text in answered:
+            warning = warning.replace(text, "").strip("; ")
+        if warning:
+            click.echo(f"cronstable: warning: {sanitize(warning)}", err=True)
+        return response
 
 
 def can_ask() -> bool:

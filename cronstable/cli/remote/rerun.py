@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from http import HTTPStatus
 from typing import Final
 
@@ -41,8 +41,9 @@ def rerun_command(
 ) -> int:
     """Repeat the newest occurrence of JOB, and then the jobs that come after it.
 
-    The leader starts each as a further attempt of its occurrence, in order and within its pool. The command is refused
-    while one of them is in progress. A terminal lists the occurrences and asks first.
+    The leader starts each as a further attempt of its occurrence, in order and within its pool. If the occurrence has a
+    pending retry, that retry starts now. Otherwise the command is refused while one of them is in progress. A terminal
+    lists the occurrences and asks first.
 
     T is a time such as 2026-11-30T02:30:00Z, or 02:30 for today in the job's time zone.
 
@@ -51,18 +52,20 @@ def rerun_command(
     cronstable rerun orders --scheduled-at 2026-11-30T02:00:00Z --dry-run
 
     Exit code: 0 on success, 1 if the request fails or would be refused, 2 for wrong usage. With --wait, it is also 1 if
-    JOB does not succeed, or if a later job runs and does not.
+    one of the jobs has still not succeeded, unless a parent's success rules it out.
     """
     path, body = build_job_path(job, "/rerun"), dict[str, Json](force=force)
     if when is not None:
         moment = parse_moment(when)
         at, _ = resolve_moment(node, job, node.get(build_job_path(job)), moment, read_node_time(node))
         body["scheduledAt"] = format_rfc3339(at)
-    if dry_run or (not yes and can_ask()):
+    if is_asked := dry_run or (not yes and can_ask()):
         plan = node.post(path, body | {"dryRun": True})
         _show(plan, "would repeat", as_json=as_json and dry_run, err=not dry_run)
         if refusal := plan.get("refusal"):
             raise NodeError(f"{node.label}: {sanitize(refusal)}")
+        if warning := plan.get("warning"):
+            click.echo(f"cronstable: warning: {sanitize(warning)}", err=True)
         if dry_run:
             return OK
         if not click.confirm("Repeat?", err=True):
@@ -72,21 +75,39 @@ def rerun_command(
     response = node.post(path, body)
     if not (wait and as_json):
         _show(response, "repeating", as_json=as_json, err=wait)
+    if (warning := response.get("warning")) and not is_asked:
+        click.echo(f"cronstable: warning: {sanitize(warning)}", err=True)
     if not wait:
         return OK
     ended = _wait_for_ends(node, path, response)
     if as_json:
         show_json(ended)
     else:
-        click.echo("\n".join(f"{_name(row)}: {sanitize(row.get('status'))}" for row in _list_rows(ended)))
-    first, *later = (row.get("status") for row in _list_rows(ended))
-    return OK if first == "success" and all(status in ("success", "skipped") for status in later) else FAILED
+        click.echo("\n".join(f"{_name(row)}: {_describe_status(row)}" for row in _list_rows(ended)))
+    if left := _list_undone(_list_rows(ended)):
+        click.echo(f"cronstable: not done: {', '.join(map(_name, left))}", err=True)
+    return FAILED if left else OK
+
+
+def _list_undone(rows: Sequence[Mapping[str, Json]]) -> list[Mapping[str, Json]]:
+    """Return the occurrences that have not succeeded. A descendant that only a success has ruled out is done."""
+    undone, harmless = [], set[str]()
+    for index, row in enumerate(rows):
+        # A leader of version 2.2 gives no reason.
+        causes = str(row["detail"]).split(", ") if row.get("detail") else []
+        is_needless = all(cause in harmless or cause.endswith(" succeeded") for cause in causes)
+        if index and row.get("status") == "skipped" and is_needless:
+            harmless.add(f"{row.get('job')} was skipped")
+        elif row.get("status") != "success":
+            undone.append(row)
+    return undone
 
 
 def _wait_for_ends(node: NodeClient, path: str, response: Mapping[str, Json]) -> dict[str, Json]:
     """Return the statuses of the repeated occurrences once none is pending. Only the leader is sure to know them."""
     body: dict[str, Json] = {"scheduledAt": _get_time(response), "dryRun": True}
     names, pause, failures = {_name(row) for row in _list_rows(response)}, MIN_POLL, 0
+    said = None
     while True:
         threading.Event().wait(pause)
         pause = min(MAX_POLL, pause * 1.5)
@@ -100,8 +121,11 @@ def _wait_for_ends(node: NodeClient, path: str, response: Mapping[str, Json]) ->
             continue
         failures, rows = 0, [row for row in _list_rows(plan) if _name(row) in names]
         if all(row.get("status") != "pending" for row in rows):
-            keys = ("job", "scheduled_at", "status")
-            return {"job": plan.get("job"), "occurrences": [{key: row.get(key) for key in keys} for row in rows]}
+            ends: list[Json] = [{key: value for key, value in row.items() if key != "attempt"} for row in rows]
+            return {"job": plan.get("job"), "occurrences": ends}
+        first = next(row for row in rows if row.get("status") == "pending")
+        if said != (said := f"waiting for {_name(first)}: {sanitize(first.get('detail') or 'it is running')}"):
+            click.echo(said, err=True)
 
 
 def _list_rows(document: Mapping[str, Json]) -> list[dict[str, Json]]:
@@ -118,11 +142,15 @@ def _name(row: Mapping[str, Json]) -> str:
     return f"{sanitize(row.get('job'))} for {format_rfc3339(int(read_time(row.get('scheduled_at')) or 0))}"
 
 
+def _describe_status(row: Mapping[str, Json]) -> str:
+    return sanitize(f"{row.get('status')}: {row['detail']}" if row.get("detail") else row.get("status"))
+
+
 def _show(document: dict[str, Json], action: str, *, as_json: bool, err: bool) -> None:
     if as_json:
         show_json(document)
         return
     rows = _list_rows(document)
     heading = "the rerun covers" if document.get("refusal") else action
-    lines = (f"  {_name(row)} ({sanitize(row.get('status'))})" for row in rows)
+    lines = (f"  {_name(row)} ({_describe_status(row)})" for row in rows)
     click.echo("\n".join([f"{heading} {format_count(len(rows), 'occurrence')}:", *lines]), err=err)

@@ -17,7 +17,7 @@ from cronstable.cli.remote.client import (
     NodeError,
     build_job_path,
 )
-from cronstable.cli.remote.node_options import EPILOG, JOB, node_options
+from cronstable.cli.remote.node_options import EPILOG, JOB, build_query, node_options
 from cronstable.cli.remote.overlap import can_ask, start_with_consent
 from cronstable.cli.remote.start_options import check_params, param_option, read_node_time, resolve_moment
 from cronstable.cli.remote.time_of_day import TimeArgument, parse_moment
@@ -33,8 +33,8 @@ from cronstable.system.clock import SystemIds
 @click.argument("job", type=JOB)
 @node_options
 @param_option
-@click.option("--scheduled-at", "when", metavar="T", help="Run the occurrence of this time again.")
-@click.option("--force", is_flag=True, help="Start even into a full pool, and accept any T.")
+@click.option("--scheduled-at", "when", metavar="T", help="Run the job for this scheduled time.")
+@click.option("--force", is_flag=True, help="Start even into a full pool or beside a retry, and accept any T.")
 @click.option("--wait", is_flag=True, help="Wait for the run to finish and print its outcome.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask before the start.")
 @click.option("--json", "as_json", is_flag=True, help="Print the response as JSON, or with --wait the run's record.")
@@ -51,11 +51,12 @@ def run_command(
     """Start JOB now on the given node, even if that node is not the leader.
 
     The job's concurrencyPolicy applies on that node. If another node runs the job, a terminal asks first, and a script
-    gets a warning. A start into a full pool is refused.
+    gets a warning. A start into a full pool is refused. If the job has a pending retry, the run takes its place. To
+    repair a failed occurrence together with its children, use `cronstable rerun`.
 
     T is a time such as 2026-11-30T02:30:00Z, or 02:30 for today in the job's time zone. The job gets it in
-    CRONSTABLE_SCHEDULED_AT, and runs as often as you ask. A future T is refused. If the job was not due at T, a
-    terminal asks first, and a script gets a warning.
+    CRONSTABLE_SCHEDULED_AT. A future T is refused. If T has succeeded or the job was not due then, a terminal asks
+    first, and a script gets a warning.
 
     \b
     cronstable run nightly-backup --url http://node-a:8080
@@ -78,8 +79,8 @@ def run_command(
         post = partial(node.post, body=body | {"scheduledAt": at}, key=SystemIds().token(16))
         started += f" for {at}"
 
-    def start(query: str) -> dict[str, Json]:
-        forced = f"{query}{'&' if query else '?'}force=true" if force else query
+    def start(query: dict[str, str]) -> dict[str, Json]:
+        forced = build_query(**query, force="true" if force else None)
         try:
             return post(build_job_path(job, f"/start{forced}"))
         except ErrorResponse as error:

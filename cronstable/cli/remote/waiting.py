@@ -1,11 +1,12 @@
-"""Puts waiting attempts, pools and the skips of admission rules into words."""
+"""Puts waiting attempts, retries, pools and the skips of admission rules into words."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, TypeAlias
 
-from cronstable.cli.terminal import format_span, parse_time
+from cronstable.cli.schedule_tools import format_rfc3339
+from cronstable.cli.terminal import format_span, parse_time, sanitize
 from cronstable.model.decision import because
 from cronstable.model.job import Json
 
@@ -31,6 +32,17 @@ def format_waiting(waiting: Sequence[Row], now: float) -> str:
         f"{len(waiting) - 1} more waiting" if len(waiting) > 1 else "",
     ]
     return f"{first.get('detail')} ({', '.join(filter(None, facts))})"
+
+
+def format_retry(entry: Row, now: float) -> str:
+    """Describe a job's pending retry, such as ``retry 1 of 3 in 9m, at 2026-11-30T02:40:00Z on node-a``, or nothing."""
+    if not isinstance(retry := entry.get("retry"), dict) or (due := parse_time(retry.get("nextRetryAt"))) is None:
+        return ""
+    limit = "" if retry.get("maxAttempts") is None else f" of {retry['maxAttempts']}"
+    left, at = due.timestamp() - now, format_rfc3339(int(due.timestamp()))
+    when = f"in {format_span(left + 0.999)}, at {at}" if left > 0 else f"due since {at}"
+    where = f" on {retry['node']}" if "node" in retry and "runs_source" in entry else ""
+    return sanitize(f"retry {retry.get('attempt')}{limit} {when}{where}")
 
 
 def format_pools(pools: Sequence[Row]) -> Iterator[str]:

@@ -13,7 +13,7 @@ from msgspec import Struct, structs
 from cronstable.cli.remote.client import NodeClient, NodeError, build_job_path, to_rows
 from cronstable.cli.remote.node_options import JOB, node_options
 from cronstable.cli.remote.time_of_day import TimeArgument, get_job_zone, parse_day_or_moment
-from cronstable.cli.remote.waiting import explain_reason
+from cronstable.cli.remote.waiting import explain_reason, format_retry
 from cronstable.cli.remote.why_history import HISTORY, add_history, add_waiting, find_latest, is_detail
 from cronstable.cli.remote.why_not_due import (
     fetch_latest_exclusion,
@@ -132,6 +132,8 @@ def why_command(context: click.Context, job: str, when: str | None, node: NodeCl
     notes = [f"now on this node: {sanitize(row.get('message'))}" for row in conditions]
     if others := [row for row in waiting if not any(match.get("waiting") == row for match in matches)]:
         notes.append(_format_also_waiting(others))
+    if retry := format_retry(entry, now):
+        notes.append(f"pending: {retry}; `cronstable rerun` starts it now, and `cronstable cancel` drops it")
     if entry.get("runs_source") == "none":
         notes.append("the nodes share no history, so this answer lacks the results of other nodes")
     if not matches and not excluded:
@@ -140,6 +142,7 @@ def why_command(context: click.Context, job: str, when: str | None, node: NodeCl
         added = [row for row in matches if row.get("source") == HISTORY]
         entries = _describe_decisions(decided, history, answer) + _describe_decisions(added, runs, answer)
         problems: dict[str, Json] = {"conditions": [*conditions]} if conditions else {}
+        problems |= {"retry": entry["retry"]} if retry else {}
         show_json({"job": job, "decisions": entries, **answer.fleet, **problems, **excluded})
         return
     _print_lines(f"{job}, {line}" for line in format_exclusion(excluded.get("excluded")))

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from cronstable.engine.admission.context import AdmissionContext, WaitStore, get_detail
 from cronstable.engine.admission.logged import LoggedWaits
 from cronstable.engine.admission.rules.queue import QUEUE_FULL, REVIEW_INTERVAL, TURN, AdmissionQueue
-from cronstable.engine.admission.rules.statuses import Statuses, is_repair, read_result
+from cronstable.engine.admission.rules.statuses import Statuses, read_result
 from cronstable.engine.admission.rules.waiter import Waiter
 from cronstable.engine.admission.stored import StoredWait
 from cronstable.engine.claims.launch import RunStarter
@@ -365,10 +365,13 @@ class Admissions(RunObserver):
             self.logged.send_back(ActiveAttempt(job, at, record.key.attempt))
         if at is None or not self.statuses.results.tracks(job):
             return
-        statuses, result = self.statuses, read_result(record, at)
-        if is_repair(record, at) or (result is not None and statuses.results.add(job, at, result)):
+        statuses, result = self.statuses, read_result([record], at)
+        if result is not None and record.key.scheduled_at is None and (known := statuses.results.get(job, at)):
+            # A manual run's success counts for the last attempt.
+            result = replace(result, attempt=known.attempt)
+        if result is not None and statuses.results.add(job, at, result):
             statuses.reopen(job, at)
-            if result is not None and record.node is None and self.queue.is_read(job, at):
+            if record.node is None and self.queue.is_read(job, at):
                 statuses.recorded_here.add((job, at))
             statuses.results.prune(job, self.logged.find_horizon(job), self.queue.is_read)
         self.touch(job, at)
@@ -411,6 +414,7 @@ def _is_waiting(answer: Decision) -> bool:
 
 def _describe_wait(node: str, attempt: Attempt, waiter: Waiter | None) -> StoredWait:
     wait = StoredWait(node, attempt.job.name, attempt.scheduled_at or 0, attempt.number, attempt.cause is not Cause.DUE)
+    wait = replace(wait, by=attempt.started_by)
     return wait if waiter is None else replace(wait, deadline=waiter.deadline, awaited=waiter.awaited)
 
 

@@ -194,23 +194,25 @@ class LoggedWaits:
             since = self._claims.wall if start.late or not wait.is_kept else start.at
             answer = partial(self._answer, log, start)
             self._own[key] = None
+            if wait.by:
+                self._claims.callers[start.job, start.at, start.attempt] = wait.by
             if start.attempt:
                 # Any result of the rerun outranks this one. An earlier success must not count in the meantime.
                 self._statuses.results.add(start.job, start.at, OccurrenceResult(Outcome.SKIPPED, start.attempt))
             self._statuses.reopen(start.job, start.at)
             waiter = Waiter(key, request, answer, False, since, wait.deadline, wait.awaited, not_before=start.at)
-            waiter.is_new = not (wait.is_kept or start.late)
+            waiter.is_new = not (wait.is_kept or start.late or start.at < log.opened_at)
             self._queue.enter(waiter)
 
     # -- into the log -------------------------------------------------------------------------------------------------
 
-    def add_reruns(self, starts: Sequence[Start]) -> bool:
+    def add_reruns(self, starts: Sequence[Start], by: str) -> bool:
         """Have further attempts logged. Return False if they do not fit, and raise ``OSError`` without a term."""
         self.follow()
         if self._log is None:
             raise OSError("the leader has changed")
         self._claims.wake()
-        return self._log.waits.add_all(starts)
+        return self._log.waits.add_all(starts, by)
 
     def _answer(self, log: AdmissionLog, start: Start, waiter: Waiter, answer: Decision) -> None:
         if not (log.is_current and log.has_same_term(self._log)):

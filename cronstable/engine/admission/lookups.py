@@ -9,16 +9,19 @@ from typing import Final, Protocol
 
 import anyio
 from attrs import define
+from msgspec import Struct
 
 from cronstable.engine.admission.admissions import Admissions
-from cronstable.engine.admission.rules.statuses import STATUSES, is_repair, read_result
+from cronstable.engine.admission.rules.statuses import STATUSES, read_result
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.journal import Journal
 from cronstable.model.admission import OccurrenceStatus, ParentOccurrence
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
+from cronstable.model.decision import because
 from cronstable.model.job import Job
+from cronstable.model.results import find_result, name_occurrence, select_rows, stands_for
 from cronstable.model.runs import Outcome, RunRecord
 
 POLL_INTERVAL: Final[Seconds] = 0.5
@@ -60,6 +63,14 @@ class RetryReader(Protocol):
 
     async def is_stored(self, job: Job, at: EpochSeconds, failed: int) -> bool:
         """Return True if the state store may have a retry after the attempt ``failed``."""
+
+
+class OccurrenceEnd(Struct, frozen=True):
+    """The status and the last attempt of an occurrence. ``detail`` says why it waits or was skipped."""
+
+    status: OccurrenceStatus
+    attempt: int
+    detail: str | None
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -143,14 +154,9 @@ class StatusLookups:
         if self._occurrences.has_all_rows(job):
             times = (time for row in rows or () for time in (row.key.scheduled_at, row.skipped_until))
             self._statuses.stored_times[name, at] = {time for time in times if time is not None}
-        for found in filter(None, (read_result(row, at) for row in rows or ())):
-            if results.add(name, at, found):
-                self._claims.wake()
+        if (found := read_result(rows or (), at)) is not None and results.add(name, at, found):
+            self._claims.wake()
         result = results.get(name, at)
-        if any(is_repair(row, at) for row in rows or ()):
-            self._statuses.conclude(name, at, OccurrenceStatus.SUCCESS)
-            self._admissions.touch(name, at)
-            return
         if result is None and rows is None:
             return
         if (
@@ -174,7 +180,7 @@ class StatusLookups:
     def is_in_progress(self, job: Job, at: EpochSeconds) -> bool:
         """Return True if this node's memory shows an attempt of the occurrence that waits, runs or is planned."""
         self._active.ends.flush(job.name)
-        if any(run.key.nominal_time == at for run in self._active.list_runs(job.name)):
+        if any(stands_for(run.key, name_occurrence(job.name, at)) for run in self._active.list_runs(job.name)):
             return True
         log = self._claims.open_log if self._claims.needs_claim(job) else None
         return (log is not None and log.is_running(job.name, at)) or self._is_open(job, at)
@@ -182,7 +188,7 @@ class StatusLookups:
     def find_last_attempt(self, name: str, at: EpochSeconds) -> int:
         """Return the highest attempt number of an occurrence in this node's memory and the claim log, or 0."""
         rows = self._journal.recent.get_history().get(name, ())
-        keys = (*(row.key for row in rows if read_result(row, at)), *(run.key for run in self._active.list_runs(name)))
+        keys = (*(row.key for row in select_rows(rows, at)), *(run.key for run in self._active.list_runs(name)))
         numbers = [key.attempt for key in keys if key.scheduled_at == at]
         if (decision := self._journal.decisions.get(name, at)) is not None:
             numbers.append(decision.rerun)
@@ -192,8 +198,8 @@ class StatusLookups:
             numbers.append(log.get_last_attempt(name, at))
         return max([0, *numbers])
 
-    async def read_endings(self, job: Job, times: Sequence[EpochSeconds]) -> list[tuple[OccurrenceStatus, int]] | None:
-        """Return the status and the last attempt of each occurrence, or None if the state store does not answer."""
+    async def read_endings(self, job: Job, times: Sequence[EpochSeconds]) -> list[OccurrenceEnd] | None:
+        """Return how each occurrence has ended, or None if the state store does not answer."""
         was_open = {at for at in times if self.is_in_progress(job, at) or await self._occurrences.is_listed(job, at)}
         if (rows := await self._occurrences.read_rows(job, min(times), is_thorough=True)) is None:
             return None
@@ -201,14 +207,25 @@ class StatusLookups:
         for at in times:
             log = self._claims.open_log
             known = self._statuses.results.get(job.name, at), None if log is None else log.find_skip(job.name, at)
-            found = filter(None, (*known, *(read_result(row, at) for row in rows)))
-            result = max(found, key=lambda each: each.rank, default=None)
+            result = max(filter(None, (*known, read_result(rows, at))), key=lambda each: each.rank, default=None)
             last = max(self.find_last_attempt(job.name, at), 0 if result is None else result.attempt)
             status = OccurrenceStatus.UNKNOWN if result is None or result.attempt < last else STATUSES[result.outcome]
-            ended_at = max((row.finished_at for row in rows if read_result(row, at)), default=-math.inf)
-            if any(is_repair(row, at) and row.finished_at >= ended_at for row in rows):
+            row = find_result(rows, at)
+            if row is not None and row.key.scheduled_at is None:
+                # A manual run has succeeded. The last attempt may have no row.
                 status = OccurrenceStatus.SUCCESS
             is_retried = status is OccurrenceStatus.FAILURE and await self._retries.is_stored(job, at, last)
-            is_pending = is_retried or at in was_open or self.is_in_progress(job, at)
-            endings.append((OccurrenceStatus.PENDING if is_pending else status, last))
+            if is_retried or at in was_open or self.is_in_progress(job, at):
+                waits = (each.wait for each in self._queue.list_waiters(job.name) if each.key.scheduled_at == at)
+                endings.append(
+                    OccurrenceEnd(OccurrenceStatus.PENDING, last, next((w.reason for w in waits if w), None))
+                )
+            else:
+                is_skip = row is not None and status is OccurrenceStatus.SKIPPED
+                endings.append(OccurrenceEnd(status, last, explain_skip(row) if row and is_skip else None))
         return endings
+
+
+def explain_skip(row: RunRecord) -> str:
+    """Return the reason of a skip in words."""
+    return row.skip_detail or because(row.skip_reason or "")

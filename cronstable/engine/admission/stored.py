@@ -40,6 +40,7 @@ class StoredWait(Struct, frozen=True, omit_defaults=True, rename="camel"):
     is_late: bool = False
     deadline: float | None = None
     awaited: tuple[ParentOccurrence, ...] = ()
+    by: str | None = None  # who asked for a rerun
 
     @property
     def key(self) -> ActiveAttempt:

@@ -28,6 +28,8 @@ class SharedEntry:
         self._writing = anyio.Lock(fast_acquire=True)
         self._is_closed = False
         self.ttl = log.ttl
+        self.outlasts_election = False
+        """While this is set, ``close`` keeps the node status."""
 
     async def put_entry(self, entry: bytes) -> None:
         """Replace the handover note."""
@@ -42,8 +44,8 @@ class SharedEntry:
 
     async def close(self) -> None:
         """Remove the node status for good, because the election ends."""
-        self._is_closed = True
-        if self._status is not None:
+        self._is_closed = not self.outlasts_election
+        if self._is_closed and self._status is not None:
             self._status = None
             await self._write()
 

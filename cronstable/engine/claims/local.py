@@ -69,6 +69,8 @@ class LocalClaims(RunObserver):
         """The results of the jobs that other jobs wait for."""
         self.run_pools = self.runs.pools
         """The local runs that the next leader must count, with their pools, by run id."""
+        self.callers = self.pending.callers
+        """Who asked for each waiting rerun, by job, time and attempt."""
         self.log: Claims | None = None
         self.session: Session | None = None
         """The session on ``log``. The driver replaces both when a reload restarts the election."""

@@ -9,6 +9,7 @@ from functools import partial
 
 import anyio
 from attrs import define
+from msgspec.structs import replace as replace_fields
 
 from cronstable.config.current import Current
 from cronstable.config.validation.params import InvalidParams, accept_values
@@ -16,6 +17,7 @@ from cronstable.engine.commands.draining import Draining
 from cronstable.engine.commands.idempotent_starts import IdempotentStarts
 from cronstable.engine.commands.pausing import Pausing
 from cronstable.engine.commands.pool_permits import PoolPermits
+from cronstable.engine.commands.repairs import Repairs
 from cronstable.engine.commands.rerunning import Rerunning
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
@@ -60,6 +62,7 @@ class Commands(RunObserver):
     _gate: Gate
     _dispatcher: Dispatcher
     _permits: PoolPermits
+    _repairs: Repairs
     _rerunning: Rerunning
     _pausing: Pausing
     _draining: Draining
@@ -100,8 +103,7 @@ class Commands(RunObserver):
             return await self._dispatch(command, by, self._ids.token(8), None)
         if isinstance(params := _accept_params(job, command), Refused):
             return params
-        command = replace(command, params=params)
-        return await self._idempotent.start(command, partial(self._start_and_wait, command, by))
+        return await self._idempotent.start(replace(command, params=params), partial(self._start_and_wait, command, by))
 
     async def _start_and_wait(self, command: StartRun, by: Actor, run_id: str) -> CommandOutcome:
         """Start a run, and wait briefly until it is spawned or refused."""
@@ -140,6 +142,7 @@ class Commands(RunObserver):
 
         def finish(refusal: Decision | None) -> None:
             self._permits.release(run_id)
+            self._repairs.release(run_id)
             if on_over is not None:
                 on_over(refusal)
 
@@ -155,14 +158,18 @@ class Commands(RunObserver):
         )
         decision = None
         try:
-            admitted = await self._permits.take(attempt, run_id)
+            checked = await self._repairs.take(attempt, command)
+            if isinstance(checked, Refused):
+                return checked
+            admitted = await self._permits.take(replace_fields(attempt, requested_for=checked.at), run_id)
             if isinstance(admitted, Refused):
                 return admitted
             decision = self._dispatcher.start(admitted)
         finally:
             if decision is None:
                 self._permits.release(run_id)
-        return Done(run_id) if decision.verdict is Verdict.RUN else _describe_refusal(decision)
+                self._repairs.release(run_id)
+        return Done(run_id, message=checked.warning) if decision.verdict is Verdict.RUN else _describe_refusal(decision)
 
 
 def _describe_command(command: Command) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections import defaultdict
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from functools import partial
 from typing import Final, TypeAlias
 
@@ -65,13 +66,13 @@ class IdempotentStarts:
                 f"an earlier delivery may have started run {entry.run_id}, but its node has not confirmed that; "
                 "check the job's runs, and use a new key to start it again"
             )
-        # A cancelled request must not leave its key unconfirmed. Both steps have their own timeouts.
-        with anyio.CancelScope(shield=True):
+        # A cancelled request or a stop must not leave its key unconfirmed. Both steps have their own timeouts.
+        with anyio.CancelScope(shield=True), self._background.counting():
             outcome = await launch(own.run_id)
             started = isinstance(outcome, Done)
             if not await self._settle(digest, own.run_id, started=started):
                 self._background.start(partial(self._keep_settling, digest, own.run_id, started=started))
-        return Done(own.run_id, idempotency_scope=scope) if started else outcome
+        return replace(outcome, idempotency_scope=scope) if isinstance(outcome, Done) else outcome
 
     async def _reserve(self, store: StartKeys, digest: str, own: Entry) -> Entry | None:
         """Return the entry that holds the key, or None if its shard is full. Waits for another run's confirmation."""

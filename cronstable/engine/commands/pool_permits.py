@@ -69,7 +69,7 @@ class PoolPermits:
         if self._needs_leader(attempt):
             self._calls.publish(run_id, AskPermit(attempt.job.name, run_id, attempt.requested_for))
             try:
-                permit = None if attempt.is_forced else await self._calls.wait(run_id, PoolPermit)
+                permit = None if attempt.is_forced else await self._calls.wait(run_id, attempt.job.name, PoolPermit)
             except OSError as error:
                 text = f"not started: only the leader knows whether the job's pool has room, and {error}; {_FORCE}"
                 return Refused(text, temporary=True, admission="wait")

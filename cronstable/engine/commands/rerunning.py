@@ -1,7 +1,7 @@
 """Repeats an occurrence together with its descendants, as further attempts that pass the admission rules.
 
 The leader first names the attempts, and is then asked to add exactly those. A request that is executed twice therefore
-adds each attempt once.
+adds each attempt once. An occurrence with a pending retry gets no further attempt: its retry starts at once.
 """
 
 from __future__ import annotations
@@ -15,23 +15,29 @@ from msgspec import Struct
 
 from cronstable.config.current import Current
 from cronstable.engine.admission.admissions import Admissions
-from cronstable.engine.admission.lookups import StatusLookups
+from cronstable.engine.admission.lookups import OccurrenceEnd, StatusLookups
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.claims.values import Start
+from cronstable.engine.commands.repairs import Repairs
 from cronstable.engine.commands.rules.reruns import MAX_RERUNS, explain_pending, explain_refusal, list_occurrences
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.peers.leader_calls import LeaderCalls
+from cronstable.engine.retry.retries import Retries
 from cronstable.engine.retry.rules.policy import read_retry_policy
+from cronstable.model.admission import OccurrenceStatus
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Verdict
 from cronstable.model.job import Job
 from cronstable.model.occurrence import format_scheduled_at
+from cronstable.model.results import name_occurrence
+from cronstable.model.runs import MAX_LABEL
 from cronstable.plugin.contract.commands import CommandOutcome, Done, NoSuchJob, Refused, Rerun, RerunOccurrence
 
 LOG_TIMEOUT: Final[Seconds] = 5.0
 CHECK_INTERVAL: Final[Seconds] = 0.02
+_RESULTS: Final = frozenset(OccurrenceStatus) - {OccurrenceStatus.UNKNOWN, OccurrenceStatus.PENDING}
 
 
 class AskPlan(Struct, frozen=True, tag="plan"):
@@ -48,6 +54,11 @@ class AskRerun(Struct, frozen=True, tag="rerun"):
     reruns: tuple[Rerun, ...]
     by: str
 
+    @property
+    def job(self) -> str:
+        """The job that the caller has named."""
+        return self.reruns[0].job if self.reruns else ""
+
 
 class RerunPlan(Struct, frozen=True, omit_defaults=True):
     """The answer to both requests. ``reruns`` has parents before their children."""
@@ -59,13 +70,15 @@ class RerunPlan(Struct, frozen=True, omit_defaults=True):
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class Rerunning:
-    """Executes ``RerunOccurrence``: on the leader if the job's occurrences are claimed, and otherwise here."""
+    """Executes ``RerunOccurrence``: on the node that starts the job's occurrences."""
 
     _current: Current
     _gate: Gate
     _claims: LocalClaims
     _admissions: Admissions
     _lookups: StatusLookups
+    _retries: Retries
+    _repairs: Repairs
     _dispatcher: Dispatcher
     _calls: LeaderCalls
     _clock: Clock
@@ -79,17 +92,18 @@ class Rerunning:
         """Return once the attempts wait or run. With a claim log, the next leader then knows them."""
         if (job := self._gate.jobs.get(command.job)) is None:
             return NoSuchJob(command.job)
-        is_claimed, question = self._claims.needs_claim(job), AskPlan(job.name, command.scheduled_at, command.force)
+        can_ask = self._claims.needs_claim(job) or (job.options.enabled and self._calls.is_connected)
+        question = AskPlan(job.name, command.scheduled_at, command.force)
         try:
-            plan = await (self._calls.ask(question, RerunPlan) if is_claimed else self._plan(question))
+            plan = await (self._calls.ask(question, RerunPlan) if can_ask else self._plan(question))
         except OSError as error:
             return Refused(f"nothing is repeated, because {error}", temporary=True)
         if command.dry_run and plan.reruns:
             return Done(reruns=plan.reruns, message=plan.refusal)
         if plan.refusal is None:
-            request = AskRerun(plan.reruns, by)
+            request = AskRerun(plan.reruns, by[:MAX_LABEL])
             try:
-                plan = await (self._calls.ask(request, RerunPlan) if is_claimed else self._add(request))
+                plan = await (self._calls.ask(request, RerunPlan) if can_ask else self._add(request))
             except OSError as error:
                 return Refused(f"the rerun is not confirmed, because {error}; it may still take effect", temporary=True)
         return Done(reruns=plan.reruns) if plan.refusal is None else Refused(plan.refusal, temporary=plan.is_temporary)
@@ -103,9 +117,12 @@ class Rerunning:
         at = _find_newest(job, now if request.scheduled_at is None else min(now, request.scheduled_at))
         if at is None:
             return RerunPlan(refusal="the job has no such past occurrence; start it as a manual run")
-        if request.scheduled_at not in (None, at):
-            newest = format_scheduled_at(at)
-            return RerunPlan(refusal=f"that time is no past occurrence of the job; the last one before it is {newest}")
+        if request.scheduled_at is not None and request.scheduled_at != at:
+            if not await self._was_due(job, request.scheduled_at):
+                hint = f"the last one before it is {format_scheduled_at(at)}"
+                return RerunPlan(refusal=f"that time is no past occurrence of the job; {hint}")
+            at = request.scheduled_at
+        await self._repairs.refresh(job.name)
         found = list_occurrences(jobs, self._current.config.rules, job.name, at, now)
         if len(found) > MAX_RERUNS:
             remedy = "start a manual run for that time, and backfill the later jobs"
@@ -119,36 +136,74 @@ class Rerunning:
                 return RerunPlan(
                     refusal="nothing is repeated, because the state store does not answer", is_temporary=True
                 )
-            policy = read_retry_policy(jobs[name].options.raw)
-            for time, (status, last) in zip(times, endings, strict=True):
-                reruns[name, time] = Rerun(name, time, policy.begin_round(last), status)
+            for time, ending in zip(times, endings, strict=True):
+                reruns[name, time] = self._describe(jobs[name], time, ending)
         if is_claimed and self._claims.open_log is None:
             raise OSError("the leader has changed")
         ordered = tuple(reruns[each] for each in found if each in reruns)
         statuses = [(each.job, each.scheduled_at, each.status) for each in ordered]
-        return RerunPlan(ordered, explain_refusal(statuses, force=request.force) or self._check_gate(job))
+        refusal = None if self._has_free_retry(ordered[0]) else explain_refusal(statuses, force=request.force)
+        return RerunPlan(ordered, refusal or self._check_gate(job))
+
+    async def _was_due(self, job: Job, at: EpochSeconds) -> bool:
+        """Return True if a time has a result, which it may have from an earlier schedule."""
+        endings = await self._lookups.read_endings(job, [at])
+        return endings is not None and endings[0].status in _RESULTS
+
+    def _describe(self, job: Job, at: EpochSeconds, ending: OccurrenceEnd) -> Rerun:
+        """Return the attempt that would repeat an occurrence. A pending retry is that attempt."""
+        work, attempt = name_occurrence(job.name, at), read_retry_policy(job.options.raw).begin_round(ending.attempt)
+        if self._repairs.is_running(work):
+            return Rerun(job.name, at, attempt, OccurrenceStatus.PENDING, "a manual run for that time is running")
+        if (waiting := self._retries.find_waiting(work)) is not None:
+            retry = self._retries.pending[job.name]
+            detail = ending.detail or f"retry {retry.attempt} is due at {format_scheduled_at(int(retry.at))}"
+            return Rerun(job.name, at, waiting, OccurrenceStatus.PENDING, detail)
+        return Rerun(job.name, at, attempt, ending.status, ending.detail)
+
+    def _has_free_retry(self, rerun: Rerun) -> bool:
+        """Return True if the attempt is a pending retry that no manual run holds."""
+        work = name_occurrence(rerun.job, rerun.scheduled_at)
+        return self._retries.find_waiting(work) == rerun.attempt and not self._repairs.is_running(work)
 
     def _check_gate(self, job: Job) -> str | None:
         decision = self._gate.check_ownership(job)
         return None if decision.verdict is Verdict.RUN else f"nothing is repeated, because {decision.reason.clause}"
 
+    async def _has_succeeded_since(self, named: Rerun) -> bool:
+        """Return True if a manual run has done the work since the plan was made."""
+        job = self._gate.jobs.get(named.job)
+        if job is None or named.status in (OccurrenceStatus.SUCCESS, OccurrenceStatus.PENDING):
+            return False
+        endings = await self._lookups.read_endings(job, [named.scheduled_at]) or ()
+        return any(each.status is OccurrenceStatus.SUCCESS and each.attempt < named.attempt for each in endings)
+
     async def _add(self, request: AskRerun) -> RerunPlan:
+        if request.reruns and await self._has_succeeded_since(request.reruns[0]):
+            return RerunPlan(refusal="nothing is repeated, because a manual run has just succeeded")
         jobs = self._gate.jobs
         if not request.reruns or any(each.job not in jobs for each in request.reruns):
             return RerunPlan(refusal="nothing is repeated, because the jobs have just changed", is_temporary=True)
         is_claimed = self._claims.needs_claim(jobs[request.reruns[0].job])
-        new = [e for e in request.reruns if self._lookups.find_last_attempt(e.job, e.scheduled_at) < e.attempt]
+        # A pending occurrence is the one whose retry starts now, or it waits for that one.
+        ended = (each for each in request.reruns if each.status is not OccurrenceStatus.PENDING)
+        new = [each for each in ended if self._lookups.find_last_attempt(each.job, each.scheduled_at) < each.attempt]
         for each in new:
-            if self._lookups.is_in_progress(jobs[each.job], each.scheduled_at):
+            is_repaired = self._repairs.is_running(name_occurrence(each.job, each.scheduled_at))
+            if is_repaired or self._lookups.is_in_progress(jobs[each.job], each.scheduled_at):
                 return RerunPlan(refusal=explain_pending(each.job, each.scheduled_at))
         starts = [Start(each.job, each.scheduled_at, each.attempt, late=True) for each in new]
-        if is_claimed and not self._admissions.logged.add_reruns(starts):
+        if is_claimed and not self._admissions.logged.add_reruns(starts, request.by):
             return RerunPlan(refusal="nothing is repeated, because too many attempts wait", is_temporary=True)
+        if self._has_free_retry(request.reruns[0]):
+            self._log.info("job %s: %a starts retry %d now", request.job, request.by, request.reruns[0].attempt)
+            self._retries.hasten(request.job, request.by)
         for start in starts:
             due = format_scheduled_at(start.at)
             self._log.info("job %s: %a repeats %s as attempt %d", start.job, request.by, due, start.attempt)
             if not is_claimed:
-                self._dispatcher.start(Attempt(jobs[start.job], Cause.RERUN, start.at, start.attempt), is_last_try=True)
+                attempt = Attempt(jobs[start.job], Cause.RERUN, start.at, start.attempt, started_by=request.by)
+                self._dispatcher.start(attempt, is_last_try=True)
         if is_claimed:
             await self._wait_until_logged(request.reruns)
         return RerunPlan(request.reruns)

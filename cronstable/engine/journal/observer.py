@@ -51,6 +51,9 @@ class RunObserver(Observer):
     def on_left(self, job: Job, key: RunKey) -> None:
         """Handle a durable run that this daemon has stopped following. It gets no record here."""
 
+    def on_retry_changed(self, job: str) -> None:
+        """Handle a pending retry that this node has gained, moved or lost."""
+
     def on_report(self, report: Report) -> None:
         """Handle an event of a job, such as ``onFailure``. It need not have a reporter."""
 
@@ -64,9 +67,6 @@ class RunObserver(Observer):
 
     def on_gap(self) -> None:
         """Handle a change of this leader's ``LocalClaims.gaps`` or ``LocalClaims.backlog``."""
-
-    def on_retry_resumed(self, job: Job) -> None:
-        """Handle a waiting retry that this node has taken from an earlier daemon or another node."""
 
     def on_inherited(self, key: str, entry: Mapping[str, Json]) -> None:
         """Handle an outbox entry that another daemon has left. Acknowledge it with ``OutboxStore.remove``."""

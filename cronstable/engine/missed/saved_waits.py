@@ -120,5 +120,6 @@ class SavedWaits:
         self._due.mark(job.name, TimeRange.of(wait.at))
         self._stored.keep(self._stored.get(wait.key) or wait)
         cause = Cause.RERUN if wait.attempt else Cause.MISSED if wait.is_late else Cause.DUE
-        if self._dispatcher.start(Attempt(job, cause, wait.at, wait.attempt), is_last_try=True).verdict is Verdict.SKIP:
+        attempt = Attempt(job, cause, wait.at, wait.attempt, started_by=wait.by)
+        if self._dispatcher.start(attempt, is_last_try=True).verdict is Verdict.SKIP:
             drop()

@@ -19,6 +19,7 @@ from cronstable.engine.peers.own_work import OwnWork
 from cronstable.engine.peers.replica import Replica
 from cronstable.engine.peers.rules.cancelling import CancelAnswers, Doubt
 from cronstable.engine.peers.rules.messages import AskCancel, AskWork, Work
+from cronstable.engine.retry.rules.policy import read_retry_policy
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.cluster_runs import Cancelled
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
@@ -80,7 +81,7 @@ class Cancelling:
                 found.spared += self._replica.table.list_running_nodes(job) - {self._replica.node}
         elif self._runs.get_coverage().source != "local":
             await self._cancel_elsewhere(command, by, found, may_spare=is_per_node is None and not command.all_nodes)
-            if self._leader.is_remote(job):
+            if self._leader.is_remote(job) or (found.gap == NOT_CONNECTED and self._may_retry_elsewhere(job)):
                 await self._cancel_on_leader(job, by, found)
         if found.confirmed:
             return Done(sum(each.runs for each in found.confirmed), cancelled=found.to_report())
@@ -88,6 +89,11 @@ class Cancelling:
             return NoSuchJob(job)
         is_unsure = bool(found.doubts) or found.gap not in (None, NOT_CONNECTED, ONLY_LEADER)
         return Refused(found.explain_refusal(self._replica.node), temporary=is_unsure)
+
+    def _may_retry_elsewhere(self, name: str) -> bool:
+        job = self._own.find_job(name)
+        has_retries = job is not None and read_retry_policy(job.options.raw).allows(1)
+        return has_retries and self._leader.is_connected and not self._leader.is_here(name)
 
     async def _cancel_elsewhere(self, command: CancelRun, by: str, found: CancelAnswers, *, may_spare: bool) -> None:
         job, members, asked = command.job, self._replica.members, set[str]()

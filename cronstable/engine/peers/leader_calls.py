@@ -1,10 +1,13 @@
-"""Sends requests to the leader and returns its answers, as fields of the node statuses. This needs a claim log."""
+"""Sends requests to the leader and returns its answers, as fields of the node statuses.
+
+Without a claim log, the node that owns the request's job takes the leader's place.
+"""
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Iterator
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, Protocol, TypeVar, cast
 
 import anyio
 from anyio.abc import TaskGroup
@@ -14,18 +17,27 @@ from msgspec import Struct, to_builtins
 from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.gate.gate import Gate
 from cronstable.engine.peers.status_exchange import StatusExchange
 from cronstable.engine.scope import is_every_node
 from cronstable.model.clock import Clock, Seconds
+from cronstable.model.decision import Verdict
 from cronstable.model.decoding import decode_as
 from cronstable.plugin.contract.system import Ids
 
 T = TypeVar("T")
-R = TypeVar("R", bound=Struct)
+R = TypeVar("R", bound="Request")
 
 ANSWER_TIMEOUT: Final[Seconds] = 9.0
 """How long a call waits for the leader, which reads the node statuses every 5 seconds."""
 CHECK_INTERVAL: Final[Seconds] = 0.02
+
+
+class Request(Protocol):
+    """A question or an order about a job."""
+
+    @property
+    def job(self) -> str: ...
 
 
 class _Handler(Struct, frozen=True):
@@ -42,7 +54,7 @@ class _ReceivedCall(Struct):
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class LeaderCalls:
-    """Asks the leader, and answers as the leader. A request is a tagged ``Struct``.
+    """Asks the leader, and answers as the leader. A request is a tagged ``Struct`` with a ``job``.
 
     After a failover the next leader may get the same request, so a second execution must change nothing.
     """
@@ -51,43 +63,58 @@ class LeaderCalls:
     _current: Current
     _cluster: ClusterManager
     _claims: LocalClaims
+    _gate: Gate
     _status_exchange: StatusExchange
     _clock: Clock
     _ids: Ids
     _log: logging.Logger
 
     def __attrs_post_init__(self) -> None:
-        self._handlers: dict[type[Struct], _Handler] = {}
+        self._handlers: dict[type[Request], _Handler] = {}
         self._calls: dict[str, _ReceivedCall] = {}
         self._status_exchange.readers.append(self._handle_calls)
 
     # -- asking -------------------------------------------------------------------------------------------------------
 
+    @property
+    def _has_log(self) -> bool:
+        # An election that has not started yet may turn out to have a claim log.
+        return self._claims.is_enabled or (self._cluster.elects and not self._cluster.is_running)
+
+    def is_here(self, name: str) -> bool:
+        """Return True if this node answers the requests about a job. Only a leader answers for an unknown one."""
+        job = self._current.jobs.get(name)
+        if job is not None and (is_every_node(job) or not self._cluster.elects):
+            return True
+        if self._has_log:
+            return self._claims.open_log is not None
+        return job is not None and self._gate.check_leadership(job).verdict is Verdict.RUN
+
     def is_remote(self, name: str) -> bool:
         """Return True if a leader applies admission rules to the job, and this node does not lead."""
-        job, cluster = self._current.jobs.get(name), self._cluster
-        if job is None or name not in self._current.config.rules.by_job:
-            return False
-        # An election that has not started yet may turn out to have a claim log.
-        has_log = cluster.claims is not None or (cluster.elects and not cluster.is_running)
-        return has_log and not is_every_node(job) and self._claims.open_log is None
+        return name in self._current.config.rules.by_job and self._has_log and not self.is_here(name)
+
+    @property
+    def is_connected(self) -> bool:
+        """False if it is known that a request would reach no other node."""
+        return self._status_exchange.find_transport() is not None and not self._claims.has_lost_store
 
     def find_name(self) -> str | None:
         """Return the name of the leader, if that is another node."""
         return None if (leader := self._claims.other_leader) is None else leader[0]
 
-    async def ask(self, request: Struct, kind: type[T]) -> T:
+    async def ask(self, request: Request, kind: type[T], *, outlasts_stop: bool = False) -> T:
         """Return the leader's answer. Raise ``OSError`` without one. The request may take effect even then."""
         key, answer = self._ids.token(6), None
-        if self._claims.open_log is None:
+        if not self.is_here(request.job):
             self.publish(key, request)
             try:
-                answer = await self.wait(key, kind)
+                answer = await self.wait(key, request.job, kind, outlasts_stop=outlasts_stop)
             finally:
                 self.withdraw(key)
         return cast(T, await self._handlers[type(request)].answer(request)) if answer is None else answer
 
-    def publish(self, key: str, request: Struct) -> None:
+    def publish(self, key: str, request: Request) -> None:
         """Put a request into this node's status until ``withdraw``. The leader answers it only during ``wait``."""
         self._status_exchange.calls[key] = to_builtins(request)
         self._status_exchange.wake()
@@ -97,15 +124,15 @@ class LeaderCalls:
         if self._status_exchange.calls.pop(key, None) is not None:
             self._status_exchange.wake()
 
-    async def wait(self, key: str, kind: type[T]) -> T | None:
+    async def wait(self, key: str, job: str, kind: type[T], *, outlasts_stop: bool = False) -> T | None:
         """Return the answer to a published request, or None if this node leads. Raise ``OSError`` after a timeout."""
         # The boot clock goes on while the machine is suspended, so an old answer is not used.
         deadline = self._clock.now().boot + ANSWER_TIMEOUT
         with self._status_exchange.ask(key):
             while self._clock.now().boot < deadline:
-                if self._current.stopping:
+                if self._current.stopping and not outlasts_stop:
                     raise OSError("the daemon is stopping")
-                if self._claims.open_log is not None:
+                if self.is_here(job):
                     return None
                 answers = (each.answers[key] for each in self._status_exchange.list_statuses() if key in each.answers)
                 if (answer := decode_as(kind, next(answers, None))) is not None:
@@ -142,15 +169,15 @@ class LeaderCalls:
         self._status_exchange.answers = {
             key: answer for key, answer in self._status_exchange.answers.items() if key in calls
         }
-        for key, sender in calls.items() if fence is not None else ():
+        for key, sender in calls.items() if fence is not None or not self._has_log else ():
             for kind, handler in self._handlers.items():
                 request = None if self._calls[key].is_begun else decode_as(kind, sender.status.calls[key])
-                if request is not None and (sender.is_alive or not handler.acts):
+                if request is not None and (sender.is_alive or not handler.acts) and self.is_here(request.job):
                     self._calls[key].is_begun = True
                     self._tasks.start_soon(self._answer, key, handler, request)
 
-    async def _answer(self, key: str, handler: _Handler, request: Struct) -> None:
-        if self._get_fence() is None:
+    async def _answer(self, key: str, handler: _Handler, request: Request) -> None:
+        if not self.is_here(request.job):
             self._calls.pop(key, None)
             return
         try:

@@ -38,6 +38,10 @@ class OwnWork:
         """Return True if this node has an active run or a waiting retry."""
         return not self._active.is_idle or bool(self._retries.pending)
 
+    def has_retries(self) -> bool:
+        """Return True if a retry waits on this node."""
+        return bool(self._retries.pending)
+
     def find_job(self, name: str) -> Job | None:
         """Return a job's configured definition, or else that of its active run."""
         return self._current.jobs.get(name) or next((run.job for run in self._active.list_runs(name)), None)
@@ -63,8 +67,8 @@ class OwnWork:
         return Work(tuple(sorted(ids)), bool(self.is_per_node(name)))
 
     def describe_waits(self) -> View:
-        """Return the waiting attempts and the pools. A stopping node has left both to the next leader."""
-        return ({}, {}) if self._current.stopping else self._admissions.describe()
+        """Return the waiting attempts, the pools and the retries. A stopping node has left them to the next leader."""
+        return ({}, {}, {}) if self._current.stopping else (*self._admissions.describe(), self._retries.pending)
 
     def has_unlogged_skips(self, name: str) -> bool:
         """Return True while the claim log lacks the skip of a waiting attempt of the job."""

@@ -146,12 +146,12 @@ class Replica:
                 self.table.mark_changed(job, node)
 
     def add_waits(self, member: Member) -> Member:
-        """Return ``member`` with its waiting attempts and pools, if it is up."""
+        """Return ``member`` with its waiting attempts, pools and retries, if it is up."""
         copy = self._waits.get(member.name)
         if copy is None or not copy.version or member.status != "up":
             return member
-        waiting, pools = copy.get_view()
-        return replace(member, waiting=waiting, pools=pools)
+        waiting, pools, retries = copy.get_view()
+        return replace(member, waiting=waiting, pools=pools, retries=retries)
 
     def get_waits_version(self, node: str) -> int:
         """Return the version up to which this node has the waiting attempts of ``node``."""

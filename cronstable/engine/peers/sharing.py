@@ -78,7 +78,7 @@ class RunSharing(RunObserver):
             return Sender(current.node, instance(), __version__, address, self._term)
 
         self._term: int | None = None
-        self._waits: View = ({}, {})
+        self._waits: View = ({}, {}, {})
         self._waits_read_at = 0.0
         clock, share_call = host.clock, partial(SharedCall, tasks=self._tasks, clock=host.clock, log=host.log)
         listening = self._listening = Listening(clock, own.is_busy)
@@ -137,10 +137,9 @@ class RunSharing(RunObserver):
     def on_admitted(self, job: Job, key: RunKey) -> None:
         self._listening.wake()
 
-    def on_retry_resumed(self, job: Job) -> None:
+    def on_retry_changed(self, job: str) -> None:
         self._listening.wake()
-        if self._uses_store:
-            self._store.announce_busy()
+        self._waits_checker.request()
 
     def on_ended(self, job: Job, key: RunKey, record: RunRecord | None) -> None:
         self._listening.extend(AFTER_RUN)
@@ -172,7 +171,7 @@ class RunSharing(RunObserver):
     def _read_waits(self) -> View:
         """Return this node's waiting attempts and pools."""
         boot = self._host.clock.now().boot
-        if boot >= self._waits_read_at + len(self._waits[0]) // WAITS_PER_SECOND:
+        if boot >= self._waits_read_at + (len(self._waits[0]) + len(self._waits[2])) // WAITS_PER_SECOND:
             self._waits, self._waits_read_at = self._own.describe_waits(), boot
         return self._waits
 
@@ -218,7 +217,7 @@ class RunSharing(RunObserver):
         pruned_at, jobs = clock.now().boot, self._current.jobs
         while True:
             if self._uses_store:
-                self._store.tick()
+                self._store.tick(has_retries=self._own.has_retries())
                 self._listening.wake()  # The store may have opened, or a member joined, during a run.
             if self._uses_peers:
                 self._peers.tick()

@@ -44,6 +44,7 @@ from cronstable.model.decoding import decode_as
 from cronstable.model.job import Json
 from cronstable.plugin.contract.cluster_runs import PeerExchange
 from cronstable.plugin.contract.system import Ids
+from cronstable.system.background_tasks import FINISH_TIMEOUT
 from cronstable.system.wakeup import EventWakeup
 
 
@@ -66,6 +67,7 @@ class StatusExchange:
         self.peers = PeerTransport(self._exchange, self._receive, self._clock)
         self._store = StoreTransport(self._state, self._receive, self._clock)
         self._woken = EventWakeup()
+        self._outlasts_stop = anyio.Event()
         self._received: dict[str, ReceivedStatus] = {}
         self._asks: dict[str, None] = {}
         self._known_peers: frozenset[str] = frozenset()
@@ -150,8 +152,26 @@ class StatusExchange:
                 await self._clock.sleep(POLL_INTERVAL)
             await self._woken.wait(self._compute_delay(transport))
 
+    def stop(self) -> None:
+        """Keep the status during the stop if it has calls, because they describe runs that go on."""
+        if self.calls and self._claims.entry is not None:
+            self._claims.entry.outlasts_election = True
+            self._outlasts_stop.set()
+
+    async def run_during_stop(self) -> None:
+        """Take the place of ``run`` if ``stop`` has kept the status."""
+        await self._outlasts_stop.wait()
+        await self.run()
+
+    async def finish(self) -> None:
+        """Remove a status that was kept during the stop."""
+        if self._outlasts_stop.is_set() and self._claims.entry is not None:
+            self._claims.entry.outlasts_election = False
+            with anyio.move_on_after(FINISH_TIMEOUT):
+                await self._claims.entry.close()
+
     async def _read_and_write(self, transport: Transport | None) -> None:
-        if isinstance(transport, EntryTransport) and not self._cluster.is_quorate:
+        if isinstance(transport, EntryTransport) and not (self._cluster.is_quorate or self._current.stopping):
             transport = None  # Add no load to a store that already fails the election's calls.
         if transport is not None and self._is_read_due():
             await transport.read()
@@ -205,7 +225,7 @@ class StatusExchange:
                 self._pauses.merge(status.pause_set)
                 self._claims.wake()
             is_asked = not set(status.asks).issubset(() if old is None else old.status.asks)
-            if is_asked and self._claims.open_log is not None:
+            if is_asked and (self._claims.open_log is not None or (self._claims.entry is None and status.calls)):
                 self._quick_until = boot + QUICK_FOR
             self.wake()
         for read in self.readers:
@@ -245,7 +265,9 @@ class StatusExchange:
         )
 
     def _should_publish(self, status: NodeStatus) -> bool:
-        has_details = status.pause_set is not None or status.sketch is not None or bool(status.calls)
+        # Only an entry can be withdrawn. Elsewhere, a status without the calls has to replace the last one.
+        had_calls = self._claims.entry is None and self._published is not None and bool(self._published.calls)
+        has_details = status.pause_set is not None or status.sketch is not None or bool(status.calls) or had_calls
         return (
             has_details or bool(status.heard) or self._boot() < max(self._announce_until, self._announce_pauses_until)
         )

@@ -81,12 +81,15 @@ class StoreFeed:
         """True if the last read succeeded and none is hanging."""
         return self._answered and not self.reader.is_slow
 
-    def tick(self) -> None:
-        """Write and read the stream if that is due. Call this every ``BUSY_INTERVAL``."""
+    def tick(self, *, has_retries: bool) -> None:
+        """Write and read the stream if that is due. Call this every ``BUSY_INTERVAL``.
+
+        A node with retries always reads, because a manual run on another node may do their work.
+        """
         due = IDLE_INTERVAL - BUSY_INTERVAL / 2
         if self._replica.live() or self._unconfirmed or self._writer.age > due:
             self._writer.request()
-        if self._saw_activity or self.reader.age > due:
+        if has_retries or self._saw_activity or self.reader.age > due:
             self.reader.request()
 
     def announce(self, job: str) -> None:

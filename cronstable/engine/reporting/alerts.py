@@ -28,6 +28,7 @@ from cronstable.engine.reporting.rules.alerts import (
     add_missed,
     add_success,
     confirm,
+    note_failed_time,
     parse_policy,
     send_if_due,
 )
@@ -38,6 +39,7 @@ from cronstable.model.clock import Seconds, time_until_next_tick
 from cronstable.model.hooks import Alert
 from cronstable.model.job import Job
 from cronstable.model.output import shorten_output
+from cronstable.model.results import outdates
 from cronstable.model.runs import Outcome, RunRecord
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import Report
@@ -100,7 +102,8 @@ class Alerts(RunObserver):
         if policy is None or event == "onLate":
             return
         last = None if is_every_node(job) else self._recent.get_last_runs().get(job.name)
-        good = last.run.finished_at if last is not None and last.run.outcome is Outcome.SUCCESS else 0.0
+        is_good = last is not None and last.run.outcome is Outcome.SUCCESS and not last.failing
+        good = last.run.finished_at if last is not None and is_good else 0.0
         if event == "onPermanentFailure" and report.record.finished_at < good <= self._now():
             # The end of an old retry sequence can become known after a later run has succeeded.
             return
@@ -109,8 +112,10 @@ class Alerts(RunObserver):
 
         async def change(incident: Incident | None) -> Incident | None:
             if event == "onSuccess":
-                return incident and add_success(incident, row, policy, self._now())
-            incident = await self._open(job, incident, record.finished_at)
+                if incident is None or not outdates(record.key, incident.failed_time):
+                    return incident
+                return add_success(incident, row, policy, self._now())
+            incident = note_failed_time(await self._open(job, incident, record.finished_at), record.key)
             return add_failure(incident, row, policy, self._now(), final=event == "onPermanentFailure")
 
         self._submit(self._name_incident(job), change, record, job)
@@ -124,7 +129,7 @@ class Alerts(RunObserver):
 
         async def change(incident: Incident | None) -> Incident | None:
             incident = await self._open(job, incident, record.key.scheduled_at or record.finished_at)
-            return add_missed(incident, record, row, new, policy, self._now())
+            return add_missed(note_failed_time(incident, record.key), record, row, new, policy, self._now())
 
         self._submit(self._name_incident(job), change, record, job)
 

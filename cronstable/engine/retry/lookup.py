@@ -7,13 +7,15 @@ from cronstable.engine.retry.record_log import RetryLog
 from cronstable.engine.retry.retries import Retries
 from cronstable.engine.retry.rules.outbox_entries import PREFIX, decode_entry
 from cronstable.engine.retry.rules.policy import read_retry_policy
-from cronstable.engine.retry.rules.records import list_open
+from cronstable.engine.retry.rules.records import PlannedAttempt, list_open
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Job
+from cronstable.model.results import name_occurrence, stands_for
+from cronstable.model.runs import RunKey
 
 
 class RetryLookup:
-    """Implements ``Repeats`` of ``engine/admission/lookups.py``."""
+    """Implements ``RetryReader`` of ``engine/admission/lookups.py``."""
 
     def __init__(self, *, retries: Retries, outbox: OutboxStore, retry_log: RetryLog) -> None:
         self._retries = retries
@@ -21,19 +23,34 @@ class RetryLookup:
         self._retry_log = retry_log
 
     def is_planned(self, job: Job, at: EpochSeconds) -> bool:
-        first = self._retries.get_first_run(job.name)
-        if first is not None and first.nominal_time == at:
-            return True
-        if not read_retry_policy(job.options.raw).allows(1):
-            return False
-        offers = filter(None, map(decode_entry, self._outbox.list_open(PREFIX)))
-        return any((name, offer.planned.scheduled_at) == (job.name, at) for name, offer in offers)
+        return any(stands_for(first, name_occurrence(job.name, at)) for first in self.list_planned(job))
 
     async def is_stored(self, job: Job, at: EpochSeconds, failed: int) -> bool:
+        if (stored := await self._read(job)) is None:
+            return read_retry_policy(job.options.raw).allows(failed + 1)
+        later = (each for each in stored if each.scheduled_at is None or each.attempt > failed)
+        return any(stands_for(each.make_first_key(job.name), name_occurrence(job.name, at)) for each in later)
+
+    def list_planned(self, job: Job) -> list[RunKey]:
+        """Return the first runs of the job's sequences on this node and in the claim log."""
+        offered = self._list_offered(job) if read_retry_policy(job.options.raw).allows(1) else ()
+        return [*filter(None, [self._retries.get_first_run(job.name)]), *offered]
+
+    async def list_waiting(self, job: Job) -> list[RunKey]:
+        """Return the first run of each sequence that waits for a retry: here, in the claim log or in the store."""
+        if (own := self._retries.get_first_run(job.name)) is not None and job.name in self._retries.pending:
+            return [own]
+        return [*self._list_offered(job), *(each.make_first_key(job.name) for each in await self._read(job) or ())]
+
+    def _list_offered(self, job: Job) -> list[RunKey]:
+        offers = filter(None, map(decode_entry, self._outbox.list_open(PREFIX)))
+        return [offer.planned.make_first_key(name) for name, offer in offers if name == job.name]
+
+    async def _read(self, job: Job) -> list[PlannedAttempt] | None:
+        """Return the job's waiting attempts in the state store, or None if it does not answer."""
         retry_log = self._retry_log
-        if not retry_log.state.configured or not read_retry_policy(job.options.raw).allows(failed + 1):
-            return False
+        if not retry_log.state.configured or not read_retry_policy(job.options.raw).allows(1):
+            return []
         if (tail := await retry_log.read_tail(job.name)) is None:
-            return True
-        records = retry_log.select_own(job, tail.records)
-        return any(each.planned.scheduled_at == at and each.planned.attempt > failed for each in list_open(records))
+            return None
+        return [each.planned for each in list_open(retry_log.select_own(job, tail.records))]

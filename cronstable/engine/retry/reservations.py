@@ -13,6 +13,7 @@ from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Decision, Verdict
 
 ASK_AGAIN_AFTER: Final[Seconds] = 0.2
+HOLD_INTERVAL: Final[Seconds] = 1.0
 
 
 class Reservations:
@@ -42,6 +43,11 @@ class Reservations:
     def _answer(self, job: str, on_answer: Callable[[Decision], None], answer: Decision) -> None:
         self._held_until[job] = self._clock.now().boot + (ASK_AGAIN_AFTER if answer.verdict is Verdict.DEFER else 0.0)
         on_answer(answer)
+
+    def hold(self, job: str) -> None:
+        """Give up the job's place, and look at its retry again a little later."""
+        self.cancel(job)
+        self._held_until[job] = self._clock.now().boot + HOLD_INTERVAL
 
     def cancel(self, job: str) -> bool:
         """Give up the job's place in the queue, or its permit. Return True if it had one."""

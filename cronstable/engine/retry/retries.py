@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
+import math
+from collections.abc import Callable, Mapping
 from functools import partial
 from types import MappingProxyType
 from typing import assert_never
@@ -21,7 +22,7 @@ from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.retry.ends import END_MESSAGES, MAY_HAVE_STARTED, STOPPING, RetryEnds
 from cronstable.engine.retry.persistence import Report, SavedRetries
 from cronstable.engine.retry.reservations import Reservations
-from cronstable.engine.retry.rules.decisions import CLOCK_TOLERANCE, has_newer_occurrence, is_failure
+from cronstable.engine.retry.rules.decisions import CLOCK_TOLERANCE, ends_sequence, has_newer_occurrence, is_failure
 from cronstable.engine.retry.rules.ownership import LaunchVerdict
 from cronstable.engine.retry.rules.policy import (
     Abandon,
@@ -33,6 +34,7 @@ from cronstable.engine.retry.rules.policy import (
     Failed,
     GateAnswer,
     GiveUp,
+    Hastened,
     Nothing,
     Relaunch,
     Resumed,
@@ -44,7 +46,6 @@ from cronstable.engine.retry.rules.policy import (
     SequenceEnded,
     Succeeded,
     is_newer,
-    is_same_work,
     read_retry_policy,
     step,
 )
@@ -56,6 +57,7 @@ from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.fingerprint import hash_job
 from cronstable.model.job import ConcurrencyPolicy, Job
 from cronstable.model.output import fit_into_queue
+from cronstable.model.results import stands_for
 from cronstable.model.runs import LiveRun, Outcome, PendingRetry, RunKey, RunRecord, Trigger
 
 MAX_SLEEP: Seconds = 60.0
@@ -94,6 +96,8 @@ class Retries(RunObserver):
         self._failed: dict[str, RunRecord] = {}  # the last failed run of each sequence
         self._outlived: dict[str, Report] = {}  # by the run id of a retry that is still active after its sequence
         self._outsiders: set[str] = set()  # active manual runs that could not join their job's sequence
+        self.covered: set[str] = set()
+        """The ids of the manual runs whose work has a retry already, maybe on another node. They get no second one."""
         self._pending: dict[str, PendingRetry] = {}
         self._pending_view: Mapping[str, PendingRetry] | None = None
         self._sleep = anyio.CancelScope()
@@ -111,7 +115,7 @@ class Retries(RunObserver):
         if key.run_id in self._outsiders and name not in self._sequences:
             self.on_admitted(job, key)
         if not self._is_member(key):
-            return False
+            return key.run_id in self.covered and record.outcome is Outcome.FAILURE
         if record.outcome is Outcome.SUCCESS:
             self._step(name, Succeeded(key))
         elif record.outcome is not Outcome.FAILURE or self._is_outdated(key):
@@ -136,13 +140,13 @@ class Retries(RunObserver):
     def on_admitted(self, job: Job, key: RunKey, first_run_id: str | None = None) -> None:
         """Begin a new sequence for a scheduled run or the newest late start.
 
-        A manual run joins the existing one, unless it is for another time or has other parameters.
+        A manual run joins the existing one if it stands for the same work.
         """
         policy, sequence = read_retry_policy(job.options.raw), self._sequences.get(job.name)
-        if sequence is None and not policy.allows(1):
+        if sequence is None and (not policy.allows(1) or key.run_id in self.covered):
             # The common case: a job without retries needs no sequence.
             return
-        if sequence is not None and key.trigger is Trigger.MANUAL and not is_same_work(key, sequence.first):
+        if sequence is not None and key.trigger is Trigger.MANUAL and not stands_for(key, sequence.first):
             self._outsiders.add(key.run_id)
             return
         if sequence is not None and key.trigger not in (Trigger.MANUAL, Trigger.RETRY):
@@ -242,6 +246,14 @@ class Retries(RunObserver):
         self._end_sequence(name, SettleReason.CANCELLED)
         return waiting
 
+    def end_if_done(self, row: RunRecord, *, is_new: bool) -> bool:
+        """End a sequence and return True if another run has done its work. An old row may precede the failure."""
+        sequence, failed = self._sequences.get(row.key.job), self._failed.get(row.key.job)
+        since = -math.inf if is_new else math.inf if failed is None else failed.started_at or failed.finished_at
+        if is_done := sequence is not None and ends_sequence(row, sequence.first, since):
+            self._end_sequence(row.key.job, SettleReason.SUCCEEDED)
+        return is_done
+
     def stop(self) -> None:
         """Leave the waiting attempts to the next daemon. The sequence of an active run lasts until that run ends."""
         for name, sequence in tuple(self._sequences.items()):
@@ -340,6 +352,22 @@ class Retries(RunObserver):
         sequence = self._sequences.get(name)
         return None if sequence is None else sequence.first
 
+    def find_waiting(self, work: RunKey) -> int | None:
+        """Return the number of the attempt that waits on this node to retry ``work``, or None."""
+        sequence = self._sequences.get(work.job)
+        is_same = sequence is not None and stands_for(sequence.first, work)
+        return sequence.waiting.attempt if sequence is not None and sequence.waiting and is_same else None
+
+    def is_retrying(self, work: RunKey) -> bool:
+        """Return True if a retry of ``work`` is active on this node, or about to start."""
+        sequence = self._sequences.get(work.job)
+        is_busy = sequence is not None and sequence.waiting is None and work.job in self._failed
+        return sequence is not None and is_busy and stands_for(sequence.first, work)
+
+    def hasten(self, name: str, by: str) -> None:
+        """Make the job's waiting attempt due now, for the caller with the label ``by``."""
+        self._step(name, Hastened(by))
+
     def resume(self, job: Job, record: Pending, delay: Seconds, failed: RunRecord, *, is_stored: bool) -> None:
         """Continue a sequence from an earlier daemon or another node, in place of an older one.
 
@@ -353,7 +381,6 @@ class Retries(RunObserver):
             job, record, is_stored=is_stored, doubtful=record.claimed_from is None or not self._is_owner(job)
         )
         self._step(name, Resumed(first, read_retry_policy(job.options.raw), planned.attempt, delay))
-        self._observers.notify(RunObserver.on_retry_resumed, job)
         if self._current.stopping:
             self._leave(name)
         else:
@@ -376,8 +403,8 @@ class Retries(RunObserver):
 
     # -- the loop -----------------------------------------------------------------------------------------------------
 
-    async def run(self, dispatcher: Dispatcher) -> None:
-        """Pass due attempts to ``dispatcher`` until cancelled."""
+    async def run(self, dispatcher: Dispatcher, is_held: Callable[[RunKey], bool]) -> None:
+        """Pass due attempts to ``dispatcher`` until cancelled. ``is_held``: a manual run does this work, or has."""
         while True:
             now = self._clock.now().boot
             for name in tuple(self._sequences):
@@ -385,7 +412,7 @@ class Retries(RunObserver):
                     # Record deferred run ends first, because one of them may end the sequence.
                     self._active.ends.flush(name)
                     if self._is_due(name, now):
-                        self._start_attempt(name, self._sequences[name], dispatcher)
+                        self._start_attempt(name, self._sequences[name], dispatcher, is_held)
             with anyio.CancelScope() as self._sleep:
                 await self._clock.sleep(self._compute_delay())
 
@@ -407,7 +434,9 @@ class Retries(RunObserver):
         now = self._clock.now()
         return min(min(dues, default=float("inf")) - now.boot, time_until_next_tick(MAX_SLEEP, now))
 
-    def _start_attempt(self, name: str, sequence: RetrySequence, dispatcher: Dispatcher) -> None:
+    def _start_attempt(
+        self, name: str, sequence: RetrySequence, dispatcher: Dispatcher, is_held: Callable[[RunKey], bool]
+    ) -> None:
         job = self._gate.jobs.get(name)
         change = self._detect_change(self._jobs[name])
         if job is None or change is not None:
@@ -416,6 +445,10 @@ class Retries(RunObserver):
         answer = self._check_gate(job)
         if answer is GateAnswer.MOVED:
             self._give_way(job)
+            return
+        if is_held(sequence.first):
+            if name in self._sequences:
+                self._reservations.hold(name)
             return
         # Overlap and admission come first, to avoid taking the attempt from the store only to put it back.
         is_forbidden = job.options.concurrency_policy is ConcurrencyPolicy.FORBID and self._active.is_active(name)
@@ -526,9 +559,12 @@ class Retries(RunObserver):
             at = now.wall + (wait.due - now.boot)
             if shown is not None and shown.attempt == number and abs(shown.at - at) < 1e-3:
                 return
-            self._pending[name] = PendingRetry(number, sequence.policy.attempts, at, wait.delay)
+            self._pending[name] = PendingRetry(
+                number, sequence.policy.attempts, at, wait.delay, sequence.first.nominal_time
+            )
         self._pending_view = None
         self._sleep.cancel()
+        self._observers.notify(RunObserver.on_retry_changed, name)
 
     def _log_action(self, name: str, before: RetrySequence | None, action: Action) -> None:
         match action:

@@ -188,6 +188,8 @@ class Launcher:
             handle = None if active.run is None else active.run.handle
             if handle is not None or active.usage is not None:
                 record = replace(record, handle=handle, resources=active.usage)
+            if job.options.params and not active.is_adopted:
+                record = replace(record, param_values=tuple(sorted(job.options.fill_params(key.params).items())))
             record = mark_interruption(job, record, stopping=self._current.stopping)
             if record.outcome is Outcome.CANCELLED:
                 record = replace(record, cancelled_by=active.cancellation.by)

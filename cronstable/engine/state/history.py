@@ -29,9 +29,9 @@ from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.decoding import decode_as
 from cronstable.model.job import Job, Json
-from cronstable.model.last_run import select_results
 from cronstable.model.open_run import OpenRun
 from cronstable.model.printable import format_count
+from cronstable.model.results import select_results
 from cronstable.model.runs import Outcome, RunRecord, merge_rows
 from cronstable.system.wakeup import EventWakeup
 

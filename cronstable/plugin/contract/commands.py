@@ -27,7 +27,8 @@ class StartRun:
     ``params`` holds (name, value) pairs for parameters that the job declares. A key that is repeated with other values
     is refused.
 
-    ``force`` starts the job even if an admission rule objects, for example because a pool is full.
+    ``force`` starts the job even if an admission rule objects, for example because a pool is full, or a retry of
+    the same time is active. ``once`` refuses a time that has succeeded or is in progress, in place of a warning.
     """
 
     job: str
@@ -35,6 +36,7 @@ class StartRun:
     scheduled_at: int | None = field(default=None, repr=False)
     params: tuple[tuple[str, str], ...] = field(default=(), repr=False)
     force: bool = field(default=False, repr=False)
+    once: bool = field(default=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +45,7 @@ class RerunOccurrence:
 
     ``scheduled_at`` is a Unix time, by default the job's newest. Without ``force``, an occurrence that has or may have
     succeeded is refused. ``dry_run`` only lists the occurrences with their statuses, even while they are in progress.
+    If the occurrence has a pending retry, that retry starts now.
     """
 
     job: str
@@ -55,13 +58,14 @@ class RerunOccurrence:
 class Rerun:
     """An occurrence that a ``RerunOccurrence`` covers. ``attempt`` is the number of the attempt that repeats it.
 
-    ``status`` is the occurrence's status before the command.
+    ``status`` is the occurrence's status before the command. ``detail`` says what it waits for, or why it was skipped.
     """
 
     job: str
     scheduled_at: int
     attempt: int
     status: OccurrenceStatus
+    detail: str | None = field(default=None, repr=False, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,7 +152,7 @@ class Done:
     where a repetition is recognised. After a cancellation, ``cancelled`` names the nodes that have confirmed it.
 
     After a pause or resume in a cluster, ``confirmed`` says whether the leader has acknowledged it. For several jobs,
-    ``detail`` is their number. ``message`` describes the result for people.
+    ``detail`` is their number. ``message`` describes the result for people. After a start, it is a warning.
 
     After a ``RerunOccurrence``, ``reruns`` lists the occurrences, the named one first. In a dry run, ``message`` says
     why the command would be refused.
@@ -175,13 +179,14 @@ class Refused:
     """The command was refused. ``reason`` may be shown to the caller. ``temporary``: a store caused it, not the job.
 
     ``invalid``: the command or a parameter is wrong. ``admission`` is set if ``StartRun.force`` would override
-    the refusal. It is ``wait`` if the cause may pass, as with a full pool.
+    the refusal. It is ``wait`` if the cause may pass, as with a full pool. ``repeats``: ``StartRun.once`` caused it.
     """
 
     reason: str
     temporary: bool = field(default=False, repr=False)
     invalid: bool = field(default=False, repr=False)
     admission: Literal["wait", "skip"] | None = field(default=None, repr=False)
+    repeats: bool = field(default=False, repr=False)
 
 
 CommandOutcome: TypeAlias = Done | NoSuchJob | Refused

@@ -17,8 +17,8 @@ from cronstable.model.decision import DecisionRecord
 from cronstable.model.events import Event, UndeliveredReport
 from cronstable.model.hooks import Lateness
 from cronstable.model.job import Job, Json
-from cronstable.model.last_run import LastRun
 from cronstable.model.metrics import Metrics
+from cronstable.model.results import LastRun
 from cronstable.model.runs import Line, LiveRun, PendingRetry, Resources, RunRecord
 from cronstable.plugin.contract.cluster_runs import ClusterRuns, PeerExchange
 from cronstable.plugin.contract.commands import Actor, Command, CommandOutcome, Pause

@@ -77,7 +77,8 @@ def describe_end(evidence, track, at, now):
         rows = (row for row in evidence.list_shown(track) if row.at == at and row.made <= now + 1)
         is_claimed = any(row.record.interrupted and (at, row.attempt) not in track.attempts for row in rows)
         return "interrupted" if is_claimed else "nothing", None
-    if success := next((run for run in runs if run.code == 0 and run.end <= now), None):
+    repairs = [run for run in track.runs if run.stands_for == at and run.start >= runs[0].start]
+    if success := next((run for run in (*runs, *repairs) if run.code == 0 and run.end <= now), None):
         return "success", success
     last = max(runs, key=lambda run: run.end)
     if last.end > now:

@@ -121,6 +121,11 @@ class FlowWorld(World):
         return super().load(hostname)
 
     def collect(self, healed, last):
+        manual = {row.record.key.run_id for row in self.rows if row.at is None}
+        manual |= {getattr(each.answer, "detail", None) for each in self.requests_to_start}
+        for run, process in self.runs:
+            if run.id in manual:
+                run.at, run.stands_for = None, process.at
         own = {"sightings": list(self.sightings), "requests": self.requests_to_start, "shown": list(self.rows)}
         return FlowEvidence(**vars(super().collect(healed, last)), **own, confirmed=self.confirmed)
 

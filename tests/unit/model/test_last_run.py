@@ -7,7 +7,7 @@ import random
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cronstable.model.last_run import LastRun, update_last_run
+from cronstable.model.results import LastRun, update_last_run
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 
 

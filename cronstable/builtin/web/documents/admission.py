@@ -1,4 +1,4 @@
-"""The parts of the API's documents about admission rules: parents, pools and the waiting attempts of all nodes."""
+"""The parts of the API's documents about admission rules: parents, pools, and what waits on all nodes."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import TypeAlias
 
-from cronstable.api import ClusterPolicy, HostSnapshot, Json, Member, PoolUse, RuleScope, WaitingAttempt
+from cronstable.api import ClusterPolicy, HostSnapshot, Json, Member, PendingRetry, PoolUse, RuleScope, WaitingAttempt
 from cronstable.builtin.web.documents.as_json import format_time
 
 Waiting: TypeAlias = Sequence[tuple[str, WaitingAttempt]]
@@ -14,10 +14,10 @@ Waiting: TypeAlias = Sequence[tuple[str, WaitingAttempt]]
 
 
 def _list_members(snapshot: HostSnapshot, node: str | None) -> list[Member]:
-    """Return all nodes, or ``node``, with this one's attempts and pools filled in. The leader is last."""
+    """Return all nodes, or ``node``, with this one's attempts, pools and retries filled in. The leader is last."""
     runs, own = snapshot.cluster_runs, Member(snapshot.node_name, "up")
     members = [each for each in (() if runs is None else runs.list_members()) if each.name != own.name]
-    members.append(replace(own, waiting=snapshot.waiting, pools=snapshot.pools))
+    members.append(replace(own, waiting=snapshot.waiting, pools=snapshot.pools, retries=snapshot.retries))
     leader = None if snapshot.cluster is None else snapshot.cluster.leader
     return sorted((each for each in members if node in (None, each.name)), key=lambda each: each.name == leader)
 
@@ -38,6 +38,22 @@ def find_waiting(snapshot: HostSnapshot, node: str | None) -> Mapping[str, Waiti
             for each in attempts:
                 found.setdefault(job, {})[place, each.scheduled_at, each.attempt] = member.name, each
     return {job: sorted(pairs.values(), key=lambda pair: pair[1].since) for job, pairs in found.items()}
+
+
+def find_retries(snapshot: HostSnapshot, node: str | None) -> Mapping[str, tuple[str, PendingRetry]]:
+    """Return each job's pending retry with its node. Of several, this node's counts, and then the leader's."""
+    members = sorted(_list_members(snapshot, node), key=lambda each: each.name == snapshot.node_name)
+    return {job: (member.name, retry) for member in members for job, retry in member.retries.items()}
+
+
+def describe_retry(found: tuple[str, PendingRetry] | None) -> dict[str, Json]:
+    """Return the field ``retry`` of a job, if it has a pending one."""
+    if found is None:
+        return {}
+    node, retry = found
+    times = {"nextRetryAt": format_time(retry.at), "scheduledAt": format_time(retry.scheduled_at)}
+    counts: dict[str, Json] = {"attempt": retry.attempt, "maxAttempts": retry.maximum}
+    return {"retry": {**counts, **times, "delaySeconds": round(retry.delay, 6), "node": node}}
 
 
 def describe_admission(scopes: Sequence[RuleScope], waiting: Waiting) -> dict[str, Json]:

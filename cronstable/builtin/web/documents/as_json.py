@@ -90,6 +90,7 @@ def describe_run(record: RunRecord) -> dict[str, Json]:
         **describe_handle(record.handle),
         **_describe_gap(record),
         **_describe_request(record.key),
+        **({"param_values": dict(record.param_values)} if record.param_values else {}),
         **({} if record.cancelled_by is None else {"cancelled_by": record.cancelled_by}),
     }
 
@@ -442,13 +443,6 @@ def _describe_optional_fields(snapshot: HostSnapshot, job: Job) -> dict[str, Jso
         entry["queued"] = True
     if isinstance(limits := options.raw.get("sla"), dict):
         entry["sla"] = _describe_sla(limits, snapshot.late.get(job.name, ()))
-    if (retry := snapshot.retries.get(job.name)) is not None:
-        entry["retry"] = {
-            "attempt": retry.attempt,
-            "maxAttempts": retry.maximum,
-            "nextRetryAt": format_time(retry.at),
-            "delaySeconds": _round(retry.delay),
-        }
     if options.raw.get("concurrencyScope") == "cluster":
         slot = snapshot.slots.get(job.name)
         entry["concurrencyScope"] = "cluster"

@@ -11,7 +11,7 @@ import anyio.lowlevel
 from msgspec import Struct
 
 from cronstable.api import HostSnapshot, Job, Seconds
-from cronstable.builtin.web.documents.admission import describe_admission, find_waiting
+from cronstable.builtin.web.documents.admission import describe_admission, describe_retry, find_retries, find_waiting
 from cronstable.builtin.web.documents.as_json import describe_job_parts, dumps
 from cronstable.builtin.web.documents.cluster_runs import describe_job_runs, get_coverage, get_job_runs, list_members
 from cronstable.builtin.web.server.responses import CachedBody, compute_etag
@@ -84,16 +84,17 @@ class JobsDocument:
     async def _update_entries(self, snapshot: HostSnapshot) -> None:
         entries: dict[str, _CachedJob] = {}
         encoded, coverage, waiting = 0, get_coverage(snapshot), find_waiting(snapshot, self._node)
+        retries = find_retries(snapshot, self._node)
         for name, job in snapshot.jobs.items():
-            runs = get_job_runs(snapshot, job, self._node)
+            runs, retry = get_job_runs(snapshot, job, self._node), retries.get(name)
             admission = snapshot.scopes.get(name, ()), waiting.get(name, ())
-            entry, inputs = self._entries.get(name), (_collect_inputs(snapshot, job), runs, coverage, admission)
+            entry, inputs = self._entries.get(name), (_collect_inputs(snapshot, job), runs, coverage, admission, retry)
             if entry is None or entry.inputs != inputs:
                 encoded += 1
                 if encoded % ENTRIES_PER_TURN == 0:
                     await anyio.lowlevel.checkpoint()
                 before, after = describe_job_parts(snapshot, job, words=self._words)
-                after |= describe_job_runs(job, runs, coverage) | describe_admission(*admission)
+                after |= describe_job_runs(job, runs, coverage) | describe_admission(*admission) | describe_retry(retry)
                 entry = _CachedJob(inputs, dumps(before)[:-1] + b',"scheduled_in":', b"," + dumps(after)[1:])
             entries[name] = entry
         self._entries = entries
@@ -120,14 +121,14 @@ class StatusDocument:
 def _get_shared_inputs(snapshot: HostSnapshot) -> object:
     coverage = get_coverage(snapshot)
     members = () if coverage.source == "local" else list_members(snapshot)
-    states = [(each.name, each.status, each.waiting) for each in members]
+    states = [(each.name, each.status, each.waiting, each.retries) for each in members]
     return snapshot.cluster_runs and snapshot.cluster_runs.version, coverage, states
 
 
 def _collect_inputs(snapshot: HostSnapshot, job: Job) -> object:
     """Return every value that a job's entry in GET /jobs depends on, except its countdown."""
     name, view = job.name, snapshot.cluster
-    by_job = (snapshot.history, snapshot.last_runs, snapshot.paused, snapshot.retries, snapshot.late, snapshot.slots)
+    by_job = (snapshot.history, snapshot.last_runs, snapshot.paused, snapshot.late, snapshot.slots)
     return (
         job,
         *[values.get(name) for values in by_job],

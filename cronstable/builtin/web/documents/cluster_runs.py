@@ -80,7 +80,8 @@ def _describe_health(job: Job, runs: JobRuns) -> dict[str, Json]:
     if runs.running and (usual := runs.usual_duration) is not None:
         fields |= {"usual_duration": round(usual, 6), "slow_after": round(_compute_slow_after(usual), 6)}
     if job.options.enabled and (run := _find_incident(runs)) is not None:
-        fields["incident"] = {**describe_run(run), "run_id": run.key.run_id, "node": run.node}
+        names = {"run_id": run.key.run_id, "scheduled_at": format_time(run.key.nominal_time), "node": run.node}
+        fields["incident"] = {**describe_run(run), **names}
     return fields
 
 

@@ -10,8 +10,10 @@ from aiohttp import web
 from cronstable.api import (
     ConcurrencyPolicy,
     Decided,
+    Done,
     Job,
     Json,
+    OccurrenceStatus,
     RunFinished,
     Shutdown,
     Verdict,
@@ -19,7 +21,7 @@ from cronstable.api import (
 )
 from cronstable.builtin.web.documents.as_json import format_time
 from cronstable.builtin.web.endpoints.overlap import ON_OVERLAP, check_overlap
-from cronstable.builtin.web.endpoints.start_request import FORCE, KEY_HEADER, parse_rerun, parse_start
+from cronstable.builtin.web.endpoints.start_request import FORCE, KEY_HEADER, ON_REPEAT, parse_rerun, parse_start
 from cronstable.builtin.web.server.context import ApiContext
 from cronstable.builtin.web.server.event_log import EventLog
 from cronstable.builtin.web.server.responses import fail, respond_json
@@ -47,7 +49,7 @@ class ActionEndpoints:
         409,
         503,
         body="Start",
-        query=(_KEY, ON_OVERLAP, FORCE),
+        query=(_KEY, ON_OVERLAP, ON_REPEAT, FORCE),
     )
     async def _start(self, request: web.Request) -> web.Response:
         name = request.match_info["name"]
@@ -62,12 +64,12 @@ class ActionEndpoints:
                     "run_id": done.detail,
                     "duplicate": done.duplicate,
                     "idempotency_scope": done.idempotency_scope,
-                    **({} if done.duplicate else warning),
+                    **({} if done.duplicate else _add_warning(warning, done)),
                 }
             )
         if job is None or self._context.host.snapshot().state is None or not _needs_cluster_slot(job):
             done = await self._context.run_command(request, command)
-            return respond_json({"started": name, "run_id": done.detail, **warning})
+            return respond_json({"started": name, "run_id": done.detail, **_add_warning(warning, done)})
         # Start one run of a job at a time, because a refusal event has no run id.
         async with self._start_locks.setdefault(name, anyio.Lock()):
             last_event = self._events.last
@@ -75,7 +77,7 @@ class ActionEndpoints:
             refused = await self._wait_for_refusal(name, done.detail, last_event)
         if refused is not None:
             fail(409, refused)
-        return respond_json({"started": name, "run_id": done.detail, **warning})
+        return respond_json({"started": name, "run_id": done.detail, **_add_warning(warning, done)})
 
     async def _wait_for_refusal(self, job: str, run_id: object, last_event: int) -> str | None:
         """Return the reason why the run was refused, or None if it started or the wait timed out."""
@@ -104,16 +106,31 @@ class ActionEndpoints:
                 "scheduled_at": format_time(each.scheduled_at),
                 "attempt": each.attempt,
                 "status": each.status.value,
+                **({"detail": each.detail} if each.detail else {}),
             }
             for each in done.reruns
         ]
-        refusal: dict[str, Json] = {"refusal": done.message} if done.message else {}
-        return respond_json({"job": command.job, "dry_run": command.dry_run, "occurrences": occurrences, **refusal})
+        texts = {"refusal": done.message, "warning": _warn_of_repeats(done)}
+        notes = {name: text for name, text in texts.items() if text}
+        return respond_json({"job": command.job, "dry_run": command.dry_run, "occurrences": occurrences, **notes})
 
     @post("/shutdown", "Stop the daemon as SIGTERM does", "ShuttingDown")
     async def _shut_down(self, request: web.Request) -> web.Response:
         await self._context.run_command(request, Shutdown())
         return respond_json({"shuttingDown": True})
+
+
+def _add_warning(overlap: dict[str, Json], done: Done) -> dict[str, Json]:
+    """Add the daemon's warning about a start to the fields that warn of an overlap."""
+    text = "; ".join(str(each) for each in (overlap.get("warning"), done.message) if each)
+    return overlap | {"warning": text} if text else overlap
+
+
+def _warn_of_repeats(done: Done) -> str | None:
+    """Name the descendants that a rerun repeats although they have or may have succeeded."""
+    doubtful = (OccurrenceStatus.SUCCESS, OccurrenceStatus.UNKNOWN)
+    names = [*dict.fromkeys(each.job for each in done.reruns[1:] if each.status in doubtful)]
+    return f"it also repeats work that has or may have succeeded: {', '.join(names)}" if names else None
 
 
 def _needs_cluster_slot(job: Job) -> bool:

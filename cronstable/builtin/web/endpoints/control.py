@@ -72,7 +72,8 @@ class ControlEndpoints:
         snapshot = self._context.host.snapshot()
         running = sum(map(len, snapshot.live.values()))
         facts: dict[str, Json] = {"node": snapshot.node_name, "drained": snapshot.drained, "running": running}
-        return respond_json({**facts, "idle": not (running or snapshot.queued), **_describe_reach(done)})
+        is_idle = not (running or snapshot.queued or self._context.starting)
+        return respond_json({**facts, "idle": is_idle, **_describe_reach(done)})
 
     def _parse_pause(self, request: web.Request, job: str, body: Mapping[str, Json]) -> Pause:
         """Return the pause that a request body describes, or fail with 400."""

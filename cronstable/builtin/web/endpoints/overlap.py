@@ -7,7 +7,8 @@ from typing import Final
 from aiohttp import web
 
 from cronstable.api import ClusterPolicy, ConcurrencyPolicy, Host, HostSnapshot, Job, Json, Topology
-from cronstable.builtin.web.server.responses import ApiError, fail
+from cronstable.builtin.web.endpoints.start_request import is_refused
+from cronstable.builtin.web.server.responses import ApiError
 from cronstable.builtin.web.server.routes import Query
 
 ON_OVERLAP: Final = Query(
@@ -19,9 +20,7 @@ ON_OVERLAP: Final = Query(
 
 async def check_overlap(host: Host, request: web.Request) -> dict[str, Json]:
     """Return the fields that warn of an overlap, if there is one. With ``?onOverlap=refuse``, fail with 409 instead."""
-    wish = request.query.get(ON_OVERLAP.name, "warn")
-    if wish not in ("warn", "refuse"):
-        fail(400, f"{ON_OVERLAP.name} must be warn or refuse, not {wish[:80]!r}")
+    refuses = is_refused(request, ON_OVERLAP)
     snapshot = host.snapshot()
     job, runs = snapshot.jobs.get(request.match_info["name"]), snapshot.cluster_runs
     if job is None or runs is None or not _may_overlap(snapshot, job):
@@ -32,7 +31,7 @@ async def check_overlap(host: Host, request: web.Request) -> dict[str, Json]:
         return {}
     policy = job.options.concurrency_policy.value
     warning = f"the job is already running on {', '.join(nodes)}, and its concurrencyPolicy {policy} holds per node"
-    if wish == "refuse":
+    if refuses:
         raise ApiError(409, warning, {"overlaps": [*nodes]})
     return {"warning": warning, "overlaps": [*nodes]}
 

@@ -96,6 +96,7 @@ class QueryEndpoints:
         entry = as_json.describe_job(snapshot, job, self._context.wall)
         waiting = admission.find_waiting(snapshot, node).get(job.name, ())
         entry |= admission.describe_admission(snapshot.scopes.get(job.name, ()), waiting)
+        entry |= admission.describe_retry(admission.find_retries(snapshot, node).get(job.name))
         return respond_json(entry | cluster_runs.describe_job_runs(job, runs, coverage))
 
     @get("/jobs/{name}/runs", "List a job's latest runs and skips", "Runs", 400, 404, query=(_LIMIT, NODE))

@@ -16,6 +16,11 @@ KEY_HEADER: Final = "Idempotency-Key"
 MAX_KEY_LENGTH: Final = 255
 FORCE: Final = Query("force", "Start even if an admission rule objects, as for a full pool", {"type": "boolean"})
 """A query parameter, because a webhook's own payload could have a key of that name."""
+ON_REPEAT: Final = Query(
+    "onRepeat",
+    "What to do if the scheduled time has succeeded or is in progress",
+    {"type": "string", "enum": ["warn", "refuse"], "default": "warn"},
+)
 _PARAMS_EXAMPLE: Final = '{"REGION": "us"}'
 
 
@@ -27,7 +32,17 @@ async def parse_start(request: web.Request, time_header: str | None, job: Job | 
         scheduled_at = _parse_time(time_header, request.headers.get(time_header))
     params = _find_in_body(raw, "params", _PARAMS_EXAMPLE) if job is not None and job.options.params else None
     name, force = request.match_info["name"], parse_flag(request, FORCE.name)
-    return StartRun(name, _parse_key(request), scheduled_at, _parse_params(params), force)
+    return StartRun(
+        name, _parse_key(request), scheduled_at, _parse_params(params), force, is_refused(request, ON_REPEAT)
+    )
+
+
+def is_refused(request: web.Request, query: Query) -> bool:
+    """Return True if a query parameter asks for a refusal in place of a warning, or fail with 400."""
+    wish = request.query.get(query.name, "warn")
+    if wish not in ("warn", "refuse"):
+        fail(400, f"{query.name} must be warn or refuse, not {wish[:80]!r}")
+    return wish == "refuse"
 
 
 async def parse_rerun(request: web.Request) -> RerunOccurrence:

@@ -22,6 +22,7 @@ from cronstable.api import (
     NoSuchJob,
     Refused,
     RunRecord,
+    StartRun,
     merge_rows,
 )
 from cronstable.builtin.web.documents.as_json import dumps
@@ -48,6 +49,8 @@ class ApiContext:
         self.host = host
         self.settings = settings
         self.guard = guard
+        self.starting = 0
+        """The number of manual starts that the daemon has not answered yet."""
 
     @property
     def wall(self) -> float:
@@ -128,14 +131,18 @@ class ApiContext:
 
     async def run_command(self, request: web.Request, command: Command) -> Done:
         """Run a command on behalf of the caller, or fail with 400, 404, 409, 503 or 504."""
+        self.starting += isinstance(command, StartRun)
         try:
             with anyio.fail_after(COMMAND_TIMEOUT):
                 outcome = await self.host.do(command, Actor(self.identify_caller(request).label, "api"))
         except TimeoutError:
             fail(504, f"no answer within {COMMAND_TIMEOUT:g} s; it may still take effect")
+        finally:
+            self.starting -= isinstance(command, StartRun)
         if isinstance(outcome, NoSuchJob):
             fail(404, f"there is no job {outcome.job!r}")
         if isinstance(outcome, Refused):
             status = 400 if outcome.invalid else 503 if outcome.temporary else 409
-            raise ApiError(status, outcome.reason, {"admission": outcome.admission} if outcome.admission else None)
+            fields: dict[str, Json] = {"admission": outcome.admission, "repeats": outcome.repeats}
+            raise ApiError(status, outcome.reason, {name: value for name, value in fields.items() if value})
         return outcome

@@ -1,7 +1,7 @@
 // Modal dialogs. The native <dialog> element traps the focus and closes on Escape.
 
 import { h, renderButton, renderHint } from "./dom.js";
-import { renderTime } from "./format.js";
+import { capitalize, renderTime } from "./format.js";
 import { listRunningNodes } from "./health.js";
 
 /** Show a dialog. Resolves to the result of `answer` if it is confirmed, or to null if it is dismissed.
@@ -36,15 +36,16 @@ export function showDialog({ title, body, yes, no = "Cancel", danger = false, ca
 
 /** Ask whether to start a job on `node`, and for its parameters. Resolves to the request body, or to null.
  *
- * `earlier` is the run to repeat. Its `scheduled_at` is kept, and its `params` fill the form. */
+ * `earlier` is the run to repeat. Its `scheduled_at` is kept, and its parameters fill the form. */
 export function askRun(job, node, earlier) {
-  const { scheduled_at: scheduledAt, params: given } = earlier;
+  const [scheduledAt, given] = [earlier.scheduled_at, earlier.param_values ?? earlier.params];
   const fields = (job.params ?? []).map((param, index) => createField(param, given?.[param.name], index));
   const params = () => Object.fromEntries(fields.map(({ name, input }) => [name, input.value]));
   return showDialog({
     title: `Run ${job.name} on ${node}?`,
     body: [
-      scheduledAt ? h("p", {}, "It runs for ", renderTime(scheduledAt), ".") : null,
+      scheduledAt ? h("p", {}, "It runs for ", renderTime(scheduledAt), ". No other job follows it.") : null,
+      job.retry && !scheduledAt ? h("p", {}, "With the same parameters, it takes the place of the retry.") : null,
       h("code", { class: "block" }, job.command),
       fields.map(({ label, input, hint }) => [label, input, hint]),
     ],
@@ -72,19 +73,36 @@ export function askOverlap(name, warning) {
   return showDialog({ title: `Start a second run of ${name}?`, body, yes: "Run anyway", danger: true, cautious: true });
 }
 
+/** Ask whether to start a job for a time that has succeeded or is in progress. `refusal` is the node's explanation. */
+export function askRepeat(name, refusal) {
+  const body = h("p", {}, `Not started yet: ${refusal}.`);
+  return showDialog({ title: `Run ${name} for that time?`, body, yes: "Run anyway", danger: true, cautious: true });
+}
+
 /** Ask whether to start a job against an admission rule. `refusal` is the node's explanation, and ends in a remedy. */
 export function askForce(name, refusal) {
   const body = h("p", {}, `${refusal.replace(/^not/, "Not").replace(/; [^;]*$/, "")}.`);
   return showDialog({ title: `Force a run of ${name}?`, body, yes: "Run anyway", danger: true, cautious: true });
 }
 
-/** Ask whether to repeat the listed occurrences. */
-export function askRerun(name, occurrences) {
-  const items = occurrences.map(({ job, scheduled_at: at, status }) =>
-    h("li", {}, `${job} for `, renderTime(at), ` (${status})`),
-  );
-  const body = [h("p", {}, "These occurrences are repeated in order:"), h("ul", {}, items)];
-  return showDialog({ title: `Rerun ${name}?`, body, yes: "Rerun", cautious: true });
+/** Ask whether to repeat the occurrences of a dry run. With `mustForce`, the first has or may have succeeded. */
+export function askRerun(name, { occurrences, warning }, mustForce) {
+  const [first, ...later] = occurrences;
+  const describe = ({ job, scheduled_at: at, status, detail }) => [
+    `${job} for `,
+    renderTime(at),
+    ` (${detail ? `${status}: ${detail}` : status})`,
+  ];
+  const fact = first.status === "success" ? "It has already succeeded." : "It may already have succeeded.";
+  const body = [
+    h("p", {}, first.status === "pending" ? "The retry starts now: " : "This runs again: ", describe(first)),
+    mustForce ? h("p", { class: "error" }, fact) : null,
+    h("p", {}, later.length ? "These follow in order:" : "No other job follows it."),
+    later.length ? h("ul", {}, later.map((each) => h("li", {}, describe(each)))) : null,
+    warning ? h("p", { class: "error" }, `${capitalize(warning)}.`) : null,
+  ];
+  const yes = mustForce ? "Rerun anyway" : "Rerun";
+  return showDialog({ title: `Rerun ${name}?`, body, yes, danger: mustForce, cautious: true });
 }
 
 /** Ask whether to cancel a job's runs. Resolves to {allNodes}, or to null. */
@@ -104,7 +122,7 @@ export function askCancel(job, node) {
       job.waiting?.length ? h("p", {}, "Its waiting attempts are skipped.") : null,
       isPerNode ? h("label", {}, everywhere, ` on all nodes, not only on ${node}`) : null,
     ],
-    yes: "Cancel the run",
+    yes: job.retry && !nodes.length ? "Cancel the retry" : "Cancel the run",
     no: "Keep it",
     danger: true,
     answer: () => ({ allNodes: isPerNode && everywhere.checked }),

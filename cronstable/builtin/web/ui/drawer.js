@@ -3,7 +3,7 @@
 import { jobPath } from "./api.js";
 import { renderResources } from "./charts.js";
 import { h, renderButton, renderDim, renderHint, setChildren, setText, updateTree } from "./dom.js";
-import { hasFlow, hasRelatives, renderFlow } from "./flow.js";
+import { hasFlow, renderFlow } from "./flow.js";
 import { capitalize, formatExit } from "./format.js";
 import { canCancel, describeProgress, describeWait, getRunState, getState } from "./health.js";
 import { Log } from "./log.js";
@@ -188,8 +188,8 @@ export class Drawer {
     if (job.removed) return cancel;
     return [
       job.enabled ? renderButton("running", "Run now", (event) => this.#actions.run(name, event)) : null,
-      job.enabled && hasRelatives(job, this.#model)
-        ? renderButton("running", "Rerun…", () => this.#actions.rerun(name))
+      job.enabled && !/^@(manual|reboot)$/i.test(job.schedule)
+        ? renderButton("again", "Rerun…", (event) => this.#actions.rerun(name, event))
         : null,
       canCancel(job) ? cancel : null,
       job.paused
@@ -278,7 +278,7 @@ export class Drawer {
       const getTrends = () => (entry?.removed ? null : get("/trends"));
       const [history, trends] = await Promise.all([get(`/runs?limit=${this.#runLimit}`), getTrends()]);
       const mayRun = this.#model.refused === null && this.#model.jobs.get(name)?.enabled;
-      const runAgain = mayRun ? (event, run) => this.#actions.run(name, event, run) : null;
+      const runAgain = mayRun ? (event, run) => this.#actions.rerun(name, event, run) : null;
       const showLog = (run) => this.#actions.show(name, "log", run);
       const hasOlder = history.truncated && history.runs.length === this.#runLimit;
       const older = hasOlder ? renderButton(null, "Show older runs", () => this.#showOlderRuns()) : null;

@@ -17,7 +17,7 @@ export function hasFlow(job, model) {
 }
 
 /** Return true if a job has parents or children. */
-export function hasRelatives(job, model) {
+function hasRelatives(job, model) {
   return Boolean(job.parents) || listChildren(job, model).length > 0;
 }
 

@@ -1,6 +1,6 @@
 // Judges a job: its state, whether it is slow or late, and how urgent it is.
 
-import { formatDuration, formatSpan, isInterrupted, now } from "./format.js";
+import { formatDuration, formatSpan, formatTime, isInterrupted, now } from "./format.js";
 
 const OUTCOMES = {
   success: "ok",
@@ -60,7 +60,13 @@ export function listRunningNodes(job) {
   return [...new Set((job.running_on ?? []).map((run) => run.node))];
 }
 
-/** Return true if the job has an active run or a waiting attempt on any node, or a queued run or retry on this one. */
+/** Describe a job's pending retry: its number, its time, and in a cluster its node. */
+export function describeRetry({ retry: { attempt, maxAttempts, nextRetryAt, node }, runs_source: isCluster }) {
+  const where = isCluster ? ` on ${node}` : "";
+  return `attempt ${attempt}${maxAttempts === null ? "" : ` of ${maxAttempts}`}, ${formatTime(nextRetryAt)}${where}`;
+}
+
+/** Return true if the job has an active run, a waiting attempt or a retry on any node, or a queued run on this one. */
 export function canCancel(job) {
   return Boolean(job.running || job.running_on || job.waiting || job.queued || job.retry);
 }

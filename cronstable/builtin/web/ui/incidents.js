@@ -5,7 +5,7 @@ import { renderAnsi, stripEscapes } from "./ansi.js";
 import { showDialog } from "./dialogs.js";
 import { h, renderButton, renderHidden, renderHint, setChildren, setText, updateChildren } from "./dom.js";
 import { formatAge, formatClock, formatDetail, formatExit, formatTime, now, renderTime } from "./format.js";
-import { describeProgress, getRunState } from "./health.js";
+import { describeProgress, describeRetry, getRunState } from "./health.js";
 import { describeNextRun, renderChip, renderHandle } from "./table.js";
 
 const PAGE_SIZE = 20;
@@ -144,6 +144,8 @@ export class IncidentsView {
 
   #renderIncident({ name, job, last, since, count, output }) {
     const { refused } = this.#model;
+    const verb = last.scheduled_at ? "Rerun" : "Run now";
+    const guard = { "aria-disabled": refused && "true", title: refused };
     const [state, exit] = [getRunState(last), formatExit(last)];
     const times =
       count === "1"
@@ -165,16 +167,15 @@ export class IncidentsView {
       job.running_on
         ? h("p", {}, renderChip("running"), ` again ${describeProgress(job)}`)
         : renderHint(job.paused ? "Paused." : `Not running. Next: ${describeNextRun(job)[0]}.`),
+      job.retry ? h("p", {}, renderChip("retrying"), ` ${describeRetry(job)}`) : null,
       h(
         "div",
         { class: "buttons", data: { run: last.run_id } },
-        renderButton("running", "Run again", (event) => this.#actions.run(name, event, { params: last.params }), {
-          "aria-disabled": refused && "true",
-          title: refused,
-        }),
+        renderButton("again", verb, (event) => this.#actions.rerun(name, event, last), guard),
+        job.retry ? renderButton("stop", "Cancel the retry", () => this.#actions.cancel(name), guard) : null,
         renderButton("log", "Output", () => this.#actions.show(name, "log", last.run_id)),
       ),
-    ];
+    ].filter(Boolean);
   }
 
   async #copy() {

@@ -3,7 +3,17 @@
 import { formatAddress, parseAddress, setOptions } from "./address.js";
 import { Api, jobPath } from "./api.js";
 import { ClusterView, describeConflict, describeRole, renderNodeLink } from "./cluster.js";
-import { askCancel, askForce, askOverlap, askPause, askRerun, askRun, askToken, showKeys } from "./dialogs.js";
+import {
+  askCancel,
+  askForce,
+  askOverlap,
+  askPause,
+  askRepeat,
+  askRerun,
+  askRun,
+  askToken,
+  showKeys,
+} from "./dialogs.js";
 import { h, renderButton, renderIcon, renderMessage, setChildren, setText } from "./dom.js";
 import { Drawer } from "./drawer.js";
 import { FleetView } from "./fleet.js";
@@ -101,40 +111,53 @@ function decode(piece) {
 
 // -- job actions --
 
-/** Start a job, or repeat its `earlier` run. A plain start by a click with a pointer needs no confirmation. */
+/** Start a manual run, or repeat an `earlier` one. A plain start by a click with a pointer needs no confirmation. */
 async function run(name, event, earlier = {}) {
   const job = model.jobs.get(name);
   if (isRefused() || !job) return;
-  const isPlain = event?.detail && !job.params && !earlier.outcome;
+  const isPlain = event?.detail && !job.params && !job.retry && !earlier.outcome;
   const body = isPlain ? {} : await askRun(job, getNodeName(), earlier);
   if (!body) return;
   // Without a new key, the node would start only one run for a scheduled time.
   const headers = body.scheduledAt ? { "Idempotency-Key": crypto.getRandomValues(new Uint32Array(4)).join("-") } : {};
-  const start = (query) =>
-    showProgress(`Starting ${name}…`, model.act([name], jobPath(name, `/start${query}`), body, headers));
-  let { response, error } = await start("?onOverlap=refuse");
-  if (error?.body.overlaps) {
-    if (!(await askOverlap(name, error.message))) return;
-    ({ response, error } = await start(""));
+  const query = new URLSearchParams({ onOverlap: "refuse", onRepeat: "refuse" });
+  const start = () =>
+    showProgress(`Starting ${name}…`, model.act([name], jobPath(name, `/start?${query}`), body, headers));
+  let { response, error } = await start();
+  // Each refusal that the user may overrule is asked about once.
+  for (const [field, ask, key, value] of [
+    ["overlaps", askOverlap, "onOverlap", "warn"],
+    ["repeats", askRepeat, "onRepeat", "warn"],
+    ["admission", askForce, "force", "true"],
+  ]) {
+    if (!error?.body[field]) continue;
+    if (!(await ask(name, error.message))) return;
+    query.set(key, value);
+    ({ response, error } = await start());
   }
-  if (error?.body.admission) {
-    if (!(await askForce(name, error.message))) return;
-    ({ response, error } = await start("?force=true"));
-  }
-  if (error) showFailure(name, error);
-  else showToast(`Started ${name} (run ${response.run_id})`);
+  if (error) return showFailure(name, error);
+  const text = `Started ${name} (run ${response.run_id})`;
+  if (response.warning && !response.overlaps) showToast(`${text}: ${response.warning}`, "doubt");
+  else showToast(text);
 }
 
-/** Repeat the newest occurrence of a job with its descendants, after showing which those are. */
-async function rerun(name) {
+/** Repeat the occurrence of the `earlier` run, or else the newest, after showing which occurrences that covers.
+ *
+ * A run that belongs to no occurrence, or had parameters of its own, is started again as a manual run. */
+async function rerun(name, event, earlier = null) {
   if (isRefused()) return;
+  if (earlier && (!earlier.scheduled_at || earlier.params)) return run(name, event, earlier);
   const send = (text, body) => showProgress(text, model.act([name], jobPath(name, "/rerun"), body));
-  const plan = await send(`Looking up ${name}…`, { dryRun: true });
+  const plan = await send(`Looking up ${name}…`, { dryRun: true, scheduledAt: earlier?.scheduled_at });
+  const isManual = ["manual", "retry"].includes(earlier?.trigger ?? "manual");
+  if (plan.error?.status === 409 && earlier && isManual) return run(name, event, earlier);
   if (plan.error) return showFailure(name, plan.error);
   const { occurrences, refusal } = plan.response;
-  if (refusal) return showToast(`${name}: ${refusal}`, "doubt");
-  if (!(await askRerun(name, occurrences))) return;
-  const { error } = await send(`Repeating ${name}…`, { scheduledAt: occurrences[0].scheduled_at });
+  const isEnded = occurrences.every(({ status }) => status !== "pending");
+  const force = isEnded && ["success", "unknown"].includes(occurrences[0].status);
+  if (refusal && !force) return showToast(`${name}: ${refusal}`, "doubt");
+  if (!(await askRerun(name, plan.response, force))) return;
+  const { error } = await send(`Repeating ${name}…`, { scheduledAt: occurrences[0].scheduled_at, force });
   if (error) showFailure(name, error);
   else showToast(`Repeating ${name}`);
 }

@@ -444,7 +444,7 @@ export function describeNextRun(job) {
   if (!job.enabled) return ["–", null];
   if (job.retry) {
     const at = Date.parse(job.retry.nextRetryAt);
-    return [`retry ${job.retry.attempt} in ${formatSpan((at - now()) / 1000)}`, at];
+    return [`retry ${job.retry.attempt} ${at > now() ? `in ${formatSpan((at - now()) / 1000)}` : "is due"}`, at];
   }
   if (job.never_fires) return ["never again", null];
   if (job.schedule.toLowerCase().startsWith("@manual")) return ["by hand only", null];

@@ -22,7 +22,7 @@ import {
   getLocalZone,
   renderTime,
 } from "./format.js";
-import { describeWait, getRunState } from "./health.js";
+import { describeRetry, describeWait, getRunState } from "./health.js";
 import { STATES } from "./model.js";
 import { renderChip, renderHandle, describeNextRun } from "./table.js";
 
@@ -125,7 +125,7 @@ function renderRun(run, { explain, showLog, runAgain }) {
   const data = { again: run.run_id ?? run.scheduled_at };
   const again =
     runAgain &&
-    renderButton("again", "Run again", (event) => runAgain(event, run), {
+    renderButton("again", run.scheduled_at ? "Rerun" : "Run now", (event) => runAgain(event, run), {
       iconOnly: true,
       quiet: true,
       class: "quiet icon-only again",
@@ -336,7 +336,7 @@ export function renderJobDetails(job, keys) {
     ["Processes", job.pids.join(", ")],
     ["Running as", handles.length && handles],
     ["Paused", job.paused && describePause(job.paused)],
-    ["Retry", job.retry && describeRetry(job.retry)],
+    ["Retry", job.retry && describeRetry(job)],
     ["SLA limits", limits.join(", ")],
     ["SLA breaches", job.sla?.breaches.map(({ check, since }) => `${check} since ${formatTime(since)}`).join(", ")],
     ["Current usage", usage && `${usage.cpu_percent.toFixed(0)} % CPU, ${formatBytes(usage.rss_bytes)}`],
@@ -359,8 +359,4 @@ function describeAlert(alert) {
 
 function describePause({ until, by, note }) {
   return `until ${until ? formatTime(until) : "resumed"}${by ? ` by ${by}` : ""}${note ? `: ${note}` : ""}`;
-}
-
-function describeRetry({ attempt, maxAttempts, nextRetryAt }) {
-  return `attempt ${attempt}${maxAttempts === null ? "" : ` of ${maxAttempts}`}, ${formatTime(nextRetryAt)}`;
 }

@@ -8,6 +8,7 @@ from typing import Final
 from cronstable.engine.claims.values import OccurrenceResult, Results
 from cronstable.model.admission import OccurrenceStatus, ParentOccurrence
 from cronstable.model.clock import EpochSeconds
+from cronstable.model.results import find_result, select_rows
 from cronstable.model.runs import Outcome, RunRecord
 
 STATUSES: Final[Mapping[Outcome, OccurrenceStatus]] = {
@@ -69,15 +70,10 @@ class Statuses:
         self.stored_times.pop((job, at), None)
 
 
-def read_result(row: RunRecord, at: EpochSeconds) -> OccurrenceResult | None:
-    """Return what a row says about the occurrence at ``at``. Manual runs and abandoned retries say nothing."""
-    first = row.key.scheduled_at
-    if first is None or not first <= at <= (row.skipped_until or first):
+def read_result(rows: Iterable[RunRecord], at: EpochSeconds) -> OccurrenceResult | None:
+    """Return what the rows say about the occurrence at ``at``. A manual run's success counts for the last attempt."""
+    own = select_rows(rows, at)
+    if (found := find_result(own, at)) is None:
         return None
-    is_result = row.key.run_id or row.outcome is Outcome.SKIPPED
-    return OccurrenceResult(row.outcome, row.key.attempt, row.missed) if is_result else None
-
-
-def is_repair(row: RunRecord, at: EpochSeconds) -> bool:
-    """Return True for a successful manual run that was started for the occurrence at ``at``."""
-    return row.outcome is Outcome.SUCCESS and row.key.requested_for == at
+    last = max((row.key.attempt for row in own if row.key.scheduled_at is not None), default=0)
+    return OccurrenceResult(found.outcome, last, found.missed)

@@ -52,6 +52,7 @@ class LoggedWait(Struct, frozen=True, array_like=True):
     ends_after: int = 0
     attempt: int = 0
     awaited: tuple[tuple[str, int], ...] = ()
+    by: str | None = None  # who asked for a rerun
 
 
 def read_metadata(ledger: Ledger, key: str, kind: type[T]) -> T | None:

@@ -87,6 +87,7 @@ class PendingClaims:
         self._launching: dict[str, None] = {}
         self._unpaused: set[ClaimKey] = set()  # the starts that the last plan took from a sweep
         self._forgotten_until = 0
+        self.callers: dict[ClaimKey, str] = {}
         self.backlog_checks: list[Callable[[Job, EpochSeconds], bool]] = []
         """The functions that say whether a due occurrence belongs in its job's backlog."""
 
@@ -150,6 +151,7 @@ class PendingClaims:
         """Stop tracking occurrences that were logged as skipped. Return the skips to show in the decision history."""
         for skip in skips:
             self._due.pop((skip.job, skip.at), None)
+            self.callers.pop((skip.job, skip.at, skip.attempt), None)
         return [skip for skip in skips if skip.reason != Reason.STARTED_UNCLAIMED]
 
     def forget_old(self, since: float) -> None:
@@ -285,7 +287,8 @@ class PendingClaims:
         if requested is not None:
             return structs.replace(requested, job=job, run_id=run_id, late=start.late)
         cause = Cause.RERUN if start.attempt else Cause.DUE
-        return Attempt(job, cause, start.at, start.attempt, run_id=run_id, late=start.late)
+        by = self.callers.pop(make_claim_key(start), None)
+        return Attempt(job, cause, start.at, start.attempt, run_id=run_id, late=start.late, started_by=by)
 
     def record_launch(
         self, session: Session, claim: Claim, refusal: Decision | None, waits: bool, now: Instant

@@ -14,6 +14,7 @@ from cronstable.model.admission import MAX_WAITING_PER_JOB
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Reason, is_missed
 from cronstable.model.job import Json
+from cronstable.model.results import OUTCOME_ORDER
 from cronstable.model.runs import Outcome
 
 RESULT_BYTES: Final = 32 * 1024
@@ -23,9 +24,7 @@ RECENT_RESULTS: Final = 32
 
 _NOT_SKIPS: Final = (Reason.STARTED_UNCLAIMED, Reason.CLAIMED_NOT_STARTED)
 """The reasons of logged skips whose occurrence may have run."""
-_CODES: Final = (Outcome.SKIPPED, Outcome.UNKNOWN, Outcome.CANCELLED, Outcome.FAILURE, Outcome.SUCCESS)
-"""The outcomes by their number in the log. Of two results of one attempt, the later in this list is the true one."""
-_MISSED: Final = len(_CODES)
+_MISSED: Final = len(OUTCOME_ORDER)
 """The number of a second entry for a skip that counts as missed. Release 2.2 ignores it."""
 
 
@@ -39,7 +38,7 @@ class OccurrenceResult(Struct, frozen=True):
     @property
     def rank(self) -> tuple[int, int, bool]:
         """Orders the results of one occurrence. Only the skip of a rerun has a higher attempt than a run."""
-        return self.attempt, _CODES.index(self.outcome), self.is_missed
+        return self.attempt, OUTCOME_ORDER.index(self.outcome), self.is_missed
 
 
 class Results:
@@ -134,7 +133,7 @@ class Results:
 
     def _encode(self, job: str) -> Json:
         results = sorted(self._by_job.get(job, {}).items())[-MAX_WAITING_PER_JOB:] if job in self._claimed else ()
-        rows: list[Json] = [[at, _CODES.index(result.outcome), result.attempt] for at, result in results]
+        rows: list[Json] = [[at, OUTCOME_ORDER.index(result.outcome), result.attempt] for at, result in results]
         missed: list[Json] = [[at, _MISSED, result.attempt] for at, result in results if result.is_missed]
         return rows + missed or None
 
@@ -142,4 +141,6 @@ class Results:
 def _decode(ledger: Ledger, job: str) -> list[tuple[EpochSeconds, OccurrenceResult]]:
     rows = read_metadata(ledger, RESULT + job, tuple[tuple[EpochSeconds, int, int], ...]) or ()
     known = ((at, code, attempt) for at, code, attempt in rows if 0 <= code <= _MISSED)
-    return [(at, OccurrenceResult(_CODES[code % _MISSED], attempt, code == _MISSED)) for at, code, attempt in known]
+    return [
+        (at, OccurrenceResult(OUTCOME_ORDER[code % _MISSED], attempt, code == _MISSED)) for at, code, attempt in known
+    ]

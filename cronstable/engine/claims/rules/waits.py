@@ -27,6 +27,7 @@ class Wait(Struct, eq=False):
     start: Start
     deadline: int | None = None
     awaited: tuple[ParentOccurrence, ...] = ()
+    by: str | None = None  # who asked for a rerun
     is_kept: bool = False  # it belongs in the log
     is_restored: bool = False  # taken from this process's memory of an earlier term, not from the log
     ready_at: float = 0.0  # wall time of its admission, or its scheduled time if it never had to wait
@@ -39,8 +40,8 @@ class Wait(Struct, eq=False):
     def encode(self) -> Json:
         start = self.start
         fields: list[Json] = [start.at, 0 if self.deadline is None else max(1, self.deadline - start.at), start.attempt]
-        if self.awaited:
-            return [*fields, [[job, start.at - at] for job, at in self.awaited]]
+        if self.awaited or self.by:
+            return [*fields, [[job, start.at - at] for job, at in self.awaited], *([self.by] if self.by else [])]
         return fields if start.attempt else fields[:2] if fields[1] else fields[:1]
 
 
@@ -121,20 +122,21 @@ class Waits:
         return self._by_job.get(job, ())
 
     def add(self, start: Start) -> None:
-        """Leave an occurrence that does not wait yet to the admission rules.
-
-        A further attempt must have ``late`` set. It needs a call of ``keep``, and is offered only once it is logged.
-        """
+        """Leave an occurrence that does not wait yet to the admission rules."""
         self._insert(wait := Wait(start))
         self._unlogged[start.job, start.at] = wait
 
-    def add_all(self, starts: Sequence[Start]) -> bool:
-        """Have further attempts logged as waiting, in this order. Return False, and add none, if they do not fit."""
-        if self._bytes + sum(measure(WAIT + start.job, [Wait(start).encode()]) for start in starts) > self.capacity:
+    def add_all(self, starts: Sequence[Start], by: str) -> bool:
+        """Have further attempts logged as waiting, in this order. Return False, and add none, if they do not fit.
+
+        They must have ``late`` set, and are offered to the rules only once they are logged.
+        """
+        waits = [Wait(start, by=by, is_kept=True) for start in starts]
+        if self._bytes + sum(measure(WAIT + wait.start.job, [wait.encode()]) for wait in waits) > self.capacity:
             return False
-        for start in starts:
-            self.add(start)
-            self._by_job[start.job][start.at].is_kept, self._changed[start.job] = True, None
+        for start, wait in zip(starts, waits, strict=True):
+            self._insert(wait)
+            self._unlogged[start.job, start.at], self._changed[start.job] = wait, None
             self._resize(start.job)
         return True
 
@@ -239,4 +241,5 @@ class Waits:
 def _decode(job: str, logged: LoggedWait) -> Wait:
     deadline = logged.at + logged.ends_after if logged.ends_after else None
     awaited = tuple((parent, logged.at - before) for parent, before in logged.awaited)
-    return Wait(Start(job, logged.at, logged.attempt, late=logged.attempt > 0), deadline, awaited, is_kept=True)
+    start = Start(job, logged.at, logged.attempt, late=logged.attempt > 0)
+    return Wait(start, deadline, awaited, logged.by, is_kept=True)

@@ -60,6 +60,10 @@ def explain_refusal(statuses: Sequence[tuple[str, EpochSeconds, OccurrenceStatus
     name, at, status = statuses[0]
     if force or status not in (OccurrenceStatus.SUCCESS, OccurrenceStatus.UNKNOWN):
         return None
+    left = [each for each in statuses[1:] if each[2] is not OccurrenceStatus.SUCCESS]
+    if status is OccurrenceStatus.SUCCESS and left:
+        parent, child = (f"{job} for {format_scheduled_at(time)}" for job, time, _ in (statuses[0], left[0]))
+        return f"{parent} has succeeded, but {child} has not; name that job, or force the rerun"
     fact = "has succeeded" if status is OccurrenceStatus.SUCCESS else "has no known result, so it may have succeeded"
     return f"{name} for {format_scheduled_at(at)} {fact}; name a job and a time that failed, or force the rerun"
 

@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from cronstable.engine.journal.rules.row_order import order_stored
 from cronstable.model.cluster_runs import JobRuns
-from cronstable.model.last_run import update_last_run
+from cronstable.model.results import LastRun, update_last_run
 from cronstable.model.runs import LiveRun, Outcome, RunRecord, merge_rows
 
 ROWS_KEPT: Final = 20
@@ -45,14 +45,15 @@ def add_rows(
     merged = merge_rows(len(before.rows) + len(rows), before.rows, order_stored(rows, now))
     latest = {row.outcome: row for row in merged}
     successes = [row for row in merged if row.outcome is Outcome.SUCCESS][-MIN_SUCCESSES:]
-    pinned = {*map(id, latest.values()), *map(id, successes)}
+    last = update_last_run(None, merged)
+    pinned = {*map(id, latest.values()), *map(id, successes), id(last and last.judged)}
     kept = (*(row for row in merged[:-ROWS_KEPT] if id(row) in pinned), *merged[-ROWS_KEPT:])
     times = {*before.failures, *failures, *(row.finished_at for row in rows if row.outcome is Outcome.FAILURE)}
     arrived = dict(zip(map(_name_content, before.rows), before.versions, strict=True))
     return NodeRuns(
         kept,
         tuple(arrived.get(_name_content(row), version) for row in kept),
-        tuple(_select_streak(times, merged, latest.get(Outcome.SUCCESS), now)),
+        tuple(_select_streak(times, merged, _find_recovery(merged, last), now)),
     )
 
 
@@ -78,6 +79,12 @@ def _name_content(row: RunRecord) -> object:
     )
 
 
+def _find_recovery(rows: Sequence[RunRecord], last: LastRun | None) -> RunRecord | None:
+    """Return the last success that has ended a streak of failures."""
+    until = last.judged.order if last is not None and last.judged is not None and last.failing else math.inf
+    return next((row for row in reversed(rows) if row.outcome is Outcome.SUCCESS and row.order <= until), None)
+
+
 def _select_streak(
     failures: Iterable[float], rows: Iterable[RunRecord], success: RunRecord | None, now: float = math.inf
 ) -> list[float]:
@@ -95,14 +102,15 @@ def combine(
     found = [row for node in sorted(parts) for row in parts[node].rows]
     rows = merge_rows(len(found), found, own_node="" if per_node else None)
     success = next((row for row in reversed(rows) if row.outcome is Outcome.SUCCESS), None)
-    failures = _select_streak((at for part in parts.values() for at in part.failures), rows, success)
+    last = update_last_run(None, rows)
+    failures = _select_streak((at for part in parts.values() for at in part.failures), rows, _find_recovery(rows, last))
     ended = {row.key.run_id for row in rows}
     # After a takeover, the lost node's last update still lists the run. ``running`` has the latest update last.
     by_id = {run.key.run_id: (node, run) for node, runs in running.items() for run in runs}
     active = [pair for run_id, pair in by_id.items() if run_id not in ended]
     return JobRuns(
         history=(rows if per_node else _drop_covered_skips(rows))[-ROWS_KEPT:],
-        last=update_last_run(None, rows),
+        last=last,
         running=tuple(sorted(active, key=lambda pair: pair[1].started_at)),
         streak=len(failures),
         failing_since=failures[0] if failures else None,

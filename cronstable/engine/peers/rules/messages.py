@@ -9,7 +9,7 @@ from typing import Any, Final, TypeAlias, TypeVar
 from msgspec import Struct, ValidationError, convert, to_builtins
 
 from cronstable.model.clock import EpochSeconds, Seconds
-from cronstable.model.runs import LiveRun
+from cronstable.model.runs import LiveRun, PendingRetry
 
 PAGE_BYTES: Final = 96 * 1024
 """The size limit of each list in a message. An update has two lists and its ``WaitsUpdate``. A peer accepts 256 KiB."""
@@ -39,7 +39,10 @@ class Sender(Struct, frozen=True):
 
 
 class SharedWait(Struct, frozen=True, array_like=True, tag="w"):
-    """A waiting attempt. Its ``reason`` is None if it equals that of its ``Pool``."""
+    """A waiting attempt. Its ``reason`` is None if it equals that of its ``Pool``.
+
+    With ``retry``, it stands for the job's pending retry instead. Version 2.2 ignores that field, and shows the reason.
+    """
 
     job: str
     scheduled_at: EpochSeconds | None
@@ -48,6 +51,7 @@ class SharedWait(Struct, frozen=True, array_like=True, tag="w"):
     reason: str | None
     pool: str | None
     deadline: float | None
+    retry: PendingRetry | None = None
 
 
 class Pool(Struct, frozen=True, array_like=True, tag="p"):

@@ -11,13 +11,14 @@ from typing import Final, TypeAlias
 
 from cronstable.engine.peers.rules.messages import WAITS_BYTES, Gone, Pool, SharedWait, WaitsUpdate, take_page
 from cronstable.model.admission import MAX_WAITING, PoolUse, WaitingAttempt
+from cronstable.model.runs import PendingRetry
 
 MAX_GONE: Final = 2 * MAX_WAITING
 """The most ended entries that a log remembers. Then every reader gets all current entries again."""
 
 Entry: TypeAlias = SharedWait | Pool
-View: TypeAlias = tuple[Mapping[str, tuple[WaitingAttempt, ...]], Mapping[str, PoolUse]]
-"""The waiting attempts by job, and the pools by name."""
+View: TypeAlias = tuple[Mapping[str, tuple[WaitingAttempt, ...]], Mapping[str, PoolUse], Mapping[str, PendingRetry]]
+"""The waiting attempts by job, the pools by name, and the pending retries by job."""
 
 
 def _identify(entry: Entry) -> Gone:
@@ -26,7 +27,7 @@ def _identify(entry: Entry) -> Gone:
 
 
 def _list_entries(view: View) -> Iterator[Entry]:
-    """Yield the pools in use and the attempts. A pool has the reason of the oldest attempt in its queue."""
+    """Yield the pools in use, the attempts and the retries. A pool has the reason of its oldest waiting attempt."""
     attempts = sorted((each for found in view[0].values() for each in found), key=lambda each: each.since)
     reasons = {each.pool: each.reason for each in reversed(attempts) if each.pool in view[1]}
     for name, use in view[1].items():
@@ -35,6 +36,9 @@ def _list_entries(view: View) -> Iterator[Entry]:
     for each in attempts:
         reason = None if each.reason == reasons.get(each.pool) else each.reason
         yield SharedWait(each.job, each.scheduled_at, each.attempt, each.since, reason, each.pool, each.deadline)
+    for job, retry in view[2].items():
+        # The negative number keeps the entry apart from that of the same retry in a pool's queue.
+        yield SharedWait(job, None, -retry.attempt, retry.at - retry.delay, "waits for its retry", None, None, retry)
 
 
 class WaitLog:
@@ -42,7 +46,7 @@ class WaitLog:
 
     def __init__(self, read: Callable[[], View]) -> None:
         self._read = read
-        self._view: View = ({}, {})
+        self._view: View = ({}, {}, {})
         self._entries: dict[Gone, Entry] = {}
         self._versions: dict[Gone, int] = {}  # of the current and the ended entries, in ascending order
         self.version = 0
@@ -110,10 +114,11 @@ class WaitCopy:
         return {key.name for key in changed if key.attempt is not None}
 
     def get_view(self) -> View:
-        """Return the attempts and pools. The result is reused until they change."""
+        """Return the attempts, pools and retries. The result is reused until they change."""
         if self._view is None:
             pools = {each.name: each for each in self._entries.values() if isinstance(each, Pool)}
-            waits = (each for each in self._entries.values() if isinstance(each, SharedWait))
+            shared_waits = [each for each in self._entries.values() if isinstance(each, SharedWait)]
+            waits = (each for each in shared_waits if each.retry is None)
             waiting: dict[str, list[WaitingAttempt]] = {}
             for each in sorted(waits, key=lambda each: (each.since, each.scheduled_at or 0)):
                 # A pool may come on a later page than its attempts.
@@ -127,5 +132,6 @@ class WaitCopy:
             self._view = (
                 {job: tuple(found) for job, found in waiting.items()},
                 {name: PoolUse(each.limit, each.active, each.waiting) for name, each in pools.items()},
+                {each.job: each.retry for each in shared_waits if each.retry is not None},
             )
         return self._view

@@ -10,7 +10,8 @@ from msgspec.structs import replace
 
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
-from cronstable.model.runs import RunRecord
+from cronstable.model.results import get_failed_time, outdates
+from cronstable.model.runs import RunKey, RunRecord
 
 REPEAT_AFTER: Final[Seconds] = 86_400.0
 RESEND_DELAY: Final[Seconds] = 300.0
@@ -51,6 +52,7 @@ class Incident(Struct, frozen=True, rename="camel"):
     ``run``: the history row of the latest run. ``kind``: the latest message's type, or None before the first.
     ``undelivered``: the reporters that have not confirmed that message. ``messages``: the number of messages so far.
     ``gaps``: the first time, the reason and the count of the latest rows of missed runs, to recognise a repeated one.
+    ``failed_time``: which success ends the streak. See ``outdates``.
     """
 
     job: str
@@ -65,6 +67,7 @@ class Incident(Struct, frozen=True, rename="camel"):
     resends: int = 0
     undelivered: tuple[str, ...] = ()
     gaps: tuple[tuple[int | None, str | None, int], ...] = ()
+    failed_time: int | None = None
 
     @property
     def closed(self) -> bool:
@@ -100,6 +103,13 @@ def add_missed(
     if incident.kind is None:
         return _send(replace(incident, kind="failing"), policy, now)
     return send_if_due(incident, policy, now)
+
+
+def note_failed_time(incident: Incident, failed: RunKey) -> Incident:
+    """Have the streak wait for a success that outdates this run, unless it waits for a broader one."""
+    return (
+        replace(incident, failed_time=get_failed_time(failed)) if outdates(failed, incident.failed_time) else incident
+    )
 
 
 def add_success(incident: Incident, run: Mapping[str, Json], policy: AlertPolicy, now: float) -> Incident:

@@ -8,7 +8,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from cronstable.engine.retry.rules.policy import MIN_DEFERRAL, RetryPolicy, is_same_work
+from cronstable.engine.retry.rules.policy import MIN_DEFERRAL, RetryPolicy
 from cronstable.engine.retry.rules.records import (
     FailedRun,
     Handoff,
@@ -22,6 +22,7 @@ from cronstable.engine.retry.rules.records import (
     round_to_microseconds,
 )
 from cronstable.model.clock import EpochSeconds, Seconds
+from cronstable.model.results import is_done, stands_for
 from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
 
 TAKEOVER_GRACE: Final[Seconds] = 30.0
@@ -153,7 +154,8 @@ def _find_later_run(planned: PlannedAttempt, facts: JobFacts, now: float) -> Set
     at, current = planned.scheduled_at, facts.current
     if any(planned.is_reached_by(run.key) for run in (runs if at else since)):
         return SettleReason.LAUNCHED
-    if any(_is_manual_success(run, planned) for run in since):
+    past = (run for run in runs if run.finished_at <= now + CLOCK_TOLERANCE)
+    if any(ends_sequence(run, planned.make_first_key(run.key.job), planned.armed_at) for run in past):
         return SettleReason.SUCCEEDED
     if at is None:
         begun = [*(run.key for run in since), *(() if current is None else (current,))]
@@ -168,9 +170,10 @@ def _find_later_run(planned: PlannedAttempt, facts: JobFacts, now: float) -> Set
     return SettleReason.SUPERSEDED_BY_RUN if is_newer else None
 
 
-def _is_manual_success(run: RunRecord, planned: PlannedAttempt) -> bool:
-    is_manual = run.key.scheduled_at is None and run.key.trigger is not Trigger.REBOOT
-    return is_manual and run.outcome is Outcome.SUCCESS and is_same_work(run.key, planned.make_first_key(run.key.job))
+def ends_sequence(run: RunRecord, first: RunKey, since: float) -> bool:
+    """Return True if the run has done the work of the sequence ``first`` after ``since``. One of them is manual."""
+    is_manual = None in (run.key.scheduled_at, first.scheduled_at) and run.key.trigger is not Trigger.REBOOT
+    return is_manual and is_done(run) and run.finished_at > since and stands_for(run.key, first)
 
 
 def _must_wait(planned: PlannedAttempt, facts: JobFacts) -> bool:

@@ -155,6 +155,12 @@ class RetryDue(Struct, frozen=True):
     answer: GateAnswer
 
 
+class Hastened(Struct, frozen=True):
+    """Event: the caller with the label ``by`` wants the waiting attempt now."""
+
+    by: str
+
+
 class RetryRefused(Struct, frozen=True):
     """Event: an approved attempt did not start, because of an overlap or the last check before the spawn."""
 
@@ -183,7 +189,16 @@ class SequenceEnded(Struct, frozen=True):
 
 
 RetryEvent: TypeAlias = (
-    Admitted | Failed | Succeeded | RunDropped | RetryDue | RetryRefused | Resumed | AlreadyClaimed | SequenceEnded
+    Admitted
+    | Failed
+    | Succeeded
+    | RunDropped
+    | RetryDue
+    | Hastened
+    | RetryRefused
+    | Resumed
+    | AlreadyClaimed
+    | SequenceEnded
 )
 
 
@@ -236,6 +251,8 @@ def step(sequence: RetrySequence | None, event: RetryEvent, now: float) -> tuple
             return _drop(sequence, key), Nothing()
         case RetryDue(answer):
             return _handle_due(sequence, answer, now)
+        case Hastened(by):
+            return _hasten(sequence, by, now), Nothing()
         case RetryRefused(key, answer):
             return _refuse(sequence, key, answer, now)
         case Resumed():
@@ -258,11 +275,6 @@ def _admit(sequence: RetrySequence | None, event: Admitted) -> RetrySequence | N
         case _:
             first = key if event.first_run_id is None else dataclasses.replace(key, run_id=event.first_run_id)
             return RetrySequence(event.policy, first, key.attempt, frozenset({key.run_id}))
-
-
-def is_same_work(manual: RunKey, first: RunKey) -> bool:
-    """Return True if a manual run can stand in for the sequence that began with ``first``."""
-    return manual.params == first.params and manual.requested_for in (None, first.nominal_time)
 
 
 def is_newer(key: RunKey, sequence: RetrySequence) -> bool:
@@ -292,6 +304,13 @@ def _arm_next(sequence: RetrySequence, now: float, at_least: Seconds) -> tuple[R
 def _resume(event: Resumed, now: float) -> RetrySequence:
     wait = RetryWait(event.attempt, now + event.delay, event.policy.compute_delay(event.attempt, event.first.run_id))
     return RetrySequence(event.policy, event.first, event.attempt - 1, waiting=wait)
+
+
+def _hasten(sequence: RetrySequence | None, by: str, now: float) -> RetrySequence | None:
+    if sequence is None or sequence.waiting is None:
+        return sequence
+    first = dataclasses.replace(sequence.first, started_by=by)
+    return replace(sequence, first=first, waiting=replace(sequence.waiting, due=now))
 
 
 def _drop(sequence: RetrySequence | None, key: RunKey) -> RetrySequence | None:

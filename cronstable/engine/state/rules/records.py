@@ -121,6 +121,7 @@ def encode_run(record: RunRecord, node: str) -> Mapping[str, Json]:
         "skippedCount": record.skipped_count,
         "handle": record.handle,
         "params": dict(record.key.params) or None,
+        "paramValues": dict(record.param_values) or None,
         "startedBy": record.key.started_by,
         "cancelledBy": record.cancelled_by,
     }
@@ -167,10 +168,12 @@ class _StoredRun(Struct, rename="camel"):
     started_by: str | None = None
     cancelled_by: str | None = None
     skip_detail: str | None = None
+    param_values: dict[str, str] | None = None
 
 
 _LENIENT: Final = (
     "runId", "failReason", "skipReason", "skipDetail", "resources", "node", "handle", "startedBy", "cancelledBy",
+    "paramValues",
 )  # fmt: skip
 
 
@@ -206,6 +209,7 @@ def decode_run(job: str, row: Mapping[str, Json]) -> RunRecord | None:
         skipped_count=run.skipped_count,
         cancelled_by=run.cancelled_by,
         skip_detail=run.skip_detail,
+        param_values=tuple(sorted(run.param_values.items())) if run.param_values else (),
     )
 
 

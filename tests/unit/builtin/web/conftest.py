@@ -41,7 +41,7 @@ from cronstable.builtin.web.server import streams
 from cronstable.builtin.web.service import make
 from cronstable.builtin.web.settings import parse
 from cronstable.engine.journal.recent_output import RecentOutput
-from cronstable.model.last_run import update_last_run
+from cronstable.model.results import update_last_run
 from cronstable.system.event_bus import EventBus
 from cronstable.testing.host import SeededIds
 

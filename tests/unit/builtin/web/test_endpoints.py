@@ -191,7 +191,12 @@ async def test_a_job_entry_has_every_documented_field(serve: Any, host: Any, mak
             "ranAt": "2027-01-15T07:59:50+00:00",
         },
         "failing": True,
-        "incident": {**one.json["last_run"], "run_id": failed.key.run_id, "node": failed.node},
+        "incident": {
+            **one.json["last_run"],
+            "run_id": failed.key.run_id,
+            "node": failed.node,
+            "scheduled_at": None,
+        },
         "history": [{"outcome": "failure", "duration": 2.0}],
         "paused": None,
     }

@@ -25,6 +25,7 @@ from cronstable.api import (
     RunRecord,
     SlotView,
 )
+from cronstable.builtin.web.documents.admission import describe_retry
 from cronstable.builtin.web.documents.as_json import describe_job, describe_run, describe_runs
 from cronstable.cron.expression import Schedule
 
@@ -55,11 +56,13 @@ def test_a_plain_job_has_no_optional_fields() -> None:
 
 
 def test_the_next_attempt_has_its_number_limit_time_and_delay() -> None:
-    assert entry(retries={"a": PendingRetry(2, None, 160.5, 60.0)})["retry"] == {
+    assert describe_retry(("node-b", PendingRetry(2, None, 160.5, 60.0, 60)))["retry"] == {
         "attempt": 2,
         "maxAttempts": None,
         "nextRetryAt": "1970-01-01T00:02:40.500000+00:00",
         "delaySeconds": 60.0,
+        "scheduledAt": "1970-01-01T00:01:00+00:00",
+        "node": "node-b",
     }
 
 

@@ -4,19 +4,20 @@ import random
 
 import pytest
 
-from cronstable.api import PoolUse, WaitingAttempt
+from cronstable.api import PendingRetry, PoolUse, WaitingAttempt
 from cronstable.engine.peers.rules import waits
 from cronstable.engine.peers.rules.messages import WAITS_BYTES, WaitsUpdate, decode, encode
 from cronstable.engine.peers.rules.waits import WaitCopy, WaitLog
 
 
 def make_view(queue, active, others=()):
-    """Return a full pool with the jobs of ``queue`` waiting for it, and ``others`` waiting for a parent."""
+    """Return a full pool with the jobs of ``queue`` waiting for it, and ``others`` for a parent or a retry."""
     words = f"pool db is full: {active}"
     attempts = [WaitingAttempt(f"j{n}", n, 0, float(n), words, "db", n + 60.0) for n in queue]
     attempts += [WaitingAttempt(f"c{n}", None, n % 2, float(n), f"waits for p{n}") for n in others]
     pools = {"db": PoolUse(1, (active,), len(queue))} if queue else {}
-    return {each.job: (each,) for each in attempts}, pools
+    retries = {f"j{n}": PendingRetry(1, 3, n + 9.0, 9.0, n) for n in others}
+    return {each.job: (each,) for each in attempts}, pools, retries
 
 
 def send(log, since):
@@ -28,7 +29,7 @@ def send(log, since):
 
 
 def test_a_node_without_waits_or_busy_pools_sends_nothing():
-    log = WaitLog(lambda: ({}, {"db": PoolUse(2, waits=3)}))
+    log = WaitLog(lambda: ({}, {"db": PoolUse(2, waits=3)}, {}))
     assert (log.refresh(), log.build(0)) == (False, None)
 
 
@@ -69,7 +70,7 @@ def test_readers_converge_despite_lost_and_repeated_pages(seed, monkeypatch):
         steady.apply(rng.choice(sent))
         assert not steady.has_gap
         assert is_cut or steady.get_view() == view
-        assert is_cut or is_lost or lossy.get_view() == (({}, {}) if lossy.has_gap else view)
+        assert is_cut or is_lost or lossy.get_view() == (({}, {}, {}) if lossy.has_gap else view)
         if rng.random() < 0.3:
             for page in send(log, polling.version):
                 polling.apply(page)

@@ -126,7 +126,7 @@ def test_a_damaged_summary_of_the_failed_run_is_left_out() -> None:
 def ran(at: float | None, attempt: int = 0, *, started: float = NOW - 4, **keys: Any) -> JobFacts:
     """Return the facts of a job with one run."""
     trigger = keys.get("trigger", Trigger.MANUAL if at is None else Trigger.SCHEDULE)
-    key = RunKey("r", "job", None if at is None else int(at), attempt, trigger)
+    key = RunKey("r", "job", None if at is None else int(at), attempt, trigger, keys.get("requested_for"))
     return replace(FACTS, runs=[RunRecord(key, keys.get("outcome", Outcome.FAILURE), 1, started, started, 0.0)])
 
 
@@ -147,7 +147,7 @@ SETTLED_BY = [
     (ran(NOW - 99), SettleReason.SUPERSEDED_BY_RUN),
     (replace(FACTS, current=RunKey("n", "job", int(NOW))), SettleReason.SUPERSEDED_BY_RUN),
     (ran(NOW - 100, 2), SettleReason.LAUNCHED),
-    (ran(None, outcome=Outcome.SUCCESS), SettleReason.SUCCEEDED),
+    (ran(None, outcome=Outcome.SUCCESS, requested_for=PLACE.scheduled_at), SettleReason.SUCCEEDED),
 ]
 
 
@@ -161,6 +161,7 @@ def test_an_obsolete_attempt_is_settled(facts: JobFacts, reason: SettleReason) -
     "facts",
     [
         ran(None),
+        ran(None, outcome=Outcome.SUCCESS),
         ran(None, outcome=Outcome.SUCCESS, started=NOW - 6),
         ran(NOW - 200),
         ran(NOW - 100, 1),

@@ -1,0 +1,94 @@
+"""What a manual start asks about its occurrence, and the words for what it finds."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from cronstable.model.clock import EpochSeconds
+from cronstable.model.occurrence import format_scheduled_at
+from cronstable.model.results import stands_for
+from cronstable.model.runs import Params, RunKey
+
+
+class AskHold(Struct, frozen=True, omit_defaults=True, tag="hold"):
+    """A request to hold the retry of some work while a manual run does it, and for the ``WorkFacts`` of that work.
+
+    ``params`` differ from the defaults, and ``given`` are all that the caller has named.
+    ``takes_time``: the caller has named no time, so the run takes that of a pending retry with the same parameters.
+    ``at`` is then the time of the retry that the asking node knows of.
+    """
+
+    job: str
+    run_id: str
+    at: EpochSeconds | None
+    params: Params = ()
+    given: Params = ()
+    takes_time: bool = False
+
+    @property
+    def key(self) -> RunKey:
+        """A key that stands for the work."""
+        return RunKey("", self.job, None, requested_for=self.at, params=self.params)
+
+    def covers(self, work: RunKey) -> bool:
+        """Return True if the manual run does the same work as the run ``work``."""
+        own = replace(self, at=work.nominal_time) if self.takes_time else self
+        return self.job == work.job and stands_for(own.key, work)
+
+
+class WorkFacts(Struct, frozen=True, omit_defaults=True):
+    """What a node knows of the work for the time ``at``.
+
+    ``has_retry``: a retry waits. ``is_retrying``: one is active. ``is_open``: another run waits or is active.
+    ``success``: the id of the run that has done the work. ``skip``: why an admission rule has skipped it.
+    ``unchecked``: what could not be found out, and why.
+    """
+
+    at: EpochSeconds | None
+    has_retry: bool = False
+    is_retrying: bool = False
+    is_open: bool = False
+    success: str | None = None
+    skip: str | None = None
+    unchecked: str | None = None
+
+    def merge(self, own: WorkFacts) -> WorkFacts:
+        """Add to the leader's facts what only the asking node may know, which are its own runs."""
+        return replace(self, success=self.success or own.success, is_open=self.is_open or own.is_open)
+
+
+def explain_retrying(found: WorkFacts) -> str | None:
+    """Return the refusal of a manual run beside an active retry of its time, or None."""
+    if not found.is_retrying:
+        return None
+    return f"not started: a retry of {_name(found)} is running; let it end, cancel it, or force the start"
+
+
+def explain_repeat(found: WorkFacts) -> str | None:
+    """Return why a manual run may do the work a second time, or None."""
+    if found.success is not None:
+        return f"{_name(found)} has already succeeded, in run {found.success}"
+    if found.is_retrying:
+        return f"a retry of {_name(found)} is running"
+    return f"another run for {_name(found)} waits or is running" if found.is_open else None
+
+
+def list_warnings(request: AskHold, found: WorkFacts, *, is_parent: bool) -> Iterator[str]:
+    """Yield what the caller of a manual run may not expect. ``is_parent``: other jobs wait for this work."""
+    if (repeat := explain_repeat(found)) is not None:
+        yield repeat
+    if request.takes_time and found.has_retry and found.at is not None:
+        yield f"{_name(found)} has a pending retry, so the run is for that time, and its success ends the retry"
+    if found.skip is not None:
+        yield f"{_name(found)} was skipped ({found.skip}), and a manual run does not check its parents"
+    if is_parent and request.at is not None and not (found.has_retry or found.is_retrying or found.is_open):
+        yield "the job's children do not follow a manual run; `cronstable rerun` repeats a job with its children"
+    if found.unchecked is not None:
+        yield f"it was not checked {found.unchecked}"
+
+
+def _name(found: WorkFacts) -> str:
+    return format_scheduled_at(found.at or 0)

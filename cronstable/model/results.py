@@ -1,0 +1,134 @@
+"""Reads results from a job's rows: whether an occurrence is done, and its last run. See docs/design/repairs.md."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from cronstable.model.clock import EpochSeconds
+from cronstable.model.runs import Outcome, Params, RunKey, RunRecord, Trigger, rank_certainty
+
+OUTCOME_ORDER: Final = (Outcome.SKIPPED, Outcome.UNKNOWN, Outcome.CANCELLED, Outcome.FAILURE, Outcome.SUCCESS)
+"""Of two results of one attempt, the later in this list is the true one. The claim log stores these positions."""
+
+
+def stands_for(key: RunKey, work: RunKey) -> bool:
+    """Return True if both runs are for the same time and have the same parameters."""
+    return (key.nominal_time, key.params) == (work.nominal_time, work.params)
+
+
+def name_occurrence(job: str, at: EpochSeconds) -> RunKey:
+    """Return a key that stands for an occurrence as the schedule starts it."""
+    return RunKey("", job, at)
+
+
+def select_rows(
+    rows: Iterable[RunRecord], at: EpochSeconds, given: Params = (), defaults: Params = ()
+) -> list[RunRecord]:
+    """Return the runs and skips for the time ``at`` that had the ``given`` parameters.
+
+    Any other parameter must have had the default of its day, or the value that it now has in ``defaults``.
+    """
+    wanted = dict((*defaults, *given))
+
+    def matches(row: RunRecord) -> bool:
+        had = dict((*defaults, *row.param_values, *row.key.params))
+        return all(had.get(name) == wanted.get(name) for name, _ in (*given, *row.key.params))
+
+    timed = (row for row in rows if (first := row.key.nominal_time) is not None and first <= at <= _get_last(row))
+    # An abandoned retry has a row, but is neither a run nor a skip.
+    return [row for row in timed if (row.key.run_id or row.outcome is Outcome.SKIPPED) and matches(row)]
+
+
+def find_result(
+    rows: Iterable[RunRecord], at: EpochSeconds, given: Params = (), defaults: Params = ()
+) -> RunRecord | None:
+    """Return the row that says how an occurrence has ended. The occurrence is done if that row is a success.
+
+    It is the row of the last attempt, or a manual run's success that no rerun has followed. A manual run that has not
+    succeeded changes nothing. See ``select_rows`` for the arguments.
+    """
+    own = select_rows(rows, at, given, defaults)
+    attempts = [row for row in own if row.key.scheduled_at is not None]
+    reruns = [row.finished_at for row in attempts if row.key.attempt and row.key.trigger is not Trigger.RETRY]
+    for row in own:
+        if row.key.scheduled_at is None and is_done(row) and all(ended < row.finished_at for ended in reruns):
+            return row
+    return max(attempts, key=lambda row: (row.key.attempt, OUTCOME_ORDER.index(row.outcome), row.missed), default=None)
+
+
+def is_done(result: RunRecord | None) -> bool:
+    """Return True if the row from ``find_result`` is a success."""
+    return result is not None and result.outcome is Outcome.SUCCESS
+
+
+def _get_last(row: RunRecord) -> EpochSeconds:
+    return row.skipped_until or row.key.nominal_time or 0
+
+
+# -- the state of a job ------------------------------------------------------------------------------------------------
+
+
+def get_failed_time(failed: RunKey) -> EpochSeconds | None:
+    """Return the argument of ``outdates`` for a failed run: its time or 0, or None if it had parameters of its own."""
+    return None if failed.params else failed.nominal_time or 0
+
+
+def outdates(key: RunKey, failed_time: EpochSeconds | None) -> bool:
+    """Return True if a run's result takes the place of an earlier failure as the state of their job.
+
+    A failure with the default parameters stays if the run has others, or was started by hand for an older time.
+    """
+    return failed_time is None or not (key.params or (key.requested_for or failed_time) < failed_time)
+
+
+@dataclass(frozen=True, slots=True)
+class LastRun:
+    """A job's last finished ``run``. ``judged`` is its last run that succeeded or failed, if any.
+
+    Both are kept apart from the history, where a series of skips would push them out.
+    A run with parameters of its own, or a manual run for an older time, leaves a failure in ``judged``.
+    """
+
+    run: RunRecord
+    judged: RunRecord | None
+
+    @property
+    def failing(self) -> bool:
+        """True if the last run failed, ignoring skipped, cancelled and unknown outcomes."""
+        return self.judged is not None and self.judged.outcome is Outcome.FAILURE
+
+
+def update_last_run(before: LastRun | None, rows: Iterable[RunRecord]) -> LastRun | None:
+    """Return ``before`` updated with ``rows``, which may be in any order."""
+    run, judged = (None, None) if before is None else (before.run, before.judged)
+    for row in sorted(rows, key=lambda row: row.order):
+        if row.outcome is Outcome.SKIPPED:
+            continue
+        run = _pick_later(run, row)
+        failed = get_failed_time(judged.key) if judged is not None and judged.outcome is Outcome.FAILURE else None
+        if row.outcome in (Outcome.SUCCESS, Outcome.FAILURE) and outdates(row.key, failed):
+            judged = _pick_later(judged, row)
+    if run is None or (before is not None and run is before.run and judged is before.judged):
+        return before
+    return LastRun(run, judged)
+
+
+def select_results(rows: Sequence[RunRecord]) -> list[RunRecord]:
+    """Return the rows that decisions need: the last success, the last success or failure, and the last run.
+
+    ``rows`` and the result are oldest first.
+    """
+    kinds = ({Outcome.SUCCESS}, {Outcome.SUCCESS, Outcome.FAILURE}, set(Outcome) - {Outcome.SKIPPED})
+    latest = {max((i for i, row in enumerate(rows) if row.outcome in kind), default=-1) for kind in kinds}
+    return [row for index, row in enumerate(rows) if index in latest]
+
+
+def _pick_later(old: RunRecord | None, new: RunRecord) -> RunRecord:
+    if old is None:
+        return new
+    if old.key.run_id and old.key.run_id == new.key.run_id:
+        # A real outcome wins over the row of a daemon that presumed the run dead or lost.
+        return old if new.outcome is Outcome.UNKNOWN or rank_certainty(new) < rank_certainty(old) else new
+    return new if new.order >= old.order else old
