@@ -6,15 +6,16 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import tzinfo
-from http import HTTPStatus
 from typing import Final
 
 import click
+from msgspec import Struct
 
 from cronstable.cli.registry import FAILED, OK
-from cronstable.cli.remote.backfill_driver import MAX_ROWS, Backfill, BackfillPlan, Event, Step, fetch_rows
+from cronstable.cli.remote.backfill_driver import Backfill, BackfillPlan, Event, Step
+from cronstable.cli.remote.backfill_plan import MAX_OCCURRENCES, JobHistory, Left, Planner
 from cronstable.cli.remote.backfill_rules import Row, SeenRuns, find_beginning, find_horizon
-from cronstable.cli.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_rows
+from cronstable.cli.remote.client import NodeClient, NodeError, build_job_path
 from cronstable.cli.remote.node_options import EPILOG, JOB, node_options
 from cronstable.cli.remote.start_options import check_params, list_occurrences, param_option, read_node_time
 from cronstable.cli.remote.time_of_day import get_job_zone, parse_day_or_moment
@@ -25,15 +26,20 @@ from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.printable import format_count
 from cronstable.system.clock import SystemClock
 
-MAX_OCCURRENCES: Final = 5000
-"""The most occurrences in a range. Each run takes an idempotency key, and a store holds about 9,000."""
 MAX_PARALLEL: Final = 100
-KEPT_BY_DEFAULT: Final = 1000
-"""The ``maxRunsPerJob`` that is assumed for a node of version 2.1, which does not report it."""
 INTERRUPTED: Final = 130
+STOPPED: Final = -1
+"""The result for a job whose backfill has ended early. No later job is begun."""
 
 _STYLES: Final = {Step.SUCCEEDED: GOOD, Step.FAILED: BAD}
 _ENDS: Final = (Step.SUCCEEDED, Step.FAILED, Step.FORGOTTEN)
+
+
+class _Options(Struct, frozen=True):
+    parallel: int
+    dry_run: bool
+    keep_going: bool
+    force: bool
 
 
 class NodeTimer:
@@ -59,7 +65,8 @@ class NodeTimer:
 @click.option("--parallel", metavar="N", type=click.IntRange(1, MAX_PARALLEL), default=1, help="Run N at a time.")
 @click.option("--dry-run", is_flag=True, help="List the occurrences, and start nothing.")
 @click.option("--keep-going", is_flag=True, help="Do not stop at a failure.")
-@click.option("--force", is_flag=True, help="Also run times that are older than the kept history.")
+@click.option("--with-children", is_flag=True, help="Then backfill the jobs that come after JOB, in order.")
+@click.option("--force", is_flag=True, help="Also run times that may have succeeded, or whose parent has not.")
 def backfill_command(
     job: str,
     node: NodeClient,
@@ -69,12 +76,16 @@ def backfill_command(
     parallel: int,
     dry_run: bool,
     keep_going: bool,
+    with_children: bool,
     force: bool,
 ) -> int:
     """Run the occurrences of JOB in a range that have not succeeded, oldest first.
 
     T is a time such as 2026-11-30T02:30:00Z, a date, or 02:30 for today. The last two are in the job's time zone. The
     range may hold 5,000 occurrences. The same command continues after a failure or Ctrl-C. It needs a state store.
+
+    Without --force, it leaves out a time whose parent has not succeeded, and one that has succeeded under an earlier
+    schedule. It starts no run on a drained node.
 
     \b
     cronstable backfill export --from 2026-11-01 --to 2026-11-30 --dry-run
@@ -83,39 +94,86 @@ def backfill_command(
     Exit code: 0 if nothing is left to run, 1 if a run or a request fails, 2 for wrong usage, 130 after Ctrl-C.
     """
     entry, timer = node.get(build_job_path(job)), NodeTimer(node)
-    values = check_params(node, entry, params)
+    has_own_params = bool(check_params(node, entry, params))
+    if with_children and has_own_params:
+        raise click.UsageError("no job follows a run with parameters of its own; leave out -p or --with-children")
     times = _list_times(node, job, entry, (first, last), timer.now())
-    rows, kept = _read_history(node, job, entry, force=force)
-    definition = next(iter(to_rows(node.get(build_job_path(job, "/definition")).get("jobs"))), {}).get("keys")
-    keys = definition if isinstance(definition, dict) else {}
-    retries, policy = read_retry_policy(keys), keys.get("concurrencyPolicy", "Allow")
-    evidence = SeenRuns(values, retries)
-    evidence.add(entry, rows, timer.now())
-    todo = [at for at in times if evidence.get_success(at) is None]
-    horizon, beginning = find_horizon(rows, kept), find_beginning(rows)
-    if not force and (unknown := [at for at in todo if at <= horizon or at < beginning]):
+    planner, options = Planner(node, timer.now(), force=force), _Options(parallel, dry_run, keep_going, force)
+    history = planner.read(job, tuple(sorted(params.items())))
+    codes = [_fill(node, planner, history, times, options, timer, checks_parents=not force)]
+    for child, due in planner.list_descendants(job, times) if times and not has_own_params else ():
+        if INTERRUPTED in codes or (with_children and STOPPED in codes):
+            break
+        if with_children and len(due) <= MAX_OCCURRENCES:
+            codes.append(_fill(node, planner, planner.read(child), due, options, timer, checks_parents=True))
+            continue
+        left = planner.find_left(planner.read(child), due, checks_parents=True)
+        if count := len(left.todo) + len(left.blocked):
+            remedy = "backfill it in shorter ranges" if with_children else "--with-children runs them"
+            _note(f"{child} comes after {job}, and has {_count(count)} left; {remedy}")
+            codes += [FAILED] if with_children else []
+    return INTERRUPTED if INTERRUPTED in codes else OK if set(codes) == {OK} else FAILED
+
+
+def _fill(
+    node: NodeClient,
+    planner: Planner,
+    history: JobHistory,
+    times: Sequence[EpochSeconds],
+    options: _Options,
+    timer: NodeTimer,
+    *,
+    checks_parents: bool,
+) -> int:
+    """Run the ``times`` of one job that are left. Return an exit code or ``STOPPED``."""
+    job, rows, kept, evidence = history.name, history.rows, history.kept, history.evidence
+    left = planner.find_left(history, times, checks_parents=checks_parents)
+    todo, horizon, beginning = left.todo, find_horizon(rows, kept), find_beginning(rows)
+    if not options.force and (unknown := [at for at in todo if at <= horizon or at < beginning]):
         raise click.ClickException(_explain_too_old(unknown, kept if unknown[0] <= horizon else None))
-    _note(f"{job}: {_count(len(times))} in the range, {len(times) - len(todo)} succeeded, {len(todo)} left")
+    succeeded, count = sum(evidence.get_success(at) is not None for at in times), len(todo) + len(left.blocked)
+    _note(f"{job}: {_count(len(times))} in the range, {succeeded} succeeded, {count} left")
+    _explain_left_out(left, can_force=not options.force)
+    code = FAILED if left.blocked and not options.dry_run else OK
     if not todo:
-        return OK
+        return code
     if times[0] <= find_horizon(rows, kept, len(todo)):
         _warn(
             f"the history keeps {kept} rows, and will not cover this range; continuing after a stop then needs "
             "--force, which may repeat a scheduled run that has succeeded"
         )
+    parallel, policy = options.parallel, history.keys.get("concurrencyPolicy", "Allow")
     if parallel > 1 and policy != "Allow":
         _warn(f"the job's concurrencyPolicy is {policy}, so it runs one occurrence at a time")
         parallel = 1
-    if parallel > 1 and retries.allows(1):
+    if parallel > 1 and read_retry_policy(history.keys).allows(1):
         _warn("a job has one retry sequence at a time, so a run that fails beside another may get no retry")
-    if dry_run:
+    if options.dry_run:
+        planner.planned[job] = {*todo}
         for at in todo:
             click.echo(f"{format_rfc3339(at)}  {_describe_state(evidence, at, timer.now())}")
-        return OK
-    if entry.get("enabled") is False:
+        return code
+    if history.entry.get("enabled") is False:
         raise NodeError(f"{node.label}: the job is disabled")
-    plan = BackfillPlan(job, parallel, policy != "Allow", keep_going, horizon)
-    return _execute(job, Backfill(node, plan, evidence, timer), todo)
+    plan = BackfillPlan(job, parallel, policy != "Allow", options.keep_going, horizon, "clusterPolicy" in history.entry)
+    return _execute(job, Backfill(node, plan, evidence, timer), todo) or code
+
+
+def _explain_left_out(left: Left, *, can_force: bool) -> None:
+    if left.covered:
+        _warn(
+            f"{_name_times(left.covered)} left out, because the job has succeeded at other times in the same periods, "
+            "as under an earlier schedule or zone; --force runs them"
+        )
+    for why in dict.fromkeys(left.blocked.values()):
+        times = [at for at, each in left.blocked.items() if each == why]
+        remedy = "backfill the parent with --with-children" + (", or use --force" if can_force else "")
+        _warn(f"{_name_times(times)} left out, because {sanitize(why)}; {remedy}")
+
+
+def _name_times(times: Sequence[EpochSeconds]) -> str:
+    first, last = format_rfc3339(times[0]), format_rfc3339(times[-1])
+    return f"{first} is" if len(times) == 1 else f"{_count(len(times))} from {first} to {last} are"
 
 
 def _list_times(node: NodeClient, job: str, entry: Row, bounds: tuple[str, str], now: float) -> list[EpochSeconds]:
@@ -137,39 +195,6 @@ def _parse_span(text: str, now: float, zone: tzinfo | None) -> tuple[int, int]:
     """Return the first second that an argument covers, and the first after it."""
     spans = parse_day_or_moment(text).get_spans(now, zone)
     return spans[0][0], spans[-1][1]
-
-
-def _read_history(node: NodeClient, job: str, entry: Row, *, force: bool) -> tuple[Sequence[Row], int | None]:
-    """Return the job's stored rows, newest first, and the limit on their number. Refuse an unreliable history."""
-    try:
-        before = node.get("/state")
-    except ErrorResponse as error:
-        if error.status != HTTPStatus.NOT_FOUND:
-            raise
-        raise NodeError(
-            f"{node.label} has no state store, so it cannot tell what has succeeded; add a `state` section, "
-            "or run single times with `cronstable run --scheduled-at`"
-        ) from None
-    rows, has_more = fetch_rows(node, job, MAX_ROWS)
-    state = node.get("/state")
-    # Without its store, a node lists only the rows in its memory.
-    if not (before.get("open") and state.get("open")) or _count_read_errors(state) > _count_read_errors(before):
-        cause = state.get("error") or before.get("error") or "it did not answer"
-        raise NodeError(f"{node.label} cannot read its state store: {sanitize(cause)}")
-    if "runs_source" in entry and state.get("topology") != "shared" and not force:
-        raise NodeError(
-            f"{node.label} does not share its state store, so it may not know what has succeeded on other nodes; "
-            "--force goes by the history of this node"
-        )
-    kept = state.get("max_runs_per_job", KEPT_BY_DEFAULT)
-    return rows, min(kept, MAX_ROWS) if isinstance(kept, int) else MAX_ROWS if has_more else None
-
-
-def _count_read_errors(state: Row) -> int:
-    operations = state.get("operations")
-    totals = operations.get("read") if isinstance(operations, dict) else None
-    errors = totals.get("errors") if isinstance(totals, dict) else None
-    return errors if isinstance(errors, int) else 0
 
 
 def _explain_too_old(unknown: Sequence[EpochSeconds], kept: int | None) -> str:
@@ -207,7 +232,7 @@ def _execute(job: str, backfill: Backfill, todo: Sequence[EpochSeconds]) -> int:
         _note(f"{job}: {', '.join(counts)}, {len(todo) - len(ends)} left")
         if rest := [at for at in todo if ends.get(at, Step.FAILED) is Step.FAILED]:
             _note(f"the same command continues at {format_rfc3339(rest[0])}")
-    return FAILED if rest else OK
+    return STOPPED if backfill.is_stopped else FAILED if rest else OK
 
 
 @contextmanager

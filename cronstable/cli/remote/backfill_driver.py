@@ -53,6 +53,8 @@ class Step(Enum):
     FAILED = auto()
     FORGOTTEN = auto()
     """An earlier backfill has run it, and the history has dropped the result."""
+    STOPPED = auto()
+    """It is not started, and neither is any other."""
 
 
 class Event(Struct, frozen=True):
@@ -71,6 +73,7 @@ class BackfillPlan(Struct, frozen=True):
     exclusive: bool
     keep_going: bool
     horizon: float
+    can_drain: bool
 
 
 class _Flight(Struct):
@@ -101,16 +104,18 @@ class Backfill:
         self._newest: Row | None = None
         self._refused_since: float | None = None
         self._began = self._held_until = timer.now()
-        self._is_stopped = False
+        self.is_stopped = False
 
     def run(self, times: Iterable[EpochSeconds]) -> Iterator[Event]:
         """Run the occurrences in order. After a failure, start no more, but wait for those in progress."""
         self._waiting.extend(times)
         pause, last = MIN_POLL, dict[EpochSeconds, Event]()
-        while self._flights or (self._waiting and not self._is_stopped):
+        while self._flights or (self._waiting and not self.is_stopped):
             self._insist(self._refresh)
             for event in self._advance():
-                self._is_stopped |= event.step is Step.FAILED and not self._plan.keep_going
+                self.is_stopped |= event.step is Step.STOPPED or (
+                    event.step is Step.FAILED and not self._plan.keep_going
+                )
                 if event != last.get(event.at):
                     pause, last[event.at] = MIN_POLL, event
                     yield event
@@ -129,7 +134,7 @@ class Backfill:
         for at, flight in tuple(self._flights.items()):
             if (event := self._follow(at, flight)) is not None:
                 yield event
-        while self._waiting and not self._is_stopped and len(self._flights) < self._plan.parallel:
+        while self._waiting and not self.is_stopped and len(self._flights) < self._plan.parallel:
             at = self._waiting[0]
             if (event := self._begin(at)) is not None:
                 yield event
@@ -146,6 +151,9 @@ class Backfill:
         if run_id := evidence.get_running(at) or (latest and latest.id):
             self._flights[at] = _Flight(run_id, now + LOST_TIME, is_own=False)
             return Event(at, Step.WAITING, f"already in progress (run {run_id})")
+        if (wait := evidence.find_wait(at)) is not None:
+            self._refused_since = None
+            return Event(at, Step.WAITING, f"already in progress: {wait}")
         if now < at + SETTLE_TIME:
             # The schedule may be starting it.
             return None
@@ -155,8 +163,10 @@ class Backfill:
         return None if now < self._held_until else self._start(at, now)
 
     def _start(self, at: EpochSeconds, now: float) -> Event | None:
+        if self._plan.can_drain and (node := self._insist(self._find_drained)[0]) is not None:
+            return Event(at, Step.STOPPED, f"not started, because {node} is drained; continue on another node")
         body: dict[str, Json] = {"scheduledAt": format_rfc3339(at), "params": dict(self._evidence.params)}
-        path = build_job_path(self._plan.job, "/start?onOverlap=refuse")
+        path = build_job_path(self._plan.job, "/start?onOverlap=refuse&onRepeat=refuse")
         try:
             answer, is_repeated = self._insist(partial(self._node.post, path, body, self._evidence.make_key(at)))
         except ErrorResponse as error:
@@ -177,6 +187,16 @@ class Backfill:
         self._flights[at] = _Flight(run_id, self._timer.now() + LOST_TIME, is_own=True)
         return Event(at, Step.STARTED, f"{'already ' if is_old else ''}started (run {run_id})")
 
+    def _find_drained(self) -> str | None:
+        """Return the name of the node if it is drained."""
+        try:
+            status = self._node.get("/drain/status")
+        except ErrorResponse as error:
+            if error.status != HTTPStatus.NOT_FOUND:
+                raise
+            return None  # Version 2.1 has no drains.
+        return str(status.get("node")) if status.get("drained") else None
+
     def _follow(self, at: EpochSeconds, flight: _Flight) -> Event | None:
         evidence, now = self._evidence, self._timer.now()
         if (success := evidence.get_success(at)) is not None:
@@ -192,7 +212,7 @@ class Backfill:
             if flight.may_be_forgotten:
                 text = f"not repeated: a backfill started run {flight.run_id}, and the history has dropped its result"
                 return self._end(Event(at, Step.FORGOTTEN, text))
-            text = f"no node knows the result of run {flight.run_id}; `cronstable run --scheduled-at` repeats it"
+            text = f"no node knows the result of run {flight.run_id}; `cronstable rerun --scheduled-at` repeats it"
             return self._end(Event(at, Step.FAILED, text))
         run = evidence.get_latest(at) or run
         if evidence.expects_retry(at, now):

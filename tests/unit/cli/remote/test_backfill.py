@@ -30,7 +30,7 @@ class FakeNode:
         self.time, self.schedule = START + 10.5 * HOUR, Schedule.parse("0 * * * *", job_name="a", zone=UTC)
         self.entry = {"enabled": True, "timezone": "UTC", "params": [{"name": "R", "default": "eu"}]}
         self.state, self.keys = {"open": True, "topology": "shared", "max_runs_per_job": 1000}, {}
-        self.rows, self.runs, self.by_key, self.starts = [], [], {}, []
+        self.rows, self.runs, self.by_key, self.starts, self.drained_at = [], [], {}, [], None
         self.failing, self.retries, self.lost_answers, self.most_at_once, self.interrupt_at = set(), False, 0, 0, None
 
     def now(self):
@@ -49,7 +49,7 @@ class FakeNode:
                 self.runs.append((self.time + 60, RunKey(f"{key.run_id}r", "a", key.nominal_time, 1, Trigger.RETRY)))
 
     def add_row(self, hour, outcome="success", trigger=Trigger.SCHEDULE, params=(), **fields):
-        at = START + hour * HOUR
+        at = int(START + hour * HOUR)
         key = RunKey("" if outcome == "skipped" else f"old{len(self.rows)}", "a", at, 0, trigger, None, params)
         self.rows.append(RunRecord(key, Outcome(outcome), 0, at, at + 1, 1, **fields))
 
@@ -66,6 +66,8 @@ class FakeNode:
                 return planning.preview(self.schedule, at, int(query["count"]))
             case "/schedule/why":
                 return planning.explain_time(SimpleNamespace(name="a", schedule=self.schedule), at)
+            case "/drain/status":
+                return {"node": "n", "drained": len(self.starts) == self.drained_at}
             case "/jobs/a":
                 return self.entry | {"running_on": [describe_key(key) for at, key in self.runs if at <= self.time]}
             case "/jobs/a/definition":
@@ -75,11 +77,14 @@ class FakeNode:
                 return describe_runs("a", kept[-limit:], "n") | {"truncated": len(kept) > limit}
         raise ErrorResponse("not found", 404, {})
 
+    def get_rows(self, path):
+        return [{"name": "a", **self.entry}]
+
     def post(self, path, body=None, key=None):
         duplicate = key in self.by_key
         if not duplicate:
             at, run_id = int(datetime.fromisoformat(body["scheduledAt"]).timestamp()), f"new{len(self.starts)}"
-            params = tuple(body.get("params", {}).items())
+            params = tuple(each for each in body.get("params", {}).items() if each != ("R", "eu"))
             self.runs.append((self.time, RunKey(run_id, "a", None, 0, Trigger.MANUAL, at, params)))
             self.starts.append((at - START) / HOUR)
             self.by_key[key], self.most_at_once = run_id, max(self.most_at_once, len(self.runs))
@@ -192,6 +197,40 @@ def test_dates_are_whole_days_in_the_zone_of_the_job(node):
     node.schedule = Schedule.parse("30 0,23 * * *", job_name="a", zone=ZoneInfo("Asia/Tokyo"))
     node.entry["timezone"] = "Asia/Tokyo"
     assert (fill(first="2027-01-14", last="2027-01-14").return_value, node.starts) == (0, [-32.5, -9.5])
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "zone", "starts"),
+    [
+        (2.5, "45 2 * * *", "UTC", [-69.25]),
+        (2.5, "15 2 * * *", "UTC", [-69.75]),
+        (2.5, "30 2 * * *", "Europe/Berlin", [-70.5]),
+        (2.5, "30 2 * * *", "America/New_York", []),
+        (2.5, "0 23 * * *", "UTC", []),
+    ],
+)
+@pytest.mark.parametrize("hole", ["failure", "skipped", None])
+def test_only_the_hole_is_filled_after_the_job_was_moved(node, old, new, zone, starts, hole):
+    node.schedule, node.entry["timezone"] = Schedule.parse(new, job_name="a", zone=ZoneInfo(zone)), zone
+    for day in range(-7, 1):
+        if day != -3 or hole:
+            node.add_row(day * 24 + old, hole if day == -3 else "success")
+    result = fill(first="2027-01-10", last="2027-01-14")
+    assert (result.return_value, node.starts, "earlier schedule" in result.stderr) == (0, starts, True)
+    assert (fill("--force", first="2027-01-10", last="2027-01-14").return_value, len(node.starts)) == (0, 5)
+
+
+def test_a_new_default_neither_repeats_the_past_nor_counts_for_it(node):
+    node.add_row(0, param_values=(("R", "us"),))
+    assert [fill(*given, last="00:00").return_value for given in ((), ("-p", "R=us"))] == [0, 0]
+    assert node.starts == []
+    assert (fill("-p", "R=eu", last="00:00").return_value, node.starts) == (0, [0])
+
+
+def test_it_stops_when_its_node_is_drained(node):
+    node.entry["clusterPolicy"], node.drained_at = "Leader", 2
+    result = fill("--keep-going", "--force")
+    assert (result.return_value, node.starts, "n is drained" in result.stdout) == (1, [0, 1], True)
 
 
 def test_a_range_ends_at_the_present(node):

@@ -1,0 +1,105 @@
+"""``backfill``, ``rerun`` and ``run`` on a real daemon whose chain has failed on some nights."""
+
+import subprocess
+import sys
+from datetime import UTC, datetime, timedelta
+
+import pytest
+import yaml
+
+from cronstable.cli.main import run
+from cronstable.cli.remote import overlap
+
+pytestmark = pytest.mark.integration
+
+NIGHTS = [f"{datetime.now(UTC) - timedelta(days=days):%Y-%m-%d}T00:00:00Z" for days in (4, 3, 2)]
+RANGE = ("--from", NIGHTS[0], "--to", NIGHTS[-1])
+PARENTS = {
+    "orders": [],
+    "users": [],
+    "invoice": ["orders"],
+    "charge": ["invoice"],
+    "report": ["orders", "users"],
+    "undo": [{"job": "orders", "when": "failure"}],
+    "apologise": ["undo"],
+}
+
+
+class Shop:
+    """A job fails for a night if the file ``JOB-NIGHT`` exists."""
+
+    def __init__(self, folder, url, capsys):
+        self.folder, self.url, self.capsys = folder, url, capsys
+
+    def send(self, *arguments):
+        code = run((*arguments, "--url", self.url))
+        return code, "".join(self.capsys.readouterr())
+
+    def breaks(self, job, night):
+        return self.folder / f"{job}-{NIGHTS[night]}"
+
+    def list_done(self, job):
+        rows = [line.split() for line in (self.folder / "done").read_text().splitlines()]
+        return [NIGHTS.index(at) for name, at in rows if name == job and at in NIGHTS]
+
+
+@pytest.fixture
+def shop(tmp_path, free_ports, capsys):
+    url, work = f"http://127.0.0.1:{free_ports(1)[0]}", "$CRONSTABLE_JOB_NAME $CRONSTABLE_SCHEDULED_AT"
+    command = f"cd {tmp_path}; test ! -e {work.replace(' ', '-')} && echo {work} >> done"
+    timings = {name: {"after": after} if after else {"schedule": "@daily"} for name, after in PARENTS.items()}
+    jobs = [{"name": name, "command": command, **timing} for name, timing in timings.items()]
+    config = {"jobs": jobs, "web": {"listen": [url]}, "state": {"path": str(tmp_path / "state")}}
+    (tmp_path / "shop.yaml").write_text(yaml.safe_dump(config))
+    (tmp_path / "done").touch()
+    arguments = [sys.executable, "-m", "cronstable", "-c", str(tmp_path / "shop.yaml")]
+    with subprocess.Popen(arguments, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as daemon:
+        try:
+            shop = Shop(tmp_path, url, capsys)
+            assert shop.send("health", "--wait", "60")[0] == 0
+            yield shop
+        finally:
+            daemon.terminate()
+
+
+def test_a_backfill_follows_the_chain(shop):
+    shop.breaks("orders", 1).touch()
+    code, said = shop.send("backfill", "orders", *RANGE, "--keep-going")
+    assert (code, "invoice comes after orders, and has 3 occurrences left" in said) == (1, True)
+
+    code, said = shop.send("backfill", "invoice", *RANGE)
+    assert (code, shop.list_done("invoice")) == (1, [0, 2])
+    assert f"{NIGHTS[1]} is left out, because its parent orders has not succeeded" in said
+
+    shop.breaks("orders", 1).unlink()
+    assert shop.send("backfill", "users", *RANGE)[0] == 0
+    code, said = shop.send("backfill", "orders", *RANGE, "--with-children", "--dry-run")
+    assert (code, said.count("would run"), shop.list_done("charge")) == (0, 1 + 1 + 3 + 3, [])
+    assert shop.send("backfill", "orders", *RANGE, "--with-children", "--force")[0] == 0
+    done = {job: sorted(shop.list_done(job)) for job in PARENTS}
+    assert done == {job: [] if job in ("undo", "apologise") else [0, 1, 2] for job in PARENTS}
+
+
+def test_a_rerun_fails_until_all_work_is_done(shop):
+    rerun = ("rerun", "--scheduled-at", NIGHTS[0], "--wait")
+    shop.breaks("users", 0).touch()
+    assert shop.send(*rerun, "users", "--force")[0] == 1
+    code, said = shop.send(*rerun, "orders", "--force")
+    assert (code, f"report for {NIGHTS[0]}: skipped: users failed" in said) == (1, True)
+    assert f"not done: report for {NIGHTS[0]}\n" in said
+
+    shop.breaks("users", 0).unlink()
+    assert (shop.send(*rerun, "users")[0], shop.list_done("report")) == (0, [0])
+    code, said = shop.send(*rerun, "orders", "--force")
+    assert (code, "also repeats work that has or may have succeeded: " in said) == (0, True)
+
+
+@pytest.mark.parametrize(("answer", "runs"), [(None, 2), (True, 2), (False, 1)])
+def test_a_second_run_for_a_time_is_asked_about_or_warned_of(shop, monkeypatch, answer, runs):
+    start, questions = ("run", "charge", "--scheduled-at", NIGHTS[0], "--wait"), []
+    assert "warning" not in shop.send(*start)[1]
+    monkeypatch.setattr(overlap, "can_ask", lambda: answer is not None)
+    monkeypatch.setattr(overlap.click, "confirm", lambda text, err: questions.append(text) or answer)
+    _, said = shop.send(*start)
+    assert ("".join(questions) + said).count(f"{NIGHTS[0]} has already succeeded") == 1
+    assert (len(shop.list_done("charge")), len(questions)) == (runs, answer is not None)
