@@ -285,7 +285,7 @@ def test_an_incident_is_one_line_with_the_output_and_is_copied_as_markdown(daemo
     node.write(jobs=[{"name": "bad", "command": "true", "schedule": "@yearly"}], web={"listen": [node.url]})
     node.signal(signal.SIGHUP)
     expect(page.locator("#main .decisions li")).to_have_count(1)
-    page.get_by_role("button", name="Run now").click()
+    page.locator("#drawer").get_by_role("button", name="Run now").first.click()
     expect(page.get_by_text("No failing jobs.")).to_be_visible()
 
 
@@ -377,7 +377,7 @@ def test_resource_use_is_charted(daemons: Any, open_page: Any) -> None:
     expect(page.locator("#panel")).to_contain_text("Nothing is measured. Add monitorResources: true to the job.")
     page.goto(f"{node.url}#/jobs/job/busy/resources")
     expect(page.locator("#panel")).to_contain_text("No run was measured yet.")
-    page.get_by_role("button", name="Run now").click()
+    page.locator("#drawer").get_by_role("button", name="Run now").first.click()
     node.wait_for("jobs/busy/resources", lambda found: any(len(run["series"]) >= 2 for run in found["live"]))
     node.request("POST", "jobs/busy/cancel")
     expect(page.locator("#panel .curve polyline")).to_have_count(2)

@@ -68,7 +68,7 @@ def test_the_commands_on_a_follower_show_the_pending_retry(billing, capsys, tmp_
         (tmp_path / "new.yaml").write_text(yaml.safe_dump(config | {"jobs": kept}))
         assert run(("diff", str(tmp_path / "new.yaml"), "--url", follower.url)) == 3
         found = re.findall(
-            "warning: (.*): the edit (hides its history|ends its pending retry 1)", capsys.readouterr().out
+            "warning: (.*): the edit (hides its history|ends its pending retry 1)", capsys.readouterr().err
         )
         assert [name for name, _ in found] == ["plain-receipt", "retried-invoice"][:warnings]
 

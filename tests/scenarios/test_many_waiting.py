@@ -147,4 +147,5 @@ async def test_a_thousand_waiting_attempts_cost_no_more_calls_than_one():
 
     one, thousand = await count_calls(1), await count_calls(1000)
     assert {"renew", "entries"} <= set(one)
-    assert thousand - one == Counter()
+    # A stream is trimmed after every 32 appends, so equal numbers of appends can differ by one trim.
+    assert thousand - one <= Counter({"state trim": 1})

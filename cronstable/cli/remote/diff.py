@@ -96,7 +96,7 @@ def diff_command(path: str, node: NodeClient, as_json: bool) -> int:
     else:
         _show(difference, locator)
         for text in losses:
-            click.echo(f"warning: {sanitize(text)}")
+            click.echo(f"cronstable: warning: {sanitize(text)}", err=True)
     return DIFFERENT if difference else 0
 
 

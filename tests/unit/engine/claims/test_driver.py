@@ -643,8 +643,8 @@ async def test_a_cancelled_retry_is_not_started_even_if_it_was_claimed(second, c
 
 @pytest.mark.slow
 @virtual
-async def test_a_deferred_success_stops_a_claimed_retry():
-    """A manual run succeeds during a burst of starts, which defers its record. Then the claim of the retry is won."""
+async def test_a_retry_is_not_claimed_between_a_manual_success_and_its_deferred_record():
+    """A manual run succeeds during a burst of starts, which defers its record. The retry is due by then."""
     burst = [job("4 0 * * * * *", f"burst-{number}", clusterPolicy="EveryNode") for number in range(480)]
     async with Cluster(RETRIED, *burst, failing={"job"}, lasts=0.8, prepare=0.0).running() as f:
         node = await f.start()
@@ -652,12 +652,12 @@ async def test_a_deferred_success_stops_a_claimed_retry():
         f.failing, f.lasts, node.may_answer = set(), math.inf, anyio.Event()
         await node.do(StartRun("job"))
         await f.wait_until(3.95)
-        assert f.claims() == [(0, 0), (0, 1)]
+        assert f.claims() == [(0, 0)]
         steps = {"burst-0": f.starts[1].end, "burst-160": node.may_answer.set}
         f.script = lambda process: steps.get(process.job, lambda: None)()
         await f.wait_until(20)
         assert [start.trigger for start in f.starts if start.job == "job"] == [Trigger.SCHEDULE, Trigger.MANUAL]
-        assert f.skips() == [Reason.RETRY_SETTLED]
+        assert (f.claims(), f.skips()) == ([(0, 0)], [])
         assert [row.outcome for row in node.get_rows()] == [Outcome.FAILURE, Outcome.SUCCESS]
 
 
