@@ -276,7 +276,7 @@ class Monitoring:
 
 
 class Repairing:
-    """Keeps manual runs, reruns and retries from doing the work of one occurrence twice."""
+    """The checks of manual starts against pending retries, and the ``rerun`` command."""
 
     def __init__(
         self,

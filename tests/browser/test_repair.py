@@ -20,9 +20,9 @@ RETRY = {"retry": {"maximumRetries": 2, "initialDelay": 600, "maximumDelay": 600
 
 @pytest.fixture(scope="module")
 def billing(daemons, free_ports, tmp_path_factory):
-    """Yield a follower, the folder of the jobs' files and the time at which two chains have failed.
+    """Yield a follower, the folder of the jobs' files and the time at which three chains have failed.
 
-    The chain ``plain`` has failed for good, and ``retried`` has a pending retry.
+    The chain ``plain`` has failed for good, and ``retried`` and ``dropped`` have a pending retry.
     """
     folder = tmp_path_factory.mktemp("billing")
     with closing(Server(*free_ports(1))) as server:
@@ -34,12 +34,14 @@ def billing(daemons, free_ports, tmp_path_factory):
             node.wait_for("cluster", lambda view: view.get("leader"))
         due = (datetime.now(UTC) + timedelta(seconds=8)).replace(microsecond=0)
         jobs = [*make_chain("plain", folder, due), *make_chain("retried", folder, due, onFailure=RETRY)]
+        jobs += make_chain("dropped", folder, due, onFailure=RETRY)
         for node in nodes:
             node.write(**yaml.safe_load(node.config.read_text()) | {"jobs": jobs})
             node.signal(signal.SIGHUP)
         follower = next(node for node in nodes if not node.get("cluster")["is_leader"])
         follower.wait_for("jobs/plain-receipt", lambda job: job.get("last_run"))
         follower.wait_for("jobs/retried-invoice", lambda job: "retry" in job)
+        follower.wait_for("jobs/dropped-invoice", lambda job: "retry" in job)
         (folder / "mended").touch()
         yield follower, folder, f"{due:%Y-%m-%dT%H:%M:%SZ}"
         for node in nodes:
@@ -89,3 +91,12 @@ def test_one_button_on_a_follower_completes_the_chain(billing, open_page, chain,
     follower.wait_for(f"jobs/{chain}-receipt", lambda job: (job["last_run"] or {}).get("outcome") == "success")
     assert (folder / chain).read_text().splitlines() == [f"{step} {due}" for step in STEPS]
     assert "retry" not in follower.get(f"jobs/{chain}-invoice")
+
+
+def test_a_button_on_a_follower_cancels_the_pending_retry(billing, open_page):
+    follower, folder, due = billing
+    page = open_page(f"{follower.url}#/incidents")
+    page.locator('[data-name="dropped-invoice"]').get_by_role("button", name="Cancel the retry").click()
+    page.get_by_role("dialog").get_by_role("button", name="Cancel the retry").click()
+    follower.wait_for("jobs/dropped-invoice", lambda job: "retry" not in job)
+    assert (folder / "dropped").read_text() == f"usage {due}\n"

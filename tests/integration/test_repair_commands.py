@@ -46,7 +46,7 @@ class Shop:
 @pytest.fixture
 def shop(tmp_path, free_ports, capsys):
     url, work = f"http://127.0.0.1:{free_ports(1)[0]}", "$CRONSTABLE_JOB_NAME $CRONSTABLE_SCHEDULED_AT"
-    command = f"cd {tmp_path}; test ! -e {work.replace(' ', '-')} && echo {work} >> done"
+    command = f"cd {tmp_path}; test ! -e slow || sleep 2; test ! -e {work.replace(' ', '-')} && echo {work} >> done"
     timings = {name: {"after": after} if after else {"schedule": "@daily"} for name, after in PARENTS.items()}
     jobs = [{"name": name, "command": command, **timing} for name, timing in timings.items()]
     config = {"jobs": jobs, "web": {"listen": [url]}, "state": {"path": str(tmp_path / "state")}}
@@ -89,7 +89,10 @@ def test_a_rerun_fails_until_all_work_is_done(shop):
     assert f"not done: report for {NIGHTS[0]}\n" in said
 
     shop.breaks("users", 0).unlink()
-    assert (shop.send(*rerun, "users")[0], shop.list_done("report")) == (0, [0])
+    (shop.folder / "slow").touch()
+    code, said = shop.send(*rerun, "users")
+    assert (code, shop.list_done("report"), f"waiting for users for {NIGHTS[0]}: " in said) == (0, [0], True)
+    (shop.folder / "slow").unlink()
     code, said = shop.send(*rerun, "orders", "--force")
     assert (code, "also repeats work that has or may have succeeded: " in said) == (0, True)
 

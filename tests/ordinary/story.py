@@ -127,10 +127,10 @@ class Story:
         return job.overlap == "Forbid" and self.is_running(job.name, at)
 
     def _has_queued(self, name, at):
-        """Return True if an earlier occurrence was still waiting at ``at``, or started in that very millisecond."""
+        """Return True if an earlier occurrence was still waiting at ``at``."""
         starts = (run.start for run in self.runs_of[name] if run.at < at)
         skips = (row.made for row in self.rows if row.job == name and row.reason and row.at < at)
-        return any(when > at - 0.001 for when in (*starts, *skips))
+        return any(when > at for when in (*starts, *skips))
 
     def _is_ruled_out(self, child, at):
         for parent, time, when in self.list_parents(child, at):

@@ -143,9 +143,21 @@ async def test_a_thousand_waiting_attempts_cost_no_more_calls_than_one():
             fleet.state_calls.clear()
             await anyio.sleep(130)
             assert len(leader.snapshot().waiting) == due
-            return fleet.calls + Counter(f"state {operation}" for _, operation, *_ in fleet.state_calls)
+            calls = fleet.calls + Counter(f"state {operation}" for _, operation, *_ in fleet.state_calls)
+            calls["state trim"] = await count_trims(fleet)
+            return calls
+
+    async def count_trims(fleet):
+        """A trim follows every 32 appends, so the count begins right after one."""
+        fleet.state_calls.clear()
+        for _ in range(100):
+            await anyio.sleep(5)
+            if any(call[:2] == ("a", "trim") for call in fleet.state_calls):
+                break
+        fleet.state_calls.clear()
+        await anyio.sleep(130)
+        return sum(call[1] == "trim" for call in fleet.state_calls)
 
     one, thousand = await count_calls(1), await count_calls(1000)
     assert {"renew", "entries"} <= set(one)
-    # A stream is trimmed after every 32 appends, so equal numbers of appends can differ by one trim.
-    assert thousand - one <= Counter({"state trim": 1})
+    assert thousand - one == Counter()

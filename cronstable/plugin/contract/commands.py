@@ -179,7 +179,9 @@ class Refused:
     """The command was refused. ``reason`` may be shown to the caller. ``temporary``: a store caused it, not the job.
 
     ``invalid``: the command or a parameter is wrong. ``admission`` is set if ``StartRun.force`` would override
-    the refusal. It is ``wait`` if the cause may pass, as with a full pool. ``repeats``: ``StartRun.once`` caused it.
+    the refusal. It is ``wait`` if the cause may pass, as with a full pool.
+
+    ``repeats`` is set if ``StartRun.once`` has refused a time that has succeeded or is in progress.
     """
 
     reason: str

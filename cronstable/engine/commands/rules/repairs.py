@@ -14,11 +14,11 @@ from cronstable.model.runs import Params, RunKey
 
 
 class AskHold(Struct, frozen=True, omit_defaults=True, tag="hold"):
-    """A request to hold the retry of some work while a manual run does it, and for the ``WorkFacts`` of that work.
+    """Asks the leader to hold a retry while the manual run ``run_id`` does the same work. It answers ``WorkFacts``.
 
-    ``params`` differ from the defaults, and ``given`` are all that the caller has named.
-    ``takes_time``: the caller has named no time, so the run takes that of a pending retry with the same parameters.
-    ``at`` is then the time of the retry that the asking node knows of.
+    ``params`` are the values that differ from the defaults. ``given`` are all values that the caller has named.
+    ``takes_time`` is set if the caller has named no time. The run then gets the time of a pending retry with the same
+    parameters, and ``at`` is the time of such a retry that the asking node already knows.
     """
 
     job: str

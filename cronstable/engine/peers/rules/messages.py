@@ -41,7 +41,7 @@ class Sender(Struct, frozen=True):
 class SharedWait(Struct, frozen=True, array_like=True, tag="w"):
     """A waiting attempt. Its ``reason`` is None if it equals that of its ``Pool``.
 
-    With ``retry``, it stands for the job's pending retry instead. Version 2.2 ignores that field, and shows the reason.
+    If ``retry`` is set, the entry describes the job's pending retry. Version 2.2 shows it as a waiting attempt.
     """
 
     job: str
