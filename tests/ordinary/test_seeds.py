@@ -8,11 +8,12 @@ from tests.ordinary.plan import EDITS, EVENTS, SETUPS, draw_plan
 from tests.ordinary.run import run_pair
 
 QUICK = range(3)
-RARE = (31, 132, 173, 286, 1093, 1291, 2872, 2999, 3038, 3780, 4528)
+RARE = (31, 132, 173, 286, 1093, 1291, 2872, 2999, 3038, 3780, 4528, 5518)
 """Each has a rare case: a wait through a long restart, two waits of a Replace job, a late Queue run, a blocked
 catch-up, a Forbid job that loses its pool, a Queue run that ends just after a handover, a gated job that fails just
 before one, a Forbid run that ends on the old leader just before its next occurrence, a Queue job that is due just
-before a term opens, and a catch-up and a late child under Replace beside a newer run."""
+before a term opens, a catch-up and a late child under Replace beside a newer run, and a Queue run that ends at the
+moment of the next occurrence."""
 SEEDS = sorted({*range(int(os.environ.get("CRONSTABLE_ORDINARY_SEEDS", "20"))), *RARE})
 
 

@@ -293,11 +293,11 @@ class AdmissionQueue:
             # The sweep or the launcher skips an occurrence that overlaps, if the run is really still going.
             return answer
         if waiter.overlaps and policy is ConcurrencyPolicy.QUEUE and self.has_queued(name):
-            if self.occupancy.list_job(name, is_local=True) or view.now >= waiter.since + REMOTE_END_DELAY:
-                return QUEUE_FULL
-            # The run is another node's, and may have ended already.
+            # The run may have ended already. The news takes a moment, and longer from another node.
+            is_here = bool(self.occupancy.list_job(name, is_local=True))
+            known_at = waiter.since + (SHORTEST_PAUSE if is_here else REMOTE_END_DELAY)
             view.reads.add((name, None))
-            return replace(TURN, ask_at=waiter.since + REMOTE_END_DELAY)
+            return QUEUE_FULL if view.now >= known_at else replace(TURN, ask_at=known_at)
         waiter.overlaps, waiter.is_queued = False, policy is ConcurrencyPolicy.QUEUE
         view.reads.add((name, None))
         return TURN
