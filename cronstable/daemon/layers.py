@@ -267,7 +267,7 @@ class Monitoring:
             leader=control.calls,
             archive=storage.archive,
             exchange=host.find_exchange,
-            answer_status=control.status_exchange.answer,
+            statuses=control.status_exchange,
         )
         context = DaemonContext(host, deps.environ, tasks, base.active)
         self.plugins = PluginObservers(

@@ -151,7 +151,7 @@ async def test_other_work_releases_no_child_and_announces_no_recovery(election, 
         assert (night.alerts, len(night.list_runs("receipt"))) == (["failing", "recovered"], 1)
 
 
-@pytest.mark.parametrize(("election", "state"), [("claims", "shared"), ("lease", "shared")])
+@pytest.mark.parametrize(("election", "state"), CLUSTERS)
 @virtual
 async def test_a_follower_sees_the_pending_retry_until_it_is_cancelled(election, state):
     night = Night(election, state)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from typing import Final
 
 from attrs import define
@@ -18,6 +18,7 @@ from cronstable.engine.retry.retries import Retries
 from cronstable.engine.scope import JobScopes
 from cronstable.model.cluster_runs import Cancelled
 from cronstable.model.job import Job
+from cronstable.model.runs import PendingRetry
 
 WAITING_UNTIL: Final = "waiting:"
 """The prefix of the id that stands for a job's waiting attempts up to a scheduled time."""
@@ -38,9 +39,10 @@ class OwnWork:
         """Return True if this node has an active run or a waiting retry."""
         return not self._active.is_idle or bool(self._retries.pending)
 
-    def has_retries(self) -> bool:
-        """Return True if a retry waits on this node."""
-        return bool(self._retries.pending)
+    @property
+    def retries(self) -> Mapping[str, PendingRetry]:
+        """The retries that wait on this node, by job."""
+        return self._retries.pending
 
     def find_job(self, name: str) -> Job | None:
         """Return a job's configured definition, or else that of its active run."""

@@ -27,6 +27,7 @@ from cronstable.engine.peers.replica import Replica
 from cronstable.engine.peers.rules.merging import ROWS_KEPT
 from cronstable.engine.peers.rules.messages import AskCancel, AskOutput, AskWork, Request, Sender, decode, encode
 from cronstable.engine.peers.rules.waits import View, WaitLog
+from cronstable.engine.peers.status_exchange import StatusExchange
 from cronstable.engine.peers.store_feed import BUSY_INTERVAL, StoreFeed
 from cronstable.engine.peers.store_requests import StoreRequests
 from cronstable.engine.scope import JobScopes
@@ -67,7 +68,7 @@ class RunSharing(RunObserver):
     _leader: LeaderCalls
     _archive: Archive
     _exchange: Callable[[], PeerExchange | None]
-    _answer_status: Callable[[bytes], bytes | None]
+    _statuses: StatusExchange
 
     def __attrs_post_init__(self) -> None:
         current, host, state, own = self._current, self._host, self._state, self._own
@@ -177,6 +178,7 @@ class RunSharing(RunObserver):
 
     async def _check_waits(self) -> None:
         """Notify the other nodes if the waiting attempts or the pools have changed since the last update."""
+        self._statuses.share_retries({} if self._uses_peers or self._state.shared else self._own.retries)
         if self._uses_store and self._replica.own_waits.refresh():
             self._store.announce_waits()
         elif self._uses_peers and self._replica.own_waits.refresh():
@@ -217,7 +219,7 @@ class RunSharing(RunObserver):
         pruned_at, jobs = clock.now().boot, self._current.jobs
         while True:
             if self._uses_store:
-                self._store.tick(has_retries=self._own.has_retries())
+                self._store.tick(has_retries=bool(self._own.retries))
                 self._listening.wake()  # The store may have opened, or a member joined, during a run.
             if self._uses_peers:
                 self._peers.tick()
@@ -309,7 +311,11 @@ class RunSharing(RunObserver):
         members = {name: Member(name, "unknown") for name in self._list_unknown_nodes()} | self._replica.members
         members |= {name: replace(members[name], status="silent") for name in self._list_former_leaders()}
         members[me.name] = Member(me.name, "up", me.address, me.version, self._host.clock.now().wall)
-        return [self._replica.add_waits(members[name]) for name in sorted(members)]
+        members = {name: self._replica.add_waits(member) for name, member in members.items()}
+        for each in self._statuses.list_statuses():
+            if each.retries and (known := members.get(each.node, Member(each.node, "unknown"))).status == "unknown":
+                members[each.node] = replace(known, status="up", retries=each.retries)
+        return [members[name] for name in sorted(members)]
 
     def list_removed(self) -> Sequence[str]:
         self._replica.copy_own_running()
@@ -326,7 +332,7 @@ class RunSharing(RunObserver):
         return await self._output.read_own(AskOutput(job, run_id, after, saved))
 
     async def answer(self, request: bytes) -> bytes:
-        if (status := self._answer_status(request)) is not None:
+        if (status := self._statuses.answer(request)) is not None:
             return status
         return await self._answer(decode(request, Request), long_poll=False)
 

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import heapq
 import logging
 import math
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import cached_property
 
@@ -42,6 +43,7 @@ from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.decoding import decode_as
 from cronstable.model.job import Json
+from cronstable.model.runs import PendingRetry
 from cronstable.plugin.contract.cluster_runs import PeerExchange
 from cronstable.plugin.contract.system import Ids
 from cronstable.system.background_tasks import FINISH_TIMEOUT
@@ -70,6 +72,7 @@ class StatusExchange:
         self._outlasts_stop = anyio.Event()
         self._received: dict[str, ReceivedStatus] = {}
         self._asks: dict[str, None] = {}
+        self._retries: dict[str, PendingRetry] = {}
         self._known_peers: frozenset[str] = frozenset()
         self._pause_set, self._digest, self._job_set = PauseSet(), "", ""
         self._published: NodeStatus | None = None
@@ -126,6 +129,13 @@ class StatusExchange:
             while not (is_done() or self._current.stopping):
                 await self._clock.sleep(interval)
         return is_done()
+
+    def share_retries(self, pending: Mapping[str, PendingRetry]) -> None:
+        """Put the earliest of these retries into this node's status."""
+        earliest = dict(heapq.nsmallest(MAX_LISTED, pending.items(), key=lambda pair: pair[1].at))
+        if earliest != self._retries:
+            self._retries = earliest
+            self.wake()
 
     def wake(self) -> None:
         """Check now whether this node's status must be published."""
@@ -262,15 +272,15 @@ class StatusExchange:
             missing=missing,
             calls=dict(self.calls),
             answers=dict(self.answers),
+            retries=self._retries,
         )
 
     def _should_publish(self, status: NodeStatus) -> bool:
         # Only an entry can be withdrawn. Elsewhere, a status without the calls has to replace the last one.
         had_calls = self._claims.entry is None and self._published is not None and bool(self._published.calls)
         has_details = status.pause_set is not None or status.sketch is not None or bool(status.calls) or had_calls
-        return (
-            has_details or bool(status.heard) or self._boot() < max(self._announce_until, self._announce_pauses_until)
-        )
+        announces = self._boot() < max(self._announce_until, self._announce_pauses_until)
+        return has_details or announces or bool(status.heard or status.retries)
 
     def _encode(self, status: NodeStatus) -> Json:
         self._count += 1

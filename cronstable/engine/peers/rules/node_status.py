@@ -10,6 +10,7 @@ from msgspec import Struct, field
 from cronstable.engine.gate.rules.pause_set import PauseSet
 from cronstable.engine.peers.rules.job_sets import Names, Sketch
 from cronstable.model.clock import Seconds
+from cronstable.model.runs import PendingRetry
 
 POLL_INTERVAL: Final[Seconds] = 5.0
 QUICK_INTERVAL: Final[Seconds] = 0.2
@@ -40,6 +41,7 @@ class NodeStatus(Struct, frozen=True, omit_defaults=True):
     missing: dict[str, Names] = {}  # by another job set: this node's jobs that it lacks
     calls: dict[str, Any] = {}  # requests to the leader; those among ``asks`` wait for an answer
     answers: dict[str, Any] = {}  # to the calls of other nodes
+    retries: dict[str, PendingRetry] = {}  # the earliest pending ones by job, if the nodes share no runs
 
 
 class ReceivedStatus(Struct, frozen=True):
