@@ -8,12 +8,12 @@ from tests.ordinary.plan import EDITS, EVENTS, SETUPS, draw_plan
 from tests.ordinary.run import run_pair
 
 QUICK = range(3)
-RARE = (31, 132, 173, 286, 1093, 1291, 2872, 2999, 3038, 3780, 4528, 5518)
+RARE = (31, 132, 173, 286, 1093, 1291, 2872, 2999, 3038, 3780, 4528, 5518, 6037)
 """Each has a rare case: a wait through a long restart, two waits of a Replace job, a late Queue run, a blocked
 catch-up, a Forbid job that loses its pool, a Queue run that ends just after a handover, a gated job that fails just
 before one, a Forbid run that ends on the old leader just before its next occurrence, a Queue job that is due just
-before a term opens, a catch-up and a late child under Replace beside a newer run, and a Queue run that ends at the
-moment of the next occurrence."""
+before a term opens, a catch-up and a late child under Replace beside a newer run, a Queue run that ends at the
+moment of the next occurrence, and a late run-once start that a Replace job overtakes."""
 SEEDS = sorted({*range(int(os.environ.get("CRONSTABLE_ORDINARY_SEEDS", "20"))), *RARE})
 
 

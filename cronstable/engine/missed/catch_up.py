@@ -148,12 +148,16 @@ class CatchUp(RunObserver):
 
     def on_admitted(self, job: Job, key: RunKey) -> None:
         """Skip what ``run-once`` has picked, if a newer time starts first."""
-        if job.options.on_missed is OnMissed.RUN_ONCE and (job.name in self._ready_at or job.name in self._taken):
-            newer = key.scheduled_at or 0
+        if job.options.on_missed is not OnMissed.RUN_ONCE:
+            return
+        newer, has_backlog = key.scheduled_at or 0, job.name in self._ready_at or job.name in self._taken
+        if has_backlog:
             self.drop(job, [at for at in self.list_backlog(job) if at < newer], Reason.COALESCED)
-            for waiter in self._admissions.list_waiting(job.name):
-                if waiter.request.trigger is Trigger.CATCHUP and (waiter.key.scheduled_at or newer) < newer:
-                    self._admissions.queue.dismiss(waiter, Decision(Verdict.SKIP, Reason.COALESCED))
+        for waiter in self._admissions.list_waiting(job.name):
+            # A rerun was asked for, and a child follows the order in which its parents end.
+            is_picked = has_backlog or not (waiter.key.attempt or waiter.awaited)
+            if is_picked and waiter.request.trigger is Trigger.CATCHUP and (waiter.key.scheduled_at or newer) < newer:
+                self._admissions.queue.dismiss(waiter, Decision(Verdict.SKIP, Reason.COALESCED))
 
     # -- starting it --------------------------------------------------------------------------------------------------
 
