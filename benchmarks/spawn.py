@@ -20,6 +20,7 @@ from cronstable.cron.expression import Schedule
 from cronstable.engine.journal.capture import LineBatch
 from cronstable.engine.journal.request import RunRequest
 from cronstable.engine.runs.command import RunTools, run_command
+from cronstable.engine.runs.masking import Secrets
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 from cronstable.process.spawn import PosixSpawner
@@ -47,7 +48,9 @@ class LineCounter:
 
 def _build_tools(sink: LineCounter) -> RunTools:
     log = logging.getLogger("benchmark")
-    return RunTools(PosixSpawner(), SystemClock(), ThreadLanes(), sink, log, dict(os.environ))
+    clock, threads = SystemClock(), ThreadLanes()
+    secrets = Secrets(list_sources=tuple, environ=os.environ, threads=threads, start=lambda work: None, clock=clock)
+    return RunTools(PosixSpawner(), clock, threads, sink, secrets, log, dict(os.environ))
 
 
 async def _run(command: str | tuple[str, ...], tools: RunTools, **options: bool) -> RunRecord:

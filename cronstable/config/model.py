@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
+from functools import cached_property
 
 from msgspec import Struct, field
 
@@ -14,6 +15,7 @@ from cronstable.model.admission import NO_RULES, JobRules
 from cronstable.model.clock import Seconds
 from cronstable.model.finding import Finding, KeyPath, Problem, Severity
 from cronstable.model.job import Job, Json
+from cronstable.model.redaction import find_secret_sources
 from cronstable.plugin.descriptors import ElectionBackend, Section, StateStoreBackend
 
 
@@ -52,7 +54,7 @@ class StateConfig(Struct, frozen=True):
     slot_ttl: Seconds = 30.0
 
 
-class Config(Struct, frozen=True):
+class Config(Struct, frozen=True, dict=True):
     """A valid configuration.
 
     ``jobs`` are in file order, included files first. ``sections`` holds other top-level sections such as ``web``, and
@@ -71,6 +73,12 @@ class Config(Struct, frozen=True):
     calendars: tuple[NamedCalendar, ...] = ()
     rules: JobRules = NO_RULES
     section_files: Mapping[str, str] = field(default_factory=dict)
+
+    @cached_property
+    def secret_sources(self) -> list[Mapping[str, Json]]:
+        """The secrets of the sections outside the jobs."""
+        stores = [each.section for each in (self.cluster, self.state) if each is not None]
+        return list(find_secret_sources([self.sections, *stores]))
 
 
 class LoadResult(Struct):

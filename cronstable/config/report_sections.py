@@ -11,6 +11,7 @@ from cronstable.config.validation.conversion import Rule
 from cronstable.config.validation.secrets import check_secrets
 from cronstable.model.finding import KeyPath, Problem, Severity
 from cronstable.model.job import Json
+from cronstable.model.output import MASK_KEY
 from cronstable.plugin.descriptors import NotifierBackend, ObserverProvider
 from cronstable.plugin.errors import InvalidSettings
 from cronstable.plugin.manager import PluginInfo, Plugins, Provided
@@ -23,11 +24,18 @@ _EMPTY: Final = (_NO_SOURCE, "is empty")
 _UNSET: Final = "is not set"
 
 
+def owns_mask_key(backend: NotifierBackend) -> bool:
+    """Return True if a notifier has a key of its own with the name of the host's ``maskSecrets``."""
+    return MASK_KEY in (backend.schema or {}).get("properties", {})
+
+
 def parse_notifier_settings(backend: NotifierBackend, section: Mapping[str, Json]) -> object:
     """Parse a reporter's section into the settings for its factory. Return None if it has no destination.
 
     Raises ``InvalidSettings``. A faulty plugin may raise any other exception.
     """
+    if not owns_mask_key(backend):
+        section = {key: value for key, value in section.items() if key != MASK_KEY}
     filled = fill_defaults(backend.schema or {}, section)
     return backend.parse(filled) if backend.parse is not None else filled
 

@@ -14,12 +14,18 @@ from msgspec import Struct, field
 
 from cronstable.model.finding import KeyPath
 from cronstable.model.job import Json
+from cronstable.model.output import MASK_KEY
 from cronstable.plugin.descriptors import JsonSchema
 from cronstable.plugin.hints import REPORTING_SECTIONS
 from cronstable.plugin.manager import Plugins
 
 JOB: Final = "jobs[]"
 JOB_REQUIRED: Final = ("name", "command", "schedule")
+_MASK_SCHEMA: Final[JsonSchema] = {
+    "type": "boolean",
+    "description": "If false, this reporter gets the job's output with its secrets. The default is true.",
+    "examples": [False],
+}
 
 Schema: TypeAlias = dict[str, Any]
 
@@ -172,8 +178,11 @@ def _list_schemas(plugins: Plugins) -> Iterator[tuple[str, JsonSchema, str]]:
         yield f"{JOB}.{name}", runner.descriptor.schema, runner.plugin.distribution
     for name, notifier in plugins.notifiers.items():
         if notifier.descriptor.schema is not None:
+            schema = notifier.descriptor.schema
+            keys = {**schema.get("properties", {})}
+            keys.setdefault(MASK_KEY, _MASK_SCHEMA)
             for section in REPORTING_SECTIONS:
-                yield f"{section}.report.{name}", notifier.descriptor.schema, notifier.plugin.distribution
+                yield f"{section}.report.{name}", {**schema, "properties": keys}, notifier.plugin.distribution
 
 
 def _walk_to(tree: _PathNode, path: str) -> _PathNode:

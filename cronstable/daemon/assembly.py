@@ -198,7 +198,6 @@ def _list_flush_steps(layers: Layers) -> list[Step]:
         layers.reporting.alerts.finish,
         layers.reporting.outcomes.finish,
         layers.base.background.finish,
-        layers.storage.archive.finish,
         layers.storage.lists.finish,
         layers.scheduling.scheduler.finish,
         layers.missed.last_leader.finish,

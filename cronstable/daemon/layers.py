@@ -265,7 +265,6 @@ class Monitoring:
             active=base.active,
             own=own,
             leader=control.calls,
-            archive=storage.archive,
             exchange=host.find_exchange,
             statuses=control.status_exchange,
         )

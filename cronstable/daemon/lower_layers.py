@@ -54,6 +54,7 @@ from cronstable.engine.runs.command import RunTools
 from cronstable.engine.runs.launcher import Launcher
 from cronstable.engine.runs.lease_guard import LeaseGuard
 from cronstable.engine.runs.lost_runs import LostRuns
+from cronstable.engine.runs.masking import Secrets
 from cronstable.engine.runs.output_sink import OutputSink
 from cronstable.engine.runs.remote_run import RemoteRuns
 from cronstable.engine.runs.runner_factories import RunnerFactories
@@ -107,9 +108,7 @@ class Storage:
             current=current, state=state, recent=base.recent, observers=base.observers, clock=clock, log=log
         )
         self.pauses = Pauses(current=current, state=state, clock=clock)
-        self.archive = Archive(
-            tasks=base.tasks, current=current, state=state, host=base.host, output=base.output, environ=deps.environ
-        )
+        self.archive = Archive(state=state, output=base.output)
         me = DaemonId(base.ids.token(6), deps.hostname, (deps.pid, deps.table.identify(deps.pid) or ""))
         self.lists = RunLists(
             current=current,
@@ -290,10 +289,22 @@ class Launching:
         """The task group of the runs. The daemon enters it."""
         self.guard = LeaseGuard(gate=gate, cluster=cluster, active=base.active, clock=clock, log=log)
         self.sink = OutputSink(deps.stdout, base.output, clock, deps.render_output)
+        self.secrets = Secrets(
+            list_sources=lambda: current.config.secret_sources,
+            environ=deps.environ,
+            threads=deps.seams.threads,
+            start=base.tasks.start_soon,
+            clock=clock,
+        )
         self.factories = RunnerFactories(tasks=base.tasks, backends=deps.plugins.runners, host=base.host)
         self.lost = LostRuns(tasks=base.tasks, journal=storage.journal, clock=clock)
         remote = RemoteRuns(
-            factories=self.factories, active=base.active, lost=self.lost, host=base.host, sink=self.sink
+            factories=self.factories,
+            active=base.active,
+            lost=self.lost,
+            host=base.host,
+            sink=self.sink,
+            secrets=self.secrets,
         )
         self.durable = DurableRuns(
             current=current,
@@ -305,7 +316,7 @@ class Launching:
             clock=clock,
             log=log,
         )
-        tools = RunTools(deps.spawner, clock, deps.seams.threads, self.sink, log, deps.environ)
+        tools = RunTools(deps.spawner, clock, deps.seams.threads, self.sink, self.secrets, log, deps.environ)
         runners = Runners(tools=tools, factories=self.factories, remote=remote, durable=self.durable)
         self.launcher = Launcher(
             tasks=self.tasks,
@@ -338,6 +349,7 @@ class Recovery:
             lists=lists,
             table=deps.table,
             sink=launching.sink,
+            secrets=launching.secrets,
             threads=deps.seams.threads,
             clock=clock,
             log=base.log,

@@ -46,6 +46,7 @@ class Attempt(Struct, frozen=True):
     ``number`` counts the attempts of an occurrence from 0. ``first_run_id`` is the run id of attempt 0, for a retry.
     ``requested_for`` is the scheduled time that the caller of a manual start gave.
     ``params`` and ``started_by`` are that caller's parameters and label.
+    ``secrets`` holds the values that ``params`` has masked, for a manual start.
     ``run_id`` is set if the id must be known before the start. ``late`` is set for a late start through the claim log.
     ``is_forced`` lets a manual start ignore the admission rules.
     ``on_over`` is called once: with the decision that refused the attempt, or with None when its run has ended.
@@ -63,6 +64,7 @@ class Attempt(Struct, frozen=True):
     params: Params = ()
     started_by: str | None = None
     is_forced: bool = False
+    secrets: Params = ()
 
     @property
     def rerun(self) -> int:

@@ -168,7 +168,7 @@ def _mask(path: tuple[str, ...], value: Json, masked: list[tuple[str, Json]], *,
         if value and value.keys() <= SECRET_SOURCES:
             return {k: _mask_leaf((*path, k), v, masked, hide=k == "value") for k, v in value.items()}
         names = [name for key in _NAME_KEYS if isinstance(name := value.get(key), str)]
-        in_secret = in_secret or any(map(looks_secret, names))
+        in_secret = in_secret or value.get("secret") is True or any(map(looks_secret, names))
         return {k: _mask((*path, k), v, masked, in_secret=in_secret) for k, v in value.items()}
     if isinstance(value, list):
         return [_mask((*path, str(i)), item, masked, in_secret=in_secret) for i, item in enumerate(value)]

@@ -147,7 +147,8 @@ def _dump_options(options: JobOptions, env: list[str], rule_keys: Mapping[str, J
     if rule_keys:
         document["rules"] = _redact_sources(dict(rule_keys))
     if params := options.params:
-        document["params"] = {name: [each.get("default"), each.get("choices")] for name, each in params.items()}
+        defaults = options.mask_params(options.fill_params(()).items())
+        document["params"] = {name: [default, params[name].get("choices")] for name, default in defaults}
     for hook in ("onFailure", "onPermanentFailure", "onSuccess"):
         if canonical := _normalise_hook(options.raw.get(hook)):
             document[hook] = canonical

@@ -21,6 +21,7 @@ from cronstable.cron.forms import MAX_ITEMS
 Json: TypeAlias = "None | bool | int | float | str | list[Json] | dict[str, Json]"
 """Any JSON value, such as a part of a validated configuration."""
 
+MASK: Final = "[redacted]"
 SECRET_SOURCES = frozenset({"value", "fromFile", "fromEnvVar"})
 """The keys of a mapping that configures a secret."""
 
@@ -170,12 +171,22 @@ class JobOptions:
 
     @property
     def params(self) -> Mapping[str, Mapping[str, Any]]:
-        """The declared parameters by name. Each has ``default``, and may have ``choices`` and ``description``."""
+        """The declared parameters by name. Each may have ``default``, ``choices``, ``description`` and ``secret``."""
         return self._read("params") or {}
+
+    @property
+    def secret_params(self) -> list[str]:
+        """The names of the parameters whose values are never shown or stored."""
+        return [name for name, param in self.params.items() if param.get("secret")]
+
+    def mask_params(self, values: Iterable[tuple[str, str]]) -> tuple[tuple[str, str], ...]:
+        """Return the (name, value) pairs with a placeholder for each secret value."""
+        secret = self.secret_params
+        return tuple((name, MASK if name in secret else value) for name, value in values)
 
     def fill_params(self, given: Iterable[tuple[str, str]]) -> dict[str, str]:
         """Return the value of each parameter in a run that was ``given`` these values."""
-        return {name: param["default"] for name, param in self.params.items()} | dict(given)
+        return {name: param.get("default", "") for name, param in self.params.items()} | dict(given)
 
     def _read(self, key: str) -> Any:
         return self.raw[key] if key in self.raw and key not in self.overridden else JOB_KEYS[key].default

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Final
 
+from cronstable.model.job import JobOptions
 from cronstable.model.runs import RunRecord
 
 OUTPUT_TAIL: Final = 16 * 1024
@@ -14,18 +15,40 @@ OUTPUT_TAIL: Final = 16 * 1024
 BYTES_PER_QUEUE: Final = 8 << 20
 """How much output may wait in one queue before further records are shortened."""
 DISCARDED: Final = "[.... output discarded to save memory ...]\n"
+WITHHELD: Final = "[.... output withheld: a secret file cannot be read, so only the daemon's log has it ...]\n"
+MASK_KEY: Final = "maskSecrets"
+"""The key with which a reporter's section asks for unmasked output."""
 
 _CUT_NOTICE: Final = re.compile(r"\[\.\.\. [0-9]{1,20} bytes cut \.\.\.\]\n")
 
 
+def needs_raw_output(options: JobOptions) -> bool:
+    """Return True if the job's archive or one of its reporters takes unmasked output."""
+    hooks = (hook.get("report") for hook in options.raw.values() if isinstance(hook, Mapping))
+    sections = (section for report in hooks if isinstance(report, Mapping) for section in report.values())
+    is_asked = any(isinstance(section, Mapping) and section.get(MASK_KEY) is False for section in sections)
+    return is_asked or (options.archive_output and not options.redact_archived_secrets)
+
+
+def choose_output(record: RunRecord, *, is_masked: bool) -> RunRecord:
+    """Return the record with only its masked or its unmasked output."""
+    if not record.raw_output:
+        return record
+    raw = {} if is_masked else dict(record.raw_output)
+    return replace(
+        record, stdout=raw.get("stdout", record.stdout), stderr=raw.get("stderr", record.stderr), raw_output=()
+    )
+
+
 def measure_output(record: RunRecord) -> int:
     """Return the bytes of memory that a record's output takes. A character takes one to four."""
-    return sum(text.__sizeof__() for text in (record.stdout, record.stderr) if text and text is not DISCARDED)
+    texts = (record.stdout, record.stderr, *dict(record.raw_output).values())
+    return sum(text.__sizeof__() for text in texts if text and text is not DISCARDED)
 
 
 def discard_output(record: RunRecord) -> RunRecord:
     """Return the record with a notice in place of each stream that has output."""
-    return replace(record, stdout=record.stdout and DISCARDED, stderr=record.stderr and DISCARDED)
+    return replace(record, stdout=record.stdout and DISCARDED, stderr=record.stderr and DISCARDED, raw_output=())
 
 
 def truncate_output(text: str | None, limit: int = OUTPUT_TAIL) -> tuple[str | None, bool]:
@@ -44,7 +67,9 @@ def truncate_output(text: str | None, limit: int = OUTPUT_TAIL) -> tuple[str | N
 
 def shorten_output(record: RunRecord) -> RunRecord:
     """Return the record with only the end of each stream."""
-    return replace(record, stdout=truncate_output(record.stdout)[0], stderr=truncate_output(record.stderr)[0])
+    stdout, stderr = truncate_output(record.stdout)[0], truncate_output(record.stderr)[0]
+    raw = tuple((stream, truncate_output(text)[0] or "") for stream, text in record.raw_output)
+    return replace(record, stdout=stdout, stderr=stderr, raw_output=raw)
 
 
 def fit_into_queue(record: RunRecord, waiting: Iterable[RunRecord]) -> RunRecord:

@@ -10,9 +10,8 @@ from functools import lru_cache
 from typing import Final
 from urllib.parse import unquote, unquote_plus
 
-from cronstable.model.job import SECRET_SOURCES, Json
+from cronstable.model.job import MASK, SECRET_SOURCES, Json
 
-MASK: Final = "[redacted]"
 MIN_SECRET_LENGTH: Final = 4
 """The length of the shortest secret that is redacted. Masking shorter ones would only garble the text."""
 
@@ -39,7 +38,7 @@ _PUBLIC_WHEN_PLAIN: Final = re.compile(r"(^|_)(ur[il]s?|values?)$")
 
 
 def is_secret_variable(name: str, value: str) -> bool:
-    """Return True if the value of an environment variable must be redacted from stored output.
+    """Return True if the value of an environment variable must be masked in output.
 
     A URL counts only if it has user info or a query. Otherwise every address that a job prints would be masked.
     """
@@ -127,15 +126,31 @@ def list_secret_parts(secret: str, *, keep_words: bool) -> set[str]:
     return {form for form in forms if len(form) >= MIN_SECRET_LENGTH}
 
 
-def redact(text: str, secrets: Iterable[str]) -> str:
-    """Mask all ``secrets`` in ``text``, longest first. A secret's lines and a URL's parts are masked alone too."""
-    found: set[str] = set()
-    for secret in secrets:
-        found.update({secret, secret.strip()})
-        found.update(line.strip() for line in secret.splitlines())
-        if _URL.fullmatch(secret.strip()):
-            found.update(part for part in list_secret_parts(secret, keep_words=True) if not part.startswith("/"))
-    wanted = sorted((part for part in found if len(part) >= MIN_SECRET_LENGTH), key=lambda part: (-len(part), part))
-    if not wanted:
-        return text
-    return re.sub("|".join(map(re.escape, wanted)), MASK, text)
+class Mask:
+    """Replaces secrets in text, longest first. A secret's lines and a URL's parts are replaced alone too."""
+
+    def __init__(self, secrets: Iterable[str]) -> None:
+        self._secrets = set(secrets)
+        self._parts: list[str] | None = None
+
+    def add(self, secrets: Iterable[str]) -> None:
+        """Mask these secrets too."""
+        self._secrets.update(secrets)
+        self._parts = None
+
+    def apply(self, text: str) -> str:
+        """Return the text without secrets."""
+        if self._parts is None:
+            found = {part for secret in self._secrets for part in _list_masked_parts(secret)}
+            self._parts = sorted(found, key=lambda part: (-len(part), part))
+        # A substring search is many times faster than a regular expression, and most output has no secret.
+        present = [part for part in self._parts if part in text]
+        return re.sub("|".join(map(re.escape, [*present, MASK])), MASK, text) if present else text
+
+
+def _list_masked_parts(secret: str) -> Iterator[str]:
+    parts = {secret, secret.strip(), *(line.strip() for line in secret.splitlines())}
+    if _URL.fullmatch(secret.strip()):
+        parts.update(part for part in list_secret_parts(secret, keep_words=True) if not part.startswith("/"))
+    # A secret's own line ending would join two lines of the output.
+    return (part for part in parts if len(part) >= MIN_SECRET_LENGTH and not part.endswith("\n"))

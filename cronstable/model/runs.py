@@ -118,7 +118,7 @@ class Resources:
 class RunRecord:
     """A finished run or a skipped occurrence. A skip sets only ``skip_reason`` and the times.
 
-    ``stdout``, ``stderr``: the saved output (``saveLimit``), None if not captured.
+    ``stdout``, ``stderr``: the saved output (``saveLimit``) with secrets masked, None if not captured.
     ``resources``: None without ``monitorResources``. ``node``: the node that ran or skipped it, if recorded.
     ``handle``: a runner's name for the run, if known. It is None for a command.
     ``retry_after``: the least delay before a retry, if the runner asked for one. It is not stored.
@@ -127,6 +127,7 @@ class RunRecord:
     ``cancelled_by``: the label of the caller who cancelled the run.
     ``skip_detail``: an admission rule's reason for the skip, in words.
     ``param_values``: all parameters as the run had them, including the defaults. Rows from before 2.3 lack them.
+    ``raw_output``: (stream, text) pairs with secrets, only if the job asks for unmasked output. It is not stored.
     """
 
     key: RunKey
@@ -149,6 +150,7 @@ class RunRecord:
     cancelled_by: str | None = None
     skip_detail: str | None = None
     param_values: Params = field(default=(), repr=False)
+    raw_output: tuple[tuple[str, str], ...] = field(default=(), compare=False, repr=False)
 
     @property
     def order(self) -> float:

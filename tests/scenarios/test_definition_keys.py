@@ -17,36 +17,34 @@ SCHEDULE: Final = Schedule.parse("0 3 * * *", job_name="a", zone=UTC)
 HOOKS: Final = ("onFailure", "onPermanentFailure", "onSuccess", "onLate", "alert")
 
 SHOWN: Final = """
-after after.job after.when alert.enabled alert.onMissed alert.repeatAfter
-archiveOutput captureStderr captureStdout catchupJitterSeconds celery.app celery.args
-celery.broker celery.broker.fromEnvVar celery.broker.fromFile celery.lostAfter celery.queue celery.resultBackend
-celery.resultBackend.fromEnvVar celery.resultBackend.fromFile celery.task celery.tls.ca celery.tls.cert clusterPolicy
-command concurrencyPolicy concurrencyScope description enabled env_file except executionTimeout
-failsWhen.always failsWhen.nonzeroReturn
-failsWhen.producesStderr failsWhen.producesStdout group http.contentType http.expectedStatus http.headers.*.fromEnvVar
-http.headers.*.fromFile http.keepAlive http.method http.quoteIdempotencyKey
-http.secrets.*.fromEnvVar http.secrets.*.fromFile http.timeout
+after after.job after.when alert.enabled alert.onMissed alert.repeatAfter archiveOutput captureStderr captureStdout
+catchupJitterSeconds celery.app celery.args celery.broker celery.broker.fromEnvVar celery.broker.fromFile
+celery.lostAfter celery.queue celery.resultBackend celery.resultBackend.fromEnvVar celery.resultBackend.fromFile
+celery.task celery.tls.ca celery.tls.cert clusterPolicy command concurrencyPolicy concurrencyScope description enabled
+env_file except executionTimeout failsWhen.always failsWhen.nonzeroReturn failsWhen.producesStderr
+failsWhen.producesStdout group http.contentType http.expectedStatus http.headers.*.fromEnvVar http.headers.*.fromFile
+http.keepAlive http.method http.quoteIdempotencyKey http.secrets.*.fromEnvVar http.secrets.*.fromFile http.timeout
 http.tls.ca http.tls.cert http.url.fromEnvVar http.url.fromFile killTimeout kubernetesJob.args kubernetesJob.command
 kubernetesJob.deploymentId kubernetesJob.fromFile kubernetesJob.image kubernetesJob.kubeconfig kubernetesJob.namespace
 kubernetesJob.serviceAccountName kubernetesJob.startTimeout kubernetesJob.ttlSecondsAfterFinished maxLineLength
 monitor.fail monitor.log monitor.method monitor.start monitor.success monitor.url.fromEnvVar monitor.url.fromFile
 monitorResources monitorResources.enabled monitorResources.history monitorResources.interval name
 onFailure.retry.backoffMultiplier onFailure.retry.initialDelay onFailure.retry.jitter onFailure.retry.maximumDelay
-onFailure.retry.maximumRetries onLeaseLost onMissed onUnfinishedClaim onlyIfLastSucceeded
-params.*.choices params.*.default params.*.description pool priority redactArchivedSecrets
-report.apprise.timeout report.apprise.url.fromEnvVar report.apprise.url.fromFile
-report.mail.from report.mail.html report.mail.password.fromEnvVar report.mail.password.fromFile report.mail.smtpHost
+onFailure.retry.maximumRetries onLeaseLost onMissed onUnfinishedClaim onlyIfLastSucceeded params.*.choices
+params.*.default params.*.description params.*.secret pool priority redactArchivedSecrets report.apprise.maskSecrets
+report.apprise.timeout report.apprise.url.fromEnvVar report.apprise.url.fromFile report.mail.from report.mail.html
+report.mail.maskSecrets report.mail.password.fromEnvVar report.mail.password.fromFile report.mail.smtpHost
 report.mail.smtpPort report.mail.starttls report.mail.subject report.mail.tls report.mail.to report.mail.username
 report.mail.validate_certs report.sentry.dsn.fromEnvVar report.sentry.dsn.fromFile report.sentry.environment
-report.sentry.fingerprint report.sentry.level report.sentry.maxStringLength report.shell.command report.shell.shell
-report.shell.timeout report.webhook.contentType report.webhook.headers.*.fromEnvVar report.webhook.headers.*.fromFile
-report.webhook.method report.webhook.signature.header report.webhook.signature.secret.fromEnvVar
-report.webhook.signature.secret.fromFile report.webhook.timeout report.webhook.url.fromEnvVar
-report.webhook.url.fromFile saveLimit schedule schedule.at schedule.cron schedule.dayMatch schedule.dayOfMonth
-schedule.dayOfWeek schedule.every schedule.from schedule.hour schedule.minute schedule.month schedule.second
-schedule.until schedule.year shell sla.lateAfterSeconds sla.maxRuntimeSeconds
-sla.maxTimeSinceSuccessSeconds sla.minRuntimeSeconds startingDeadlineSeconds statsd.host statsd.port statsd.prefix
-streamPrefix timezone user utc workingDirectory
+report.sentry.fingerprint report.sentry.level report.sentry.maskSecrets report.sentry.maxStringLength
+report.shell.command report.shell.maskSecrets report.shell.shell report.shell.timeout report.webhook.contentType
+report.webhook.headers.*.fromEnvVar report.webhook.headers.*.fromFile report.webhook.maskSecrets report.webhook.method
+report.webhook.signature.header report.webhook.signature.secret.fromEnvVar report.webhook.signature.secret.fromFile
+report.webhook.timeout report.webhook.url.fromEnvVar report.webhook.url.fromFile saveLimit schedule schedule.at
+schedule.cron schedule.dayMatch schedule.dayOfMonth schedule.dayOfWeek schedule.every schedule.from schedule.hour
+schedule.minute schedule.month schedule.second schedule.until schedule.year shell sla.lateAfterSeconds
+sla.maxRuntimeSeconds sla.maxTimeSinceSuccessSeconds sla.minRuntimeSeconds startingDeadlineSeconds statsd.host
+statsd.port statsd.prefix streamPrefix timezone user utc workingDirectory
 """
 HIDDEN: Final = """
 celery.broker.value celery.resultBackend.value celery.tls.key environment http.body http.headers.* http.headers.*.value

@@ -165,7 +165,7 @@ class Backfill:
     def _start(self, at: EpochSeconds, now: float) -> Event | None:
         if self._plan.can_drain and (node := self._insist(self._find_drained)[0]) is not None:
             return Event(at, Step.STOPPED, f"not started, because {node} is drained; continue on another node")
-        body: dict[str, Json] = {"scheduledAt": format_rfc3339(at), "params": dict(self._evidence.params)}
+        body: dict[str, Json] = {"scheduledAt": format_rfc3339(at), "params": dict(self._evidence.values)}
         path = build_job_path(self._plan.job, "/start?onOverlap=refuse&onRepeat=refuse")
         try:
             answer, is_repeated = self._insist(partial(self._node.post, path, body, self._evidence.make_key(at)))

@@ -14,7 +14,7 @@ from msgspec import Struct
 from cronstable.cli.remote.backfill_driver import MAX_ROWS, fetch_rows
 from cronstable.cli.remote.backfill_rules import Row, SeenRuns, find_covered
 from cronstable.cli.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_rows
-from cronstable.cli.remote.start_options import LAST_TIME, list_occurrences
+from cronstable.cli.remote.start_options import LAST_TIME, list_occurrences, read_param_options
 from cronstable.cli.remote.time_of_day import get_job_zone
 from cronstable.cli.terminal import sanitize
 from cronstable.engine.retry.rules.policy import read_retry_policy
@@ -71,7 +71,8 @@ class Planner:
         definition = next(iter(to_rows(node.get(build_job_path(job, "/definition")).get("jobs"))), {}).get("keys")
         keys = definition if isinstance(definition, dict) else {}
         defaults = tuple((str(each.get("name")), str(each.get("default"))) for each in to_rows(entry.get("params")))
-        evidence = SeenRuns(params, defaults, read_retry_policy(keys))
+        evidence = SeenRuns(read_param_options(entry).mask_params(params), defaults, read_retry_policy(keys))
+        evidence.values = params
         evidence.add(entry, rows, self._now)
         history = self._histories[job] = JobHistory(job, entry, keys, rows, kept, evidence)
         return history

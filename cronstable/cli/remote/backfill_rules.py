@@ -67,10 +67,11 @@ class SeenRuns:
     """What a backfill has seen of a job's runs with its parameters. It remembers rows that the history has dropped.
 
     ``params`` are those that the caller has named, and ``defaults`` are the job's present ones.
+    ``values`` are the same as ``params``, but with secrets unmasked.
     """
 
     def __init__(self, params: Params, defaults: Params, policy: RetryPolicy) -> None:
-        self.params = params
+        self.params = self.values = params
         self._defaults = defaults
         self._policy = replace(policy, jitter=0.0)
         self._entry: Row = {}

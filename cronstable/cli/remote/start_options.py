@@ -44,14 +44,18 @@ param_option: Final = click.option(
 )
 
 
+def read_param_options(entry: Mapping[str, Json]) -> JobOptions:
+    """Return options that declare the parameters of a job's ``entry``."""
+    return JobOptions(raw={"params": {str(param.get("name")): param for param in to_rows(entry.get("params"))}})
+
+
 def check_params(node: NodeClient, entry: Mapping[str, Json], given: Mapping[str, str]) -> Params:
     """Return the values that differ from the defaults in the job's ``entry``, or raise ``NodeError``.
 
     The node cannot be left to check them, because a job without parameters ignores them.
     """
-    declared: Json = {str(param.get("name")): param for param in to_rows(entry.get("params"))}
     try:
-        return accept_values(JobOptions(raw={"params": declared}), given)
+        return accept_values(read_param_options(entry), given)
     except InvalidParams as error:
         raise NodeError(f"{node.label}: {sanitize(error)}") from None
 

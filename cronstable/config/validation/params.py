@@ -49,7 +49,10 @@ def check_declarations(declared: Mapping[str, Mapping[str, Any]]) -> Iterator[Pr
             message = f"the variable {name} controls how programs run, so a caller must not set it"
             yield Problem(path, message, hint=f"rename it to `JOB_{name}`, or set a fixed value in `environment`")
         choices = tuple(param.get("choices", ()))
-        if "default" not in param:
+        if param.get("secret"):
+            if choices:
+                yield Problem((*path, "choices"), "would show the values of a secret", hint="remove `choices`")
+        elif "default" not in param:
             hint = f"scheduled runs need a value; write `default: {json.dumps(choices[0] if choices else '')}`"
             yield Problem(path, "`default` is missing", hint=hint)
         elif choices and param["default"] not in choices:
@@ -76,7 +79,8 @@ def accept_values(options: JobOptions, given: Mapping[str, str]) -> Params:
             raise InvalidParams(f"parameter {name} must be valid Unicode text without a NUL")
     if (size := _measure(options.fill_params(given.items()))) > MAX_BYTES:
         raise InvalidParams(f"the parameters take {size} bytes as JSON; allowed: {MAX_BYTES}")
-    return tuple(sorted((name, value) for name, value in given.items() if value != declared[name]["default"]))
+    defaults = options.fill_params(())
+    return tuple(sorted((name, value) for name, value in given.items() if value != defaults[name]))
 
 
 def _is_text(value: str) -> bool:

@@ -58,6 +58,9 @@ def _check_options(backend: RunnerBackend, job: Mapping[str, Json], options: Job
     if backend.durable and options.cluster_policy is ClusterPolicy.EVERY_NODE:
         message = f"`{backend.name}` names a run after its occurrence, so the runs of all nodes would collide"
         yield Problem(("clusterPolicy",), message, hint="write `clusterPolicy: Leader` or `PreferLeader` in this job")
+    for name in options.secret_params if backend.durable else ():
+        message = f"`{backend.name}` stores the parameters of a run, so none can be secret"
+        yield Problem(("params", name, "secret"), message, hint="pass the name of a secret that the run looks up")
     if backend.cancellable:
         return
     for key, ends_runs, instead in (

@@ -27,7 +27,7 @@ from cronstable.engine.peers.cancelling import Cancelling
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Seconds
 from cronstable.model.decision import Decision, DecisionRecord, Reason, Verdict, because
-from cronstable.model.job import Job
+from cronstable.model.job import MASK, Job
 from cronstable.model.occurrence import format_scheduled_at
 from cronstable.model.printable import format_count
 from cronstable.model.runs import MAX_LABEL, Params
@@ -98,14 +98,22 @@ class Commands(RunObserver):
         return outcome
 
     async def _start(self, command: StartRun, by: Actor) -> CommandOutcome:
-        job = self._gate.jobs.get(command.job)
-        if job is None or (command.idempotency_key is None and command.scheduled_at is None):
-            return await self._dispatch(command, by, self._ids.token(8), None)
+        if (job := self._gate.jobs.get(command.job)) is None:
+            return NoSuchJob(command.job)
         if isinstance(params := _accept_params(job, command), Refused):
             return params
-        return await self._idempotent.start(replace(command, params=params), partial(self._start_and_wait, command, by))
+        options = job.options
+        secrets = tuple((name, value) for name, value in params if name in options.secret_params)
+        if masked := [name for name, value in secrets if value == MASK]:
+            return Refused(f"parameter {masked[0]} is secret and was not kept; give its value again", invalid=True)
+        given = (pair for pair in command.params if pair in secrets or pair[0] not in options.secret_params)
+        command = replace(command, params=options.mask_params(given))
+        if command.idempotency_key is None and command.scheduled_at is None:
+            return await self._dispatch(command, by, secrets, self._ids.token(8), None)
+        start = partial(self._start_and_wait, command, by, secrets)
+        return await self._idempotent.start(replace(command, params=options.mask_params(params)), start)
 
-    async def _start_and_wait(self, command: StartRun, by: Actor, run_id: str) -> CommandOutcome:
+    async def _start_and_wait(self, command: StartRun, by: Actor, secrets: Params, run_id: str) -> CommandOutcome:
         """Start a run, and wait briefly until it is spawned or refused."""
         decided, refusals = anyio.Event(), list[Decision | None]()
 
@@ -115,7 +123,7 @@ class Commands(RunObserver):
 
         self._awaited[run_id] = note
         try:
-            outcome = await self._dispatch(command, by, run_id, note)
+            outcome = await self._dispatch(command, by, secrets, run_id, note)
             if isinstance(outcome, Done) and not self._active.is_waiting(command.job, run_id):
                 with anyio.move_on_after(SPAWN_WAIT):
                     await decided.wait()
@@ -128,7 +136,12 @@ class Commands(RunObserver):
             self._awaited[record.run_id](None)
 
     async def _dispatch(
-        self, command: StartRun, by: Actor, run_id: str, on_over: Callable[[Decision | None], None] | None
+        self,
+        command: StartRun,
+        by: Actor,
+        secrets: Params,
+        run_id: str,
+        on_over: Callable[[Decision | None], None] | None,
     ) -> CommandOutcome:
         job = self._gate.jobs.get(command.job)
         if job is None:
@@ -155,6 +168,7 @@ class Commands(RunObserver):
             params=params,
             started_by=by.label[:MAX_LABEL],
             is_forced=command.force,
+            secrets=secrets,
         )
         decision = None
         try:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Protocol
 
 from msgspec import Struct
@@ -18,6 +18,7 @@ class LineBatch(Struct, frozen=True):
 
     ``prefix`` is the formatted ``streamPrefix``. ``first`` is the first line's number, counted from 1 over both
     streams. ``at`` is the wall time. Lines are batched because a job may write millions.
+    ``is_private``: the lines may hold secrets, so only the daemon's own stdout gets them.
     """
 
     key: RunKey
@@ -26,6 +27,7 @@ class LineBatch(Struct, frozen=True):
     first: int
     texts: Sequence[str]
     at: float
+    is_private: bool = False
 
     def lines(self, last: int | None = None) -> Iterator[Line]:
         """Yield the numbered lines, or only the ``last`` so many."""
@@ -59,8 +61,7 @@ def format_prefix(template: str, job_name: str, stream_name: str) -> str:
 class _SavedLines:
     """The first and last lines of a stream, up to ``limit`` lines and ``SAVED_CHARACTERS``.
 
-    Only the oldest of the last lines is ever cut. The cut may split a secret, so it lies before the part of the output
-    that is archived.
+    Only the oldest of the last lines is ever cut.
     """
 
     def __init__(self, limit: int) -> None:
@@ -117,10 +118,11 @@ class StreamCapture:
     """Splits one stream into lines, and keeps the first and last lines up to ``saveLimit``.
 
     Lines end in LF or CR LF. Their length is counted in bytes, without the ending. A line is dropped as soon as it
-    exceeds ``maxLineLength``, so an endless line cannot fill the memory.
+    exceeds ``maxLineLength``, so an endless line cannot fill the memory. ``mask`` removes the secrets.
     """
 
-    def __init__(self, save_limit: int, max_line_length: int) -> None:
+    def __init__(self, save_limit: int, max_line_length: int, mask: Callable[[str], str]) -> None:
+        self._mask = mask
         self._saved = _SavedLines(save_limit)
         self._max = max_line_length
         self._partial = bytearray()
@@ -189,7 +191,7 @@ class StreamCapture:
         text = block.decode("utf-8", "replace")
         if "\r" in text:
             text = text.replace("\r\n", "\n")
-        lines = text.split("\n")
+        lines = self._mask(text).split("\n")
         lines.pop()
         self._saved.add(lines, len(text))
         return lines

@@ -96,7 +96,9 @@ class RunRequest(Struct, frozen=True):
             # An engine that knows the occurrence would answer with the earlier run's result, and run nothing.
             occurrence_id = make_start_id(self.first_run_id or key.run_id)
         occurrence = Occurrence(key.job, occurrence_id, key.attempt, key.nominal_time)
-        return StartRequest(occurrence, self.variables, self.job.options.fill_params(key.params))
+        params = self.job.options.fill_params(key.params)
+        params |= {name: self.variables[name] for name in self.job.options.secret_params}
+        return StartRequest(occurrence, self.variables, params)
 
 
 def build_variables(job: Job, key: RunKey, node: str, first_run_id: str | None, fence: int | None) -> dict[str, str]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from dataclasses import replace
-from functools import partial
 from itertools import islice
 from typing import Final
 from urllib.parse import quote, urlencode
@@ -20,17 +19,13 @@ from cronstable.engine.peers.replica import Replica
 from cronstable.engine.peers.rules.messages import PAGE_BYTES, AskOutput, decode, encode, take_page
 from cronstable.engine.peers.store_feed import BUSY_INTERVAL, IDLE_INTERVAL
 from cronstable.engine.state.client import StateClient
-from cronstable.engine.state.output_archive import READ_TIMEOUT, Archive
 from cronstable.engine.state.rules.records import make_stream_name
 from cronstable.model.clock import Seconds
 from cronstable.model.decoding import decode_as
-from cronstable.model.job import Job
 from cronstable.model.output import DISCARDED
-from cronstable.model.redaction import redact
 from cronstable.model.runs import Line, RunRecord
 from cronstable.plugin.contract.cluster_runs import OutputPage
 from cronstable.plugin.contract.host import Host
-from cronstable.system.bounded_dict import BoundedDict
 
 FOLLOW_INTERVAL: Final[Seconds] = 0.3
 REQUEST_TIMEOUT: Final[Seconds] = 2.0
@@ -41,7 +36,6 @@ WAKE_TIMEOUT: Final[Seconds] = IDLE_INTERVAL + BUSY_INTERVAL
 """How long an idle node may take to notice a request."""
 MAX_REQUESTS: Final = 16
 """The most pages that this node asks for at once. It bounds the output in the store."""
-DEFINITIONS_KEPT: Final = 4096
 COLLECT_TIME: Final[Seconds] = 0.02
 """How long a page waits for more lines of an active run."""
 MAX_SEARCHED_CHARACTERS: Final = 32 << 20
@@ -65,24 +59,18 @@ class RunOutput:
     _state: StateClient
     _replica: Replica
     _messenger: Messenger
-    _archive: Archive
     _own: OwnWork
 
     def __attrs_post_init__(self) -> None:
         self._searches = anyio.Lock()
         self._requests = anyio.Semaphore(MAX_REQUESTS)
-        self._definitions: dict[str, Job] = BoundedDict(DEFINITIONS_KEPT)  # by run id
 
     # -- this node's output -------------------------------------------------------------------------------------------
 
-    def remember(self, job: Job, run_id: str) -> None:
-        """Keep the definition of a finished run. Its secrets must be masked even after a reload has changed them."""
-        self._definitions[run_id] = job
-
     async def read_own(self, ask: AskOutput) -> OutputPage:
-        """Return a page for another node, with its secrets masked."""
+        """Return a page of this node's output."""
         lines, page = await self._find_own(ask)
-        return await self._mask(ask, lines, page) if lines else page
+        return _fill(page, lines)
 
     async def wait_own(self, ask: AskOutput) -> OutputPage:
         """Act like ``read_own``, but wait a while for new lines. That spares the store many empty pages."""
@@ -108,20 +96,6 @@ class RunOutput:
         if record is None or set(texts) == {None} or DISCARDED in texts or (ask.after and not ask.saved):
             return (), OutputPage(problem=f"{self._replica.node} does not have it in memory")
         return list(islice(_split_lines(record), max(0, ask.after), None)), OutputPage(saved=True)
-
-    async def _mask(self, ask: AskOutput, lines: Sequence[Line], page: OutputPage) -> OutputPage:
-        """Fill ``page`` with masked lines. Nothing is sent unless the secrets can be read."""
-        node, job = self._replica.node, self._own.find_job_of(ask.job, ask.run) or self._definitions.get(ask.run)
-        if job is None and any(row.key.run_id == ask.run for row in self._host.snapshot().history.get(ask.job, ())):
-            job = self._own.find_job(ask.job)
-        if job is None:
-            return OutputPage(problem=f"{node} does not know which secrets to mask in it")
-        try:
-            secrets = await self._archive.find_secrets(job, ask.run)
-            masked = (replace(line, text=redact(line.text, secrets)) for line in lines)
-            return await self._host.threads.run(partial(_fill, page, masked), timeout=READ_TIMEOUT, lane="archive")
-        except Exception as error:  # noqa: BLE001 - the text of any failure may quote a secret
-            return OutputPage(problem=f"{node} cannot read the secrets to mask in it ({type(error).__name__})")
 
     # -- any node's output --------------------------------------------------------------------------------------------
 
@@ -154,8 +128,7 @@ class RunOutput:
     async def _fetch(self, node: str, ask: AskOutput) -> OutputPage:
         """Return a page from this node, a listening node or an idle node's web API, within a few seconds."""
         if node == self._replica.node:
-            lines, page = await self._find_own(ask)
-            return _fill(page, lines)
+            return await self.read_own(ask)
         if self._messenger.is_listening(node):
             return await self._ask(node, ask, LINE_WAIT + ANSWER_TIMEOUT)
         # An idle node does not look for requests.

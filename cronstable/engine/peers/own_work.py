@@ -48,10 +48,6 @@ class OwnWork:
         """Return a job's configured definition, or else that of its active run."""
         return self._current.jobs.get(name) or next((run.job for run in self._active.list_runs(name)), None)
 
-    def find_job_of(self, name: str, run_id: str) -> Job | None:
-        """Return the definition with which an active run has started."""
-        return None if (run := self._active.find(name, run_id)) is None else run.job
-
     def is_per_node(self, name: str) -> bool | None:
         """Return True if each node runs the job for itself, or None if this node does not know the job."""
         if (job := self.find_job(name)) is None:

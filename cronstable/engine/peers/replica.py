@@ -57,7 +57,9 @@ class Replica:
         for row in rows:
             node = row.node or self.node
             is_bare = row.node is not None and row.stdout is None and row.stderr is None
-            by_node.setdefault(node, []).append(row if is_bare else replace(row, node=node, stdout=None, stderr=None))
+            by_node.setdefault(node, []).append(
+                row if is_bare else replace(row, node=node, stdout=None, stderr=None, raw_output=())
+            )
         for node, found in by_node.items():
             self._add(job, node, found, share=share)
 

@@ -32,7 +32,6 @@ from cronstable.engine.peers.store_feed import BUSY_INTERVAL, StoreFeed
 from cronstable.engine.peers.store_requests import StoreRequests
 from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.client import StateClient
-from cronstable.engine.state.output_archive import Archive
 from cronstable.model.clock import Seconds
 from cronstable.model.cluster_runs import Coverage, JobRuns, Member
 from cronstable.model.daily_counts import Day
@@ -66,7 +65,6 @@ class RunSharing(RunObserver):
     _active: ActiveRuns
     _own: OwnWork
     _leader: LeaderCalls
-    _archive: Archive
     _exchange: Callable[[], PeerExchange | None]
     _statuses: StatusExchange
 
@@ -112,9 +110,7 @@ class RunSharing(RunObserver):
             is_used=self._takes_requests,
         )
         messenger = Messenger(self._exchange, self._requests)
-        self._output = RunOutput(
-            host=host, state=state, replica=replica, messenger=messenger, archive=self._archive, own=own
-        )
+        self._output = RunOutput(host=host, state=state, replica=replica, messenger=messenger, own=own)
         self.cancelling = Cancelling(
             own=own, runs=self, replica=replica, messenger=messenger, leader=self._leader, clock=clock, log=host.log
         )
@@ -144,7 +140,6 @@ class RunSharing(RunObserver):
 
     def on_ended(self, job: Job, key: RunKey, record: RunRecord | None) -> None:
         self._listening.extend(AFTER_RUN)
-        self._output.remember(job, key.run_id)
 
     def on_started(self, job: Job, run: LiveRun) -> None:
         self._announce(job.name)

@@ -17,6 +17,7 @@ from cronstable.engine.journal.capture import LineSink
 from cronstable.engine.journal.request import RunRequest
 from cronstable.engine.runs.launcher import Adoption, Launcher, RunLeft
 from cronstable.engine.runs.lease_guard import LeaseGuard
+from cronstable.engine.runs.masking import Secrets
 from cronstable.engine.runs.process_group import GroupRunner
 from cronstable.engine.runs.rules.outcome import describe_timeout
 from cronstable.engine.runs.supervisor import RunSupervisor
@@ -88,6 +89,7 @@ class Survivors:
     _lists: RunLists
     _table: ProcessTable
     _sink: LineSink
+    _secrets: Secrets
     _threads: Threads
     _clock: Clock
     _log: logging.Logger
@@ -133,7 +135,7 @@ class Survivors:
         clock, run_id, limit = self._clock, request.key.run_id, request.job.options.execution_timeout
         group = _PolledGroup(self._table, process, clock)
         runner = _SurvivorRunner(request.job, group, clock, self._log)
-        supervisor = RunSupervisor(runner, request, clock=clock, sink=self._sink, log=self._log)
+        supervisor = RunSupervisor(runner, request, clock, self._sink, self._secrets, self._log)
         with self._following[run_id] as scope:
             await supervisor.follow("", None if limit is None else started_at + limit - clock.now().wall)
         del self._following[run_id]

@@ -201,7 +201,7 @@ class Outbox(RunObserver):
         if (result := self._pending.get(name)) is not None or len(self._pending) >= MAX_PENDING:
             return result
         if record.stdout or record.stderr:
-            record = replace(record, stdout=None, stderr=None)
+            record = replace(record, stdout=None, stderr=None, raw_output=())
         is_due = self._current.stopping or (self._state.configured and not self._state.is_open)
         due_at = -math.inf if is_due else self._clock.now().boot + SAVE_DELAY
         result = self._pending[name] = _PendingResult(name, record, due_at, len(self._recent))

@@ -22,7 +22,7 @@ from attrs import define
 from msgspec import Struct, field
 
 from cronstable.config.current import Current
-from cronstable.config.report_sections import ADDRESS_KEYS, parse_notifier_settings
+from cronstable.config.report_sections import ADDRESS_KEYS, owns_mask_key, parse_notifier_settings
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.reporting.rules.resending import KEEP_TRYING, LIMIT, Backlog
 from cronstable.engine.reporting.rules.undelivered import ReportRoute, Undelivered
@@ -30,7 +30,7 @@ from cronstable.model.clock import Seconds
 from cronstable.model.events import LeaderChanged, QuorumChanged, UndeliveredReport
 from cronstable.model.hooks import FAILURE_EVENTS
 from cronstable.model.job import Job, Json
-from cronstable.model.output import fit_into_queue, shorten_output
+from cronstable.model.output import MASK_KEY, choose_output, discard_output, fit_into_queue, shorten_output
 from cronstable.plugin.connection import redact_urls
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import HasSendTimeout, LeaderChange, Message, Notifier, QuorumLoss, Report
@@ -87,6 +87,7 @@ class _Target(Struct, eq=False):
     provided: Provided[NotifierBackend]
     settings: object
     address: SecretSource | None
+    is_unmasked: bool
     queue: deque[_QueuedMessage] = field(default_factory=deque)
     backlog: Backlog[_QueuedMessage] = field(default_factory=Backlog)
     wake: anyio.Event = field(default_factory=anyio.Event)
@@ -204,10 +205,17 @@ class Reports(RunObserver):
         selected = self._select(sections)
         for name, section in sections.items():
             if name in selected:
-                entry = _QueuedMessage(message, (subject, name), partial(on_delivered, name), self._clock.now().boot)
+                own = self._choose_output(message, name, selected[name])
+                entry = _QueuedMessage(own, (subject, name), partial(on_delivered, name), self._clock.now().boot)
                 self._enqueue(self._open_target(name, selected[name]), entry)
             elif isinstance(section, Mapping) and name in self._notifiers:
                 on_delivered(name)
+
+    def _choose_output(self, message: Message, name: str, section: Mapping[str, Json]) -> Message:
+        is_masked = section.get(MASK_KEY) is not False or owns_mask_key(self._notifiers[name].descriptor)
+        if isinstance(message, Report) and message.record.raw_output:
+            return replace(message, record=choose_output(message.record, is_masked=is_masked))
+        return message
 
     def _select(self, sections: Mapping[str, Json]) -> dict[str, Mapping[str, Json]]:
         """Return the sections of the reporters that are on, by name."""
@@ -233,7 +241,8 @@ class Reports(RunObserver):
         if key not in self._targets:
             secrets = (section[word] for word in ADDRESS_KEYS if isinstance(section.get(word), Mapping))
             address = next((SecretSource.of(secret) for secret in secrets), None)
-            self._targets[key] = _Target(key, self._notifiers[name], self._parse(name, section), address)
+            is_unmasked = section.get(MASK_KEY) is False
+            self._targets[key] = _Target(key, self._notifiers[name], self._parse(name, section), address, is_unmasked)
             self._tasks.start_soon(self._work, self._targets[key])
         return self._targets[key]
 
@@ -338,6 +347,8 @@ class Reports(RunObserver):
         section = self._select(_get_sections(job, report.event)).get(target.name)
         if section is None or _identify_section(target.name, section) == target.key:
             return False
+        if target.is_unmasked and section.get(MASK_KEY) is not False:
+            entry.message = replace(report, record=discard_output(report.record))
         self._enqueue(self._open_target(target.name, section), entry)
         return True
 

@@ -19,7 +19,7 @@ from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import Observers, RunObserver
-from cronstable.engine.retry.ends import END_MESSAGES, MAY_HAVE_STARTED, STOPPING, RetryEnds
+from cronstable.engine.retry.ends import END_MESSAGES, MAY_HAVE_STARTED, SECRETS_GONE, STOPPING, RetryEnds
 from cronstable.engine.retry.persistence import Report, SavedRetries
 from cronstable.engine.retry.reservations import Reservations
 from cronstable.engine.retry.rules.decisions import CLOCK_TOLERANCE, ends_sequence, has_newer_occurrence, is_failure
@@ -381,7 +381,9 @@ class Retries(RunObserver):
             job, record, is_stored=is_stored, doubtful=record.claimed_from is None or not self._is_owner(job)
         )
         self._step(name, Resumed(first, read_retry_policy(job.options.raw), planned.attempt, delay))
-        if self._current.stopping:
+        if any(param in job.options.secret_params for param, _ in first.params):
+            self._abandon(name, SECRETS_GONE, SettleReason.EXHAUSTED)
+        elif self._current.stopping:
             self._leave(name)
         else:
             self._give_way_early(job)

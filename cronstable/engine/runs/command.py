@@ -13,6 +13,7 @@ from msgspec import Struct
 
 from cronstable.engine.journal.capture import LineSink
 from cronstable.engine.journal.request import FORCED_KILL_GRACE, START_TIMEOUT, RunRequest
+from cronstable.engine.runs.masking import Secrets
 from cronstable.engine.runs.prepare import prepare
 from cronstable.engine.runs.process_group import SIGKILL_TIMEOUT, GroupRunner
 from cronstable.engine.runs.rules.outcome import describe_timeout
@@ -40,6 +41,7 @@ class RunTools(Struct, frozen=True):
     clock: Clock
     threads: Threads
     sink: LineSink
+    secrets: Secrets
     log: logging.Logger
     environ: Mapping[str, str]
 
@@ -65,7 +67,7 @@ async def run_command(
 
     runner = CommandRunner(job, tools, before_spawn, lambda pid, at: on_started(LiveRun(request.key, pid, at)))
     supervisor = RunSupervisor(
-        runner, request, clock=tools.clock, sink=tools.sink, log=tools.log, cancel_nowait=runner.cancel_nowait
+        runner, request, tools.clock, tools.sink, tools.secrets, tools.log, cancel_nowait=runner.cancel_nowait
     )
     try:
         end = await supervisor.follow(await runner.start(request.to_start_request()), timeout)

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from types import MappingProxyType
-from typing import Protocol, TypeAlias
+from typing import Final, Protocol, TypeAlias
 
 import anyio
 from anyio.abc import TaskGroup
@@ -36,8 +36,11 @@ from cronstable.model.attempt import Attempt
 from cronstable.model.clock import Clock
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job
-from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, RunRecord, is_interruption
+from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, Params, RunRecord, is_interruption
 from cronstable.plugin.contract.system import Ids
+from cronstable.system.bounded_dict import BoundedDict
+
+SECRETS_KEPT: Final = 10_000
 
 Execute: TypeAlias = Callable[[RunRequest, Callable[[LiveRun], None], Callable[[], None]], Awaitable[RunRecord]]
 """Executes one run and returns its record.
@@ -109,6 +112,7 @@ class Launcher:
 
     def __attrs_post_init__(self) -> None:
         self._notify = self._observers.notify
+        self._secrets: dict[str, Params] = BoundedDict(SECRETS_KEPT)  # by the id of the manual run, for its retries
 
     def launch(self, attempt: Attempt, decision: Decision, claim: HeldClaim | None) -> Decision:
         """Make an active run of an attempt that ``decision`` allows. Return that decision, or the recorded refusal.
@@ -126,6 +130,8 @@ class Launcher:
             return refusal
         key = attempt.make_key(attempt.run_id or self._ids.token(8))
         active = ActiveRun(job, key, self._clock.now().wall, attempt.first_run_id)
+        if attempt.secrets:
+            self._secrets[key.run_id] = attempt.secrets
         if isinstance(overlap, Replace | Enqueue):
             active.ahead, active.queued = tuple(runs), isinstance(overlap, Enqueue)
         self._active.add(active)
@@ -189,7 +195,8 @@ class Launcher:
             if handle is not None or active.usage is not None:
                 record = replace(record, handle=handle, resources=active.usage)
             if job.options.params and not active.is_adopted:
-                record = replace(record, param_values=tuple(sorted(job.options.fill_params(key.params).items())))
+                values = sorted(job.options.fill_params(key.params).items())
+                record = replace(record, param_values=job.options.mask_params(values))
             record = mark_interruption(job, record, stopping=self._current.stopping)
             if record.outcome is Outcome.CANCELLED:
                 record = replace(record, cancelled_by=active.cancellation.by)
@@ -261,6 +268,8 @@ class Launcher:
         self._notify(RunObserver.on_starting, active.job, active.key, variables)
         fence = None if claim is None else claim.fence
         variables |= build_variables(active.job, active.key, self._current.node, active.first_run_id, fence)
+        if any(name in active.job.options.secret_params for name, _ in active.key.params):
+            variables |= self._secrets[active.first_run_id or active.key.run_id]
         return RunRequest(active.key, active.job, active.cancellation, variables, active.first_run_id)
 
     def _remove(self, active: ActiveRun) -> None:

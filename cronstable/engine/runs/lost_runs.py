@@ -47,7 +47,7 @@ class LostRuns(RunObserver):
         if len(self._watched) >= MAX_RUNS:
             self._watched.pop(next(iter(self._watched))).cancel()
         scope = self._watched[key] = anyio.CancelScope(deadline=anyio.current_time() + MAX_WAIT)
-        self._tasks.start_soon(self._watch, replace(record, stdout=None, stderr=None), recheck, scope)
+        self._tasks.start_soon(self._watch, replace(record, stdout=None, stderr=None, raw_output=()), recheck, scope)
 
     async def _watch(self, lost: RunRecord, recheck: Recheck, scope: anyio.CancelScope) -> None:
         with scope:

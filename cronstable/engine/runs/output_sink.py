@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from msgspec.structs import replace
+
 from cronstable.engine.journal.capture import LineBatch
 from cronstable.engine.journal.recent_output import RecentOutput
 from cronstable.model.clock import Clock, Seconds
+from cronstable.model.output import WITHHELD
 from cronstable.system.console import Console
 
 STDOUT_TIMEOUT: Seconds = 1.0
@@ -28,7 +31,10 @@ class OutputSink:
 
     def write(self, batch: LineBatch) -> None:
         self._console.write(self._render(batch).encode("utf-8", "backslashreplace"))
-        self._output.extend(batch.key.run_id, batch)
+        if not batch.is_private:
+            self._output.extend(batch.key.run_id, batch)
+        elif batch.first == 1:
+            self._output.extend(batch.key.run_id, replace(batch, texts=[WITHHELD.strip()]))
 
     async def ready(self) -> None:
         """Wait for at most ``STDOUT_TIMEOUT`` while stdout is congested.

@@ -15,6 +15,7 @@ from cronstable.engine.journal.capture import LineBatch, LineSink
 from cronstable.engine.journal.request import Cancellation, RunRequest
 from cronstable.engine.runs.guarded_runner import CALL_TIMEOUT, GuardedRunner
 from cronstable.engine.runs.lost_runs import LostRuns
+from cronstable.engine.runs.masking import Secrets
 from cronstable.engine.runs.rules.outcome import describe_timeout
 from cronstable.engine.runs.rules.overlap import REPLACE_GRACE
 from cronstable.engine.runs.runner_factories import RunnerFactories
@@ -87,6 +88,7 @@ class RemoteRun:
     _request: RunRequest
     _host: Host
     _sink: LineSink
+    _secrets: Secrets
     _lost: LostRuns
     _on_handle: Callable[[str], None]
 
@@ -129,9 +131,7 @@ class RemoteRun:
     async def _supervise(self, runner: Runner, handle: str, started: Instant, left: Seconds | None) -> RunRecord:
         request = self._request
         host, job, cancellation = self._host, request.job, request.cancellation
-        supervisor = RunSupervisor(
-            runner, request, clock=host.clock, sink=self._sink, log=host.log, end_timeout=END_TIMEOUT
-        )
+        supervisor = RunSupervisor(runner, request, host.clock, self._sink, self._secrets, host.log, END_TIMEOUT)
         end = await supervisor.follow(handle, left)
         note = "" if end else f"; {job.runner} did not confirm the end, so the run may still be going"
         if supervisor.timed_out:
@@ -152,7 +152,7 @@ class RemoteRun:
     async def _recheck(self, started: Instant) -> RunRecord | None:
         """Return the real record of a lost run, or None if it is still lost."""
         host, request = self._host, replace(self._request, cancellation=Cancellation())
-        supervisor = RunSupervisor(_LostRunner(self._runner), request, clock=host.clock, sink=_NoSink(), log=host.log)
+        supervisor = RunSupervisor(_LostRunner(self._runner), request, host.clock, _NoSink(), self._secrets, host.log)
         end = await supervisor.follow(self._handle, None)
         return None if end is None or end.lost else supervisor.make_record(supervisor.judge(end), started)
 
@@ -166,6 +166,7 @@ class RemoteRuns:
     _lost: LostRuns
     _host: Host
     _sink: LineSink
+    _secrets: Secrets
 
     async def prepare(self, request: RunRequest) -> RemoteRun:
         """Load the job's runner and return the run, which has not started yet. Raise ``PluginError`` on failure."""
@@ -175,4 +176,4 @@ class RemoteRuns:
         request = replace(request, variables={**dict(job.options.environment), **request.variables})
         guarded = GuardedRunner(runner, request, self._host, idempotent=self._factories.is_idempotent(job))
         on_handle = partial(self._active.set_handle, request.key)
-        return RemoteRun(guarded, request, self._host, self._sink, self._lost, on_handle)
+        return RemoteRun(guarded, request, self._host, self._sink, self._secrets, self._lost, on_handle)

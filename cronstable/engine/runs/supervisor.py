@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
@@ -15,8 +16,10 @@ from msgspec import Struct
 
 from cronstable.engine.journal.capture import LineBatch, LineSink, StreamCapture, format_prefix
 from cronstable.engine.journal.request import RunRequest
+from cronstable.engine.runs.masking import Secrets
 from cronstable.engine.runs.rules.outcome import find_fail_reason
 from cronstable.model.clock import Clock, Instant, Seconds
+from cronstable.model.output import WITHHELD, needs_raw_output
 from cronstable.model.printable import format_count
 from cronstable.model.runs import Outcome, RunRecord
 from cronstable.plugin.contract.runner import RunEnd, Runner
@@ -46,17 +49,20 @@ class RunSupervisor:
     _request: RunRequest
     _clock: Clock
     _sink: LineSink
+    _secrets: Secrets
     _log: logging.Logger
     _end_timeout: Seconds = math.inf
     _cancel_nowait: Callable[[Seconds], None] | None = None
 
     def __attrs_post_init__(self) -> None:
         options = self._options = self._request.job.options
-        self._captures = {
-            stream: StreamCapture(options.save_limit, options.max_line_length)
-            for stream, wanted in (("stdout", options.capture_stdout), ("stderr", options.capture_stderr))
-            if wanted
-        }
+        self._mask = self._secrets.open(self._request)
+        streams = [
+            name for name, is_on in (("stdout", options.capture_stdout), ("stderr", options.capture_stderr)) if is_on
+        ]
+        capture = partial(StreamCapture, options.save_limit, options.max_line_length)
+        self._captures = {stream: capture(self._mask.known.apply) for stream in streams}
+        self._unmasked = {stream: capture(self._mask.params.apply) for stream in streams if needs_raw_output(options)}
         self._lines = 0
         self._kill_at: float | None = None
         self.timed_out = False
@@ -71,6 +77,10 @@ class RunSupervisor:
         else:
             end = await self._follow_with_tasks(handle, timeout)
         self._finish_output()
+        if self._lines or (end is not None and end.failure):
+            await self._mask.refresh(0)
+        if end is not None and end.failure and (failure := self._mask.known.apply(end.failure)) != end.failure:
+            return replace(end, failure=failure)
         return end
 
     async def _follow_with_tasks(self, handle: str, timeout: Seconds | None) -> RunEnd | None:
@@ -95,9 +105,12 @@ class RunSupervisor:
     def make_record(self, result: RunVerdict, started: Instant | None, ended: Instant | None = None) -> RunRecord:
         """Return the run's record with its output. Call this once. ``ended`` defaults to now."""
         ended = ended or self._clock.now()
-        texts = {stream: capture.text() for stream, capture in self._captures.items()}
+        # The last read may have found a secret that is newer than the lines.
+        texts = {stream: self._mask.known.apply(capture.text()) for stream, capture in self._captures.items()}
+        texts = {stream: text and WITHHELD for stream, text in texts.items()} if self._mask.unreadable else texts
+        raw = tuple((name, text) for name, capture in self._unmasked.items() if (text := capture.text()) != texts[name])
         # Free the lines now. The traceback of a cancelled timer keeps this object until the next garbage collection.
-        self._captures.clear()
+        self._captures, self._unmasked = {}, {}
         return RunRecord(
             key=self._request.key,
             outcome=result.outcome,
@@ -109,6 +122,7 @@ class RunSupervisor:
             stdout=texts.get("stdout"),
             stderr=texts.get("stderr"),
             retry_after=result.retry_after,
+            raw_output=raw,
         )
 
     # -- ending the run -----------------------------------------------------------------------------------------------
@@ -139,7 +153,10 @@ class RunSupervisor:
 
     async def _write(self, stream: str, data: bytes) -> None:
         if stream in self._captures:
+            await self._mask.refresh()
             self._forward(stream, self._captures[stream].feed(data))
+            if stream in self._unmasked:
+                self._unmasked[stream].feed(data)
             await self._sink.ready()
         # Yield between pieces, so that a job that writes fast cannot starve other tasks.
         await anyio.lowlevel.checkpoint()
@@ -148,10 +165,13 @@ class RunSupervisor:
         if texts:
             key = self._request.key
             prefix = format_prefix(self._options.stream_prefix, self._request.job.name, stream)
-            self._sink.write(LineBatch(key, stream, prefix, self._lines + 1, texts, self._clock.now().wall))
+            now, is_private = self._clock.now().wall, bool(self._mask.unreadable)
+            self._sink.write(LineBatch(key, stream, prefix, self._lines + 1, texts, now, is_private))
             self._lines += len(texts)
 
     def _finish_output(self) -> None:
+        for capture in self._unmasked.values():
+            capture.finish()
         for stream, capture in self._captures.items():
             self._forward(stream, capture.finish())
             if capture.overlong:
@@ -162,3 +182,6 @@ class RunSupervisor:
                     stream,
                     self._options.max_line_length,
                 )
+        if self._mask.unreadable and self._lines:
+            name = self._request.job.name
+            self._log.warning("job %s: only this log gets the output: %s cannot be read", name, self._mask.unreadable)

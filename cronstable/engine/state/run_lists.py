@@ -32,7 +32,6 @@ DEAD_AFTER: Final[Seconds] = 5 * REFRESH_INTERVAL
 WRITE_PAUSE: Final[Seconds] = 0.1
 """The pause after each write, so that simultaneous starts and ends share the next one."""
 CACHE_SECONDS: Final[Seconds] = 1.0
-OUTPUT_TIMEOUT: Final[Seconds] = 1.0
 MAX_RUNS: Final = 2000
 MAX_OUTPUT: Final = 12_000
 """Characters of output per stream, shared among the runs of a list. With ``MAX_RUNS`` it bounds the document's size."""
@@ -194,7 +193,7 @@ class RunLists(RunObserver):
                 is_gone = version is None or isinstance(await self._state.delete(self._name, version), Absent)
                 self._may_exist = not is_gone
                 return is_gone
-            content = await self._build()
+            content = self._build()
             written = await self._state.put(self._name, to_builtins(content), version)
             if isinstance(written, Stored):
                 self._stored = frozenset(run.key.run_id for run in content.runs)
@@ -210,12 +209,10 @@ class RunLists(RunObserver):
         self.scan_wanted = True
         return not isinstance(written, Unavailable)
 
-    async def _build(self) -> RunList:
-        # Slow redaction must not delay the heartbeat.
-        with anyio.move_on_after(OUTPUT_TIMEOUT):
-            for run_id in list(islice(self._runs, MAX_RUNS)):
-                if (output := await self._archive.prepare_partial(run_id)) and run_id in self._runs:
-                    self._runs[run_id] = _with_output(self._runs[run_id], output, MAX_OUTPUT)
+    def _build(self) -> RunList:
+        for run_id in list(islice(self._runs, MAX_RUNS)):
+            if output := self._archive.prepare_partial(run_id):
+                self._runs[run_id] = _with_output(self._runs[run_id], output, MAX_OUTPUT)
         while self._unidentified:
             run = self._runs[self._unidentified.pop()]
             if run.process is not None:

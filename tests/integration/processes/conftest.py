@@ -22,6 +22,7 @@ from cronstable.process.spawn import PosixSpawner
 from cronstable.system.clock import SystemClock
 from cronstable.system.threads import ThreadLanes
 from tests.commands import run_command
+from tests.masks import make_secrets
 
 Case = dict[str, Any]
 JobOf = Callable[..., Job]
@@ -59,7 +60,16 @@ def spawner() -> PosixSpawner:
 
 @pytest.fixture
 def tools(sink: RecordingSink, spawner: PosixSpawner) -> RunTools:
-    return RunTools(spawner, SystemClock(), ThreadLanes(), sink, logging.getLogger("cronstable.test"), dict(os.environ))
+    clock, threads = SystemClock(), ThreadLanes()
+    return RunTools(
+        spawner,
+        clock,
+        threads,
+        sink,
+        make_secrets(clock, threads),
+        logging.getLogger("cronstable.test"),
+        dict(os.environ),
+    )
 
 
 @pytest.fixture

@@ -35,6 +35,7 @@ from cronstable.process.spawn import PosixSpawner
 from cronstable.system.clock import SystemClock
 from cronstable.system.threads import ThreadLanes
 from cronstable.testing.clock import until
+from tests.masks import make_secrets
 
 RUNS = int(sys.argv[2])
 COUNTED = sys.argv[4] if len(sys.argv) > 4 else "exit 7"
@@ -61,7 +62,9 @@ async def main():
     else:
         before = None
     spawner, clock = PosixSpawner(), SystemClock()
-    tools = RunTools(spawner, clock, ThreadLanes(), Sink(), logging.getLogger(), dict(os.environ))
+    threads = ThreadLanes()
+    secrets = make_secrets(clock, threads)
+    tools = RunTools(spawner, clock, threads, Sink(), secrets, logging.getLogger(), dict(os.environ))
     reaper = CountingReaper(spawner.get_owned_pids, clock, grace=0.2)
     gate = anyio.Semaphore(16)
     codes = []

@@ -192,6 +192,7 @@ from cronstable.engine.journal.request import RunRequest
 from cronstable.process.spawn import PosixSpawner
 from cronstable.system.clock import SystemClock
 from cronstable.system.threads import ThreadLanes
+from tests.masks import make_secrets
 
 class Sink:
     def write(self, batch): pass
@@ -205,7 +206,8 @@ async def main():
         os.setuid(uid)
     job = Job("j", "id -un; id -G", None, JobOptions(user="nobody", capture_stdout=True))
     environ = {"PATH": "/bin:/usr/bin"}
-    tools = RunTools(PosixSpawner(), SystemClock(), ThreadLanes(), Sink(), logging.getLogger(), environ)
+    clock, threads = SystemClock(), ThreadLanes()
+    tools = RunTools(PosixSpawner(), clock, threads, Sink(), make_secrets(clock, threads), logging.getLogger(), environ)
     record = await run_command(RunRequest(RunKey("r", "j", 60), job), tools)
     print(json.dumps([record.outcome, record.exit_code, record.fail_reason, record.stdout]))
 

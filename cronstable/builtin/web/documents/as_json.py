@@ -454,7 +454,8 @@ def _describe_optional_fields(snapshot: HostSnapshot, job: Job) -> dict[str, Jso
     if options.description:
         entry["description"] = options.description
     if options.params:
-        entry["params"] = [{"name": name, **param} for name, param in options.params.items()]
+        defaults = options.mask_params(options.fill_params(()).items())
+        entry["params"] = [{"name": name, **options.params[name], "default": default} for name, default in defaults]
     if job.runner is not None:
         entry["runner"] = job.runner
     elif options.priority != "normal":

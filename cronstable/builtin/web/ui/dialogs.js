@@ -40,7 +40,8 @@ export function showDialog({ title, body, yes, no = "Cancel", danger = false, ca
 export function askRun(job, node, earlier) {
   const [scheduledAt, given] = [earlier.scheduled_at, earlier.param_values ?? earlier.params];
   const fields = (job.params ?? []).map((param, index) => createField(param, given?.[param.name], index));
-  const params = () => Object.fromEntries(fields.map(({ name, input }) => [name, input.value]));
+  const filled = () => fields.filter(({ input }) => input.type !== "password" || input.value);
+  const params = () => Object.fromEntries(filled().map(({ name, input }) => [name, input.value]));
   return showDialog({
     title: `Run ${job.name} on ${node}?`,
     body: [
@@ -55,12 +56,13 @@ export function askRun(job, node, earlier) {
   });
 }
 
-function createField({ name, default: usual, choices, description }, given, index) {
-  const [id, value] = [`param-${index}`, given ?? usual];
+function createField({ name, default: usual, choices, description, secret }, given, index) {
+  const [id, value] = [`param-${index}`, secret ? "" : (given ?? usual)];
   const props = { id, autofocus: index === 0, autocomplete: "off", "aria-describedby": description && `${id}-help` };
   const options = choices?.map((choice) => h("option", { value: choice }, choice));
   // An <input> would drop line breaks. A value that is not among the choices any more selects nothing.
   const input = choices ? h("select", props, options) : h(value.includes("\n") ? "textarea" : "input", props);
+  if (secret) Object.assign(input, { type: "password", placeholder: "Leave empty for the default" });
   input.value = value;
   input.required = Boolean(choices) && !choices.includes("");
   const hint = description ? h("p", { id: `${id}-help`, class: "dim" }, description) : null;

@@ -15,13 +15,13 @@ KEY = RunKey("r", "job", 60)
 
 
 def capture(*chunks: bytes, limit: int = 100, longest: int = 1 << 24) -> tuple[list[str], StreamCapture]:
-    stream = StreamCapture(limit, longest)
+    stream = StreamCapture(limit, longest, str)
     lines = [line for chunk in chunks for line in stream.feed(chunk)]
     return lines + stream.finish(), stream
 
 
 def test_a_line_comes_out_when_it_is_complete() -> None:
-    stream = StreamCapture(10, 100)
+    stream = StreamCapture(10, 100, str)
     assert stream.feed(b"one\ntw") == ["one"]
     assert stream.feed(b"o\n") == ["two"]
     assert stream.finish() == []
@@ -122,7 +122,7 @@ def test_chunks_make_no_difference(parts: list[str], limit: int, cut: int) -> No
 
 @pytest.mark.slow
 def test_memory_is_bounded_by_what_is_kept() -> None:
-    stream = StreamCapture(4096, 1 << 24)
+    stream = StreamCapture(4096, 1 << 24, str)
     chunk = b"line\n" * 50_000
     tracemalloc.start()
     try:
@@ -137,7 +137,7 @@ def test_memory_is_bounded_by_what_is_kept() -> None:
 
 
 def test_an_endless_line_is_dropped_incrementally() -> None:
-    stream = StreamCapture(10, 1000)
+    stream = StreamCapture(10, 1000, str)
     tracemalloc.start()
     try:
         for _ in range(1000):

@@ -10,6 +10,7 @@ import pytest
 from cronstable.api import Cancelled, CancelRun, Done, NoSuchJob, Outcome, Refused
 from cronstable.engine.peers import store_feed, store_requests
 from cronstable.engine.peers.cancelling import NOT_CONNECTED
+from cronstable.model.output import WITHHELD
 from cronstable.testing.clock import run_virtual, until
 from tests.daemons import DUE, Fleet, Node, make_job
 from tests.unit.engine.peers.test_sharing import SOURCES, Cluster, Member
@@ -312,18 +313,18 @@ def test_an_idle_node_sends_a_finished_run_masked_with_the_secrets_of_its_time()
 
 def test_no_output_is_sent_if_the_secrets_cannot_be_read(tmp_path):
     async def scenario(fleet, a, b, c):
-        fleet.behavior["stdout"] = b"hunter22\n"
+        fleet.behavior = {"stdout": b"hunter22\nmore\n", "lasts": 2}
+        (tmp_path / "url").unlink()
         run_id = await a.start()
         await anyio.sleep(1)
-        (tmp_path / "env").unlink()
         await b.show()
-        (page,) = await b.read_output(run_id, "a")
-        assert page.lines == ()
-        assert "a cannot read the secrets" in page.problem
-        assert "see archiveOutput" not in page.problem
+        pages = await b.read_output(run_id, "a")
+        assert [line.text for page in pages for line in page.lines] == [WITHHELD.strip()]
+        assert b"hunter22" in a.console
 
-    (tmp_path / "env").write_text("DB_PASSWORD=hunter22\n")
-    play(scenario, captureStdout=True, archiveOutput=True, env_file=str(tmp_path / "env"))
+    (tmp_path / "url").write_text("https://example.org/hunter22\n")
+    report = {"report": {"webhook": {"url": {"fromFile": str(tmp_path / "url")}}}}
+    play(scenario, captureStdout=True, archiveOutput=True, onFailure=report)
 
 
 # -- cost

@@ -21,6 +21,7 @@ from cronstable.model.runs import EXECUTION_TIMEOUT, LAUNCH_FAILED, LiveRun, Out
 from cronstable.process.spawn import SpawnFailed, SpawnSpec, Stream
 from cronstable.testing.clock import VirtualClock, run_virtual
 from tests.commands import run_command
+from tests.masks import make_secrets
 
 T = TypeVar("T")
 
@@ -142,7 +143,9 @@ class RunHarness:
         return self.process
 
     async def run(self) -> RunRecord:
-        tools = RunTools(self, self.clock, self.threads, self.sink, LOG, {"PATH": "/bin"})
+        tools = RunTools(
+            self, self.clock, self.threads, self.sink, make_secrets(self.clock, self.threads), LOG, {"PATH": "/bin"}
+        )
         request = RunRequest(KEY, self.job, self.cancellation)
         return await run_command(request, tools, on_started=self.started.append)
 

@@ -28,7 +28,7 @@ def make_run(job, number, stdout=MEGABYTE, outcome=Outcome.FAILURE):
 
 
 def save(text, chunk):
-    stream, data = StreamCapture(4096, 1 << 24), text.encode()
+    stream, data = StreamCapture(4096, 1 << 24, str), text.encode()
     for start in range(0, len(data), chunk):
         stream.feed(data[start : start + chunk])
     stream.finish()

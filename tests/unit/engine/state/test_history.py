@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from cronstable.api import Pause, RecordsUnreadable, Resume, StartRun
 from cronstable.engine.state.output_archive import MAX_ARCHIVED_BYTES, keep_tail
 from cronstable.engine.state.rules.records import decode, decode_run, encode, encode_run, make_stream_name
-from cronstable.model.redaction import MASK, find_secret_sources, is_secret_variable, looks_secret, redact
+from cronstable.model.redaction import MASK, Mask, find_secret_sources, is_secret_variable, looks_secret
 from cronstable.model.runs import Outcome, Resources, RunKey, RunRecord, Trigger, merge_rows
 from cronstable.testing.clock import run_virtual, until
 from tests.daemons import DUE, Fleet, Node, make_job
@@ -279,7 +279,7 @@ def test_output_whose_secrets_cannot_be_looked_up_is_not_kept(tmp_path):
         (tmp_path / "gone").unlink()
         await node.once()
         assert fleet.read_stream("logs/job") == []
-        assert node.logged("archived output of job job")
+        assert node.logged(f"job job: only this log gets the output: {tmp_path / 'gone'} cannot be read")
 
     Histories(archived_job(onFailure=report_with_secret(tmp_path / "gone"))).play(scenario)
 
@@ -305,7 +305,7 @@ def test_secrets_rotated_during_a_run_are_still_masked(tmp_path, readable):
         await anyio.sleep(2)
         texts = [record["stdout"] for record in fleet.read_stream("logs/job")]
         assert texts == ([f"{MASK} then {MASK}\n"] if readable else [])
-        assert bool(node.logged("archived output of job job")) is not readable
+        assert bool(node.logged("only this log gets the output")) is not readable
 
     Rotating(archived_job(env_file=str(env_file))).play(scenario)
 
@@ -367,9 +367,9 @@ def test_sources_of_secrets_are_known_by_their_shape() -> None:
 
 def test_each_line_of_a_multiline_secret_is_masked() -> None:
     key = "-----BEGIN-----\nAbCdEf\nGhIjKl\n-----END-----\n"
-    assert redact("x AbCdEf y", [key]) == f"x {MASK} y"
-    assert redact("abc", ["abc", ""]) == "abc"
-    assert redact("longer-secret", ["secret", "longer-secret"]) == MASK
+    assert Mask([key]).apply("x AbCdEf y") == f"x {MASK} y"
+    assert Mask(["abc", ""]).apply("abc") == "abc"
+    assert Mask(["secret", "longer-secret"]).apply("longer-secret") == MASK
 
 
 TIMES = st.floats(min_value=0, max_value=2e9)
