@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import math
+import re
 import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager
@@ -44,6 +45,7 @@ NO_ROOM_REMEDIES: Final = {
 }
 """The remedies for a request that etcd refuses for its size or for lack of space, by a part of etcd's message."""
 
+_TLS_REFUSAL = re.compile(r"ALERT_(BAD_CERT|CERT|UNKNOWN_CA|HANDSHAKE)|EOF|^ConnectError$")
 RESEND_INTERVAL: Seconds = 5.0
 
 COMMON_NAME_ERROR: Final = "CommonName of client sending a request against gateway"
@@ -221,7 +223,14 @@ class Gateway:
             ):
                 yield messages
         except OSError as error:
-            raise StoreUnavailable(f"{endpoint}: {_describe(error)}") from None
+            raise StoreUnavailable(f"{endpoint}: {self._explain(endpoint, error)}") from None
+
+    def _explain(self, endpoint: str, error: OSError) -> str:
+        """Describe a failed request. With TLS 1.3, a refused client certificate often looks like a lost connection."""
+        text = _describe(error).removesuffix(": ")
+        if endpoint.startswith("https:") and (isinstance(error, ConnectionResetError) or _TLS_REFUSAL.search(text)):
+            return f"{text}; if etcd demands a client certificate, check {self._where}.tls.cert and its CA"
+        return text
 
     async def _decode_messages(self, lines: AsyncIterator[bytes]) -> AsyncGenerator[Mapping[str, Json], None]:
         async for line in lines:
@@ -281,7 +290,8 @@ class Gateway:
         except TimeoutError:
             raise _MemberFailed(f"no answer within {self._post_timeout:g} s") from None
         except OSError as error:
-            raise _MemberFailed(_describe(error), hung_up=isinstance(error, ConnectionResetError)) from None
+            text = self._explain(endpoint, error)
+            raise _MemberFailed(text, hung_up=isinstance(error, ConnectionResetError)) from None
         first = answer.content.lstrip().split(b"\n", 1)[0]
         try:
             found = _unwrap(wire.parse_object(first))

@@ -5,15 +5,16 @@ from __future__ import annotations
 import os
 import select
 import ssl
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from ipaddress import ip_address
 from typing import Any, Final, TypeVar
 
+import anyio
 import psycopg
 from psycopg import AsyncClientCursor, AsyncConnection, pq, waiting
-from psycopg.abc import PQGen
-from psycopg.conninfo import conninfo_to_dict, make_conninfo
+from psycopg.abc import ConnDict, PQGen
+from psycopg.conninfo import conninfo_attempts_async, conninfo_to_dict, make_conninfo
 from psycopg.rows import TupleRow
 
 from cronstable.api import Host, InvalidSettings, Seconds, StoreUnavailable, TlsFiles, load_key_pair
@@ -23,6 +24,8 @@ from cronstable_postgres.tables import SETUP_HINT, ensure_tables
 T = TypeVar("T")
 
 KEY_TIMEOUT: Final[Seconds] = 5.0
+HEAD_START: Final[Seconds] = 0.2
+"""How long one of several hosts has before the next is tried too."""
 
 _INSPECT_SERVER: Final = """
 SELECT pg_backend_pid(), pg_is_in_recovery(), current_setting('transaction_read_only')::boolean,
@@ -70,14 +73,52 @@ class Connection:
 
 async def connect(settings: Settings, host: Host) -> Connection:
     """Connect to a writable server, and create the tables if the database is new."""
-    driver = await _Driver.connect(await _build_conninfo(settings, host), autocommit=True, prepare_threshold=None)
+    attempts = await conninfo_attempts_async(conninfo_to_dict(await _build_conninfo(settings, host)))
+    connection = await (_open(attempts[0]) if len(attempts) == 1 else _open_first(attempts))
     try:
-        connection = await _prepare(driver)
         await ensure_tables(connection.run, settings, host)
+    except BaseException:
+        await connection.driver.close()
+        raise
+    return connection
+
+
+async def _open(options: ConnDict) -> Connection:
+    driver = await _Driver.connect(make_conninfo("", **options), autocommit=True, prepare_threshold=None)
+    try:
+        return await _prepare(driver)
     except BaseException:
         await driver.close()
         raise
-    return connection
+
+
+async def _open_first(attempts: Sequence[ConnDict]) -> Connection:
+    """Return the first writable server that answers. The tries overlap, so a silent host costs only ``HEAD_START``."""
+    opened: list[Connection] = []
+    errors: dict[int, str] = {}
+
+    async def try_one(index: int, failed: anyio.Event) -> None:
+        options = attempts[index]
+        try:
+            opened.append(await _open(options))
+            tasks.cancel_scope.cancel()
+        except (psycopg.Error, StoreUnavailable) as error:
+            place = f"{options.get('host') or options.get('hostaddr')}:{options.get('port') or 5432}"
+            errors[index] = f"{place}: {describe_error(error)}"
+            failed.set()
+
+    try:
+        async with anyio.create_task_group() as tasks:
+            for index in range(len(attempts)):
+                tasks.start_soon(try_one, index, failed := anyio.Event())
+                with anyio.move_on_after(HEAD_START):
+                    await failed.wait()
+        if opened:
+            return opened.pop(0)
+    finally:
+        for spare in opened:
+            await spare.driver.close()
+    raise StoreUnavailable("; ".join(dict.fromkeys(errors[index] for index in sorted(errors))))
 
 
 def describe_error(error: Exception) -> str:
@@ -107,11 +148,6 @@ async def _build_conninfo(settings: Settings, host: Host) -> str:
         # libpq's message can quote the password.
         raise StoreUnavailable("libpq rejects the url; check the names and encoding of its parameters") from None
     options.setdefault("fallback_application_name", "cronstable")
-    if "," in str(options.get("host")):
-        options.setdefault("target_session_attrs", "read-write")
-    if pq.version() >= 160000:
-        # In a fixed order, a silent first host would use up the deadline of every call.
-        options.setdefault("load_balance_hosts", "random")
     if settings.password is not None:
         try:
             options["password"] = await settings.password.reveal(host)
@@ -123,19 +159,23 @@ async def _build_conninfo(settings: Settings, host: Host) -> str:
         options.update(sslmode="verify-full", sslrootcert=ca)
         if tls.cert is not None:
             options.update(sslcert=tls.cert, sslkey=tls.key)
-    if _lacks_passphrase(make_conninfo("", **options)):
+    effective = _complete(make_conninfo("", **options))
+    # psycopg splits the list of hosts, and does not read the service file.
+    if any("," in effective.get(key, "") for key in ("host", "hostaddr")):
+        options.update({key: effective[key] for key in ("host", "hostaddr", "port") if effective.get(key)})
+    if effective.get("sslpassword") == "":
         await _refuse_encrypted_key(tls or TlsFiles(), host)
         # libpq also finds keys by itself. With a wrong passphrase, it reports an encrypted one instead of prompting.
         options["sslpassword"] = "none"
     return make_conninfo("", **options)
 
 
-def _lacks_passphrase(conninfo: str) -> bool:
-    """Return True if neither ``conninfo`` nor its service sets ``sslpassword``."""
+def _complete(conninfo: str) -> dict[str, str]:
+    """Return the options that libpq takes from ``conninfo``, its service and the ``PG*`` variables."""
     # libpq reads the service file, and then stops at the invalid mode without connecting.
     attempt = pq.PGconn.connect_start(make_conninfo(conninfo, sslmode="invalid").encode())
     try:
-        return any(option.keyword == b"sslpassword" and not option.val for option in attempt.info)
+        return {option.keyword.decode(): os.fsdecode(option.val or b"") for option in attempt.info}
     finally:
         attempt.finish()
 
