@@ -80,6 +80,7 @@ def list_observers(layers: Layers) -> list[RunObserver]:
         layers.reporting.alerts,
         layers.reporting.reports,
         layers.monitoring.lateness,
+        layers.monitoring.stuck,
         layers.monitoring.sharing,
         layers.repairing.repairs,
     ]
@@ -112,6 +113,7 @@ def list_phases(layers: Layers) -> Phases:
             layers.dispatching.list_watch.restore,
             layers.dispatching.old_streams.wait_restored,
             layers.missed.early.restore,
+            layers.storage.counters.wait_restored,
         ],
         scheduling_loops=_list_scheduling_loops(layers),
         on_leadership_change=[
@@ -153,7 +155,7 @@ def _list_service_loops(layers: Layers) -> list[Step]:
         layers.missed.snapshots.run,
         layers.storage.collector.run,
         layers.storage.outbox.run,
-        layers.reporting.reports.run,
+        layers.reporting.cluster_events.run,
         layers.base.state.run,
         layers.base.metrics.run,
         layers.monitoring.sharing.run,
@@ -175,6 +177,8 @@ def _list_scheduling_loops(layers: Layers) -> list[Step]:
         layers.retrying.scan.run,
         layers.monitoring.lateness.run,
         layers.reporting.alerts.run,
+        layers.reporting.cluster_events.watch_leader,
+        layers.storage.counters.end_restore,
         layers.missed.downtime.resume_waits,
         layers.missed.downtime.run,
         layers.missed.logged.run,

@@ -40,7 +40,9 @@ from cronstable.engine.missed.saved_waits import SavedWaits
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.peers.own_work import OwnWork
 from cronstable.engine.peers.sharing import RunSharing
+from cronstable.engine.reporting.alerts import Alerts
 from cronstable.engine.reporting.lateness import LatenessWatch
+from cronstable.engine.reporting.stuck_runs import StuckRuns
 from cronstable.engine.retry.retries import Retries
 from cronstable.engine.schedule.early import EarlyStarts
 from cronstable.engine.schedule.reboot import RebootJobs
@@ -236,6 +238,7 @@ class Monitoring:
         admitting: Admitting,
         retries: Retries,
         control: Control,
+        alerts: Alerts,
     ) -> None:
         tasks, current, host, state = base.tasks, base.current, base.host, base.state
         self.events = RunEvents(base.bus)
@@ -267,6 +270,16 @@ class Monitoring:
             leader=control.calls,
             exchange=host.find_exchange,
             statuses=control.status_exchange,
+            is_drained=lambda: base.cluster.is_drained,
+            on_silent=storage.lists.request_scan,
+        )
+        self.stuck = StuckRuns(
+            tasks=tasks,
+            current=current,
+            runs=self.sharing,
+            admissions=admitting.admissions,
+            alerts=alerts,
+            log=base.log,
         )
         context = DaemonContext(host, deps.environ, tasks, base.active)
         self.plugins = PluginObservers(
@@ -341,7 +354,9 @@ class Layers:
         self.scheduling = Scheduling(base, storage, admitting.gate, launching, dispatching.dispatcher, missed)
         self.waiting = Waiting(base, storage, admitting, missed, retrying)
         self.control = Control(base, storage, admitting, launching, dispatching)
-        self.monitoring = Monitoring(deps, base, storage, admitting, retrying.retries, self.control)
+        self.monitoring = Monitoring(
+            deps, base, storage, admitting, retrying.retries, self.control, self.reporting.alerts
+        )
         self.repairing = Repairing(
             base, admitting, retrying, dispatching, self.waiting, self.control, self.monitoring.sharing
         )

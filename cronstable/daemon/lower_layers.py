@@ -38,6 +38,7 @@ from cronstable.engine.recovery.overlap import ListedOverlap
 from cronstable.engine.recovery.run_list_watch import RunListWatch
 from cronstable.engine.recovery.survivors import Survivors
 from cronstable.engine.reporting.alerts import Alerts
+from cronstable.engine.reporting.cluster_events import ClusterEvents
 from cronstable.engine.reporting.metrics import MetricsCollector
 from cronstable.engine.reporting.outbox import Outbox
 from cronstable.engine.reporting.outcomes import Outcomes
@@ -122,7 +123,6 @@ class Storage:
         )
         self.outbox_store = OutboxStore(base.claims, self.lists)
         self.outbox = Outbox(
-            tasks=base.tasks,
             current=current,
             claims=base.claims,
             state=state,
@@ -197,9 +197,9 @@ class Reporting:
             notifiers=deps.plugins.notifiers,
             make=deps.make_notifier,
             host=host,
-            bus=base.bus,
             observers=base.observers,
         )
+        self.cluster_events = ClusterEvents(current=current, cluster=base.cluster, reports=self.reports, host=host)
         self.alerts = Alerts(
             tasks=tasks,
             current=current,

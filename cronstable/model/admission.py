@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
@@ -97,11 +97,13 @@ class RuleScope:
 
     ``parents``: the jobs whose runs and statuses the rule reads.
     ``pool``: the name under which the job's runs are counted. ``limit`` is shown beside that count.
+    ``required``: the parents that must succeed. Alerts name the job as blocked when one of them fails.
     """
 
     parents: tuple[str, ...] = ()
     pool: str | None = None
     limit: int | None = None
+    required: tuple[str, ...] = field(default=(), compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -199,6 +201,18 @@ class JobRules:
         self.parents = frozenset(parent for scope in scopes for parent in scope.parents)
         self.limits: Mapping[str, int | None] = {scope.pool: scope.limit for scope in scopes if scope.pool is not None}
         """The limit of each pool."""
+        self._dependents: dict[str, list[str]] = {}
+        for job, each in self.scopes.items():
+            for parent in (parent for scope in each for parent in scope.required):
+                self._dependents.setdefault(parent, []).append(job)
+
+    def list_blocked(self, job: str) -> tuple[str, ...]:
+        """Return the descendants that cannot run unless the job succeeds, nearest first."""
+        found, seen = [job], {job}
+        for name in found:
+            found += (new := [child for child in dict.fromkeys(self._dependents.get(name, ())) if child not in seen])
+            seen.update(new)
+        return tuple(found[1:])
 
     def list_pools(self, job: str) -> tuple[str, ...]:
         """Return the pools in which the job's runs are counted."""

@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Literal
+from typing import Final, Literal
 
 from cronstable.model.admission import PoolUse, WaitingAttempt
+from cronstable.model.decision import OVERLAP_SKIPS, STUCK
 from cronstable.model.results import LastRun
-from cronstable.model.runs import LiveRun, PendingRetry, RunRecord
+from cronstable.model.runs import LiveRun, Outcome, PendingRetry, RunRecord
+
+STUCK_OCCURRENCES: Final = 3
+STUCK_OCCURRENCES_AT_FIRST: Final = 10
+"""The occurrences that a run must hold back to be stuck, if its job has no success to compare it with."""
+STUCK_FACTOR: Final = 3
+MIN_STUCK_SECONDS: Final = 30.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,6 +26,7 @@ class JobRuns:
     ``streak``: the failures since the last success, up to 1,000. ``failing_since``: the end of the first of them.
     ``nodes``: the runs by node, for a job that runs on every node. A failing node supplies ``last`` and the streak.
     ``usual_duration``: the median seconds of the latest successful runs, or None if there are too few.
+    ``missed``: the latest row of missed occurrences, unless a success has followed it.
     """
 
     history: tuple[RunRecord, ...] = ()
@@ -29,6 +37,37 @@ class JobRuns:
     last_success: float | None = None
     nodes: Mapping[str, JobRuns] = field(default_factory=dict)
     usual_duration: float | None = None
+    missed: RunRecord | None = field(default=None, repr=False)
+
+    def find_stuck(self, waits: Iterable[float] = ()) -> RunRecord | None:
+        """Return a row that describes the oldest active run, if it is stuck.
+
+        It is stuck if it has held back several occurrences, and lasts far longer than usual. ``waits`` are the times at
+        which attempts of the job began to wait for a pool. No clock is read, so all nodes get the same result.
+        """
+        if not self.running:
+            return None
+        node, run = self.running[0]
+        skips = (row.finished_at for row in self.history if row.skip_reason in OVERLAP_SKIPS)
+        held = [at for at in (*skips, *waits) if at > run.started_at]
+        durations = (row.duration or 0.0 for row in self.history if row.outcome is Outcome.SUCCESS)
+        usual = self.usual_duration
+        if usual is None and self.last is not None and (judged := self.last.judged) and not self.last.failing:
+            usual = max((judged.duration or 0.0, *durations))
+        lasts = max(held, default=0.0) - run.started_at
+        enough = STUCK_OCCURRENCES_AT_FIRST if usual is None else STUCK_OCCURRENCES
+        if len(held) < enough or lasts < max(MIN_STUCK_SECONDS, STUCK_FACTOR * (usual or 0.0)):
+            return None
+        compared = "" if usual is None else f", while a run usually takes {_format_span(usual)}"
+        detail = f"a run has lasted over {_format_span(lasts)}{compared}, and later occurrences cannot start"
+        return RunRecord(
+            run.key, Outcome.SKIPPED, None, run.started_at, max(held), None, None, STUCK, node=node, skip_detail=detail
+        )
+
+
+def _format_span(seconds: float) -> str:
+    size, unit = (3600, "h") if seconds >= 7200 else (60, "min") if seconds >= 120 else (1, "s")
+    return f"{max(1, int(seconds // size))} {unit}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +87,7 @@ class Member:
     waiting: Mapping[str, tuple[WaitingAttempt, ...]] = field(default_factory=dict, hash=False)
     pools: Mapping[str, PoolUse] = field(default_factory=dict, hash=False)
     retries: Mapping[str, PendingRetry] = field(default_factory=dict, hash=False, repr=False)
+    drained: bool = field(default=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -144,6 +144,11 @@ def is_missed(reason: str | None) -> bool:
 SILENT_SKIPS = frozenset({Reason.NOT_LEADER, Reason.NOT_OWNER})
 """The routine skips of a follower. They are recorded as decisions, but get no history row and no log line."""
 
+OVERLAP_SKIPS = frozenset({Reason.CONCURRENCY_FORBID, Reason.QUEUE_FULL, Reason.SLOT_HELD})
+"""The skips that an active run of the same job causes."""
+STUCK: Final = "stuck"
+"""The reason in the row that describes a stuck run. That row is in no history."""
+
 RULE_SKIPS = frozenset(
     {Reason.NOT_ADMITTED, Reason.MISSED_BY_RULE, Reason.RULE_ERROR}
     | {Reason.WAIT_EXPIRED, Reason.WAIT_ABANDONED, Reason.TOO_MANY_WAITING}
@@ -163,7 +168,7 @@ def because(reason: str, detail: str | None = None) -> str:
 
     ``detail`` is an admission rule's explanation. It replaces a clause that only says that a rule has decided.
     """
-    if detail and reason in (Reason.WAITING, Reason.NOT_ADMITTED, Reason.MISSED_BY_RULE):
+    if detail and reason in (Reason.WAITING, Reason.NOT_ADMITTED, Reason.MISSED_BY_RULE, STUCK):
         return detail
     clause = REASON_TEXTS.get(reason, "for a reason that this version of cronstable does not know")
     return f"{clause}: {detail}" if detail else clause

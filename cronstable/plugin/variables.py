@@ -8,13 +8,14 @@ from datetime import UTC, datetime
 from types import MappingProxyType
 from typing import Final
 
-from cronstable.model.decision import because
+from cronstable.model.decision import STUCK, because
 from cronstable.model.job import Json
 from cronstable.model.output import truncate_output
 from cronstable.model.printable import format_count
 from cronstable.model.runs import Outcome, RunRecord, explain_failure
 from cronstable.plugin.contract.notifier import LeaderChange, Message, QuorumLoss, Report
 
+NAMED_JOBS: Final = 10
 _EMPTY_ENVIRONMENT: Final[Mapping[str, str]] = MappingProxyType({})
 
 
@@ -46,8 +47,13 @@ def template_variables(message: Message, environ: Mapping[str, str] = _EMPTY_ENV
                 "event": "quorum_loss",
                 "subject": f"node {node} is not quorate",
                 "message": f"Node {node} is not quorate any more{why}. Its Leader jobs do not run until it is.",
-                "quorate": False,
+                "quorate": message.quorate,
             }
+            if message.quorate:
+                text = (
+                    f"No node leads, so Leader jobs do not run. Node {node} is up{f', but {detail}' if detail else ''}."
+                )
+                facts |= {"subject": "no node leads", "message": text}
             return _build_event_variables(facts, node, host, at, environ)
 
 
@@ -94,6 +100,8 @@ _RUN_VARIABLES: Final = (
     "alert",
     "streak",
     "failing_since",
+    "blocked",
+    "url",
 )
 
 
@@ -124,6 +132,8 @@ def _build_report_variables(report: Report, environ: Mapping[str, str]) -> dict[
         "duration": record.duration,
         "attempt": record.key.attempt,
         "run_id": record.key.run_id or None,
+        "blocked": [*report.blocked],
+        "url": report.url,
         "environment": {**environ, **dict(job.options.environment)},
     }
     if record.resources is not None:
@@ -158,6 +168,8 @@ def _build_report_variables(report: Report, environ: Mapping[str, str]) -> dict[
 
 
 def _describe_missed(record: RunRecord) -> str:
+    if record.skip_reason == STUCK:
+        return record.skip_detail or STUCK
     first, last, reason = _format_time(record.key.scheduled_at), _format_time(record.skipped_until), record.skip_reason
     due = f"at {first}" if last in (None, first) else f"from {first} to {last}"
     runs = format_count(record.occurrences, "run")
@@ -168,7 +180,9 @@ def _format_subject(report: Report) -> str:
     name = report.job.name
     if report.alert is not None:
         phrases = {"failing": "is failing", "reminder": "is still failing", "recovered": "has recovered"}
-        if report.record.outcome is Outcome.SKIPPED:
+        if report.record.skip_reason == STUCK:
+            phrases |= {"failing": "is stuck", "reminder": "has not succeeded since it got stuck"}
+        elif report.record.outcome is Outcome.SKIPPED:
             phrases["failing"] = f"missed {format_count(report.record.occurrences, 'run')}"
             phrases["reminder"] = "has not succeeded since it missed a run"
         return f"Cron job '{name}' {phrases[report.alert.kind]}"
@@ -193,7 +207,8 @@ def _format_message(report: Report, reason: str, stdout: str | None, stderr: str
 
 def _format_details(report: Report, reason: str) -> str:
     record, alert = report.record, report.alert
-    lines = [("job", report.job.name), ("reason", reason), ("host", report.host)]
+    scheduled = _format_time(record.key.nominal_time) or ""
+    lines = [("job", report.job.name), ("reason", reason), ("scheduled for", scheduled), ("host", report.host)]
     if (alert is not None or record.interrupted) and record.node != report.host:
         lines += [("node", record.node or "")]
     if alert is not None:
@@ -205,8 +220,14 @@ def _format_details(report: Report, reason: str) -> str:
         attempt = str(record.key.attempt + 1) if record.key.attempt else ""
         lines += [("exit code", code), ("started", _format_time(record.started_at) or ""), ("took", took)]
         lines += [("attempt", attempt), ("run", record.key.run_id)]
-    if alert is not None and alert.kind != "recovered" and (at := record.key.scheduled_at) is not None:
-        lines += [("to repair", f"cronstable rerun {shlex.quote(report.job.name)} --scheduled-at {_format_time(at)}")]
+    more = f" and {len(report.blocked) - NAMED_JOBS} more" if len(report.blocked) > NAMED_JOBS else ""
+    lines += [("blocks", ", ".join(report.blocked[:NAMED_JOBS]) + more)]
+    name, needs_repair = shlex.quote(report.job.name), report.event == "onPermanentFailure"
+    if record.skip_reason == STUCK:
+        lines += [("to look", f"cronstable logs {name}"), ("to end it", f"cronstable cancel {name}")]
+    elif (needs_repair or (alert is not None and alert.kind != "recovered")) and record.key.scheduled_at is not None:
+        lines += [("to repair", f"cronstable rerun {name} --scheduled-at {scheduled}")]
+    lines += [("details", report.url or "")]
     return "\n".join(f"{name}: {text}" for name, text in lines if text)
 
 

@@ -1,4 +1,5 @@
 # Alert rules for Prometheus: `promtool check rules rules.yaml`. What each alert means is in its description.
+# The labels cluster, namespace, service and job tell clusters apart. A label that your series lack does no harm.
 groups:
   - name: cronstable
     rules:
@@ -10,56 +11,69 @@ groups:
           summary: "{{ $labels.instance }} does not answer"
           description: The daemon is down or unreachable. In a cluster, other nodes take over its jobs.
       - alert: CronstableJobFailed
-        expr: sum by (job_name) (increase(cronstable_job_permanent_failures_total[15m])) > 0
+        expr: sum by (cluster, namespace, service, job, job_name) (increase(cronstable_job_permanent_failures_total[15m])) > 0
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.job_name }} failed permanently"
           description: A run failed and will not be retried. `cronstable logs` or GET /jobs/NAME/runs has its output.
       - alert: CronstableJobCannotStart
-        expr: sum by (job_name) (increase(cronstable_job_start_failures_total[15m])) > 0
+        expr: sum by (cluster, namespace, service, job, job_name) (increase(cronstable_job_start_failures_total[15m])) > 0
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.job_name }} could not be started"
           description: The command, its user or its directory does not exist.
       - alert: CronstableJobMissed
-        # The second part finds the runs that a daemon counted at its start, before the first scrape of the series.
+        # The health also covers the runs that a daemon counted at its start, before the first scrape of the counter.
         expr: |
-          sum by (job_name) (increase(cronstable_job_missed_runs_total[15m])) > 0
-          or sum by (job_name) (cronstable_job_missed_runs_total unless cronstable_job_missed_runs_total offset 15m) > 0
+          sum by (cluster, namespace, service, job, job_name) (increase(cronstable_job_missed_runs_total[15m])) > 0
+          or max by (cluster, namespace, service, job, job_name) (cronstable_job_health{health="missed"})
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.job_name }} missed runs"
           description: Occurrences that should have run never will. `cronstable runs JOB` shows when and why.
+      - alert: CronstableJobStuck
+        expr: max by (cluster, namespace, service, job, job_name) (cronstable_job_health{health="stuck"})
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.job_name }} is stuck"
+          description: A run lasts far longer than usual, and later ones cannot start. `cronstable cancel JOB` ends it.
+      - alert: CronstableStateStoreDown
+        expr: cronstable_state_available == 0
+        for: 2m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use its state store"
+          description: Writes are queued, and a restart would lose them. `cronstable status` has the cause.
       - alert: CronstableJobLate
-        expr: max by (job_name, check) (cronstable_job_late) > 0
+        expr: max by (cluster, namespace, service, job, job_name, check) (cronstable_job_late) > 0
         for: 1m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.job_name }} exceeds {{ $labels.check }}"
           description: A limit of the job's `sla` is exceeded.
       - alert: CronstableJobSlow
-        expr: max by (job_name) (cronstable_job_slow) > 0
+        expr: max by (cluster, namespace, service, job, job_name) (cronstable_job_slow) > 0
         for: 5m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.job_name }} is slower than usual"
           description: An active run has taken more than twice the median of the job's latest successful runs.
       - alert: CronstablePoolQueue
-        expr: max by (pool) (cronstable_pool_oldest_wait_seconds) > 900
+        expr: max by (cluster, namespace, service, job, pool) (cronstable_pool_oldest_wait_seconds) > 900
         labels: {severity: ticket}
         annotations:
           summary: "a run has waited 15 minutes for pool {{ $labels.pool }}"
           description: The pool is too small, or a run in it hangs. `cronstable status` names the jobs that fill it.
       - alert: CronstableJobDidNotRun
         expr: |
-          time() - max by (job_name) (cronstable_job_next_run_timestamp_seconds) > 300
+          time() - max by (cluster, namespace, service, job, job_name) (cronstable_job_next_run_timestamp_seconds) > 300
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.job_name }} is five minutes overdue"
           description: The scheduler or its clock has stalled.
       - alert: CronstableRunsSkipped
         expr: |
-          sum by (reason) (increase(cronstable_decisions_total{verdict="skip", final="true", reason!~"paused|disabled"}[15m])) > 0
+          sum by (cluster, namespace, service, job, reason) (increase(cronstable_decisions_total{verdict="skip", final="true", reason!~"paused|disabled"}[15m])) > 0
         labels: {severity: ticket}
         annotations:
           summary: "occurrences are skipped: {{ $labels.reason }}"
@@ -72,7 +86,7 @@ groups:
           summary: "{{ $labels.instance }} cannot use its configuration"
           description: The previous configuration stays active. The log names file, line and key.
       - alert: CronstableConfigurationsDiffer
-        expr: count(count by (job_set_id) (cronstable_job_set_info)) > 1
+        expr: count by (cluster, namespace, service, job) (count by (cluster, namespace, service, job, job_set_id) (cronstable_job_set_info)) > 1
         for: 15m
         labels: {severity: ticket}
         annotations:
@@ -81,16 +95,16 @@ groups:
       - alert: CronstableNoLeader
         # Only nodes that elect count transitions; under `distribution: spread` there is no leader to miss.
         expr: |
-          (sum(cronstable_cluster_is_leader) or vector(0)) == 0
-          and on() count(cronstable_cluster_leader_transitions_total)
-          unless on() count(cronstable_cluster_info{distribution="spread"})
+          count by (cluster, namespace, service, job) (cronstable_cluster_leader_transitions_total)
+          unless sum by (cluster, namespace, service, job) (cronstable_cluster_is_leader) > 0
+          unless count by (cluster, namespace, service, job) (cronstable_cluster_info{distribution="spread"})
         for: 2m
         labels: {severity: page}
         annotations:
           summary: the cluster has no leader
           description: Leader jobs do not run. Look at GET /cluster of each node.
       - alert: CronstableLeaderBlocked
-        expr: max by (instance, cause) (cronstable_cluster_blocked) > 0
+        expr: max by (cluster, namespace, service, job, instance, cause) (cronstable_cluster_blocked) > 0
         for: 1m
         labels: {severity: page}
         annotations:
@@ -111,7 +125,7 @@ groups:
           summary: "the clock of {{ $labels.instance }} is {{ $value }} s ahead of the store's"
           description: Jobs follow the store's clock. Correct the clock that is wrong.
       - alert: CronstableTwoLeaders
-        expr: sum(cronstable_cluster_is_leader) > 1
+        expr: sum by (cluster, namespace, service, job) (cronstable_cluster_is_leader) > 1
         for: 1m
         labels: {severity: page}
         annotations:
@@ -143,27 +157,27 @@ groups:
           summary: "{{ $labels.instance }} does not trust {{ $value }} of its peers"
           description: A certificate has expired, or has the wrong CA or name. See `last_error` in GET /cluster.
       - alert: CronstableClusterConflict
-        expr: max by (instance, kind) (cronstable_cluster_conflict) > 0
+        expr: max by (cluster, namespace, service, job, instance, kind) (cronstable_cluster_conflict) > 0
         for: 2m
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.instance }} sees a conflict ({{ $labels.kind }})"
           description: Nodes share a name, or disagree on the cluster size or policy. None of them leads.
       - alert: CronstableLeadershipFlaps
-        expr: sum(increase(cronstable_cluster_leader_transitions_total[15m])) > 6
+        expr: sum by (cluster, namespace, service, job) (increase(cronstable_cluster_leader_transitions_total[15m])) > 6
         labels: {severity: ticket}
         annotations:
           summary: leadership moves often
           description: The store or the network is slow, or a node is overloaded.
       - alert: CronstableStateLosesWrites
-        expr: sum by (instance, kind) (increase(cronstable_state_dropped_writes_total[15m])) > 0
+        expr: sum by (cluster, namespace, service, job, instance, kind) (increase(cronstable_state_dropped_writes_total[15m])) > 0
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} lost records of kind {{ $labels.kind }}"
-          description: The state store is too slow or down. Jobs keep running, but history and retries have gaps.
+          description: The queue for the state store was full, or a record was refused for a day. The history has gaps.
       - alert: CronstableClaimsSlow
         expr: |
-          histogram_quantile(0.99, sum by (le) (rate(cronstable_claim_append_seconds_bucket[15m]))) > 5
+          histogram_quantile(0.99, sum by (cluster, namespace, service, job, le) (rate(cronstable_claim_append_seconds_bucket[15m]))) > 5
         labels: {severity: ticket}
         annotations:
           summary: writes to the claim log take more than five seconds
@@ -176,7 +190,7 @@ groups:
           summary: "{{ $labels.instance }} is overloaded"
           description: The daemon stalls for more than a second at a time.
       - alert: CronstableNotTold
-        expr: sum by (notifier) (increase(cronstable_notifier_messages_total{result!="sent"}[1h])) > 0
+        expr: sum by (cluster, namespace, service, job, notifier) (increase(cronstable_notifier_messages_total{result!="sent"}[1h])) > 0
         labels: {severity: ticket}
         annotations:
           summary: "messages by {{ $labels.notifier }} did not arrive"

@@ -10,6 +10,7 @@ import click
 
 from cronstable.cli.remote.client import NodeClient, NodeError
 from cronstable.cli.remote.node_options import EPILOG, node_options
+from cronstable.cli.terminal import sanitize
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
 from cronstable.system.clock import SystemClock
@@ -19,24 +20,39 @@ POLL_INTERVAL: Final[Seconds] = 0.2
 
 @click.command("health", epilog=EPILOG)
 @click.option("--live", is_flag=True, help="Only check that the daemon answers, even if it is starting or stopping.")
+@click.option("--strict", is_flag=True, help="Also fail if the node cannot reach a store, or if no node leads.")
 @click.option("--wait", type=click.IntRange(0, 86_400), default=0, metavar="SECONDS", help="Keep trying for this long.")
 @click.option("--json", "as_json", is_flag=True, help="Print the API's response.")
 @node_options
-def health_command(node: NodeClient, live: bool, wait: int, as_json: bool) -> None:
-    """Exit with 0 if the node is ready to run jobs, and with 1 if not. Followers are ready too. Needs no token."""
-    path, healthy = ("/healthz", "ok") if live else ("/readyz", "ready")
-    answer = _poll(node, path, wait)
+def health_command(node: NodeClient, live: bool, strict: bool, wait: int, as_json: bool) -> None:
+    """Exit with 0 if the node is ready to run jobs, and with 1 if not. Followers are ready too. Needs no token.
+
+    A ready node may still lack a store or a leader. That is a warning, and with --strict a failure.
+    """
+    if live and strict:
+        raise click.UsageError("--live checks less and --strict checks more; use one of them")
+    path, healthy = ("/healthz", "ok") if live else ("/readyz?problems=true", "ready")
+    answer = _poll(node, path, wait, strict=strict)
     if answer.get("status") != healthy:
         raise NodeError(f"{node.label} does not report {healthy!r}: is this the API of a cronstable 2?")
-    click.echo(json.dumps(answer) if as_json else healthy)
+    problems = answer.get("problems")
+    text = f"ready, but {sanitize('; '.join(map(str, problems)))}" if isinstance(problems, list) else ""
+    if as_json or not (strict and text):
+        click.echo(json.dumps(answer) if as_json else healthy)
+    if strict and text:
+        raise NodeError(f"{node.label} is {text}; `cronstable status` has the cause")
+    if text:
+        click.echo(f"cronstable: {node.label} is {text}; `cronstable status` has the cause", err=True)
 
 
-def _poll(node: NodeClient, path: str, wait: Seconds) -> dict[str, Json]:
+def _poll(node: NodeClient, path: str, wait: Seconds, *, strict: bool) -> dict[str, Json]:
     clock = SystemClock()
     deadline = clock.now().boot + wait
     while True:
         try:
-            return node.get(path)
+            answer = node.get(path)
+            if not (strict and answer.get("problems")) or clock.now().boot >= deadline:
+                return answer
         except NodeError:
             if clock.now().boot >= deadline:
                 raise

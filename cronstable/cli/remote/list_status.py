@@ -42,12 +42,14 @@ from cronstable.model.runs import explain_failure
 Row = Mapping[str, Json]
 
 _STATES: Final = {
-    "failed": BAD, "interrupted": BAD, "retrying": BAD, "blocked": BAD, "running": BUSY, "waiting": BUSY,
-    "missed": WARNING, "ok": GOOD, "cancelled": WARNING, "unknown": WARNING, "paused": WARNING, "skipped": DIM,
-    "not known here": DIM, "no run yet": DIM, "disabled": DIM,
+    "stuck": BAD, "failed": BAD, "interrupted": BAD, "missed": BAD, "retrying": BAD, "blocked": BAD, "running": BUSY,
+    "waiting": BUSY, "ok": GOOD, "cancelled": WARNING, "unknown": WARNING, "paused": WARNING,
+    "skipped": DIM, "not known here": DIM, "no run yet": DIM, "disabled": DIM,
 }  # fmt: skip
 """The colour of each job state, in the order in which ``status`` lists them."""
 _OUTCOME_STATES: Final = {"success": "ok", "failure": "failed"}
+_TROUBLE: Final = ("stuck", "failing", "missed", "retrying", "blocked")
+"""The values of a job's health that need a person."""
 _STATUS_STACK: Final = ("NOTE", "TOOK", "EXIT")
 """The columns of ``status`` that move below their row first on a narrow terminal."""
 
@@ -125,7 +127,7 @@ def status_command(
         else:
             for cell in _format_summary(summary):
                 click.echo(cell.text)
-            show_table(*_build_status_table(_mark_blocked(entries, summary), read_clock(context)), _STATUS_STACK)
+            show_table(*_build_status_table(entries, read_clock(context)), _STATUS_STACK)
         if not watch:
             return
         threading.Event().wait(interval)
@@ -145,7 +147,7 @@ def _watch(
             try:
                 summary, entries = node.get(f"/summary{build_query(node=ran_on)}"), _fetch_jobs(node, ran_on, patterns)
                 lines = [Text(cell.text, style=cell.style) for cell in _format_summary(summary)]
-                headings, rows = _build_status_table(_mark_blocked(entries, summary), read_clock(context))
+                headings, rows = _build_status_table(entries, read_clock(context))
                 header, *jobs = render_table(console, headings, rows[: console.height], _STATUS_STACK)
                 lines += [Text(), header]
                 room = console.height - 1 - sum(len(line.wrap(console, console.width)) for line in lines)
@@ -222,12 +224,17 @@ def _split_by_node(entry: Row) -> list[Row]:
     nodes = to_rows(entry.get("nodes"))
     if len(nodes) < 2:
         return [entry]
-    per_node = ("running", "running_on", "failure_streak", "retry", "queued")
+    per_node = ("running", "running_on", "failure_streak", "retry", "queued", "health", "incident")
     shared, waiting = {key: entry[key] for key in entry if key not in per_node}, to_rows(entry.get("waiting", []))
     retries = {str(retry.get("node")): {"retry": retry} for retry in to_rows([entry.get("retry")])}
+    trouble = {
+        str(run.get("node")): {"incident": run, "health": entry.get("health")}
+        for run in to_rows([entry.get("incident")])
+    }
     return [
         shared
         | part
+        | trouble.get(str(part.get("node")), {})
         | {"waiting": [row for row in waiting if row.get("node") == part.get("node")]}
         | retries.get(str(part.get("node")), {})
         for part in nodes
@@ -279,6 +286,9 @@ def _format_run(row: Row) -> list[Cell]:
 def _get_state(entry: Row) -> str:
     """Return the label for the STATE column of a job."""
     last = entry.get("last_run")
+    if (health := entry.get("health")) in _TROUBLE:
+        is_failure = _get_shown_run(entry).get("outcome") == "failure"
+        return str(health) if health != "failing" else "failed" if is_failure else "interrupted"
     if entry.get("running") or entry.get("running_on"):
         return "running"
     if entry.get("enabled") is False:
@@ -291,15 +301,20 @@ def _get_state(entry: Row) -> str:
         return "retrying"
     if entry.get("queued") or entry.get("rebootPending"):
         return "waiting"
-    if entry.get("blocked") and not entry.get("failing"):
-        return "blocked"
     if not isinstance(last, dict):
         return "not known here" if entry.get("runs_note") else "no run yet"
     # A later success may have been for other parameters or an older time.
     outcome = "failure" if entry.get("failing") and last.get("outcome") == "success" else str(last.get("outcome"))
     if outcome == "unknown" and str(last.get("fail_reason")).startswith("interrupted"):
         return "interrupted"
-    return "missed" if is_missed(str(last.get("skip_reason"))) else _OUTCOME_STATES.get(outcome, outcome)
+    if is_missed(str(last.get("skip_reason"))):
+        return "skipped" if health else "missed"
+    return _OUTCOME_STATES.get(outcome, outcome)
+
+
+def _get_shown_run(entry: Row) -> Row:
+    """Return the row that explains a job's state."""
+    return next((run for key in ("incident", "last_run") if isinstance(run := entry.get(key), dict)), {})
 
 
 def _fetch_jobs(node: NodeClient, ran_on: str | None, patterns: Sequence[str]) -> list[dict[str, Json]]:
@@ -332,15 +347,6 @@ def _format_next(entry: Row) -> Cell:
     return Cell("now" if left <= 0 else f"in {format_span(left + 0.999)}")
 
 
-def _mark_blocked(entries: Sequence[Row], summary: Row) -> Sequence[Row]:
-    """Mark the ``Leader`` jobs if the node cannot start them and no other node leads."""
-    cluster = summary.get("cluster")
-    is_blocked = any(row.get("reason") == "blocked" for row in to_rows(summary.get("conditions", [])))
-    if not is_blocked or not isinstance(cluster, dict) or cluster.get("leader") not in (None, summary.get("node_name")):
-        return entries
-    return [{**entry, "blocked": entry.get("clusterPolicy") == "Leader"} for entry in entries]
-
-
 def _build_status_table(entries: Sequence[Row], now: float) -> tuple[list[str], list[list[Cell]]]:
     ranks = {state: rank for rank, state in enumerate(_STATES)}
     unknown_rank = ranks["ok"] - 0.5  # A state from a newer node sorts just before "ok".
@@ -354,14 +360,12 @@ def _build_status_table(entries: Sequence[Row], now: float) -> tuple[list[str], 
 
 
 def _format_status(entry: Row, now: float) -> list[Cell]:
-    state = _get_state(entry)
-    last = entry.get("last_run")
-    run: Row = last if isinstance(last, dict) else {}
+    state, run = _get_state(entry), _get_shown_run(entry)
     code = run.get("exit_code")
     return [
         Cell(state, _STATES.get(state, "")),
         Cell(sanitize(entry.get("name")), "bold"),
-        Cell(format_age(run.get("finished_at"), now)),
+        Cell(format_age(run.get("started_at" if state == "stuck" else "finished_at"), now)),
         Cell("" if code is None else str(code), BAD if run.get("outcome") == "failure" else ""),
         Cell(format_duration(run.get("duration"))),
         _format_next(entry),
@@ -372,16 +376,19 @@ def _format_status(entry: Row, now: float) -> list[Cell]:
 def _format_note(entry: Row, run: Row, now: float) -> str:
     paused, sla = entry.get("paused"), entry.get("sla")
     notes = [f"running as {live['handle']}" for live in to_rows(entry.get("running_on")) if "handle" in live]
+    if entry.get("health") in _TROUBLE[1:] and entry.get("running_on"):
+        notes.append("running again")
     if entry.get("removed"):
         notes.append("not in this node's configuration")
     if isinstance(paused, dict):
         until, note = parse_time(paused.get("until")), paused.get("note")
-        notes.append(f"until {until:%Y-%m-%dT%H:%M:%SZ}{f': {note}' if note else ''}" if until else str(note or ""))
+        text = f"until {until:%Y-%m-%dT%H:%M:%SZ}{f': {note}' if note else ''}" if until else str(note or "")
+        notes.append(f"paused {text}" if entry.get("health") in _TROUBLE else text)
     if isinstance(sla, dict) and sla.get("state") == "late":
         notes.append("late")
     if retry := format_retry(entry, now):
         notes.append(retry)
-    if waiting := to_rows(entry.get("waiting", [])):
+    if (waiting := to_rows(entry.get("waiting", []))) and entry.get("health") != "stuck":
         notes.append(format_waiting(waiting, now))
     elif run.get("skip_detail"):
         notes.append(explain_reason(run.get("skip_reason"), run["skip_detail"]))
@@ -398,10 +405,13 @@ def _format_summary(summary: Row) -> list[Cell]:
     counts = jobs if isinstance(jobs, dict) else {}
     if isinstance(runs := summary.get("runs"), dict):
         counts = {**counts, "running": runs.get("running")}
-    keys = ("running", "waiting", "failing", "paused", "disabled")
+    if isinstance(health := summary.get("health"), dict):
+        counts = {**counts, **{key: health.get(key) for key in _TROUBLE}}
+    keys = ("running", "waiting", *_TROUBLE, "paused", "disabled")
     words = ", ".join(f"{counts[key]} {key}" for key in keys if counts.get(key))
     total = format_count(counts.get("total", 0), "job")
-    lines = [Cell(f"{summary.get('node_name')}: {total}{f', {words}' if words else ''}", "bold")]
+    lines = [_format_nodes(nodes, summary) for nodes in to_rows([summary.get("nodes")])]
+    lines += [Cell(f"{summary.get('node_name')}: {total}{f', {words}' if words else ''}", "bold")]
     conditions = {str(row.get("reason")): row.get("message") for row in to_rows(summary.get("conditions", []))}
     if isinstance(cluster, dict) and cluster.get("enabled") and "stopping" not in conditions:
         lines.append(_format_cluster(cluster, is_blocked="blocked" in conditions))
@@ -415,6 +425,16 @@ def _format_summary(summary: Row) -> list[Cell]:
     if isinstance(reload, dict) and reload.get("ok") is False:
         lines.append(Cell(f"the configuration could not be reloaded: {reload.get('error')}", BAD))
     return lines
+
+
+def _format_nodes(nodes: Row, summary: Row) -> Cell:
+    parts = [f"{nodes.get('up')} of {format_count(nodes.get('total', 0), 'node')} up"]
+    for row in to_rows(nodes.get("silent")):
+        since, now = parse_time(row.get("since")), parse_time(summary.get("generated_at"))
+        day = "" if since and now and since.date() == now.date() else "%Y-%m-%d "
+        parts.append(f"{row.get('node')} silent{f' since {since:{day}%H:%M} UTC' if since else ''}")
+    parts += [f"{name} drained" for name in drained] if isinstance(drained := nodes.get("drained"), list) else []
+    return Cell(sanitize("; ".join(parts)), GOOD if nodes.get("up") == nodes.get("total") else BAD)
 
 
 def _format_cluster(cluster: Row, *, is_blocked: bool) -> Cell:

@@ -33,6 +33,7 @@ class Replica:
     sender: Callable[[], Sender]
     live: Callable[[], Mapping[str, Sequence[LiveRun]]]
     _is_busy: Callable[[], bool]
+    _on_silent: Callable[[], None]
     own_waits: WaitLog
 
     def __attrs_post_init__(self) -> None:
@@ -128,9 +129,8 @@ class Replica:
             self._add(change.job, change.node, rows, share=share, failures=change.failures)
         if sender.name == self.node:
             return
-        self.members[sender.name] = Member(
-            sender.name, "stopped" if update.stopped else "up", sender.address, sender.version, now.wall - age
-        )
+        member = Member(sender.name, "up", sender.address, sender.version, now.wall - age, drained=sender.drained)
+        self.members[sender.name] = replace(member, status="stopped") if update.stopped else member
         self._updates[sender.name] = structs.replace(update, changes=(), waits=None)
         self._deadlines[sender.name] = now.boot - age + update.valid_for
         running: dict[str, list[LiveRun]] = {}
@@ -197,6 +197,7 @@ class Replica:
         if member is not None and member.status == "up":
             self.members[node] = replace(member, status="silent")
             self.table.set_running(node, {})
+            self._on_silent()
 
     def expire_members(self) -> None:
         """Show the members whose update is overdue as silent, and forget those that left long ago."""

@@ -67,6 +67,8 @@ class RunSharing(RunObserver):
     _leader: LeaderCalls
     _exchange: Callable[[], PeerExchange | None]
     _statuses: StatusExchange
+    _is_drained: Callable[[], bool]
+    _on_silent: Callable[[], None]
 
     def __attrs_post_init__(self) -> None:
         current, host, state, own = self._current, self._host, self._state, self._own
@@ -74,7 +76,7 @@ class RunSharing(RunObserver):
 
         def describe_self() -> Sender:
             address = find_web_address(current.config.sections.get("web", {}).get("listen"), current.hostname)
-            return Sender(current.node, instance(), __version__, address, self._term)
+            return Sender(current.node, instance(), __version__, address, self._term, self._is_drained())
 
         self._term: int | None = None
         self._waits: View = ({}, {}, {})
@@ -87,6 +89,7 @@ class RunSharing(RunObserver):
             sender=describe_self,
             live=self._active.get_live_runs,
             is_busy=own.is_busy,
+            on_silent=self._on_silent,
             own_waits=WaitLog(self._read_waits),
         )
         self._store = StoreFeed(
@@ -224,7 +227,8 @@ class RunSharing(RunObserver):
             now = clock.now()
             if jobs is not self._current.jobs or now.boot > pruned_at + PRUNE_INTERVAL:
                 pruned_at, jobs = now.boot, self._current.jobs
-                self._replica.prune(jobs)
+                others = (name for each in self._host.snapshot().different_jobs for name in each.only_there)
+                self._replica.prune({*jobs, *others})
             # Align with the daemon's other timers, so that an idle daemon wakes up less often.
             await clock.sleep(max(0.001, BUSY_INTERVAL - now.boot % BUSY_INTERVAL))
 
@@ -305,7 +309,9 @@ class RunSharing(RunObserver):
         me = self._replica.sender()
         members = {name: Member(name, "unknown") for name in self._list_unknown_nodes()} | self._replica.members
         members |= {name: replace(members[name], status="silent") for name in self._list_former_leaders()}
-        members[me.name] = Member(me.name, "up", me.address, me.version, self._host.clock.now().wall)
+        members[me.name] = Member(
+            me.name, "up", me.address, me.version, self._host.clock.now().wall, drained=me.drained
+        )
         members = {name: self._replica.add_waits(member) for name, member in members.items()}
         for each in self._statuses.list_statuses():
             if each.retries and (known := members.get(each.node, Member(each.node, "unknown"))).status == "unknown":

@@ -39,7 +39,7 @@ RESCAN_AFTER: Final[Seconds] = 30.0
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class RunListWatch(RunObserver):
-    """Reads the run lists at startup, when the cluster changes and when this node starts runs.
+    """Reads the run lists at startup, when the cluster changes or a node falls silent, and when runs start.
 
     The leader then polls until the runs that it found have ended. ``ListedRuns`` handles the durable runs.
     """
@@ -90,7 +90,7 @@ class RunListWatch(RunObserver):
     def on_started(self, job: Job, run: LiveRun) -> None:
         # A lease does not show the death of a follower, which may have been running the same job.
         if self._state.shared and self._clock.now().boot >= self._scanned_at + RESCAN_AFTER:
-            self._lists.scan_wanted = True
+            self._lists.request_scan()
 
     async def restore(self) -> None:
         """Resolve the runs of this node's earlier daemons, so that survivors are known before the first start."""

@@ -121,9 +121,12 @@ class Alerts(RunObserver):
         self._submit(self._name_incident(job), change, record, job)
 
     def on_missed(self, job: Job, record: RunRecord) -> None:
-        """Count missed runs as failures, if the job has ``alert.onMissed``."""
+        self.count_missed(job, record, self._recent.count_new(record))
+
+    def count_missed(self, job: Job, record: RunRecord, new: int) -> None:
+        """Count ``new`` occurrences of a row as failures, if the job has ``alert.onMissed``."""
         policy = _find_policy(job)
-        if policy is None or not policy.on_missed or not (new := self._recent.count_new(record)):
+        if policy is None or not policy.on_missed or not new:
             return
         row = encode_run(record, self._current.node)
 

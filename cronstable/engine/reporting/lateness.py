@@ -15,7 +15,15 @@ from cronstable.engine.gate.pauses import Pauses
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.journal.rules.row_order import is_fresh
-from cronstable.engine.reporting.rules.lateness import Breach, Check, SlaFacts, find_breaches, latch, read_limits
+from cronstable.engine.reporting.rules.lateness import (
+    Breach,
+    Check,
+    SlaFacts,
+    count_excluded,
+    find_breaches,
+    latch,
+    read_limits,
+)
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Verdict
 from cronstable.model.hooks import Lateness
@@ -32,7 +40,7 @@ class LatenessWatch(RunObserver):
     """Checks the SLA limits of the jobs that this node owns.
 
     A node keeps checking a job until another owner is known. After a loss of quorum, the last owner therefore reports
-    that the job does not run. Pauses and the time before this node owned the job do not count as lateness.
+    that the job does not run. Pauses, excluded times and the time before this node owned the job do not count.
     """
 
     _current: Current
@@ -162,11 +170,12 @@ class LatenessWatch(RunObserver):
         success, duration = self._succeeded.get(job.name, (since, None))
         watched_from = 0.0 if since <= self._began else since
         due = job.schedule.next_after(int(max(since, self._started.get(job.name, since))))
+        success = max(success, watched_from)
         return SlaFacts(
             now=now,
             due=due if due is not None and due <= now else None,
             oldest_start=min((run.started_at for run in self._active.get_live_runs().get(job.name, ())), default=None),
-            success_since=max(success, watched_from),
+            success_since=success + count_excluded(job.schedule, int(success), int(now)),
             last_duration=duration,
             late_start=between.get(Check.LATE_START),
             long_run=between.get(Check.LONG_RUN),

@@ -12,7 +12,6 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from anyio.abc import TaskGroup
 from attrs import define
 from msgspec import Struct, field
 
@@ -39,8 +38,6 @@ MAX_BATCHING: Final[Seconds] = 5.0
 """How long the end of a stored success may wait for those of the other runs of its burst."""
 TICK: Final[Seconds] = 0.05
 IDLE_TICK: Final[Seconds] = 1.0
-REWRITE_DELAYS: Final[tuple[Seconds, ...]] = (5.0, 15.0, 60.0, 300.0, 1800.0, 7200.0, 21_600.0, 57_600.0)
-"""The delays after which a row that the store has refused is written again. They add up to about a day."""
 MAX_PENDING: Final = 100_000
 
 
@@ -50,7 +47,6 @@ class _PendingResult(Struct, eq=False):
     due_at: float  # boot time from which it is saved as entries
     burst_size: int = 0  # the number of recent results when it was added
     awaits_row: bool = False
-    rewrites: int = 0
     recipients: set[Recipient] = field(default_factory=set)
     holds_claim: bool = False
     entries: set[str] = field(default_factory=set)  # their keys
@@ -64,7 +60,6 @@ class _PendingResult(Struct, eq=False):
 class Outbox(RunObserver):
     """Keeps the claim of an ended run open until its row and its reports are acknowledged or saved as entries."""
 
-    _tasks: TaskGroup
     _current: Current
     _claims: LocalClaims
     _state: StateClient
@@ -92,16 +87,8 @@ class Outbox(RunObserver):
         result.awaits_row, write.on_over = True, partial(self._handle_write, result)
 
     def _handle_write(self, result: _PendingResult, is_stored: bool) -> None:
-        if is_stored or result.rewrites == len(REWRITE_DELAYS):
-            result.awaits_row = False
-            self._update(result)
-        else:
-            self._tasks.start_soon(self._rewrite, result)
-
-    async def _rewrite(self, result: _PendingResult) -> None:
-        await self._clock.sleep(REWRITE_DELAYS[result.rewrites])
-        result.rewrites += 1
-        self._write_row(result)
+        result.awaits_row = False
+        self._update(result)
 
     def _write_row(self, result: _PendingResult) -> None:
         if (write := self._history.store(result.record)) is not None:

@@ -1,6 +1,7 @@
 """Sends reports about runs and leadership, and resends a failure report that its receiver did not take.
 
 Each distinct reporter section is a *target* with its own bounded queue and task, so a hung endpoint delays no other.
+A notifier with several receivers has one more target for each, and the section's own target only copies to them.
 Messages from one job to one kind of notifier are delivered in order, even across targets. A failure report that
 the receiver did not take moves to the target's backlog, where it delays no other message. ``rules/resending.py`` times
 its next try. ``outcomes.py`` resends the reports of a lost daemon, and ``alerts.py`` resends alerts.
@@ -11,15 +12,16 @@ from __future__ import annotations
 import json
 import math
 from collections import deque
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from urllib.parse import quote
 
 import anyio
 from anyio.abc import TaskGroup
 from attrs import define
-from msgspec import Struct, field
+from msgspec import Struct, field, structs
 
 from cronstable.config.current import Current
 from cronstable.config.report_sections import ADDRESS_KEYS, owns_mask_key, parse_notifier_settings
@@ -27,18 +29,25 @@ from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.reporting.rules.resending import KEEP_TRYING, LIMIT, Backlog
 from cronstable.engine.reporting.rules.undelivered import ReportRoute, Undelivered
 from cronstable.model.clock import Seconds
-from cronstable.model.events import LeaderChanged, QuorumChanged, UndeliveredReport
+from cronstable.model.events import UndeliveredReport
 from cronstable.model.hooks import FAILURE_EVENTS
 from cronstable.model.job import Job, Json
 from cronstable.model.output import MASK_KEY, choose_output, discard_output, fit_into_queue, shorten_output
 from cronstable.plugin.connection import redact_urls
 from cronstable.plugin.contract.host import Host
-from cronstable.plugin.contract.notifier import HasSendTimeout, LeaderChange, Message, Notifier, QuorumLoss, Report
+from cronstable.plugin.contract.notifier import (
+    HasReceivers,
+    HasSendTimeout,
+    LeaderChange,
+    Message,
+    Notifier,
+    QuorumLoss,
+    Report,
+)
 from cronstable.plugin.descriptors import NotifierBackend
 from cronstable.plugin.errors import InvalidSettings, NotDelivered
 from cronstable.plugin.manager import Provided
 from cronstable.plugin.secret import SecretSource
-from cronstable.system.event_bus import EventBus
 
 QUEUE_LIMIT: int = 1000
 """The most messages that wait per target before the oldest is dropped. One outage can fail hundreds of jobs."""
@@ -58,7 +67,8 @@ MAX_SHOWN_ERROR: int = 300
 """The characters of a reporter's error that the API shows. The log has all of it."""
 
 MakeNotifier = Callable[[Provided[NotifierBackend], object, Host], Notifier]
-Chain = tuple[str, str]
+Chain = tuple[str, str, str | None]
+"""A job, a reporter and one of its receivers."""
 
 
 class NotifierCounts(Struct):
@@ -67,6 +77,13 @@ class NotifierCounts(Struct):
     sent: int = 0
     failed: int = 0
     dropped: int = 0
+
+
+class _Copies(Struct):
+    """The ``receivers`` that have been given a message, and the number of its entries that have not ended."""
+
+    receivers: set[str | None] = field(default_factory=set)
+    count: int = 1
 
 
 class _QueuedMessage(Struct, eq=False):
@@ -78,6 +95,15 @@ class _QueuedMessage(Struct, eq=False):
     queued_at: float
     is_delivered: bool = False  # to some recipients at least
     may_overtake: bool = False  # the job's oldest report in the backlog was tried first, in vain
+    copies: _Copies = field(default_factory=_Copies)
+
+    @property
+    def is_alert(self) -> bool:
+        return isinstance(self.message, Report) and self.message.alert is not None
+
+    @property
+    def backlog_key(self) -> str:
+        return f"{'alert' if self.is_alert else 'report'} {self.chain[0]}"
 
 
 class _Target(Struct, eq=False):
@@ -87,7 +113,8 @@ class _Target(Struct, eq=False):
     provided: Provided[NotifierBackend]
     settings: object
     address: SecretSource | None
-    is_unmasked: bool
+    section: Mapping[str, Json]
+    receiver: str | None
     queue: deque[_QueuedMessage] = field(default_factory=deque)
     backlog: Backlog[_QueuedMessage] = field(default_factory=Backlog)
     wake: anyio.Event = field(default_factory=anyio.Event)
@@ -107,7 +134,6 @@ class Reports(RunObserver):
     _notifiers: Mapping[str, Provided[NotifierBackend]]
     _make: MakeNotifier
     _host: Host
-    _bus: EventBus
     _observers: Observers
 
     def __attrs_post_init__(self) -> None:
@@ -158,17 +184,6 @@ class Reports(RunObserver):
         if not isinstance(events, list) or _name_event(message) in events:
             self._submit(message, notify.get("report"), "")
 
-    async def run(self) -> None:
-        """Announce each change of leadership and each loss of quorum, until cancelled."""
-        async for event in self._bus.subscribe(LeaderChanged, QuorumChanged):
-            if isinstance(event, LeaderChanged):
-                self.announce(
-                    LeaderChange(event.node, event.is_leader, event.leader, event.at, event.reason, self._hostname)
-                )
-            elif isinstance(event, QuorumChanged) and not event.quorate and not self._current.stopping:
-                # Leaving the cluster at shutdown is not reported as a loss of quorum.
-                self.announce(QuorumLoss(event.node, event.at, event.reason, self._hostname))
-
     async def finish(self) -> None:
         """Deliver queued messages for at most ``SHUTDOWN_GRACE`` at shutdown, then drop the rest."""
         # Let the bus subscriber queue the last events first.
@@ -184,7 +199,7 @@ class Reports(RunObserver):
         for target in tuple(self._targets.values()):
             for entry in tuple(target.queue):
                 self._drop(target, entry, "the daemon is stopping")
-        for (_, name), chain in self._chains.items():
+        for (_, name, _), chain in self._chains.items():
             for entry in chain:
                 self.counts[name].failed += 1
                 self._log.warning(
@@ -203,13 +218,23 @@ class Reports(RunObserver):
         if not isinstance(sections, Mapping):
             return
         selected = self._select(sections)
+        message = self._add_advice(message) if selected and isinstance(message, Report) else message
         for name, section in sections.items():
             if name in selected:
                 own = self._choose_output(message, name, selected[name])
-                entry = _QueuedMessage(own, (subject, name), partial(on_delivered, name), self._clock.now().boot)
+                entry = _QueuedMessage(own, (subject, name, None), partial(on_delivered, name), self._clock.now().boot)
                 self._enqueue(self._open_target(name, selected[name]), entry)
             elif isinstance(section, Mapping) and name in self._notifiers:
                 on_delivered(name)
+
+    def _add_advice(self, report: Report) -> Report:
+        config, name = self._current.config, report.job.name
+        base = config.sections.get("web", {}).get("publicUrl")
+        url = (
+            f"{base.rstrip('/')}/#/jobs/job/{quote(name, safe='')}/history" if isinstance(base, str) and base else None
+        )
+        is_final = report.event == "onPermanentFailure" or (report.alert is not None and report.event == "onFailure")
+        return replace(report, url=url, blocked=config.rules.list_blocked(name) if is_final else ())
 
     def _choose_output(self, message: Message, name: str, section: Mapping[str, Json]) -> Message:
         is_masked = section.get(MASK_KEY) is not False or owns_mask_key(self._notifiers[name].descriptor)
@@ -235,14 +260,15 @@ class Reports(RunObserver):
                 self._settings[key] = error
         return self._settings[key]
 
-    def _open_target(self, name: str, section: Mapping[str, Json]) -> _Target:
-        """Return the target of a section, and start it if needed."""
-        key = _identify_section(name, section)
+    def _open_target(self, name: str, section: Mapping[str, Json], receiver: str | None = None) -> _Target:
+        """Return the target of a section or of one of its receivers, and start it if needed."""
+        key = name, _identify_section(name, section)[1] + (receiver or "")
         if key not in self._targets:
             secrets = (section[word] for word in ADDRESS_KEYS if isinstance(section.get(word), Mapping))
             address = next((SecretSource.of(secret) for secret in secrets), None)
-            is_unmasked = section.get(MASK_KEY) is False
-            self._targets[key] = _Target(key, self._notifiers[name], self._parse(name, section), address, is_unmasked)
+            self._targets[key] = _Target(
+                key, self._notifiers[name], self._parse(name, section), address, section, receiver
+            )
             self._tasks.start_soon(self._work, self._targets[key])
         return self._targets[key]
 
@@ -253,6 +279,7 @@ class Reports(RunObserver):
         if isinstance(report := entry.message, Report):
             waiting = (other.message.record for other in target.queue if isinstance(other.message, Report))
             entry.message = replace(report, record=fit_into_queue(report.record, waiting))
+        entry.chain = (entry.chain[0], target.name, target.receiver)
         target.queue.append(entry)
         self._chains.setdefault(entry.chain, deque()).append(entry)
         target.wake.set()
@@ -298,7 +325,10 @@ class Reports(RunObserver):
 
     async def _send_next(self, target: _Target, entry: _QueuedMessage) -> None:
         """Deliver a queued message. The job's backlog is tried first, which keeps the order if the receiver is back."""
-        if not entry.may_overtake and (older := target.backlog.get_oldest(entry.chain[0])) is not None:
+        key = entry.backlog_key
+        if entry.is_alert and target.backlog.get_oldest(key) is not None:
+            target.backlog.remove_oldest(key, self._clock.now().boot)  # The newer alert replaces it.
+        if not entry.may_overtake and (older := target.backlog.get_oldest(key)) is not None:
             entry.may_overtake = not await self._send_again(target, older)
             return
         target.queue.remove(entry)
@@ -306,23 +336,25 @@ class Reports(RunObserver):
             reason, is_temporary = await self._deliver(target, entry, ATTEMPTS)
         finally:
             self._mark_done(entry)
+        # ``Alerts`` resends an alert only until its first receiver has it.
+        report, is_copy = entry.message, target.receiver is not None
+        is_retrying = is_temporary and (_as_failure_report(report) is not None or (is_copy and entry.is_alert))
         if reason is not None:
             self.counts[target.name].failed += 1
             self._log.error("%s: %s could not be told: %s", _describe_message(entry.message), target.name, reason)
-            is_retrying = is_temporary and _as_failure_report(entry.message) is not None
             self._show_failure(target, entry, reason, is_retrying=is_retrying)
-        if is_temporary and (report := _as_failure_report(entry.message)) is not None:
+        if is_retrying and isinstance(report, Report):
             self._log.info("%s: %s is tried for %g h", _describe_message(report), target.name, KEEP_TRYING / 3600)
             entry.message = replace(report, record=shorten_output(report.record))
-            if (evicted := target.backlog.add(report.job.name, entry, self._clock.now().boot)) is not None:
+            if (evicted := target.backlog.add(key, entry, self._clock.now().boot)) is not None:
                 self._give_up(target, evicted, f"{LIMIT} others wait for the receiver")
         else:
             self._end(entry)
 
     async def _send_again(self, target: _Target, entry: _QueuedMessage) -> bool:
         """Resend a report from the backlog once. Return True if it has left the backlog."""
-        job = entry.chain[0]
-        if self._reroute(target, entry):
+        job = entry.backlog_key
+        if await self._reroute(target, entry):
             target.backlog.remove_oldest(job, self._clock.now().boot)
             return True
         reason, is_temporary = await self._deliver(target, entry, 1)
@@ -339,18 +371,27 @@ class Reports(RunObserver):
             self._give_up(target, entry, reason)
         return True
 
-    def _reroute(self, target: _Target, entry: _QueuedMessage) -> bool:
-        """Queue a report for the job's new reporter section, if a reload has changed it. Return True if so."""
-        report = _as_failure_report(entry.message)
-        if report is None or (job := self._current.jobs.get(report.job.name)) is None:
+    async def _reroute(self, target: _Target, entry: _QueuedMessage) -> bool:
+        """Queue a message anew, if a reload has changed its section or its receiver is gone. Return True if so."""
+        section, report = target.section, _as_failure_report(entry.message)
+        if report is not None and (job := self._current.jobs.get(report.job.name)) is not None:
+            section = self._select(_get_sections(job, report.event)).get(target.name, section)
+            if target.section.get(MASK_KEY) is False and section.get(MASK_KEY) is not False:
+                entry.message = replace(report, record=discard_output(report.record))
+        if section == target.section and not await self._is_gone(target):
             return False
-        section = self._select(_get_sections(job, report.event)).get(target.name)
-        if section is None or _identify_section(target.name, section) == target.key:
-            return False
-        if target.is_unmasked and section.get(MASK_KEY) is not False:
-            entry.message = replace(report, record=discard_output(report.record))
+        entry.copies.receivers.discard(target.receiver)
+        self._undelivered.clear(_find_route(entry), target.key)
         self._enqueue(self._open_target(target.name, section), entry)
         return True
+
+    async def _is_gone(self, target: _Target) -> bool:
+        notifier, is_gone = target.notifier, False
+        if target.receiver is not None and isinstance(notifier, HasReceivers):
+            # The delivery reports a failure of the notifier.
+            with suppress(Exception), anyio.move_on_after(SEND_TIMEOUT):
+                is_gone = target.receiver not in await notifier.list_receivers()
+        return is_gone
 
     def _give_up(self, target: _Target, entry: _QueuedMessage, why: str) -> None:
         self._log.error("%s: %s is not tried again: %s", _describe_message(entry.message), target.name, why)
@@ -363,7 +404,8 @@ class Reports(RunObserver):
         self._undelivered.add(_find_route(entry), target.key, error, now, is_retrying=is_retrying)
 
     def _end(self, entry: _QueuedMessage) -> None:
-        if (report := _as_failure_report(entry.message)) is not None:
+        entry.copies.count -= 1
+        if not entry.copies.count and (report := _as_failure_report(entry.message)) is not None:
             self._observers.notify(RunObserver.on_delivery_ended, report, entry.chain[1])
 
     async def _is_off(self, target: _Target) -> bool:
@@ -389,11 +431,13 @@ class Reports(RunObserver):
             deadline = notifier.longest_send + TIMEOUT_MARGIN if isinstance(notifier, HasSendTimeout) else SEND_TIMEOUT
         except Exception as error:  # noqa: BLE001 - the factory and its notifier come from a plugin
             return _describe_error(error), False
-        attempt = 1
+        attempt, is_copied = 1, isinstance(notifier, HasReceivers) and target.receiver is None
         while True:
-            reason, pause = await self._send_once(notifier, entry, deadline, attempt)
+            reason, pause = await self._send_once(
+                partial(self._send, target, notifier, entry), entry, deadline, attempt
+            )
             if reason is None:
-                self.counts[target.name].sent += 1
+                self.counts[target.name].sent += not is_copied
                 self._undelivered.clear(_find_route(entry), target.key)
             if pause is None or pause == math.inf or attempt == attempts:
                 return reason, pause is not None and not entry.is_delivered
@@ -403,8 +447,25 @@ class Reports(RunObserver):
             await self._clock.sleep(pause)
             attempt += 1
 
+    async def _send(self, target: _Target, notifier: Notifier, entry: _QueuedMessage) -> None:
+        if not isinstance(notifier, HasReceivers):
+            await notifier.send(entry.message)
+        elif target.receiver is not None:
+            await notifier.send_to(target.receiver, entry.message)
+        else:
+            copies = entry.copies
+            for receiver in await notifier.list_receivers():
+                if receiver not in copies.receivers:
+                    copies.receivers.add(receiver)
+                    copies.count += 1
+                    own = self._open_target(target.name, target.section, receiver)
+                    own.notifier = own.notifier or notifier
+                    self._enqueue(own, structs.replace(entry, may_overtake=False))
+            return
+        entry.on_delivered()
+
     async def _send_once(
-        self, notifier: Notifier, entry: _QueuedMessage, deadline: Seconds, attempt: int
+        self, send: Callable[[], Awaitable[None]], entry: _QueuedMessage, deadline: Seconds, attempt: int
     ) -> tuple[str | None, Seconds | None]:
         """Send once. Return the error (None on success) and the delay before a retry (None for no retry).
 
@@ -413,8 +474,7 @@ class Reports(RunObserver):
         backoff = RETRY_DELAY * 4 ** (attempt - 1) * (0.75 + self._rng.random() / 2)
         with anyio.move_on_after(deadline) as limit:
             try:
-                await notifier.send(entry.message)
-                entry.on_delivered()
+                await send()
                 return None, None
             except NotDelivered as error:
                 if error.partial:

@@ -168,13 +168,8 @@ class StateClient:
         return None if self.policy is None else self._enqueue(kind, stream, data, keep, urgent=False)
 
     async def append(self, kind: WriteKind, stream: str, data: Mapping[str, Json], *, keep: int | None = None) -> bool:
-        """Append a record. Return True once it is durable, or False if that is not confirmed in time."""
-        if self._store is None:
-            if self.policy is not None:
-                self._drop(kind, "the store does not answer")
-            return False
-        write = self._enqueue(kind, stream, data, keep, urgent=True)
-        if write is None:
+        """Append a record. Return True once it is durable. After False, it is up to the caller to try again."""
+        if self._store is None or (write := self._enqueue(kind, stream, data, keep, urgent=True)) is None:
             return False
         with anyio.move_on_after(CALL_TIMEOUT):
             await write.over.wait()
@@ -208,7 +203,7 @@ class StateClient:
             await self._opened.wait()
 
     def count_dropped(self, write: Write) -> None:
-        """Count and log a write that has used up its tries."""
+        """Count and log a write that is not tried again."""
         self._drop(write.kind, f"{write.stream}: {self.error}")
 
     def _drop(self, kind: WriteKind, why: str) -> None:
@@ -333,8 +328,11 @@ class StateClient:
         """Return the named lease, or None while the store is not open. Lease calls are never throttled."""
         return self._store.lease(name) if self._store is not None else None
 
-    async def call(self, op: str, call: Callable[[StateStore], Awaitable[T]]) -> T:
-        """Make one store call with throttling and a timeout. Raise ``NoAnswer`` if it fails."""
+    async def call(self, op: str, call: Callable[[StateStore], Awaitable[T]], *, reopens: bool = True) -> T:
+        """Make one store call with throttling and a timeout. Raise ``NoAnswer`` if it fails.
+
+        Without ``reopens``, a refusal leaves the store open.
+        """
         store = self._store
         if store is None:
             raise NoAnswer
@@ -353,6 +351,8 @@ class StateClient:
             self._warn_once(f"records {error}", str(error))
             raise NoAnswer(error.readable) from None
         except StoreUnavailable as error:
+            if not reopens:
+                raise NoAnswer from None
             if op in WRITE_OPERATIONS and store is self._store:
                 self._write_error = str(error)
             self._mark_failed(store, str(error))

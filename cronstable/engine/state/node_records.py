@@ -6,15 +6,25 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Final, Protocol
 
+import anyio
+
 from cronstable.config.current import Current
 from cronstable.engine.state.client import StateClient
-from cronstable.engine.state.rules.counters import SHARD_COUNT, decode_counters, encode_counters, group_by_shard
+from cronstable.engine.state.rules.counters import (
+    SHARD_COUNT,
+    decode_counters,
+    encode_counters,
+    group_by_shard,
+    keep_gauges,
+)
 from cronstable.engine.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
 from cronstable.engine.state.rules.retention import MANIFEST_INTERVAL, Manifest, count_manifests_to_keep
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.metrics import JobMetrics
 
 SNAPSHOT_INTERVAL: Final[Seconds] = 15.0
+RUNNING: Final = "running"
+"""Marks a counter record that its daemon may have counted beyond."""
 NAMES_PER_RECORD: Final = 5000
 """The most job names in one manifest record. A larger job set takes several records."""
 
@@ -27,7 +37,11 @@ class CounterSource(Protocol):
 
 
 class Counters:
-    """Keeps the jobs' metric counters across restarts."""
+    """Keeps the jobs' metric counters across an orderly restart.
+
+    Prometheus takes a counter that falls for a reset, and its whole value for new runs. So counts are restored only if
+    they are exact, and before the first scrape can see them at zero. Otherwise they start again at zero.
+    """
 
     def __init__(self, *, state: StateClient, counts: CounterSource, current: Current, clock: Clock) -> None:
         self._state = state
@@ -36,6 +50,16 @@ class Counters:
         self._current = current
         self._read: set[int] = set()
         self._written: Mapping[str, JobMetrics] = MappingProxyType({})
+        self._restored = anyio.Event()
+        self._is_late = self._is_finished = False
+
+    async def wait_restored(self) -> None:
+        """Wait for the first try to restore the counters."""
+        await self._restored.wait()
+
+    async def end_restore(self) -> None:
+        """Restore no more counts, because the daemon is ready and exports them."""
+        self._is_late = True
 
     async def run(self) -> None:
         """Restore the stored counters, then save changes regularly until cancelled."""
@@ -46,11 +70,10 @@ class Counters:
                 # A reload replaced the store. Write all counters to the new one, and restore none from it.
                 self._written = MappingProxyType({})
             known = generation
-            if not await self._restore():
-                await self._clock.sleep(1.0)
-                continue
-            await self._clock.sleep(SNAPSHOT_INTERVAL)
-            self.snapshot()
+            is_restored = await self._restore()
+            self._restored.set()
+            self.snapshot(is_last=False)
+            await self._clock.sleep(SNAPSHOT_INTERVAL if is_restored else 1.0)
 
     async def _restore(self) -> bool:
         for part in range(SHARD_COUNT):
@@ -61,16 +84,19 @@ class Counters:
                 return False
             self._read.add(part)
             if newest.record is not None:
-                self._counts.restore(decode_counters(newest.record))
+                jobs, is_exact = decode_counters(newest.record), not (self._is_late or newest.record.get(RUNNING))
+                self._counts.restore(jobs if is_exact else {name: keep_gauges(each) for name, each in jobs.items()})
         return True
 
     async def finish(self) -> None:
         """Save the last changes at shutdown."""
-        self.snapshot()
+        self._written = MappingProxyType(dict.fromkeys(self._written, JobMetrics()))
+        self.snapshot(is_last=True)
+        self._is_finished = True
 
-    def snapshot(self) -> None:
+    def snapshot(self, *, is_last: bool) -> None:
         """Write the counters that changed. Nothing is written until the stored counters have been restored."""
-        if len(self._read) < SHARD_COUNT:
+        if len(self._read) < SHARD_COUNT or self._is_finished:
             return
         jobs = self._counts.get_jobs()
         if jobs is self._written:
@@ -80,6 +106,7 @@ class Counters:
         names = group_by_shard(jobs)
         for part in group_by_shard(changed):
             data = encode_counters({name: jobs[name] for name in names.get(part, ())})
+            data |= {} if is_last else {RUNNING: True}
             self._state.write(WriteKind.COUNTERS, self._get_stream(part), data, keep=RECORDS_KEPT[WriteKind.COUNTERS])
         self._written = jobs
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import islice
@@ -9,14 +10,19 @@ from typing import Final, Protocol, TypeVar, cast
 
 import anyio
 
-from cronstable.engine.state.write_queue import Write, WriteQueue
+from cronstable.engine.state.write_queue import LIMIT, Write, WriteQueue
 from cronstable.model.clock import Clock, Seconds
 from cronstable.plugin.contract.state_store import BATCH_BYTES, BATCH_STREAMS, HasBatches, StateStore, StoredRecord
 from cronstable.system.wakeup import EventWakeup
 
 WORKERS: Final = 8
 WRITE_TRIES: Final = 3
-"""How often a write is tried before it is dropped, so that it cannot block its stream forever."""
+"""How often an urgent write is tried before its caller gets it back. Any other write is tried on, more slowly."""
+RETRY_PAUSE: Final[Seconds] = 2.0
+TRIES_PER_REOPEN: Final = 30
+"""Only one in so many slow tries counts as a failure of the whole store, which may take all other writes."""
+KEEP_TRYING: Final[Seconds] = 86_400.0
+"""How long a stream may refuse writes while others take them. It ends sooner if the queue is half full."""
 BATCH_PAUSE: Final[Seconds] = 0.05
 """The pause after a batch that has emptied the queue, so that the next writes share a call."""
 TRIM_SLACK: Final = 8
@@ -40,7 +46,7 @@ class StoreConnection(Protocol):
     @property
     def takes_batches(self) -> bool: ...
     async def wait_writable(self, *, is_probe: bool) -> None: ...
-    async def call(self, op: str, call: Callable[[StateStore], Awaitable[T]]) -> T: ...
+    async def call(self, op: str, call: Callable[[StateStore], Awaitable[T]], *, reopens: bool = True) -> T: ...
     async def trim(self, stream: str, keep: int) -> bool: ...
     def count_dropped(self, write: Write) -> None: ...
 
@@ -55,10 +61,13 @@ class QueueWriter:
         self._appends_since_trim: dict[str, int] = {}
         self._to_trim: dict[str, Write] = {}  # the last write, by stream
         self._has_grown = EventWakeup()
+        self._stored = 0  # the number of stored writes
+        self._refusals: dict[str, tuple[int, float]] = {}  # by stream: that number, and when it was seen to grow
+        self._tasks = anyio.create_task_group()
 
     async def run(self) -> None:
         """Write and trim until cancelled."""
-        async with anyio.create_task_group() as tasks:
+        async with self._tasks as tasks:
             for number in range(WORKERS):
                 tasks.start_soon(self._write_singly, number == 0)
             tasks.start_soon(self._write_batches)
@@ -76,20 +85,38 @@ class QueueWriter:
                 await self._append(write)
 
     async def _append(self, write: Write) -> None:
+        reopens = write.tries % TRIES_PER_REOPEN == 0 or write.tries < WRITE_TRIES
         try:
-            await self._connection.call("append", lambda store: store.append(write.stream, write.data))
+            await self._connection.call("append", lambda store: store.append(write.stream, write.data), reopens=reopens)
         except NoAnswer:
             write.tries += 1
             if write.tries < WRITE_TRIES:
                 self._queue.put_back(write)
-            else:
+            elif write.is_urgent:
+                self._queue.settle(write, is_stored=False)
+            elif self._is_hopeless(write.stream):
                 self._queue.settle(write, is_stored=False)
                 self._connection.count_dropped(write)
+            else:
+                self._tasks.start_soon(self._put_back_later, write)
+                await self._clock.sleep(BATCH_PAUSE)
         except anyio.get_cancelled_exc_class():
             self._queue.put_back(write)
             raise
         else:
             self._settle(write)
+
+    def _is_hopeless(self, stream: str) -> bool:
+        stored, since = self._refusals.get(stream, (self._stored, math.inf))
+        now = self._clock.now().boot
+        self._refusals[stream] = stored, since if stored == self._stored else min(since, now)
+        return now > since + (KEEP_TRYING if len(self._queue) < LIMIT // 2 else 0)
+
+    async def _put_back_later(self, write: Write) -> None:
+        try:
+            await self._clock.sleep(RETRY_PAUSE)
+        finally:
+            self._queue.put_back(write)
 
     async def _write_batches(self) -> None:
         queue = self._queue
@@ -121,6 +148,8 @@ class QueueWriter:
     def _settle(self, write: Write) -> None:
         """Finish a stored write. Its stream is trimmed after this process's first write, and whenever it has grown."""
         self._queue.settle(write, is_stored=True)
+        self._stored += 1
+        self._refusals.pop(write.stream, None)
         if write.keep is None and write.before_trim is None:
             return
         appends = self._appends_since_trim.get(write.stream)

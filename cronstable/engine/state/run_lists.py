@@ -202,6 +202,10 @@ class RunLists(RunObserver):
             self._version = written.version if isinstance(written, Stored) else None
             return self._version is not None
 
+    def request_scan(self) -> None:
+        """Have the leader read the other daemons' lists soon."""
+        self.scan_wanted = True
+
     async def abandon(self, daemon: DaemonId, runs: tuple[OpenRun, ...]) -> bool:
         """Store runs in a list that is never refreshed, so that they are resolved. Return True on success."""
         name = f"{PREFIX}{daemon.token}-{runs[0].key.run_id}"

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass, field
 from typing import Protocol, TypeAlias, runtime_checkable
 
 from cronstable.model.clock import Seconds
@@ -17,6 +18,7 @@ class Report:
 
     ``host`` is the machine's name. ``facts`` describes the exceeded limit in an ``onLate`` report.
     ``alert`` is set in the messages of a job's ``alert`` section. Their ``event`` is ``onFailure`` or ``onSuccess``.
+    ``blocked``: the descendants that a failure keeps from running. ``url``: the job's page under ``web.publicUrl``.
     """
 
     event: JobEvent
@@ -25,6 +27,8 @@ class Report:
     host: str = ""
     facts: Lateness | None = None
     alert: Alert | None = None
+    blocked: tuple[str, ...] = field(default=(), repr=False)
+    url: str | None = field(default=None, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,12 +45,16 @@ class LeaderChange:
 
 @dataclass(frozen=True, slots=True)
 class QuorumLoss:
-    """A message that this node lost quorum at Unix time ``at``. ``host`` is the machine's name."""
+    """A message that this node lost quorum at Unix time ``at``. ``host`` is the machine's name.
+
+    If ``quorate`` is set, the node has its quorum, but no node leads.
+    """
 
     node: str
     at: float
     detail: str = ""
     host: str = ""
+    quorate: bool = field(default=False, repr=False)
 
 
 Message: TypeAlias = Report | LeaderChange | QuorumLoss
@@ -70,6 +78,17 @@ class HasSendTimeout(Protocol):
     @property
     def longest_send(self) -> Seconds:
         """The longest time that ``send`` can take. The host cancels it 5 seconds later."""
+
+
+@runtime_checkable
+class HasReceivers(Protocol):
+    """A ``Notifier`` with several receivers. Each gets its own queue and retries, and ``send`` is not called."""
+
+    async def list_receivers(self) -> Sequence[str]:
+        """Return a stable ID for each receiver, without secrets. Raise like ``send``."""
+
+    async def send_to(self, receiver: str, message: Message) -> None:
+        """Deliver the message to one receiver, or raise like ``send``."""
 
 
 # Older public name.

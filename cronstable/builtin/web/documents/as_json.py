@@ -274,7 +274,8 @@ def describe_key(key: RunKey) -> dict[str, Json]:
 def describe_job(snapshot: HostSnapshot, job: Job, wall: float) -> dict[str, Json]:
     """Return the body of GET /jobs/{name}."""
     before, after = describe_job_parts(snapshot, job)
-    return {**before, "scheduled_in": compute_countdown(snapshot, job.name, wall), **after}
+    due: dict[str, Json] = {} if (at := snapshot.next_fires.get(job.name)) is None else {"next_timestamp": at}
+    return {**before, "scheduled_in": compute_countdown(snapshot, job.name, wall), **due, **after}
 
 
 def summarize(snapshot: HostSnapshot, wall: float) -> dict[str, Json]:
@@ -443,6 +444,8 @@ def _describe_optional_fields(snapshot: HostSnapshot, job: Job) -> dict[str, Jso
         entry["queued"] = True
     if isinstance(limits := options.raw.get("sla"), dict):
         entry["sla"] = _describe_sla(limits, snapshot.late.get(job.name, ()))
+    if options.calendars:
+        entry["except"] = [*options.calendars]
     if options.raw.get("concurrencyScope") == "cluster":
         slot = snapshot.slots.get(job.name)
         entry["concurrencyScope"] = "cluster"

@@ -14,6 +14,7 @@ from cronstable.api import HostSnapshot, Job, Seconds
 from cronstable.builtin.web.documents.admission import describe_admission, describe_retry, find_retries, find_waiting
 from cronstable.builtin.web.documents.as_json import describe_job_parts, dumps
 from cronstable.builtin.web.documents.cluster_runs import describe_job_runs, get_coverage, get_job_runs, list_members
+from cronstable.builtin.web.documents.health import HealthJudge
 from cronstable.builtin.web.server.responses import CachedBody, compute_etag
 from cronstable.builtin.web.server.routes import JSON
 
@@ -27,7 +28,7 @@ _get_status_inputs = attrgetter("next_fires", "live", "waiting")
 _get_run_inputs = attrgetter(
     "history", "last_runs", "paused", "reboot_pending", "retries", "late", "queued", "resources", "scopes"
 )
-_get_cluster_inputs = attrgetter("election_configured", "cluster", "slots")
+_get_cluster_inputs = attrgetter("election_configured", "cluster", "slots", "blocked", "drained", "stopping")
 
 
 class _CachedJob(Struct, frozen=True):
@@ -78,23 +79,26 @@ class JobsDocument:
         pieces: list[bytes] = []
         for name, entry in self._entries.items():
             due = snapshot.next_fires.get(name)
-            pieces += (b",", entry.before, b"null" if due is None else b"%r" % round(due - wall, 6), entry.after)
+            countdown = b"null" if due is None else b'%r,"next_timestamp":%d' % (round(due - wall, 6), due)
+            pieces += (b",", entry.before, countdown, entry.after)
         return b"[%b]" % b"".join(pieces[1:])
 
     async def _update_entries(self, snapshot: HostSnapshot) -> None:
         entries: dict[str, _CachedJob] = {}
         encoded, coverage, waiting = 0, get_coverage(snapshot), find_waiting(snapshot, self._node)
-        retries = find_retries(snapshot, self._node)
+        retries, judge = find_retries(snapshot, self._node), HealthJudge(snapshot, self._node)
         for name, job in snapshot.jobs.items():
             runs, retry = get_job_runs(snapshot, job, self._node), retries.get(name)
             admission = snapshot.scopes.get(name, ()), waiting.get(name, ())
-            entry, inputs = self._entries.get(name), (_collect_inputs(snapshot, job), runs, coverage, admission, retry)
+            entry, health = self._entries.get(name), judge.judge(job)
+            inputs = _collect_inputs(snapshot, job), runs, coverage, admission, retry, health
             if entry is None or entry.inputs != inputs:
                 encoded += 1
                 if encoded % ENTRIES_PER_TURN == 0:
                     await anyio.lowlevel.checkpoint()
                 before, after = describe_job_parts(snapshot, job, words=self._words)
                 after |= describe_job_runs(job, runs, coverage) | describe_admission(*admission) | describe_retry(retry)
+                after |= health.describe()
                 entry = _CachedJob(inputs, dumps(before)[:-1] + b',"scheduled_in":', b"," + dumps(after)[1:])
             entries[name] = entry
         self._entries = entries

@@ -75,31 +75,17 @@ def _compute_slow_after(usual: float) -> float:
     return max(MIN_SLOW_SECONDS, SLOW_FACTOR * usual)
 
 
-def _describe_health(job: Job, runs: JobRuns) -> dict[str, Json]:
-    fields: dict[str, Json] = {}
-    if runs.running and (usual := runs.usual_duration) is not None:
-        fields |= {"usual_duration": round(usual, 6), "slow_after": round(_compute_slow_after(usual), 6)}
-    if job.options.enabled and (run := _find_incident(runs)) is not None:
-        names = {"run_id": run.key.run_id, "scheduled_at": format_time(run.key.nominal_time), "node": run.node}
-        fields["incident"] = {**describe_run(run), **names}
-    return fields
-
-
-def _find_incident(runs: JobRuns) -> RunRecord | None:
-    """Return the last run if it was interrupted, or else the failure that makes the job fail."""
-    for last in filter(None, (part.last for part in (runs, *runs.nodes.values()))):
-        if last.run.interrupted:
-            return last.run
-        if last.failing:
-            return last.judged
-    return None
+def _describe_pace(runs: JobRuns) -> dict[str, Json]:
+    if not runs.running or (usual := runs.usual_duration) is None:
+        return {}
+    return {"usual_duration": round(usual, 6), "slow_after": round(_compute_slow_after(usual), 6)}
 
 
 def describe_job_runs(job: Job, runs: JobRuns, coverage: Coverage) -> dict[str, Json]:
     """Return the fields that add the other nodes to a job's entry. A single daemon adds only the optional ones."""
     if coverage.source == "local":
-        return _describe_progress(runs) | _describe_health(job, runs) | describe_removal(job)
-    fields = _describe_state(job, runs) | _describe_health(job, runs) | describe_removal(job)
+        return _describe_progress(runs) | _describe_pace(runs) | describe_removal(job)
+    fields = _describe_state(job, runs) | _describe_pace(runs) | describe_removal(job)
     fields["runs_source"] = coverage.source
     if coverage.note is not None and not runs.history:
         fields["runs_note"] = coverage.note
@@ -168,6 +154,7 @@ def describe_members(snapshot: HostSnapshot) -> dict[str, Json]:
             "status": member.status,
             "role": _find_role(snapshot, member),
             "address": member.address if (member.address or "").startswith(("http://", "https://")) else None,
+            **({"drained": True} if member.drained else {}),
             "version": member.version,
             "last_contact": format_time(member.last_contact),
         }

@@ -53,6 +53,7 @@ LAST_SUCCESS: Final = _gauge("job_last_success_timestamp_seconds", "When a run l
 LAST_FAILURE: Final = _gauge("job_last_failure_timestamp_seconds", "When a run last failed.", "job_name")
 JOB_INFO: Final = _gauge("job_info", "Always 1, with details of the job.", "job_name", "schedule", "cluster_policy")
 ENABLED: Final = _gauge("job_enabled", "1 when the job is enabled.", "job_name")
+HEALTH: Final = _gauge("job_health", "Always 1, with the job's health in the whole cluster.", "job_name", "health")
 RUNNING: Final = _gauge("job_running", "Active runs.", "job_name")
 SLOW: Final = _gauge("job_slow", "While a run is active: 1 from twice the job's median duration.", "job_name")
 PAUSED: Final = _gauge("job_paused", "1 while the job is paused.", "job_name")
@@ -96,6 +97,7 @@ POOL_WAITED: Final = _counter(
 )
 
 STATE_INFO: Final = _gauge("state_info", "Always 1, with details of the state store.", "backend", "topology")
+STATE_AVAILABLE: Final = _gauge("state_available", "1 while the state store is open and takes writes.")
 STATE_OPS: Final = _counter("state_ops", "State store operations.", "op")
 STATE_ERRORS: Final = _counter("state_op_errors", "Failed state store operations.", "op")
 STATE_SECONDS: Final = _counter("state_op_seconds", "Total duration of state store operations.", "op")

@@ -69,9 +69,12 @@ class SampleInputs(Struct, frozen=True):
     late: tuple[Lateness, ...]
     bounds: tuple[float, ...]
     slow: bool
+    health: str
 
 
-def collect_job_facts(snapshot: HostSnapshot, slow: Container[str] = ()) -> Iterator[SampleInputs]:
+def collect_job_facts(
+    snapshot: HostSnapshot, slow: Container[str], health: Mapping[str, str]
+) -> Iterator[SampleInputs]:
     """Yield the metric inputs of every configured job. ``slow`` names the jobs that are slower than usual."""
     for name, job in snapshot.jobs.items():
         last = snapshot.last_runs.get(name)
@@ -85,6 +88,7 @@ def collect_job_facts(snapshot: HostSnapshot, slow: Container[str] = ()) -> Iter
             snapshot.late.get(name, ()),
             snapshot.tally.bounds,
             name in slow,
+            health[name],
         )
 
 
@@ -105,6 +109,7 @@ def collect_job(facts: SampleInputs) -> Iterator[Sample]:
         yield f.LAST_FAILURE, name, counters.last_failure
     yield f.JOB_INFO, (job.name, job.schedule.text, job.options.cluster_policy.value), 1
     yield f.ENABLED, name, job.options.enabled
+    yield f.HEALTH, (job.name, facts.health), 1
     yield f.RUNNING, name, facts.running
     if facts.running:
         yield f.SLOW, name, facts.slow
@@ -204,6 +209,7 @@ def collect_state(snapshot: HostSnapshot) -> Iterator[Sample]:
     if state is None:
         return
     yield f.STATE_INFO, (state.backend, state.info.topology.value if state.info is not None else "unknown"), 1
+    yield f.STATE_AVAILABLE, (), state.info is not None and not (state.error or state.write_error)
     for op, totals in sorted({**dict.fromkeys(_STATE_OPERATIONS, OpCount(0, 0, 0.0)), **state.operations}.items()):
         yield f.STATE_OPS, (op,), totals.count
         yield f.STATE_ERRORS, (op,), totals.errors

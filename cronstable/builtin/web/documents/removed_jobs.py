@@ -1,4 +1,7 @@
-"""Stands in for the jobs that a reload has removed or renamed while they were running."""
+"""Stands in for the jobs that a reload has removed or renamed while they were running.
+
+A failing job that only another node has gets a stand-in too.
+"""
 
 from __future__ import annotations
 
@@ -10,6 +13,7 @@ from typing import Final
 from cronstable.api import HostSnapshot, Job, JobOptions, Json, Schedule
 
 _OPTIONS: Final = JobOptions(enabled=False, capture_stdout=True)
+_OTHER_NODE_OPTIONS: Final = replace(_OPTIONS)
 _NO_SCHEDULE: Final = Schedule("", UTC, reboot=True)
 
 
@@ -28,9 +32,19 @@ def list_removed(snapshot: HostSnapshot) -> Iterable[str]:
 def add_removed(snapshot: HostSnapshot, *, own_only: bool = False) -> HostSnapshot:
     """Return the snapshot with a stand-in for each removed job that is running, on any node or on this one."""
     added = {name: make_stand_in(name) for name in list_removed(snapshot) if name in snapshot.live or not own_only}
+    if (runs := snapshot.cluster_runs) is not None and not own_only:
+        for name in (name for each in snapshot.different_jobs for name in each.only_there if name not in snapshot.jobs):
+            job = Job(name, "", _NO_SCHEDULE, _OTHER_NODE_OPTIONS)
+            if (last := runs.get_job(job).last) is not None and (last.failing or last.run.interrupted):
+                added[name] = job
     return replace(snapshot, jobs={**snapshot.jobs, **added}) if added else snapshot
 
 
 def describe_removal(job: Job) -> dict[str, Json]:
     """Return the field that marks the entry of a stand-in."""
-    return {"removed": True} if job.options is _OPTIONS else {}
+    return {"removed": True} if job.options is _OPTIONS or is_on_other_node(job) else {}
+
+
+def is_on_other_node(job: Job) -> bool:
+    """Return True for the stand-in of a job that another node has."""
+    return job.options is _OTHER_NODE_OPTIONS

@@ -20,6 +20,7 @@ from aiohttp import web
 from cronstable.api import Histogram, HostSnapshot
 from cronstable.builtin.web.documents import metric_samples
 from cronstable.builtin.web.documents.cluster_runs import find_slow_jobs
+from cronstable.builtin.web.documents.health import HealthJudge
 from cronstable.builtin.web.documents.metric_families import CLUSTER, Family
 from cronstable.builtin.web.documents.metric_samples import Sample, SampleInputs
 from cronstable.builtin.web.server.certificates import Certificates
@@ -64,9 +65,18 @@ class MetricsEndpoint:
 
     async def _render(self, media: str) -> CachedBody:
         await self._certificates.refresh()
-        snapshot = self._context.host.snapshot()
-        slow = find_slow_jobs(snapshot, self._context.wall)
-        inputs = snapshot, slow, self._streams.count, self._certificates.expiry_times
+        snapshot = await self._context.refresh_runs()
+        slow, judge = find_slow_jobs(snapshot, self._context.wall), HealthJudge(snapshot, None)
+        jobs = metric_samples.collect_job_facts(
+            snapshot, slow, {n: judge.judge(j).name for n, j in snapshot.jobs.items()}
+        )
+        # A starting daemon may still restore its counters, and that step would look like new runs.
+        inputs = (
+            snapshot,
+            jobs if snapshot.ready or snapshot.state is None else (),
+            self._streams.count,
+            self._certificates.expiry_times,
+        )
         body = await self._context.render_in_thread(lambda: self._renderers[media].render(*inputs))
         content_type = f"{media}; version={FORMAT_VERSIONS[media]}; charset=utf-8"
         return CachedBody(body, {"Content-Type": content_type, "Vary": "Accept, Accept-Encoding"})
@@ -82,11 +92,15 @@ class _PageRenderer:
         self._failing: set[str] = set()
 
     def render(
-        self, snapshot: HostSnapshot, slow: set[str], streams: int, certificates: Mapping[tuple[str, str], float]
+        self,
+        snapshot: HostSnapshot,
+        jobs: Iterable[SampleInputs],
+        streams: int,
+        certificates: Mapping[tuple[str, str], float],
     ) -> bytes:
         sections: dict[str, Callable[[], bytes]] = {
             "daemon": lambda: self._encode(metric_samples.collect_daemon(snapshot)),
-            "jobs": lambda: self._render_jobs(snapshot, slow),
+            "jobs": lambda: self._render_jobs(jobs),
             "work": lambda: self._encode(metric_samples.collect_work(snapshot)),
             "admission": lambda: self._encode(metric_samples.collect_admission(snapshot)),
             "web": lambda: self._encode(metric_samples.collect_web(snapshot, streams, certificates)),
@@ -106,11 +120,11 @@ class _PageRenderer:
                     parts.append(self._encode([(CLUSTER, (), 0)]))
         return b"".join([*parts, _EOF if self._media == OPEN_METRICS else b""])
 
-    def _render_jobs(self, snapshot: HostSnapshot, slow: set[str]) -> bytes:
+    def _render_jobs(self, jobs: Iterable[SampleInputs]) -> bytes:
         """Render the jobs that changed, and group the lines of all jobs by family as the format requires."""
         previous, self._jobs = self._jobs, {}
         families: defaultdict[str, list[bytes]] = defaultdict(list)
-        for facts in metric_samples.collect_job_facts(snapshot, slow):
+        for facts in jobs:
             entry = previous.get(facts.job.name)
             if entry is None or entry[0] != facts:
                 text = self._encode(metric_samples.collect_job(facts)).decode()

@@ -10,6 +10,7 @@ from cronstable.builtin.web.documents import admission, as_json, cluster_runs, f
 from cronstable.builtin.web.documents.activity import ActivityDocument
 from cronstable.builtin.web.documents.cached import JobsDocument, StatusDocument
 from cronstable.builtin.web.documents.handover import describe_handover
+from cronstable.builtin.web.documents.health import HealthJudge, count_nodes, list_problems
 from cronstable.builtin.web.documents.node_load import NodeLoad
 from cronstable.builtin.web.documents.removed_jobs import add_removed
 from cronstable.builtin.web.documents.resources import describe_resources
@@ -40,6 +41,7 @@ _LIMIT = Query("limit", "Return only the newest N entries", {"type": "integer", 
 _REMOVED = Query("removed", "Also find a removed job that is still running", {"type": "boolean"})
 _FLEET = Query("fleet", "Include the decisions of the other nodes", {"type": "boolean"})
 _WORDS = Query("words", "Include `schedule_words` for each job", {"type": "boolean"})
+_PROBLEMS = Query("problems", "List what keeps a ready node from working", {"type": "boolean"})
 _PREFIX = Query("prefix", "List only names with this prefix", {"type": "string"})
 
 
@@ -73,6 +75,7 @@ class QueryEndpoints:
     async def _get_summary(self, request: web.Request) -> web.Response:
         snapshot, node = await self._context.read_cluster(request)
         summary = cluster_runs.summarize_cluster(snapshot, self._context.wall, node)
+        summary |= {"health": HealthJudge(snapshot, node).count(), **count_nodes(snapshot)}
         return respond_json(admission.add_admission(summary, snapshot, node))
 
     @get("/jobs", "List all jobs", "Jobs", 304, 400, 404, query=(_WORDS, NODE))
@@ -97,6 +100,7 @@ class QueryEndpoints:
         waiting = admission.find_waiting(snapshot, node).get(job.name, ())
         entry |= admission.describe_admission(snapshot.scopes.get(job.name, ()), waiting)
         entry |= admission.describe_retry(admission.find_retries(snapshot, node).get(job.name))
+        entry |= HealthJudge(snapshot, node).judge(job).describe()
         return respond_json(entry | cluster_runs.describe_job_runs(job, runs, coverage))
 
     @get("/jobs/{name}/runs", "List a job's latest runs and skips", "Runs", 400, 404, query=(_LIMIT, NODE))
@@ -227,7 +231,10 @@ class QueryEndpoints:
     async def _get_health(self, request: web.Request) -> web.Response:
         return respond_json({"status": "ok"})
 
-    @get("/readyz", "Check that the daemon is ready to run jobs", "Health", 503, public=True)
+    @get("/readyz", "Check that the daemon is ready to run jobs", "Health", 400, 503, query=(_PROBLEMS,), public=True)
     async def _get_readiness(self, request: web.Request) -> web.Response:
-        reason = as_json.explain_not_ready(self._host.snapshot())
-        return respond_json({"status": "ready"}) if reason is None else respond_error(503, reason)
+        snapshot = self._host.snapshot()
+        if (reason := as_json.explain_not_ready(snapshot)) is not None:
+            return respond_error(503, reason)
+        problems = list_problems(snapshot) if parse_flag(request, "problems") else []
+        return respond_json({"status": "ready", **({"problems": problems} if problems else {})})

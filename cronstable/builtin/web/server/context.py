@@ -102,12 +102,17 @@ class ApiContext:
                 return snapshot, job
         return self.find_job(request)
 
+    async def refresh_runs(self, job: Job | None = None) -> HostSnapshot:
+        """Fetch the other nodes' updates, and return a snapshot."""
+        snapshot = self.host.snapshot()
+        if snapshot.cluster_runs is None or get_coverage(snapshot).source == "local":
+            return snapshot
+        await snapshot.cluster_runs.refresh(None if job is None else job.name)
+        return self.host.snapshot()
+
     async def read_cluster(self, request: web.Request, job: Job | None = None) -> tuple[HostSnapshot, str | None]:
         """Fetch the other nodes' updates, and return a snapshot and the value of ``?node=``. Fail with 400 or 404."""
-        snapshot, node = self.host.snapshot(), request.query.get("node")
-        if snapshot.cluster_runs is not None and get_coverage(snapshot).source != "local":
-            await snapshot.cluster_runs.refresh(None if job is None else job.name)
-            snapshot = self.host.snapshot()
+        snapshot, node = await self.refresh_runs(job), request.query.get("node")
         if node is None or node == snapshot.node_name:
             return snapshot, node
         if not node:

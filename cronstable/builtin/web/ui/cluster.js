@@ -49,7 +49,7 @@ export function describeRole({ cluster, contact }) {
   if (cluster.error) return { text: "no cluster backend", tone: "bad", icon: "failed" };
   if (cluster.conflict) return { text: "conflict", tone: "bad", icon: "warn" };
   if (!cluster.elect_leader) return { text: "no election", tone: "dim", icon: "ok" };
-  if (!cluster.quorate) return { text: "no quorum", tone: "bad", icon: "warn" };
+  if (!cluster.quorate) return { text: cluster.lease ? "no store" : "no quorum", tone: "bad", icon: "warn" };
   if (cluster.distribution === "spread") return { text: "jobs are spread", tone: "good", icon: "ok" };
   if (cluster.is_leader && cluster.conditions?.some(({ reason }) => reason === "blocked")) {
     return { text: "leads, but is blocked", tone: "bad", icon: "warn" };

@@ -146,6 +146,7 @@ function isRunnerFailure({ handle, outcome, fail_reason: reason }) {
 export function formatExit(run) {
   const [code, reason] = [run.exit_code ?? null, run.fail_reason ?? ""];
   if (isInterrupted(run)) return "interrupted";
+  if (run.missed || run.skip_reason === "stuck") return run.missed ? "missed" : "stuck";
   if (run.outcome === "cancelled") return "cancelled";
   if (code === -100) {
     const limit = Number(reason.match(/executionTimeout of (\S+) s/)?.[1] ?? run.duration);

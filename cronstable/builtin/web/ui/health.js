@@ -17,21 +17,22 @@ const LIMITS = {
 
 /** Return the key in STATES for a finished run. */
 export function getRunState(run) {
+  if (run.skip_reason === "stuck") return "stuck";
   if (run.missed) return "missed";
   return isInterrupted(run) ? "interrupted" : (OUTCOMES[run.outcome] ?? "unknown");
 }
 
-/** Return the key in STATES for a job entry. */
+/** Return the key in STATES for a job entry. The node's `health` decides, and the rest only refines "ok". */
 export function getState(entry) {
+  if (["stuck", "retrying", "missed", "blocked"].includes(entry.health)) return entry.health;
+  if (entry.incident) return getRunState(entry.incident);
   if (entry.running || entry.running_on) return "running";
   if (!entry.enabled) return "off";
   if (entry.paused) return "paused";
   if (entry.waiting) return "waiting";
-  if (entry.retry) return "retrying";
   if (entry.queued || entry.rebootPending) return "waiting";
-  const run = entry.incident ?? entry.last_run;
-  if (!run) return entry.runs_note ? "unseen" : "pending";
-  return getRunState(run);
+  if (!entry.last_run) return entry.runs_note ? "unseen" : "pending";
+  return entry.last_run.missed ? "skipped" : getRunState(entry.last_run);
 }
 
 /** Return a job's `state`, whether it is `slow`, and why it is `late` (or null). They change as time passes. */
@@ -42,11 +43,11 @@ export function assess(job) {
   return { state: late && ["ok", "pending", "unseen", "skipped"].includes(state) ? "late" : state, late, slow };
 }
 
-/** Return a job's place in the default order: failing, running, late, waiting, and then the rest. */
+/** Return a job's place in the default order: incidents, running, late or blocked, waiting, and then the rest. */
 export function rank(job) {
-  if (job.incident) return 0;
+  if (job.incident || job.state === "retrying") return 0;
   if (job.state === "running") return job.slow || job.late ? 1 : 2;
-  if (job.late || job.state === "missed") return 3;
+  if (job.late || job.state === "blocked") return 3;
   return job.waiting ? 4 : 5;
 }
 
@@ -98,7 +99,7 @@ function describeLateness(job) {
   const success = job.last_run?.outcome === "success" ? job.last_run : null;
   const observed = {
     maxRuntime: job.running_on ? getElapsed(job) : (success?.duration ?? 0),
-    maxTimeSinceSuccess: success && !job.paused ? (now() - Date.parse(success.finished_at)) / 1000 : 0,
+    maxTimeSinceSuccess: success && !job.paused && !job.except ? (now() - Date.parse(success.finished_at)) / 1000 : 0,
   };
   const getLimit = (check) => thresholds[`${check}Seconds`] ?? Infinity;
   const check = breaches[0]?.check ?? Object.keys(observed).find((name) => observed[name] > getLimit(name));

@@ -4,7 +4,7 @@ import { jobPath } from "./api.js";
 import { renderAnsi, stripEscapes } from "./ansi.js";
 import { showDialog } from "./dialogs.js";
 import { h, renderButton, renderHidden, renderHint, setChildren, setText, updateChildren } from "./dom.js";
-import { formatAge, formatClock, formatDetail, formatExit, formatTime, now, renderTime } from "./format.js";
+import { capitalize, formatAge, formatClock, formatDetail, formatExit, formatTime, now, renderTime } from "./format.js";
 import { describeProgress, describeRetry, getRunState } from "./health.js";
 import { describeNextRun, renderChip, renderHandle } from "./table.js";
 
@@ -14,6 +14,7 @@ const MAX_LINES = 60;
 const MAX_ERROR_LENGTH = 500;
 const MAX_STREAK = 1000; // the node stops counting here
 const LOG_TIMEOUT_MS = 10_000;
+const ACTIVE_LOG_MS = 2_000; // the stream of an active run does not end
 const DRAW_DELAY_MS = 250;
 const RETRY_MS = 10_000; // missing output may reach the archive later
 
@@ -74,8 +75,8 @@ export class IncidentsView {
     this.#busy = true;
     for (const { name, last, output } of this.#incidents.slice(0, this.#limit)) {
       if (!this.list.isConnected) break;
-      if (output && now() < output.retryAt) continue;
-      this.#output.set(name, await this.#fetchOutput(name, last.run_id));
+      if (!last.run_id || (output && now() < output.retryAt)) continue;
+      this.#output.set(name, await this.#fetchOutput(name, last.run_id, last.skip_reason === "stuck"));
       this.#drawSoon();
     }
     this.#busy = false;
@@ -90,7 +91,7 @@ export class IncidentsView {
   }
 
   /** Return a run's last `lines`, its last `error` line (preferably from stderr), and a `problem` in reading them. */
-  async #fetchOutput(name, run) {
+  async #fetchOutput(name, run, isActive) {
     const lines = [];
     const last = {};
     let problem = "the node does not answer";
@@ -107,10 +108,12 @@ export class IncidentsView {
       return null;
     };
     const path = jobPath(name, `/logs?run=${encodeURIComponent(run)}`);
-    await this.#api.follow(path, { signal: AbortSignal.timeout(LOG_TIMEOUT_MS), onMessage }).catch((error) => {
+    const signal = AbortSignal.timeout(isActive ? ACTIVE_LOG_MS : LOG_TIMEOUT_MS);
+    await this.#api.follow(path, { signal, onMessage }).catch((error) => {
       problem = error.message;
     });
-    return { run, lines, error: last.stderr ?? last.stdout, problem, retryAt: problem ? now() + RETRY_MS : Infinity };
+    const retryAt = problem ? now() + RETRY_MS : Infinity;
+    return { run, lines, error: last.stderr ?? last.stdout, problem: isActive ? null : problem, retryAt };
   }
 
   /** Draw the newest incidents first. They keep their order while the pointer or the focus is in the list. */
@@ -143,7 +146,7 @@ export class IncidentsView {
   }
 
   #renderIncident({ name, job, last, since, count, output }) {
-    const { refused } = this.#model;
+    const refused = this.#model.refused ?? (job.removed ? `only ${last.node} has this job` : null);
     const verb = last.scheduled_at ? "Rerun" : "Run now";
     const guard = { "aria-disabled": refused && "true", title: refused };
     const [state, exit] = [getRunState(last), formatExit(last)];
@@ -151,6 +154,13 @@ export class IncidentsView {
       count === "1"
         ? ["Once, at ", renderTime(since), ", "]
         : [`${count} times in a row since `, renderTime(since), ", the last "];
+    const isStuck = state === "stuck";
+    const when = last.missed ? describeMiss(last) : [times, formatAge(last.finished_at)];
+    const reason = last.skip_reason && this.#model.explainReason(last.skip_reason, last.skip_detail);
+    const where = job.runs_source && !last.missed ? ` on ${last.node}` : null;
+    const children = [...this.#model.jobs.values()].filter(
+      (child) => child.health === "blocked" && child.parents?.includes(name),
+    );
     return [
       h(
         "p",
@@ -161,19 +171,22 @@ export class IncidentsView {
         " ",
         exit === state ? null : h("b", {}, exit),
       ),
-      h("p", {}, formatDetail(last), renderHandle(last)),
-      renderErrorLine(output),
-      h("p", {}, times, formatAge(last.finished_at), job.runs_source ? ` on ${last.node}` : null),
+      h("p", {}, reason ? `${capitalize(reason)}.` : formatDetail(last), renderHandle(last)),
+      last.run_id ? renderErrorLine(output) : null,
+      isStuck ? null : h("p", {}, when, where),
+      children.length ? h("p", {}, `Blocks ${children.map((child) => child.name).join(", ")}.`) : null,
       job.running_on
-        ? h("p", {}, renderChip("running"), ` again ${describeProgress(job)}`)
-        : renderHint(job.paused ? "Paused." : `Not running. Next: ${describeNextRun(job)[0]}.`),
+        ? h("p", {}, renderChip("running"), ` ${isStuck ? "" : "again "}${describeProgress(job)}`)
+        : renderHint(describeIdle(job)),
       job.retry ? h("p", {}, renderChip("retrying"), ` ${describeRetry(job)}`) : null,
       h(
         "div",
-        { class: "buttons", data: { run: last.run_id } },
-        renderButton("again", verb, (event) => this.#actions.rerun(name, event, last), guard),
+        { class: "buttons", data: { run: last.run_id ?? last.scheduled_at } },
+        isStuck
+          ? renderButton("stop", "Cancel the run", () => this.#actions.cancel(name), guard)
+          : renderButton("again", verb, (event) => this.#actions.rerun(name, event, last), guard),
         job.retry ? renderButton("stop", "Cancel the retry", () => this.#actions.cancel(name), guard) : null,
-        renderButton("log", "Output", () => this.#actions.show(name, "log", last.run_id)),
+        last.run_id ? renderButton("log", "Output", () => this.#actions.show(name, "log", last.run_id)) : null,
       ),
     ].filter(Boolean);
   }
@@ -207,10 +220,20 @@ function createIncident(job, output) {
     name,
     job,
     last,
-    since: streak?.since ?? last.finished_at,
+    since: streak?.since ?? (last.skip_reason ? (last.started_at ?? last.scheduled_at) : null) ?? last.finished_at,
     count: `${count}${count >= MAX_STREAK ? " or more" : ""}`,
     output: output?.run === last.run_id ? output : null,
   };
+}
+
+function describeIdle(job) {
+  if (job.removed) return `Only ${job.incident.node} has this job.`;
+  return job.paused ? "Paused." : `Not running. Next: ${describeNextRun(job)[0]}.`;
+}
+
+function describeMiss({ scheduled_at: first, skipped_until: last, skipped_count: count }) {
+  if (count > 1) return [`${count} runs, due from `, renderTime(first), " to ", renderTime(last)];
+  return ["Due ", renderTime(first)];
 }
 
 function renderErrorLine(output) {

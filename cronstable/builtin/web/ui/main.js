@@ -306,12 +306,20 @@ function renderReloadError(reload) {
 }
 
 /** Return one banner's content for a lost quorum and failing stores. A cause that both stores share appears once. */
-function renderOutage(conditions, hasNoQuorum) {
+function renderOutage(conditions, hasNoQuorum, { lease, backend }) {
   const failures = ["cluster-store", "state-store"].map((reason) => conditions.get(reason)).filter(Boolean);
   const [first, second] = failures.map((message) => message.slice(message.indexOf(": ") + 2));
-  const sentences = second && first === second ? [`both stores fail: ${first}`] : failures;
-  const quorum = hasNoQuorum ? [h("b", {}, "No quorum: Leader jobs do not run on this node.")] : [];
+  const sentences = second && first === second ? [first] : failures;
+  const cause = lease ? `No contact with the ${backend} store` : "No quorum";
+  const heading = hasNoQuorum ? `${cause}: Leader jobs do not run on this node.` : `The ${backend} store fails.`;
+  const quorum = hasNoQuorum || sentences !== failures ? [h("b", {}, heading)] : [];
   return [...quorum, ...sentences.map((text) => ` ${capitalize(text)}${/[.?]$/.test(text) ? "" : "."}`)];
+}
+
+function renderNodes({ up, total, silent }) {
+  const since = (at) => (at ? [" since ", renderTime(at, formatClock(at))] : null);
+  const names = silent.map((each) => [`; ${each.node} silent`, since(each.since)]);
+  return [h("b", {}, `${up} of ${total} nodes up`), ...names];
 }
 
 /** Return the banners that apply now, by key. Each has a `body`, and may have its own `tone` and `icon`. */
@@ -322,8 +330,15 @@ function collectBanners() {
   if (summary?.reload && !summary.reload.ok) banners.set("reload", { body: renderReloadError(summary.reload) });
   const conditions = new Map((cluster?.conditions ?? []).map(({ reason, message }) => [reason, message]));
   const hasNoQuorum = cluster?.enabled && cluster.elect_leader && !cluster.quorate && !cluster.error;
-  const outage = renderOutage(conditions, hasNoQuorum && !cluster.conflict);
+  const outage = renderOutage(conditions, hasNoQuorum && !cluster.conflict, cluster ?? {});
   if (outage.length) banners.set("outage", { body: outage });
+  // A node without its store hears of no other node.
+  if (!outage.length && summary?.nodes?.up < summary?.nodes?.total) {
+    banners.set("nodes", { body: renderNodes(summary.nodes) });
+  }
+  if (!outage.length && cluster?.elect_leader && !cluster.leader && cluster.distribution !== "spread") {
+    banners.set("leader", { body: h("b", {}, "No node leads: Leader jobs do not run.") });
+  }
   for (const [reason, message] of conditions) {
     if (reason.endsWith("-store")) continue;
     const text = reason === "different-jobs" ? message : capitalize(message); // that one begins with a node's name

@@ -13,7 +13,7 @@ const SUMMARY_POLL_MS = 5_000;
 const HANDOVER_WATCH_MS = 120_000; // late starts are collected for this long after a change of leader or quorum
 const MAX_HANDOVER_ROWS = 100;
 
-const SAID_BY_RULE = new Set(["waiting", "not-admitted", "missed-by-rule"]); // the rule's words say it all
+const SAID_BY_RULE = new Set(["waiting", "not-admitted", "missed-by-rule", "stuck"]); // the rule's words say it all
 const EVENT_KINDS = "started,finished,skipped,leadership,quorum,cluster,reloaded,remote";
 
 /** The label, icon and colour tone of each job state. */
@@ -27,7 +27,9 @@ export const STATES = {
   cancelled: { text: "cancelled", icon: "cancelled", tone: "warn" },
   unknown: { text: "unknown", icon: "unknown", tone: "warn" },
   skipped: { text: "skipped", icon: "skipped", tone: "dim" },
-  missed: { text: "missed", icon: "skipped", tone: "warn" },
+  missed: { text: "missed", icon: "skipped", tone: "bad" },
+  stuck: { text: "stuck", icon: "warn", tone: "bad" },
+  blocked: { text: "blocked", icon: "skipped", tone: "warn" },
   waiting: { text: "waiting", icon: "waiting", tone: "run" },
   pending: { text: "no run yet", icon: "waiting", tone: "dim" },
   unseen: { text: "not known here", icon: "unknown", tone: "dim" },
@@ -120,7 +122,7 @@ export class Model extends EventTarget {
     this.#stale.add(name);
   }
 
-  /** The jobs whose last run failed or was interrupted. */
+  /** The jobs that are failing, missed or stuck. */
   get failing() {
     return [...this.jobs.values()].filter((job) => job.incident);
   }
@@ -150,29 +152,25 @@ export class Model extends EventTarget {
 
   /** Fetch the whole job list. */
   async fetchJobs() {
-    const requestedAt = now();
     const list = await this.#api.get("jobs?words=true");
     if (list === this.list) return;
     this.list = list;
     const before = this.jobs;
-    this.jobs = new Map(list.map((entry) => [entry.name, this.#addDerivedFields(entry, requestedAt)]));
+    this.jobs = new Map(list.map((entry) => [entry.name, this.#addDerivedFields(entry)]));
     const first = !this.version;
     this.version += 1;
     const sameNames = before.size === this.jobs.size && list.every((entry) => before.has(entry.name));
     this.#notify(!first && sameNames ? "jobs" : "set");
   }
 
-  #addDerivedFields(entry, requestedAt) {
-    const due =
-      typeof entry.scheduled_in === "number" ? Math.round(requestedAt / 1000 + entry.scheduled_in) * 1000 : null;
-    return { ...entry, due, ...assess(entry) };
+  #addDerivedFields(entry) {
+    return { ...entry, due: entry.next_timestamp === undefined ? null : entry.next_timestamp * 1000, ...assess(entry) };
   }
 
   async #fetchJob(name) {
-    const requestedAt = now();
     try {
       const entry = await this.#api.get(jobPath(name));
-      this.jobs.set(name, this.#addDerivedFields(entry, requestedAt));
+      this.jobs.set(name, this.#addDerivedFields(entry));
       this.list = null;
     } catch (error) {
       if (error.status !== 404) throw error;

@@ -41,7 +41,7 @@ import { Selection } from "./selection.js";
 const FILTERS = [
   ["all", "all", () => true],
   ["failing", "failing", (job) => Boolean(job.incident)],
-  ["running", "running", (job) => job.state === "running"],
+  ["running", "running", (job) => Boolean(job.running || job.running_on)],
   ["ok", "ok", (job) => job.state === "ok"],
   ["paused", "paused", (job) => Boolean(job.paused)],
   ["off", "off", (job) => !job.enabled || job.never_fires],
@@ -367,7 +367,8 @@ export class JobsView {
     setText(schedule.children[0], job.schedule_words + zone);
     const expression = job.schedule_resolved ? `${job.schedule} → ${job.schedule_resolved}` : job.schedule;
     setText(schedule.children[1], job.parents ? `after ${job.parents.join(", ")}` : expression);
-    schedule.title = [job.schedule_words, ...job.schedule_findings.map((finding) => finding.message)].join("\n");
+    const findings = job.schedule_findings.map((finding) => finding.message);
+    schedule.title = [job.schedule_words, schedule.children[1].textContent, ...findings].join("\n");
     setChildren(recent, renderSparkline(job.history));
     setChildren(actions, this.#renderButtons(job));
   }
@@ -475,12 +476,12 @@ export function renderHandle({ handle }) {
 
 function renderTags(job) {
   const all = [];
-  if (job.removed) all.push(h("span", { class: "tag warn", title: "not in this node's configuration" }, "removed"));
+  const absence = job.incident ? `only on ${job.incident.node}` : "removed";
+  if (job.removed) all.push(h("span", { class: "tag warn", title: "not in this node's configuration" }, absence));
   if (job.slow) all.push(h("span", { class: "tag warn", title: "at least twice its usual duration" }, "slow"));
   if (job.late && job.state !== "late") all.push(h("span", { class: "tag warn", title: job.late }, "late"));
-  if (job.incident && STATES[job.state].tone !== "bad") {
-    all.push(h("span", { class: "tag bad", title: `last run: ${formatExit(job.incident)}` }, "failing"));
-  }
+  if (job.running_on && !["running", "stuck"].includes(job.state)) all.push(h("span", { class: "tag run" }, "running"));
+  if (job.paused && job.state !== "paused") all.push(h("span", { class: "tag warn" }, "paused"));
   if (job.paused?.note) all.push(h("span", { class: "tag", title: job.paused.note }, job.paused.note));
   if (job.runner) all.push(h("span", { class: "tag runner", title: `runner: ${job.runner}` }, job.runner));
   if (job.queued) all.push(h("span", { class: "tag" }, "queued"));

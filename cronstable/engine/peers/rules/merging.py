@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from cronstable.engine.journal.rules.row_order import order_stored
 from cronstable.model.cluster_runs import JobRuns
-from cronstable.model.results import LastRun, update_last_run
+from cronstable.model.results import LastRun, get_failed_time, outdates, update_last_run
 from cronstable.model.runs import LiveRun, Outcome, RunRecord, merge_rows
 
 ROWS_KEPT: Final = 20
@@ -37,13 +37,13 @@ def add_rows(
 ) -> NodeRuns:
     """Return ``before`` with ``rows`` and earlier ``failures`` added.
 
-    The latest row of each outcome is always kept. So are enough successes for the usual duration, because the skips
-    during a slow run would push them out.
+    The latest row of each outcome and the latest missed one are always kept. So are enough successes for the usual
+    duration, because the skips during a slow run would push them out.
     """
     if len(rows) == 1 and not failures and _is_next_success(before, rows[0], now):
         return NodeRuns((*before.rows, *rows)[-ROWS_KEPT:], (*before.versions, version)[-ROWS_KEPT:])
     merged = merge_rows(len(before.rows) + len(rows), before.rows, order_stored(rows, now))
-    latest = {row.outcome: row for row in merged}
+    latest = {(row.outcome, row.missed): row for row in merged}
     successes = [row for row in merged if row.outcome is Outcome.SUCCESS][-MIN_SUCCESSES:]
     last = update_last_run(None, merged)
     pinned = {*map(id, latest.values()), *map(id, successes), id(last and last.judged)}
@@ -108,8 +108,10 @@ def combine(
     # After a takeover, the lost node's last update still lists the run. ``running`` has the latest update last.
     by_id = {run.key.run_id: (node, run) for node, runs in running.items() for run in runs}
     active = [pair for run_id, pair in by_id.items() if run_id not in ended]
+    shown = rows if per_node else _drop_covered_skips(rows)
     return JobRuns(
-        history=(rows if per_node else _drop_covered_skips(rows))[-ROWS_KEPT:],
+        history=shown[-ROWS_KEPT:],
+        missed=_find_missed(shown),
         last=last,
         running=tuple(sorted(active, key=lambda pair: pair[1].started_at)),
         streak=len(failures),
@@ -117,6 +119,19 @@ def combine(
         last_success=None if success is None else success.finished_at,
         usual_duration=_compute_usual_duration(rows),
     )
+
+
+def _find_missed(rows: Sequence[RunRecord]) -> RunRecord | None:
+    """Return the latest missed row, unless a success is later or is for its last time or a newer one."""
+    missed = next((row for row in reversed(rows) if row.missed), None)
+    if missed is None:
+        return None
+    last = missed.skipped_until or missed.key.scheduled_at or 0
+    for row in rows:
+        is_later = row.order > missed.order or (row.key.nominal_time or 0) >= last
+        if row.outcome is Outcome.SUCCESS and is_later and outdates(row.key, get_failed_time(missed.key)):
+            return None
+    return missed
 
 
 def _compute_usual_duration(rows: Sequence[RunRecord]) -> float | None:

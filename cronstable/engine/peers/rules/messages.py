@@ -36,6 +36,7 @@ class Sender(Struct, frozen=True):
     version: str
     address: str | None = None
     term: int | None = None
+    drained: bool = False
 
 
 class SharedWait(Struct, frozen=True, array_like=True, tag="w"):

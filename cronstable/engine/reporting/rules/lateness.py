@@ -7,6 +7,7 @@ from enum import StrEnum
 
 from msgspec import Struct
 
+from cronstable.cron.expression import Schedule
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.job import Json
 
@@ -41,7 +42,8 @@ class SlaFacts(Struct, frozen=True):
     """The input of the ``sla`` checks for one job at wall time ``now``.
 
     ``due``: the oldest scheduled time without a run. ``oldest_start``: the start of the oldest active run.
-    ``success_since``: the time of the last success, or else when this node began to watch the job.
+    ``success_since``: the time of the last success, or else when this node began to watch the job. It is moved on by
+    the time that calendars have excluded since.
     ``last_duration``: the duration of the last successful run.
     ``late_start``, ``long_run``: the largest start delay and run duration since the previous poll.
     """
@@ -80,6 +82,19 @@ class Breach(Struct, frozen=True):
                 return f"no success for {seen} ({limit})"
             case Check.SHORT_RUN:
                 return f"the last success took only {self.observed:g} s ({limit})"
+
+
+def count_excluded(schedule: Schedule, since: EpochSeconds, until: EpochSeconds) -> int:
+    """Return the seconds between two times that the schedule's calendars exclude."""
+    total, zone = 0, schedule.zone
+    while since < until:
+        found = (each.find_free_end(since, zone) for each in schedule.calendars)
+        if (start := min((at for at in found if at is not None), default=until)) >= until:
+            break
+        ranges = (each.find_range(start, zone) for each in schedule.calendars)
+        since = max([start + 1, since + 1, *(each[1] for each in ranges if each is not None)])
+        total += min(since, until) - start
+    return total
 
 
 def find_breaches(limits: Limits, facts: SlaFacts) -> tuple[Breach, ...]:

@@ -55,6 +55,11 @@ def encode_counters(jobs: Mapping[str, JobMetrics]) -> dict[str, Json]:
     return {"jobs": {name: _encode_job(metrics) for name, metrics in jobs.items()}}
 
 
+def keep_gauges(counts: JobMetrics) -> JobMetrics:
+    """Return a job's metrics without its counts."""
+    return JobMetrics(last_success=counts.last_success, last_failure=counts.last_failure, peak_rss=counts.peak_rss)
+
+
 def _encode_job(metrics: JobMetrics) -> Json:
     data = {key: value for key, default in _SCALAR_DEFAULTS if (value := getattr(metrics, key)) != default}
     if metrics.duration is not None and any(metrics.duration.counts):

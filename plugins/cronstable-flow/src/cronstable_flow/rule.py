@@ -76,7 +76,9 @@ class FlowRule(Struct, frozen=True):
         if (needs := self.needs.get(job.name)) is None:
             return None
         parents = tuple(parent.job.name for parent in needs.parents)
-        return RuleScope(parents) if needs.pool is None else RuleScope(parents, needs.pool.name, needs.pool.limit)
+        required = tuple(parent.job.name for parent in needs.parents if parent.when is When.SUCCESS)
+        pool, limit = (None, None) if needs.pool is None else (needs.pool.name, needs.pool.limit)
+        return RuleScope(parents, pool, limit, required)
 
     def decide(self, request: AdmissionRequest, view: AdmissionView) -> Admission:
         """Answer for the parents and then for the pool. Retries and manual starts need only the pool."""

@@ -1,8 +1,9 @@
-"""Sends each message to all URLs at once. The host handles retries, ordering and counting."""
+"""Sends messages to the URLs of a secret. The host handles retries, ordering and counting for each URL."""
 
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
@@ -11,6 +12,7 @@ import anyio
 from apprise import NotifyType
 
 from cronstable.api import Host, LeaderChange, Message, NotDelivered, Notifier, Report, Seconds, template_variables
+from cronstable_notify_apprise.incidents import name_incident
 from cronstable_notify_apprise.services import deliver, load_services
 from cronstable_notify_apprise.settings import AppriseSettings, split_urls
 
@@ -49,18 +51,31 @@ class AppriseNotifier:
         """The time limit for reading the secret and delivering to all URLs."""
         return self._settings.timeout + _SECRETS_TIMEOUT
 
+    async def list_receivers(self) -> Sequence[str]:
+        """Return a digest of each URL."""
+        return [*map(_identify, await self._read_urls())]
+
+    async def send_to(self, receiver: str, message: Message) -> None:
+        """Send the message to the URL with this digest, or raise ``NotDelivered``."""
+        for url, line in (await self._read_urls()).items():
+            if _identify(url) == receiver:
+                return await self._deliver(url, line, message)
+        raise NotDelivered("`url` has changed", retry=True)
+
+    async def _read_urls(self) -> Mapping[str, int]:
+        if urls := split_urls(await self._settings.url.reveal(self._host)):
+            return urls
+        raise NotDelivered("`url` holds no URL; write one URL per line")
+
     async def send(self, message: Message) -> None:
-        """Raise ``NotDelivered`` unless every URL has the message. A retry skips those that took or refused it."""
+        """Send to all URLs at once, for a host before 2.3. A retry skips those that took or refused the message."""
         # The host retries with the same object, before it sends any other message.
         if self._unfinished is None or self._unfinished.message is not message:
             self._unfinished = _Progress(message)
-        progress = self._unfinished
-        urls = split_urls(await self._settings.url.reveal(self._host))
-        if not urls:
-            raise NotDelivered("`url` holds no URL; write one URL per line")
+        progress, urls = self._unfinished, await self._read_urls()
         async with anyio.create_task_group() as tasks:
             for url in filter(progress.is_due, urls):
-                tasks.start_soon(self._send_to, url, urls[url], progress)
+                tasks.start_soon(self._try, url, urls[url], progress)
         errors = [progress.errors[url] for url in urls if url not in progress.delivered]
         retry = any(error.retry for error in errors)
         if not retry:
@@ -68,21 +83,27 @@ class AppriseNotifier:
         if errors:
             raise NotDelivered("; ".join(map(str, errors)), retry=retry, partial=bool(progress.delivered))
 
-    async def _send_to(self, url: str, line: int, progress: _Progress) -> None:
-        timeout = self._settings.timeout
-        variables = template_variables(progress.message)
-        subject, text = str(variables["subject"]), str(variables["message"])
-        call = partial(deliver, url, line, subject, text, _classify(progress.message), timeout)
-        # Each URL has its own lane, so that a hanging service takes no thread from another.
-        lane = f"apprise-{hashlib.sha256(url.encode(errors='replace')).hexdigest()[:16]}"
+    async def _try(self, url: str, line: int, progress: _Progress) -> None:
         try:
-            await self._host.threads.run(call, timeout=timeout, lane=lane)
-        except TimeoutError:
-            progress.errors[url] = NotDelivered(f"line {line} of `url`: no answer within {timeout:g} s", retry=True)
+            await self._deliver(url, line, progress.message)
         except NotDelivered as error:
             progress.errors[url] = error
         else:
             progress.delivered.add(url)
+
+    async def _deliver(self, url: str, line: int, message: Message) -> None:
+        timeout, variables = self._settings.timeout, template_variables(message)
+        subject, text = str(variables["subject"]), str(variables["message"])
+        call = partial(deliver, url, line, subject, text, _classify(message), name_incident(message), timeout)
+        try:
+            # Each URL has its own lane, so that a hanging service takes no thread from another.
+            await self._host.threads.run(call, timeout=timeout, lane=f"apprise-{_identify(url)}")
+        except TimeoutError:
+            raise NotDelivered(f"line {line} of `url`: no answer within {timeout:g} s", retry=True) from None
+
+
+def _identify(url: str) -> str:
+    return hashlib.sha256(url.encode(errors="replace")).hexdigest()[:16]
 
 
 def _classify(message: Message) -> NotifyType:

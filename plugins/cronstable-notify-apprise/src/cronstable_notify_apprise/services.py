@@ -9,11 +9,13 @@ from apprise import Apprise, AppriseAsset, NotifyBase, NotifyFormat, NotifyType,
 from apprise.manager_plugins import NotificationManager
 
 from cronstable.api import NotDelivered, Seconds
+from cronstable_notify_apprise.incidents import Paging
 from cronstable_notify_apprise.logs import withhold_logs
 from cronstable_notify_apprise.text import compose
 
 _RETRYABLE_STATUSES: Final = frozenset({408, 425, 429})
 """HTTP statuses that are retried, in addition to 5xx."""
+_MAX_SESSIONS: Final = 256
 _SEE_APPRISE: Final = "`apprise --details` lists the services and the forms of their URLs"
 _ASSET: Final = AppriseAsset(
     app_id="cronstable",
@@ -68,27 +70,53 @@ def open_service(url: str) -> NotifyBase:
     raise WrongUrl(f"is not a valid URL for {known.service_name}", _SEE_APPRISE)
 
 
-def deliver(url: str, line: int, subject: str, message: str, kind: NotifyType, timeout: Seconds) -> None:
+class _Session:
+    """The service of one URL. It is kept between messages, because it holds the login."""
+
+    def __init__(self, url: str, timeout: Seconds) -> None:
+        service = self.service = open_service(url)
+        self.paging = Paging(service, url)
+        self.has_sent = False
+        # Apprise waits 4 s unless the URL says otherwise. A slower server would get the message again with each retry.
+        if service.socket_read_timeout == URLBase.socket_read_timeout:
+            service.socket_read_timeout = timeout
+        if service.socket_connect_timeout == URLBase.socket_connect_timeout:
+            service.socket_connect_timeout = timeout
+
+    def send(self, subject: str, message: str, kind: NotifyType, incident: str) -> bool:
+        title, body = compose(self.service, subject, message)
+        self.paging.prepare(incident, kind)
+        if (is_closed := self.paging.close_by_key(kind, body)) is not None:
+            return is_closed
+        return bool(Apprise(self.service, asset=_ASSET).notify(body, title, kind, body_format=NotifyFormat.TEXT))
+
+
+_idle_sessions: Final[dict[tuple[str, Seconds], _Session]] = {}
+"""By URL and timeout. A thread takes its session out, so no two use one at once."""
+
+
+def deliver(url: str, line: int, subject: str, message: str, kind: NotifyType, incident: str, timeout: Seconds) -> None:
     """Send one message to the URL in ``line`` of the secret, or raise ``NotDelivered``."""
     try:
-        service = open_service(url)
+        session = _idle_sessions.pop((url, timeout), None) or _Session(url, timeout)
     except WrongUrl as error:
         raise NotDelivered(f"line {line} of `url` {error}; {error.remedy}") from None
-    # Apprise waits 4 s unless the URL says otherwise. A slower server would get the message again with each retry.
-    if service.socket_read_timeout == URLBase.socket_read_timeout:
-        service.socket_read_timeout = timeout
-    if service.socket_connect_timeout == URLBase.socket_connect_timeout:
-        service.socket_connect_timeout = timeout
-    where = f"line {line} of `url` ({service.service_name})"
+    where = f"line {line} of `url` ({session.service.service_name})"
     with withhold_logs() as clues:
         try:
-            title, body = compose(service, subject, message)
-            if Apprise(service, asset=_ASSET).notify(body, title, kind, body_format=NotifyFormat.TEXT):
-                return
+            is_sent = session.send(subject, message, kind, incident)
         except Exception as error:  # noqa: BLE001 - the error's text may quote the URL
             raise NotDelivered(f"{where} failed with {type(error).__name__}") from None
+    has_expired = not is_sent and clues.status == 401 and session.has_sent
+    if not has_expired:
+        session.has_sent |= is_sent
+        _idle_sessions[url, timeout] = session
+        for key in list(_idle_sessions)[:-_MAX_SESSIONS]:
+            _idle_sessions.pop(key, None)
+    if is_sent:
+        return
     if clues.status is not None:
-        retry = clues.status >= 500 or clues.status in _RETRYABLE_STATUSES
+        retry = clues.status >= 500 or clues.status in _RETRYABLE_STATUSES or has_expired
         raise NotDelivered(f"{where} answers {clues.status}", retry=retry)
     if clues.error is not None:
         raise NotDelivered(f"{where} cannot be reached ({clues.error})", retry=True)

@@ -17,7 +17,7 @@ from cronstable.builtin.web.documents.metric_families import JOB_FAMILIES, NODE_
 NAME = re.compile(r"cronstable_\w+")
 SELECTOR = re.compile(r"(cronstable_\w+)\{([^}]*)\}")
 GROUPED = re.compile(r"\bby \(([^)]*)\)")
-SCRAPE_LABELS = {"instance", "job", "le"}
+SCRAPE_LABELS = {"instance", "job", "le", "cluster", "namespace", "service"}
 """Labels that Prometheus adds."""
 
 
@@ -56,14 +56,45 @@ def test_queries_use_only_exported_metrics_and_labels(repo: Path) -> None:
             assert {label.strip() for label in grouped.split(",")} <= labels, text
 
 
+def run_promtool(verb, path):
+    if (promtool := shutil.which("promtool")) is None:
+        pytest.skip("promtool is not installed: apt-get install prometheus")
+    done = subprocess.run([promtool, verb, "rules", str(path)], capture_output=True, text=True, timeout=60, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
 def test_promtool_accepts_the_alert_rules(repo: Path) -> None:
-    promtool = shutil.which("promtool")
-    if promtool is None:
-        pytest.skip("promtool (Debian package prometheus) is not installed")
-    command = [promtool, "check", "rules", str(repo / "example/monitoring/rules.yaml")]
-    checked = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
-    assert checked.returncode == 0, checked.stdout + checked.stderr
-    assert f"SUCCESS: {len(load_rules(repo))} rules found" in checked.stdout
+    said = run_promtool("check", repo / "example/monitoring/rules.yaml")
+    assert f"SUCCESS: {len(load_rules(repo))} rules found" in said
+
+
+def test_the_alert_rules_pass_their_tests(repo: Path) -> None:
+    assert "SUCCESS" in run_promtool("test", repo / "example/monitoring/rules_test.yaml")
+
+
+def test_no_query_mixes_two_clusters(repo: Path) -> None:
+    for text in load_queries(repo):
+        for grouped in re.findall(r"\b(?:sum|max|min|count|avg)\b\s*(?:by \(([^)]*)\))?", text):
+            assert grouped.startswith("cluster, namespace, service, job"), text
+
+
+def test_the_table_shows_the_newest_run_of_each_cluster(repo: Path, tmp_path: Path) -> None:
+    runs = [("live", "a", 200, 0, 1), ("live", "b", 100, 1, 9), ("test", "c", 300, 1, 4)]
+    names = ("timestamp_seconds", "success", "duration_seconds")
+    series = [
+        {"series": f'cronstable_job_last_run_{name}{{job_name="j",cluster="{at}",instance="{node}"}}', "values": str(n)}
+        for at, node, *values in runs
+        for name, n in zip(names, values, strict=True)
+    ]
+    queries = [text.replace("$job", ".*") for text in load_queries(repo) if "last_run" in text][:2]
+    checks = [
+        {"expr": text, "exp_samples": [{"labels": f'{{job_name="j",cluster="{at}"}}', "value": n} for at, n in wanted]}
+        for text, wanted in zip(queries, ([("live", 0), ("test", 1)], [("live", 1), ("test", 4)]), strict=True)
+    ]
+    test = {"interval": "1m", "input_series": series, "promql_expr_test": checks}
+    (tmp_path / "test.yaml").write_text(yaml.safe_dump({"tests": [test]}))
+    assert "SUCCESS" in run_promtool("test", tmp_path / "test.yaml")
 
 
 def test_every_alert_has_a_severity_a_summary_and_a_description(repo: Path) -> None:
@@ -84,7 +115,7 @@ def test_the_documented_probes_name_existing_example_rules(repo: Path) -> None:
 def test_leader_alerts_apply_only_to_clusters_that_elect(repo: Path, alert: str) -> None:
     """The transition counter exists only on nodes that elect a leader."""
     expression = next(rule["expr"] for rule in load_rules(repo) if rule["alert"] == alert)
-    assert re.search(r"\band\b[^\n]*cronstable_cluster_leader_transitions_total", expression)
+    assert re.search(r"(\band\b|^count by)[^\n]*cronstable_cluster_leader_transitions_total", expression)
 
 
 def test_panels_have_unique_ids_and_fit_the_grid_without_overlap(repo: Path) -> None:

@@ -1,0 +1,147 @@
+"""Judges the health of jobs and of this node. The API, the dashboard and the metrics all show these results."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Final, Literal, TypeAlias
+
+from msgspec import Struct
+
+from cronstable.api import ClusterPolicy, HostSnapshot, Job, JobRuns, Json, Outcome, Reason, RunRecord, Trigger
+from cronstable.builtin.web.documents.admission import find_retries, find_waiting
+from cronstable.builtin.web.documents.as_json import SPREAD, describe_run, format_time
+from cronstable.builtin.web.documents.cluster_runs import get_coverage, get_job_runs, list_members
+from cronstable.builtin.web.documents.removed_jobs import add_removed, is_on_other_node
+
+HealthName: TypeAlias = Literal["stuck", "retrying", "failing", "missed", "blocked", "running", "ok"]
+
+
+class Health(Struct, frozen=True):
+    """A job's health. ``incident`` is the row that needs a person."""
+
+    name: HealthName
+    incident: RunRecord | None = None
+
+    def describe(self) -> dict[str, Json]:
+        """Return the fields ``health`` and ``incident`` of a job."""
+        if (run := self.incident) is None:
+            return {"health": self.name}
+        names = {"run_id": run.key.run_id or None, "scheduled_at": format_time(run.key.nominal_time), "node": run.node}
+        return {"health": self.name, "incident": {**describe_run(run), **names}}
+
+
+_OK: Final = Health("ok")
+
+
+class HealthJudge:
+    """Judges jobs from the runs of all nodes, or of ``node``."""
+
+    def __init__(self, snapshot: HostSnapshot, node: str | None) -> None:
+        self._snapshot = snapshot
+        self._node = node
+        self._waiting = find_waiting(snapshot, node)
+        self._retries = find_retries(snapshot, node)
+        self._stopped = _list_stopped_policies(snapshot)
+
+    def judge(self, job: Job) -> Health:
+        """Return the job's worst condition. A new run does not hide a failure until it has succeeded."""
+        runs = get_job_runs(self._snapshot, job, self._node)
+        if (job.options.enabled or is_on_other_node(job)) and (trouble := self._find_trouble(job, runs)) is not None:
+            return trouble
+        return Health("running") if runs.running else _OK
+
+    def count(self) -> dict[str, Json]:
+        """Return the number of jobs with each health that occurs."""
+        return {**Counter(self.judge(job).name for job in add_removed(self._snapshot).jobs.values())}
+
+    def _find_trouble(self, job: Job, runs: JobRuns) -> Health | None:
+        waiting = self._waiting.get(job.name, ())
+        for node, part in runs.nodes.items() or [(None, runs)] if runs.running else ():
+            waits = [each.since for place, each in waiting if each.pool is not None and node in (None, place)]
+            if (stuck := part.find_stuck(waits)) is not None:
+                return Health("stuck", stuck)
+        failure = _find_failure(runs)
+        if job.name in self._retries or any(run.key.trigger is Trigger.RETRY for _, run in runs.running):
+            return Health("retrying", failure)
+        if failure is not None:
+            return Health("failing", failure)
+        if (missed := _find_missed(runs)) is not None:
+            return Health("missed", missed)
+        is_due = job.schedule.timed and job.name not in self._snapshot.paused
+        if (is_due and job.options.cluster_policy in self._stopped) or self._lacks_parent(job, runs):
+            return Health("blocked")
+        return None
+
+    def _lacks_parent(self, job: Job, runs: JobRuns) -> bool:
+        """Return True if the job's latest occurrence was skipped, and a parent that it needs has no success for it."""
+        if not runs.history or runs.running or (skip := runs.history[-1]).skip_reason != Reason.NOT_ADMITTED:
+            return False
+        names = (name for scope in self._snapshot.scopes.get(job.name, ()) for name in scope.required)
+        for parent in filter(None, map(self._snapshot.jobs.get, names)):
+            rows = get_job_runs(self._snapshot, parent, self._node).history
+            earlier = (row for row in rows if 0 < (row.key.scheduled_at or 0) <= (skip.key.scheduled_at or 0))
+            result = max(earlier, key=lambda row: (row.key.scheduled_at, row.order), default=None)
+            if result is None or result.outcome is not Outcome.SUCCESS:
+                return True
+        return False
+
+
+def _find_failure(runs: JobRuns) -> RunRecord | None:
+    """Return the last run if it was interrupted, or else the failure that makes the job fail."""
+    for last in filter(None, (part.last for part in (runs, *runs.nodes.values()))):
+        if last.run.interrupted:
+            return last.run
+        if last.failing:
+            return last.judged
+    return None
+
+
+def _find_missed(runs: JobRuns) -> RunRecord | None:
+    return next((part.missed for part in runs.nodes.values() or (runs,) if part.missed is not None), None)
+
+
+def _list_stopped_policies(snapshot: HostSnapshot) -> tuple[ClusterPolicy, ...]:
+    """Return the policies whose jobs no node can start, as far as this node sees."""
+    view = snapshot.cluster
+    if not snapshot.election_configured or snapshot.stopping:
+        return ()
+    if view is not None and view.distribution == SPREAD:
+        return () if view.quorate else (ClusterPolicy.LEADER,)
+    leader = None if view is None else view.leader
+    if leader is None and snapshot.drained:
+        return ClusterPolicy.LEADER, ClusterPolicy.PREFER_LEADER
+    is_blocked = snapshot.blocked is not None and leader == snapshot.node_name
+    return (ClusterPolicy.LEADER,) if leader is None or is_blocked else ()
+
+
+def list_problems(snapshot: HostSnapshot) -> list[Json]:
+    """Return what keeps a ready node from doing all its work. The texts are public, so they hold no details."""
+    view, state, problems = snapshot.cluster, snapshot.state, list[Json]()
+    if view is not None and view.lease is not None and (view.store_error or not view.quorate):
+        problems.append(f"no contact with the cluster's store ({view.backend})")
+    elif view is not None and view.elect_leader and not view.quorate:
+        problems.append("no quorum")
+    elif snapshot.blocked is not None:
+        problems.append("this node cannot start jobs as the leader")
+    elif _list_stopped_policies(snapshot):
+        problems.append("no node leads")
+    if state is not None and (state.info is None or state.error):
+        problems.append(f"no contact with the state store ({state.backend})")
+    elif state is not None and state.write_error:
+        problems.append(f"the state store ({state.backend}) refuses writes")
+    return problems
+
+
+def count_nodes(snapshot: HostSnapshot) -> dict[str, Json]:
+    """Return the field ``nodes`` of GET /summary, if this node hears of others. A stopped node is not missing."""
+    if get_coverage(snapshot).source in ("local", "none"):
+        return {}
+    members, view = [each for each in list_members(snapshot) if each.status != "stopped"], snapshot.cluster
+    silent = [each for each in members if each.status != "up"]
+    nodes: dict[str, Json] = {
+        "up": len(members) - len(silent),
+        "total": max(len(members), view.cluster_size if view is not None and view.lease is None else 0),
+        "silent": [{"node": each.name, "since": format_time(each.last_contact)} for each in silent],
+        "drained": [each.name for each in members if each.drained and each.status == "up"],
+    }
+    return {"nodes": nodes}

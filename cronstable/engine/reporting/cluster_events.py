@@ -1,0 +1,65 @@
+"""Announces changes of leadership, a lost quorum, and a cluster that nobody leads."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from attrs import define
+
+from cronstable.config.current import Current
+from cronstable.election.manager import ClusterManager
+from cronstable.engine.reporting.reports import Reports
+from cronstable.model.clock import Seconds, time_until_next_tick
+from cronstable.model.cluster_view import SPREAD
+from cronstable.model.events import LeaderChanged, QuorumChanged
+from cronstable.plugin.contract.host import Host
+from cronstable.plugin.contract.notifier import LeaderChange, QuorumLoss
+
+CHECK_INTERVAL: Final[Seconds] = 5.0
+LEADERLESS_AFTER: Final[Seconds] = 15.0
+"""How long nobody may lead. An election takes less."""
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class ClusterEvents:
+    """Sends the messages of the ``notify`` section. One outage gets one ``QuorumLoss`` from each node."""
+
+    _current: Current
+    _cluster: ClusterManager
+    _reports: Reports
+    _host: Host
+
+    def __attrs_post_init__(self) -> None:
+        self._is_announced = False
+
+    async def run(self) -> None:
+        """Announce the election's events until cancelled."""
+        hostname = self._current.hostname
+        async for event in self._host.events(LeaderChanged, QuorumChanged):
+            if isinstance(event, LeaderChanged):
+                self._reports.announce(
+                    LeaderChange(event.node, event.is_leader, event.leader, event.at, event.reason, hostname)
+                )
+            elif isinstance(event, QuorumChanged) and not event.quorate and not self._current.stopping:
+                # Leaving the cluster at shutdown is not reported as a loss of quorum.
+                self._is_announced = True
+                self._reports.announce(QuorumLoss(event.node, event.at, event.reason, hostname))
+            elif isinstance(event, QuorumChanged):
+                self._is_announced = False
+
+    async def watch_leader(self) -> None:
+        """Announce that nobody leads, until cancelled. No event shows that, if only drained nodes are left."""
+        clock, checks = self._host.clock, 0
+        while True:
+            await clock.sleep(time_until_next_tick(CHECK_INTERVAL, clock.now()))
+            view = self._cluster.view()
+            is_led = view is not None and view.quorate and (view.leader is not None or view.distribution == SPREAD)
+            if is_led or not self._cluster.elects:
+                checks, self._is_announced = 0, False
+            elif (checks := checks + 1) * CHECK_INTERVAL > LEADERLESS_AFTER and not self._is_announced:
+                self._is_announced, current = True, self._current
+                is_quorate = view is not None and view.quorate
+                cause = "it is drained" if is_quorate and self._cluster.is_drained else ""
+                cause = cause if is_quorate else "it has had no contact with the cluster since it started"
+                self._host.log.warning("cluster: no node leads, so Leader jobs do not run")
+                self._reports.announce(QuorumLoss(current.node, clock.now().wall, cause, current.hostname, is_quorate))

@@ -1,0 +1,65 @@
+# Run with `promtool test rules rules_test.yaml`. Each test compares all alerts that fire.
+rule_files: [rules.yaml]
+tests:
+  - name: two healthy clusters with different jobs raise nothing
+    interval: 1m
+    input_series:
+      - {series: 'cronstable_cluster_is_leader{namespace="live",instance="a"}', values: 1+0x40}
+      - {series: 'cronstable_cluster_is_leader{namespace="live",instance="b"}', values: 0+0x40}
+      - {series: 'cronstable_cluster_is_leader{namespace="test",instance="c"}', values: 1+0x40}
+      - {series: 'cronstable_cluster_leader_transitions_total{namespace="live",instance="a"}', values: 1+0x40}
+      - {series: 'cronstable_cluster_leader_transitions_total{namespace="test",instance="c"}', values: 1+0x40}
+      - {series: 'cronstable_job_set_info{namespace="live",instance="a",job_set_id="1"}', values: 1+0x40}
+      - {series: 'cronstable_job_set_info{namespace="test",instance="c",job_set_id="2"}', values: 1+0x40}
+    promql_expr_test:
+      - {expr: ALERTS, eval_time: 30m, exp_samples: []}
+
+  - name: a healthy cluster hides no trouble of another
+    interval: 1m
+    input_series:
+      - {series: 'cronstable_cluster_is_leader{cluster="none",instance="a"}', values: 0+0x40}
+      - {series: 'cronstable_cluster_leader_transitions_total{cluster="none",instance="a"}', values: 2+0x40}
+      - {series: 'cronstable_job_next_run_timestamp_seconds{cluster="none",job_name="j"}', values: 60+0x40}
+      - {series: 'cronstable_cluster_is_leader{cluster="two",instance="b"}', values: 1+0x40}
+      - {series: 'cronstable_cluster_is_leader{cluster="two",instance="c"}', values: 1+0x40}
+      - {series: 'cronstable_job_next_run_timestamp_seconds{cluster="two",job_name="j"}', values: 60+60x40}
+      - {series: 'cronstable_cluster_is_leader{cluster="spread",instance="d"}', values: 0+0x40}
+      - {series: 'cronstable_cluster_leader_transitions_total{cluster="spread",instance="d"}', values: 0+0x40}
+      - {series: 'cronstable_cluster_info{cluster="spread",instance="d",distribution="spread"}', values: 1+0x40}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS)
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="CronstableNoLeader",cluster="none"}', value: 1}
+          - {labels: '{alertname="CronstableJobDidNotRun",cluster="none"}', value: 1}
+          - {labels: '{alertname="CronstableTwoLeaders",cluster="two"}', value: 1}
+
+  - name: a restart, a crash and a new address do not make old failures look new
+    interval: 1m
+    input_series:
+      - {series: 'cronstable_job_permanent_failures_total{instance="restart",job_name="j"}', values: 30+0x20 _ 30+0x20}
+      - {series: 'cronstable_job_permanent_failures_total{instance="crash",job_name="j"}', values: 30+0x20 _ 0+0x20}
+      - {series: 'cronstable_job_permanent_failures_total{instance="old",job_name="j"}', values: 30+0x20 stale}
+      - {series: 'cronstable_job_permanent_failures_total{instance="new",job_name="j"}', values: _x22 30+0x20}
+      - {series: 'cronstable_job_missed_runs_total{instance="old",job_name="j"}', values: 5+0x20 stale}
+      - {series: 'cronstable_job_missed_runs_total{instance="new",job_name="j"}', values: _x22 5+0x20}
+    promql_expr_test:
+      - {expr: ALERTS, eval_time: 25m, exp_samples: []}
+
+  - name: trouble that all nodes see raises one alert
+    interval: 1m
+    input_series:
+      - {series: 'cronstable_job_permanent_failures_total{instance="a",job_name="pay"}', values: 30+0x5 31+0x5}
+      - {series: 'cronstable_job_health{instance="a",job_name="export",health="missed"}', values: 1+0x10}
+      - {series: 'cronstable_job_health{instance="b",job_name="export",health="missed"}', values: 1+0x10}
+      - {series: 'cronstable_job_health{instance="a",job_name="backup",health="stuck"}', values: 1+0x10}
+      - {series: 'cronstable_job_health{instance="b",job_name="backup",health="stuck"}', values: 1+0x10}
+      - {series: 'cronstable_state_available{instance="a"}', values: 0+0x10}
+    promql_expr_test:
+      - expr: count by (alertname, job_name) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="CronstableJobFailed",job_name="pay"}', value: 1}
+          - {labels: '{alertname="CronstableJobMissed",job_name="export"}', value: 1}
+          - {labels: '{alertname="CronstableJobStuck",job_name="backup"}', value: 1}
+          - {labels: '{alertname="CronstableStateStoreDown"}', value: 1}

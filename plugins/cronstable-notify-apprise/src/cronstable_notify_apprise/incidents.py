@@ -1,0 +1,70 @@
+"""Gives each job an incident of its own in a paging service, which only that job's recovery closes."""
+
+from __future__ import annotations
+
+import hashlib
+from typing import Any, Final
+from urllib.parse import parse_qs, quote
+
+import requests
+from apprise import NotifyBase, NotifyType
+from apprise.plugins.jira import JIRA_API_LOOKUP
+from apprise.plugins.opsgenie import OPSGENIE_API_LOOKUP
+
+from cronstable.api import ClusterPolicy, LeaderChange, Message, Report
+
+_MAX_KEY_LENGTH: Final = 200
+_KEY_ATTRIBUTES: Final = {
+    "Splunk On-Call": "entity_id",
+    "SIGNL4": "external_id",
+    "PagerTree": "thirdparty",
+    "Opsgenie": "alias",
+    "Jira": "alias",
+}
+"""Where a service keeps the key of its incident. The other paging services call it ``dedup``."""
+_ALERT_APIS: Final = {"Opsgenie": OPSGENIE_API_LOOKUP, "Jira": JIRA_API_LOOKUP}
+
+
+def name_incident(message: Message) -> str:
+    """Return a name that is the same on every node. An ``EveryNode`` job has one for each machine."""
+    if not isinstance(message, Report):
+        return f"node/{message.node}/{'leader' if isinstance(message, LeaderChange) else 'quorum'}"
+    is_per_node = message.job.options.cluster_policy is ClusterPolicy.EVERY_NODE
+    return f"job/{message.job.name}{f'/{message.host}' if is_per_node else ''}"
+
+
+class Paging:
+    """Sets the incident key of one service. A key in the URL becomes the prefix, so clusters can share a service."""
+
+    def __init__(self, service: NotifyBase, url: str) -> None:
+        self._service: Any = service
+        self._name = str(service.service_name)
+        self._attribute = _KEY_ATTRIBUTES.get(self._name, "dedup")
+        self._is_paging = hasattr(service, self._attribute)
+        self._prefix = getattr(service, self._attribute, None) or "cronstable"
+        self._is_automatic = parse_qs(url.partition("?")[2]).get("action", ["map"]) == ["map"]
+
+    def prepare(self, incident: str, kind: NotifyType) -> None:
+        """Point the next message at an incident. It closes it after a success, unless the URL has an ``action``."""
+        if not self._is_paging:
+            return
+        key = f"{self._prefix}/{incident}"
+        if len(key) > _MAX_KEY_LENGTH or not (key.isascii() and key.isprintable()):
+            key = hashlib.sha256(key.encode(errors="replace")).hexdigest()
+        setattr(self._service, self._attribute, key)
+        if self._is_automatic and hasattr(self._service, "action"):
+            # Opsgenie would take an informative message for a note, and drop it for lack of an alert.
+            is_note = self._name in _ALERT_APIS and kind is NotifyType.INFO
+            self._service.action = "new" if is_note else "map"
+
+    def close_by_key(self, kind: NotifyType, note: str) -> bool | None:
+        """Close an alert in Opsgenie or Jira, and return whether that worked. Return None for any other message.
+
+        Apprise closes only the alerts that this process has opened, and another node may see the recovery.
+        """
+        if self._name not in _ALERT_APIS or kind is not NotifyType.SUCCESS or not self._is_automatic:
+            return None
+        service = self._service
+        url = f"{_ALERT_APIS[self._name][service.region_name]}/{quote(service.alias, safe='')}/close"
+        payload = {"source": service.app_desc, "note": note}
+        return bool(service._fetch(requests.post, url, payload, {"identifierType": "alias"})[0])
