@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from types import MappingProxyType
 
 from cronstable.config.model import ClusterConfig, Config
-from cronstable.model.job import Job
+from cronstable.model.job import Job, Json
 
 
 class Current:
@@ -23,6 +23,10 @@ class Current:
         """Replace the configuration."""
         self.config = config
         self.jobs: Mapping[str, Job] = MappingProxyType({job.name: job for job in config.jobs})
+
+    def list_secret_sources(self) -> Sequence[Mapping[str, Json]]:
+        """Return the secrets of the sections outside the jobs."""
+        return self.config.secret_sources
 
     @property
     def node(self) -> str:

@@ -10,8 +10,7 @@ from cronstable.config.schema import fill_defaults
 from cronstable.config.validation.conversion import Rule
 from cronstable.config.validation.secrets import check_secrets
 from cronstable.model.finding import KeyPath, Problem, Severity
-from cronstable.model.job import Json
-from cronstable.model.output import MASK_KEY
+from cronstable.model.job import MASK_KEY, Json
 from cronstable.plugin.descriptors import NotifierBackend, ObserverProvider
 from cronstable.plugin.errors import InvalidSettings
 from cronstable.plugin.manager import PluginInfo, Plugins, Provided

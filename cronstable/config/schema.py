@@ -13,8 +13,7 @@ from typing import Any, Final, TypeAlias
 from msgspec import Struct, field
 
 from cronstable.model.finding import KeyPath
-from cronstable.model.job import Json
-from cronstable.model.output import MASK_KEY
+from cronstable.model.job import MASK_KEY, Json
 from cronstable.plugin.descriptors import JsonSchema
 from cronstable.plugin.hints import REPORTING_SECTIONS
 from cronstable.plugin.manager import Plugins

@@ -270,7 +270,6 @@ class Monitoring:
             leader=control.calls,
             exchange=host.find_exchange,
             statuses=control.status_exchange,
-            is_drained=lambda: base.cluster.is_drained,
             on_silent=storage.lists.request_scan,
         )
         self.stuck = StuckRuns(

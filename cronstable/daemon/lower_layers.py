@@ -290,7 +290,7 @@ class Launching:
         self.guard = LeaseGuard(gate=gate, cluster=cluster, active=base.active, clock=clock, log=log)
         self.sink = OutputSink(deps.stdout, base.output, clock, deps.render_output)
         self.secrets = Secrets(
-            list_sources=lambda: current.config.secret_sources,
+            list_sources=current.list_secret_sources,
             environ=deps.environ,
             threads=deps.seams.threads,
             start=base.tasks.start_soon,

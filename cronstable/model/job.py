@@ -22,6 +22,8 @@ Json: TypeAlias = "None | bool | int | float | str | list[Json] | dict[str, Json
 """Any JSON value, such as a part of a validated configuration."""
 
 MASK: Final = "[redacted]"
+MASK_KEY: Final = "maskSecrets"
+"""The key with which a reporter's section asks for unmasked output."""
 SECRET_SOURCES = frozenset({"value", "fromFile", "fromEnvVar"})
 """The keys of a mapping that configures a secret."""
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Final
 
-from cronstable.model.job import JobOptions
+from cronstable.model.job import MASK_KEY, JobOptions
 from cronstable.model.runs import RunRecord
 
 OUTPUT_TAIL: Final = 16 * 1024
@@ -16,8 +16,6 @@ BYTES_PER_QUEUE: Final = 8 << 20
 """How much output may wait in one queue before further records are shortened."""
 DISCARDED: Final = "[.... output discarded to save memory ...]\n"
 WITHHELD: Final = "[.... output withheld: a secret file cannot be read, so only the daemon's log has it ...]\n"
-MASK_KEY: Final = "maskSecrets"
-"""The key with which a reporter's section asks for unmasked output."""
 
 _CUT_NOTICE: Final = re.compile(r"\[\.\.\. [0-9]{1,20} bytes cut \.\.\.\]\n")
 

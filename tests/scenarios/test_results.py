@@ -382,9 +382,12 @@ async def test_a_row_that_the_store_refused_is_written_again():
     async with Cluster(setup=(None, "local"), fails=False).running() as f:
         node = await f.start()
         node.refuses = True
-        await until(lambda: node.snapshot().state.dropped, within=60, every=1)
+        await until(lambda: node.snapshot().state.write_error, within=60, every=1)
+        await anyio.sleep(120)
+        assert f.list_stored() == []
         node.refuses = False
         await anyio.sleep(30)
+        assert not node.snapshot().state.dropped
         assert f.list_stored() == [("success", "a")]
 
 

@@ -138,13 +138,29 @@ def test_removing_past_dates_does_not_catch_them_up(setup, how):
     run_virtual(scenario)
 
 
+def test_excluded_time_does_not_count_towards_a_missing_success():
+    async def scenario():
+        keys = {"sla": {"maxTimeSinceSuccessSeconds": 200}, "onLate": REPORT}
+        async with with_calendar("alone", (90, 3690), **keys).running() as fleet:
+            await fleet.start()
+            await fleet.wait_until(100)
+            fleet.failing = {each["name"] for each in fleet.jobs}
+            await fleet.wait_until(3850)
+            assert fleet.messages == []
+            await fleet.wait_until(3910)
+            assert [message.event for message in fleet.messages] == ["onLate"]
+
+    run_virtual(scenario)
+
+
 def test_new_dates_do_not_restart_the_wait_for_a_success():
     async def scenario():
         keys = {"sla": {"maxTimeSinceSuccessSeconds": 200}, "onLate": REPORT}
-        async with with_calendar("alone", (-60, 900), **keys).running() as fleet:
+        async with with_calendar("alone", (600, 900), **keys).running() as fleet:
+            fleet.failing = {each["name"] for each in fleet.jobs}
             node = await fleet.start()
             await fleet.wait_until(150)
-            fleet.sections["calendars"] = closed((-60, 1200))
+            fleet.sections["calendars"] = closed((600, 1200))
             await node.reload()
             await fleet.wait_until(270)
             assert [message.event for message in fleet.messages] == ["onLate"]

@@ -93,7 +93,10 @@ def get_leader_name(state: LeaseState, boot: float) -> str | None:
         return state.me.name
     if state.grant is not None or state.holder is None:
         return None
-    return state.holder.name
+    # A candidate would take over a lease that is not renewed. A drained node would name its dead holder for ever.
+    seen = state.observed if state.is_drained and not state.expires_itself else None
+    is_dead = seen is not None and boot >= seen.since + get_stored_ttl(seen.record, state.timing)
+    return None if is_dead else state.holder.name
 
 
 def find_next_expiry(state: LeaseState, boot: float) -> float | None:

@@ -40,6 +40,11 @@ class OwnWork:
         return not self._active.is_idle or bool(self._retries.pending)
 
     @property
+    def is_drained(self) -> bool:
+        """True if this node is drained."""
+        return self._cluster.is_drained
+
+    @property
     def retries(self) -> Mapping[str, PendingRetry]:
         """The retries that wait on this node, by job."""
         return self._retries.pending

@@ -67,7 +67,6 @@ class RunSharing(RunObserver):
     _leader: LeaderCalls
     _exchange: Callable[[], PeerExchange | None]
     _statuses: StatusExchange
-    _is_drained: Callable[[], bool]
     _on_silent: Callable[[], None]
 
     def __attrs_post_init__(self) -> None:
@@ -76,7 +75,7 @@ class RunSharing(RunObserver):
 
         def describe_self() -> Sender:
             address = find_web_address(current.config.sections.get("web", {}).get("listen"), current.hostname)
-            return Sender(current.node, instance(), __version__, address, self._term, self._is_drained())
+            return Sender(current.node, instance(), __version__, address, self._term, own.is_drained)
 
         self._term: int | None = None
         self._waits: View = ({}, {}, {})

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Final
 
 from attrs import define
@@ -10,7 +11,7 @@ from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.reporting.reports import Reports
 from cronstable.model.clock import Seconds, time_until_next_tick
-from cronstable.model.cluster_view import SPREAD
+from cronstable.model.cluster_view import SPREAD, ClusterView
 from cronstable.model.events import LeaderChanged, QuorumChanged
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import LeaderChange, QuorumLoss
@@ -18,6 +19,7 @@ from cronstable.plugin.contract.notifier import LeaderChange, QuorumLoss
 CHECK_INTERVAL: Final[Seconds] = 5.0
 LEADERLESS_AFTER: Final[Seconds] = 15.0
 """How long nobody may lead. An election takes less."""
+NEVER_JOINED: Final = "it has had no quorum since its election started"
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -31,11 +33,13 @@ class ClusterEvents:
 
     def __attrs_post_init__(self) -> None:
         self._is_announced = False
+        self._checks = 0  # in a row without a leader and without an event
 
     async def run(self) -> None:
         """Announce the election's events until cancelled."""
         hostname = self._current.hostname
         async for event in self._host.events(LeaderChanged, QuorumChanged):
+            self._checks = 0
             if isinstance(event, LeaderChanged):
                 self._reports.announce(
                     LeaderChange(event.node, event.is_leader, event.leader, event.at, event.reason, hostname)
@@ -49,17 +53,22 @@ class ClusterEvents:
 
     async def watch_leader(self) -> None:
         """Announce that nobody leads, until cancelled. No event shows that, if only drained nodes are left."""
-        clock, checks = self._host.clock, 0
+        clock = self._host.clock
         while True:
             await clock.sleep(time_until_next_tick(CHECK_INTERVAL, clock.now()))
-            view = self._cluster.view()
-            is_led = view is not None and view.quorate and (view.leader is not None or view.distribution == SPREAD)
-            if is_led or not self._cluster.elects:
-                checks, self._is_announced = 0, False
-            elif (checks := checks + 1) * CHECK_INTERVAL > LEADERLESS_AFTER and not self._is_announced:
-                self._is_announced, current = True, self._current
-                is_quorate = view is not None and view.quorate
-                cause = "it is drained" if is_quorate and self._cluster.is_drained else ""
-                cause = cause if is_quorate else "it has had no contact with the cluster since it started"
-                self._host.log.warning("cluster: no node leads, so Leader jobs do not run")
-                self._reports.announce(QuorumLoss(current.node, clock.now().wall, cause, current.hostname, is_quorate))
+            # The gate logs the failure of a plugin's view.
+            with suppress(Exception):
+                self._check(self._cluster.view())
+
+    def _check(self, view: ClusterView | None) -> None:
+        is_quorate, current = view is not None and view.quorate, self._current
+        is_led = view is not None and is_quorate and (view.leader is not None or view.distribution == SPREAD)
+        if is_led or not self._cluster.elects:
+            self._checks, self._is_announced = 0, False
+            return
+        self._checks += 1
+        if self._checks * CHECK_INTERVAL > LEADERLESS_AFTER and not self._is_announced:
+            self._is_announced, now = True, self._host.clock.now().wall
+            cause = NEVER_JOINED if not is_quorate else "it is drained" if self._cluster.is_drained else ""
+            self._host.log.warning("cluster: this node sees no leader, so Leader jobs may not be running")
+            self._reports.announce(QuorumLoss(current.node, now, cause, current.hostname, is_quorate))

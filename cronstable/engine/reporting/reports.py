@@ -31,8 +31,8 @@ from cronstable.engine.reporting.rules.undelivered import ReportRoute, Undeliver
 from cronstable.model.clock import Seconds
 from cronstable.model.events import UndeliveredReport
 from cronstable.model.hooks import FAILURE_EVENTS
-from cronstable.model.job import Job, Json
-from cronstable.model.output import MASK_KEY, choose_output, discard_output, fit_into_queue, shorten_output
+from cronstable.model.job import MASK_KEY, Job, Json
+from cronstable.model.output import choose_output, discard_output, fit_into_queue, shorten_output
 from cronstable.plugin.connection import redact_urls
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import (

@@ -18,7 +18,7 @@ from attrs import define
 from msgspec import Struct
 
 from cronstable.config.model import StateConfig
-from cronstable.engine.state.queue_writer import WORKERS, NoAnswer, QueueWriter
+from cronstable.engine.state.queue_writer import WORKERS, WRITE_TRIES, NoAnswer, QueueWriter
 from cronstable.engine.state.rate_limit import Operations, Throttle
 from cronstable.engine.state.rules.records import MAX_RECORD_BYTES, WriteKind, decode, encode
 from cronstable.engine.state.write_queue import Write, WriteQueue
@@ -169,7 +169,10 @@ class StateClient:
 
     async def append(self, kind: WriteKind, stream: str, data: Mapping[str, Json], *, keep: int | None = None) -> bool:
         """Append a record. Return True once it is durable. After False, it is up to the caller to try again."""
-        if self._store is None or (write := self._enqueue(kind, stream, data, keep, urgent=True)) is None:
+        # Behind a write that the store keeps refusing, the caller's tries would pile up.
+        if self._store is None or self._queue.count_tries(stream) >= WRITE_TRIES:
+            return False
+        if (write := self._enqueue(kind, stream, data, keep, urgent=True)) is None:
             return False
         with anyio.move_on_after(CALL_TIMEOUT):
             await write.over.wait()
@@ -331,7 +334,7 @@ class StateClient:
     async def call(self, op: str, call: Callable[[StateStore], Awaitable[T]], *, reopens: bool = True) -> T:
         """Make one store call with throttling and a timeout. Raise ``NoAnswer`` if it fails.
 
-        Without ``reopens``, a refusal leaves the store open.
+        Without ``reopens``, a refusal or a timeout leaves the store open.
         """
         store = self._store
         if store is None:
@@ -357,7 +360,8 @@ class StateClient:
                 self._write_error = str(error)
             self._mark_failed(store, str(error))
         except TimeoutError:
-            self._mark_failed(store, f"no answer to {op} within {CALL_TIMEOUT:g} s")
+            if reopens:
+                self._mark_failed(store, f"no answer to {op} within {CALL_TIMEOUT:g} s")
         except anyio.get_cancelled_exc_class():
             failed = False
             raise

@@ -109,6 +109,10 @@ class WriteQueue:
         """Return a failed write to the front of its stream."""
         self._offer(write.stream, first=True)
 
+    def count_tries(self, stream: str) -> int:
+        """Return how often the first write of a stream has failed."""
+        return self._streams[stream][0].tries if stream in self._streams else 0
+
     def settle(self, write: Write, *, is_stored: bool) -> None:
         """Remove a write that succeeded or was dropped."""
         write.is_stored = is_stored

@@ -81,7 +81,7 @@ class HasSendTimeout(Protocol):
 
 
 @runtime_checkable
-class HasReceivers(Protocol):
+class HasReceivers(Notifier, Protocol):
     """A ``Notifier`` with several receivers. Each gets its own queue and retries, and ``send`` is not called."""
 
     async def list_receivers(self) -> Sequence[str]:

@@ -7,12 +7,16 @@ import socket
 
 import pytest
 import requests
+from cronstable_notify_apprise import services
 from cronstable_notify_apprise.notifier import make
 from cronstable_notify_apprise.settings import parse
 
 from cronstable.api import NotDelivered, QuorumLoss
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost
+
+ANSWER = b"""{"ok": true, "result": "success", "requestId": "r", "access_token": "t", "user_id": "@bot:home",
+"home_server": "home", "room_id": "!r:home"}"""
 
 
 class Network:
@@ -35,7 +39,7 @@ class Network:
         response = requests.Response()
         response.status_code, response.request, response.url = answer, request, request.url
         response.headers["Location"] = "http://127.0.0.1/elsewhere"
-        response.raw = io.BytesIO(b"ok" if "slack" in request.url else b'{"ok": true, "result": "success"}')
+        response.raw = io.BytesIO(b"ok" if "slack" in request.url else ANSWER)
         return response
 
 
@@ -48,7 +52,8 @@ def network(monkeypatch):
     monkeypatch.setattr(requests.adapters.HTTPAdapter, "send", fake.send)
     monkeypatch.setattr(socket, "getaddrinfo", refuse)
     monkeypatch.setattr(socket.socket, "connect", refuse)
-    return fake
+    yield fake
+    services._idle_sessions.clear()
 
 
 @pytest.fixture

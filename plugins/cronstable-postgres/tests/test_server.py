@@ -1,5 +1,6 @@
 """Tests logins, rights, notifications and ordering on a real server."""
 
+import socket
 import subprocess
 import time
 from contextlib import AsyncExitStack
@@ -184,6 +185,28 @@ async def test_standby_is_refused(make, server, make_server):
         standby.start()
         with pytest.raises(StoreUnavailable, match="read-only, because it is a standby"):
             await make(url=standby.url).observe()
+
+
+@pytest.mark.parametrize("source", ["url", "variables", "service"])
+async def test_the_primary_is_found_behind_a_silent_host_and_a_standby(
+    make, server, make_server, source, monkeypatch, tmp_path
+):
+    with make_server(primary=server) as standby, socket.create_server(("127.0.0.1", 0)) as silent:
+        standby.start()
+        ports = [str(port) for port in (silent.getsockname()[1], standby.port, server.port)]
+        hosts, url = ",".join(["127.0.0.1"] * 3), "postgresql://postgres@/postgres"
+        if source == "url":
+            url = f"postgresql://postgres@{','.join(f'127.0.0.1:{port}' for port in ports)}/postgres"
+        elif source == "variables":
+            monkeypatch.setenv("PGHOST", hosts)
+            monkeypatch.setenv("PGPORT", ",".join(ports))
+        else:
+            (tmp_path / "services").write_text(f"[db]\nhost={hosts}\nport={','.join(ports)}\n")
+            monkeypatch.setenv("PGSERVICEFILE", str(tmp_path / "services"))
+            url += "?service=db"
+        for _ in range(5):
+            with anyio.fail_after(9):
+                assert (await make(PostgresStateStore, url=url).open()).backend == "postgres"
 
 
 async def test_printed_sql_is_enough_for_a_role_without_rights(make, server):

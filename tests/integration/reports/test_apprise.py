@@ -49,6 +49,7 @@ def test_reports_alerts_and_events_arrive_once_and_leak_no_url(daemon, endpoint,
     }
     running = daemon(json.dumps(config), level="DEBUG")
     running.wait_for("job bad: onFailure: apprise could not be told: line 3 of `url` (JSON) answers 403")
+    endpoint.arrived(2, "/busy")
     assert [len(endpoint.of(path)) for path in ("/ok", "/busy", "/no")] == [1, 2, 1]
     report = json.loads(endpoint.of("/ok")[0].body)
     assert (report["title"], report["type"]) == ("Cron job 'bad' failed", "failure")

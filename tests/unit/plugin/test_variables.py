@@ -43,6 +43,7 @@ def test_a_failure_message_has_the_reason_and_both_streams() -> None:
     assert found["message"] == (
         "job: backup\n"
         "reason: exit 3\n"
+        "scheduled for: 2026-01-01T00:00:00+00:00\n"
         "host: host-1\n"
         "exit code: 3\n"
         "started: 2026-01-01T00:00:00+00:00\n"

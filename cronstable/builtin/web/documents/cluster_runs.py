@@ -33,7 +33,9 @@ def get_job_runs(snapshot: HostSnapshot, job: Job, node: str | None = None) -> J
     if snapshot.cluster_runs is not None:
         return snapshot.cluster_runs.get_job(job, node)
     running = tuple((snapshot.node_name, run) for run in snapshot.live.get(job.name, ()))
-    return JobRuns(snapshot.history.get(job.name, ()), snapshot.last_runs.get(job.name), running)
+    history = snapshot.history.get(job.name, ())
+    missed = history[-1] if history and history[-1].missed else None
+    return JobRuns(history, snapshot.last_runs.get(job.name), running, missed=missed)
 
 
 def list_members(snapshot: HostSnapshot) -> Sequence[Member]:

@@ -16,7 +16,7 @@ from cronstable.builtin.web.documents.removed_jobs import add_removed, is_on_oth
 HealthName: TypeAlias = Literal["stuck", "retrying", "failing", "missed", "blocked", "running", "ok"]
 
 
-class Health(Struct, frozen=True):
+class JobHealth(Struct, frozen=True):
     """A job's health. ``incident`` is the row that needs a person."""
 
     name: HealthName
@@ -30,7 +30,7 @@ class Health(Struct, frozen=True):
         return {"health": self.name, "incident": {**describe_run(run), **names}}
 
 
-_OK: Final = Health("ok")
+_OK: Final = JobHealth("ok")
 
 
 class HealthJudge:
@@ -43,33 +43,33 @@ class HealthJudge:
         self._retries = find_retries(snapshot, node)
         self._stopped = _list_stopped_policies(snapshot)
 
-    def judge(self, job: Job) -> Health:
+    def judge(self, job: Job) -> JobHealth:
         """Return the job's worst condition. A new run does not hide a failure until it has succeeded."""
         runs = get_job_runs(self._snapshot, job, self._node)
         if (job.options.enabled or is_on_other_node(job)) and (trouble := self._find_trouble(job, runs)) is not None:
             return trouble
-        return Health("running") if runs.running else _OK
+        return JobHealth("running") if runs.running else _OK
 
     def count(self) -> dict[str, Json]:
         """Return the number of jobs with each health that occurs."""
         return {**Counter(self.judge(job).name for job in add_removed(self._snapshot).jobs.values())}
 
-    def _find_trouble(self, job: Job, runs: JobRuns) -> Health | None:
+    def _find_trouble(self, job: Job, runs: JobRuns) -> JobHealth | None:
         waiting = self._waiting.get(job.name, ())
         for node, part in runs.nodes.items() or [(None, runs)] if runs.running else ():
             waits = [each.since for place, each in waiting if each.pool is not None and node in (None, place)]
             if (stuck := part.find_stuck(waits)) is not None:
-                return Health("stuck", stuck)
+                return JobHealth("stuck", stuck)
         failure = _find_failure(runs)
         if job.name in self._retries or any(run.key.trigger is Trigger.RETRY for _, run in runs.running):
-            return Health("retrying", failure)
+            return JobHealth("retrying", failure)
         if failure is not None:
-            return Health("failing", failure)
+            return JobHealth("failing", failure)
         if (missed := _find_missed(runs)) is not None:
-            return Health("missed", missed)
+            return JobHealth("missed", missed)
         is_due = job.schedule.timed and job.name not in self._snapshot.paused
         if (is_due and job.options.cluster_policy in self._stopped) or self._lacks_parent(job, runs):
-            return Health("blocked")
+            return JobHealth("blocked")
         return None
 
     def _lacks_parent(self, job: Job, runs: JobRuns) -> bool:
@@ -134,9 +134,9 @@ def list_problems(snapshot: HostSnapshot) -> list[Json]:
 
 def count_nodes(snapshot: HostSnapshot) -> dict[str, Json]:
     """Return the field ``nodes`` of GET /summary, if this node hears of others. A stopped node is not missing."""
-    if get_coverage(snapshot).source in ("local", "none"):
-        return {}
     members, view = [each for each in list_members(snapshot) if each.status != "stopped"], snapshot.cluster
+    if get_coverage(snapshot).source in ("local", "none") or (len(members) < 2 and not snapshot.cluster_configured):
+        return {}
     silent = [each for each in members if each.status != "up"]
     nodes: dict[str, Json] = {
         "up": len(members) - len(silent),

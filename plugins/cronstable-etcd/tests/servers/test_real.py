@@ -359,8 +359,9 @@ async def test_mutual_tls_is_verified(make_cluster: Any, real: Any, authority: A
         await stranger.store.observe()
     anonymous = real(cluster.urls, files=TlsFiles(ca=authority.files.ca))
     await anonymous.tls.load()
-    with pytest.raises(StoreUnavailable):
-        await anonymous.store.observe()
+    for _ in range(10):  # The refusal takes several forms.
+        with pytest.raises(StoreUnavailable, match=r"check cluster\.etcd\.tls\.cert"):
+            await anonymous.store.observe()
 
 
 async def test_certificate_rotation_keeps_the_term(make_cluster: Any, real: Any, authority: Authority) -> None:

@@ -139,6 +139,7 @@ async def test_summary_counts_jobs_and_names_the_next(serve: Any, host: Any, mak
             "failing": 1,
             "never_fires": 1,
         },
+        "health": {"failing": 1, "running": 1, "ok": 2},
         "next_fire": {"job": "soon", "in": 30.0, "at": "2027-01-15T08:00:30+00:00"},
         "reload": {
             "ok": True,
@@ -176,6 +177,8 @@ async def test_a_job_entry_has_every_documented_field(serve: Any, host: Any, mak
         "running": False,
         "pids": [],
         "scheduled_in": 90.0,
+        "next_timestamp": NOON + 90,
+        "health": "failing",
         "never_fires": False,
         "schedule_findings": [{"message": text} for text in job.schedule.findings()],
         "last_run": {

@@ -143,7 +143,7 @@ async def test_a_child_starts_as_soon_as_the_state_store_is_back_with_the_result
         node.state_down = True
         await flow.wait_until(100)
         node.state_down = False
-        await until(lambda: node.logged("answers again"), within=30)
+        await until(lambda: node.snapshot().state.error is None, within=30)
         assert len(flow.starts) == 1
         await anyio.sleep(2)
         assert [start.job for start in flow.starts] == ["a", "b"]

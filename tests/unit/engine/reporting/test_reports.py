@@ -14,6 +14,7 @@ import pytest
 from cronstable.config.current import Current
 from cronstable.cron.expression import Schedule
 from cronstable.engine.journal.observer import Observers
+from cronstable.engine.reporting.cluster_events import ClusterEvents
 from cronstable.engine.reporting.reports import (
     ATTEMPTS,
     QUEUE_LIMIT,
@@ -23,8 +24,10 @@ from cronstable.engine.reporting.reports import (
     Reports,
 )
 from cronstable.engine.reporting.rules import resending as backlog
+from cronstable.model.admission import NO_RULES
 from cronstable.model.events import LeaderChanged, QuorumChanged
 from cronstable.model.finding import Problem
+from cronstable.model.hooks import Alert
 from cronstable.model.job import Job, JobOptions, Json
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 from cronstable.plugin.contract.host import Host
@@ -40,7 +43,7 @@ INFO = PluginInfo(name="post", distribution="acme-post", version="1.0", module="
 
 
 def configure(notify: Json) -> SimpleNamespace:
-    return SimpleNamespace(jobs=(), sections={} if notify is None else {"notify": notify})
+    return SimpleNamespace(jobs=(), rules=NO_RULES, sections={} if notify is None else {"notify": notify})
 
 
 @dataclass
@@ -122,12 +125,12 @@ def world(body: Callable[[World], Awaitable[None]]) -> World:
             notifiers={"post": Provided(backend, INFO), "fax": Provided(other, INFO)},
             make=make,
             host=host,
-            bus=bus,
             observers=Observers(host.log),
         )
         created = World(host, bus, current, reports)
         async with tasks:
-            tasks.start_soon(reports.run)
+            host.events = bus.subscribe
+            tasks.start_soon(ClusterEvents(current=current, cluster=None, reports=reports, host=host).run)
             await anyio.lowlevel.checkpoint()
             await body(created)
             tasks.cancel_scope.cancel()
@@ -289,7 +292,6 @@ def test_a_notifier_can_set_its_own_timeout() -> None:
             notifiers={"post": backend},
             make=lambda provided, settings, host: SlowNotifier(),
             host=host,
-            bus=EventBus(host.log),
             observers=Observers(host.log),
         )
         async with tasks:
@@ -319,7 +321,6 @@ def test_an_exception_in_longest_send_loses_only_that_message() -> None:
             notifiers={"post": backend},
             make=lambda provided, settings, host: Broken(),
             host=host,
-            bus=EventBus(host.log),
             observers=Observers(host.log),
         )
         async with tasks:
@@ -591,3 +592,70 @@ def test_shutdown_with_empty_queues_is_immediate() -> None:
         assert world.host.clock.now().boot == start
 
     assert world(body).reported == []
+
+
+class SeveralReceivers:
+    """A notifier whose receivers are the ``FakeNotifier`` targets in ``names``."""
+
+    def __init__(self, world, *names):
+        self.world, self.names = world, list(names)
+        world.reports._make = lambda *_: self
+
+    async def list_receivers(self):
+        return self.names
+
+    async def send_to(self, receiver, message):
+        await FakeNotifier(self.world, receiver).send(message)
+
+
+def list_received(world, receiver):
+    return [what for to, what in world.reported if to == receiver]
+
+
+@pytest.mark.parametrize("trouble", ["hangs", "refuses"])
+def test_a_dead_receiver_delays_no_other_and_gets_its_reports_later(trouble):
+    async def body(world):
+        SeveralReceivers(world, "pager", "chat")
+        world.hang, world.errors["pager"] = {"pager"} if trouble == "hangs" else set(), [OSError("down")] * 20
+        for run in "123":
+            over(world, job(onFailure=to("all")), run)
+        await anyio.sleep(0.1)
+        assert (len(list_received(world, "chat")), list_received(world, "pager")) == (3, [])
+        await anyio.sleep(300)
+        world.hang = set()
+        await anyio.sleep(3600)
+        assert list_received(world, "pager") == list_received(world, "chat")
+        assert world.reports.undelivered == ()
+
+    world(body)
+
+
+def test_a_corrected_receiver_gets_the_report_and_the_others_no_second_one():
+    async def body(world):
+        notifier = SeveralReceivers(world, "typo", "chat")
+        world.errors["typo"] = [OSError("down")] * 1000
+        over(world, job(onFailure=to("all")), "1")
+        await anyio.sleep(100)
+        notifier.names[0] = "pager"
+        await anyio.sleep(100)
+        assert [receiver for receiver, _ in world.reported] == ["chat", "pager"]
+
+    world(body)
+
+
+@pytest.mark.parametrize("kinds", [["failing"], ["failing", "recovered"]])
+def test_a_receiver_that_was_down_gets_the_latest_alert(kinds):
+    async def body(world):
+        SeveralReceivers(world, "pager", "chat")
+        world.errors["pager"], confirmed = [OSError("down")] * 1000, []
+        for kind in kinds:
+            event = "onSuccess" if kind == "recovered" else "onFailure"
+            report = Report(event, job(), record(), alert=Alert(kind, 1, 0.0))
+            world.reports.send_alert(report, to("all"), confirmed.append)
+            await anyio.sleep(100)
+        assert len(confirmed) == len(kinds)
+        world.errors["pager"].clear()
+        await anyio.sleep(100)
+        assert list_received(world, "pager") == list_received(world, "chat")[-1:]
+
+    world(body)

@@ -2,6 +2,7 @@
 
 import pytest
 
+from cronstable.engine.state import queue_writer
 from cronstable.engine.state.rules.records import decode
 from cronstable.model.lease import StoreUnavailable
 from cronstable.plugin.contract.state_store import BATCH_BYTES, BATCH_STREAMS
@@ -49,7 +50,7 @@ def play_batches(scenario, config=None):
     async def after_first_answer(world):
         await world.client.read("runs/a")
         await scenario(world)
-        await until(lambda: not world.client.status().pending, within=600)
+        await until(lambda: all(stream in world.store.broken for stream in world.client._queue._streams), within=600)
         await world.clock.sleep(1)
 
     return play(after_first_answer, config, store=BatchStore)
@@ -118,7 +119,24 @@ def test_a_broken_stream_costs_the_others_in_its_batch_nothing():
 
     world = play_batches(scenario)
     assert [world.store.numbers(stream) for stream in "abc"] == [list(range(5)), [], list(range(5))]
-    assert world.client.dropped == {RUNS.value: 5}
+    assert (world.client.dropped, world.client.status().pending) == ({}, 5)
+
+
+def test_a_stream_that_stays_broken_beside_working_ones_is_given_up_after_a_day(monkeypatch):
+    monkeypatch.setattr(queue_writer, "KEEP_TRYING", 600.0)
+
+    async def scenario(world):
+        world.store.broken = {"b"}
+        for number in range(80):
+            for stream in "ab":
+                world.client.write(RUNS, stream, {"n": number})
+            if number in (59, 65):
+                assert bool(world.client.dropped) == (number == 65)
+            await world.clock.sleep(10)
+
+    world = play_batches(scenario)
+    assert world.store.numbers("a") == list(range(80))
+    assert world.client.dropped[RUNS.value] + world.client.status().pending == 80
 
 
 def test_a_hanging_batch_delays_no_awaited_write_and_loses_no_row():

@@ -237,19 +237,21 @@ def test_a_failing_store_is_retried_at_most_twice_a_second_and_gets_queued_write
     play(scenario)
 
 
-def test_writes_refused_by_a_full_disk_are_dropped_and_counted() -> None:
+def test_writes_refused_by_a_full_disk_are_kept() -> None:
     async def scenario(world: World) -> None:
         world.store.full = True
         world.client.write(RUNS, "runs/a", {"n": 1})
         world.client.write(LOG, "logs/a", {"n": 1})
         start = len(world.store.asked)
         began = world.clock.now().boot
-        await until(lambda: sum(world.client.dropped.values()) == 2, within=300)
-        assert world.client.dropped == {"run-record": 1, "log": 1}
+        await anyio.sleep(3600)
+        assert world.client.status().write_error
         assert len(world.store.asked) - start <= 2 * (world.clock.now().boot - began) + 2
         world.store.full = False
         world.client.write(RUNS, "runs/a", {"n": 2})
-        await until(lambda: world.store.of("runs/a") == [encode({"n": 2})], within=60)
+        await until(lambda: not world.client.status().pending, within=60)
+        assert world.store.of("runs/a") == [encode({"n": 1}), encode({"n": 2})]
+        assert (world.store.of("logs/a"), world.client.dropped) == ([encode({"n": 1})], {})
 
     play(scenario)
 

@@ -43,6 +43,25 @@ async def pass_hours(node, hours):
         await anyio.sleep(1)
 
 
+@pytest.mark.parametrize("trouble", ["kill", "late store"])
+def test_counts_that_prometheus_would_take_for_new_runs_start_at_zero(trouble):
+    async def scenario(fleet, node):
+        await run_once(node, "job")
+        await node.stop()
+        node = await fleet.start()
+        await run_once(node, "job")
+        node.kill() if trouble == "kill" else await node.stop()
+        node = await fleet.start(wait=0)
+        node.state_down = trouble == "late store"
+        await anyio.sleep(30)
+        node.state_down = False
+        await anyio.sleep(30)
+        found = node.snapshot().tally.jobs["job"]
+        assert (found.success, found.last_success is not None) == (0, True)
+
+    play(scenario, "job")
+
+
 def test_counters_survive_a_restart():
     async def scenario(fleet, node):
         await run_once(node, "job")
@@ -50,7 +69,7 @@ def test_counters_survive_a_restart():
         fleet.failing.add("job")
         await run_once(node, "job")
         await anyio.sleep(40)
-        node.kill()
+        await node.stop()
         fleet.jobs, fleet.failing = fleet.jobs[:1], set()
         node = await fleet.start()
         await run_once(node, "job")

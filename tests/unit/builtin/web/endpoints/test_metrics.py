@@ -327,7 +327,7 @@ def test_counters_exist_before_their_first_event(host: Any, make_job: Any) -> No
     host.add(make_job("a", raw={"monitorResources": True}))
     host.set(state=StateStatus("filesystem", None, None))
     snapshot = host.snapshot()
-    (job,) = metric_samples.collect_job_facts(snapshot)
+    (job,) = metric_samples.collect_job_facts(snapshot, (), {"a": "ok"})
     samples = [
         *metric_samples.collect_job(job),
         *metric_samples.collect_work(snapshot),

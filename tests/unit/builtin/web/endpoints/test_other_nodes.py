@@ -14,6 +14,7 @@ from cronstable.api import (
     Done,
     JobRuns,
     LiveRun,
+    Member,
     RunKey,
     StateStatus,
     StoreInfo,
@@ -47,7 +48,7 @@ class OtherNode:
         return JobRuns(running=(("node-b", LiveRun(RunKey("r", "a", None), 1, 0.0)),) if job.name == "a" else ())
 
     def list_members(self):
-        return []
+        return [Member("node-a", "up")]
 
     def list_removed(self):
         return [] if "a" in self.host.snapshot().jobs else ["a"]
@@ -119,5 +120,5 @@ async def test_the_run_of_a_removed_job_is_listed(host, serve, make_job, invoke)
         assert (await call("GET", "/jobs/a")).status == 404
         assert (await call("GET", "/jobs/a?removed=true")).json == entries[1] | {"schedule_words": "removed"}
         assert [(await call("GET", f"/jobs/{name}/runs")).status for name in "ab"] == [200, 404]
-    assert lines[0].endswith("1 job, 1 running")
+    assert lines[1].endswith("1 job, 1 running, 1 blocked")
     assert lines[-2].split()[:4] == ["running", "a", "removed", "node-b"]

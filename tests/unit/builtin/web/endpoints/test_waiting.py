@@ -48,7 +48,7 @@ class Leader:
         return JobRuns(self.host.state.history.get(job.name, ()))
 
     def list_members(self):
-        return self.members
+        return [Member("node-a", "up"), *self.members]
 
     def list_removed(self):
         return []
@@ -96,7 +96,8 @@ async def get_valid(call, path, schema):
 async def test_a_follower_says_what_waits_on_the_leader(serve, invoke):
     async with serve():
         status, why = await invoke(status_command), await invoke(why_command, "users")
-    assert status[:3] == ["node-a: 2 jobs, 2 waiting", "node-b leads", "pool db: 2 of 2 in use (a, b), 2 waiting"]
+    assert status[0] == "2 of 2 nodes up"
+    assert status[1:4] == ["node-a: 2 jobs, 2 waiting", "node-b leads", "pool db: 2 of 2 in use (a, b), 2 waiting"]
     assert status[-2:] == [
         "waiting report in 1 min 30 s node-b waits for users (for 1 min)",
         f"waiting users in 1 min 30 s node-b {FULL} (for 2 min, missed in 8 min, 1 more waiting)",
@@ -130,7 +131,7 @@ async def test_each_node_has_its_own_queue_for_an_every_node_job(host, serve, in
     host.set(waiting={"users": leader.waiting["users"][:1]}, pools={"db": PoolUse(2, ("c", "d"), 1)})
     async with serve() as call:
         assert len((await call("GET", "/jobs/users")).json["waiting"]) == 3
-        assert (await invoke(status_command))[2:4] == [
+        assert (await invoke(status_command))[3:5] == [
             "pool db on node-a: 2 of 2 in use (c, d), 1 waiting",
             "pool db on node-b: 2 of 2 in use (a, b), 2 waiting",
         ]
