@@ -55,7 +55,14 @@ _PARAMS: Final = define(
         "object", "One parameter.", {"default": "eu"}, properties=_PARAM_KEYS, additionalProperties=False
     ),
 )
-_KEYS: Final = JobOptions.build_schemas() | {"params": _PARAMS} | _MONITORING
+_ON_NODES: Final[JsonSchema] = {
+    "type": ["array", "null"],
+    "description": "The nodes that run an EveryNode job: names, or patterns with * and ?.",
+    "items": {"type": "string", "minLength": 1},
+    "minItems": 1,
+    "examples": [["store-1", "db-*"]],
+}
+_KEYS: Final = JobOptions.build_schemas() | {"params": _PARAMS, "onNodes": _ON_NODES} | _MONITORING
 
 _JOB: Final = ConfigFragment(
     id=_ID,

@@ -187,6 +187,13 @@ class OptionsBuilder(Struct):
             from cronstable.config.validation.params import check_declarations
 
             problems += check_declarations(options.params)
+        if options.on_nodes and options.cluster_policy is not ClusterPolicy.EVERY_NODE:
+            message = f"needs `clusterPolicy: EveryNode`, because with `{options.cluster_policy}` any node may lead"
+            hint = (
+                "add that to run it on each of these nodes; for one run among several machines, use a runner such as "
+                "`http`, or give those machines a second daemon with an election of its own"
+            )
+            problems.append(Problem(("onNodes",), message, hint=hint))
         exclusive = options.concurrency_policy in (ConcurrencyPolicy.FORBID, ConcurrencyPolicy.REPLACE)
         if options.cluster_scoped and not exclusive:
             message = f"`cluster` has no effect while concurrencyPolicy is `{options.concurrency_policy}`"

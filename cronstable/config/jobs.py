@@ -25,6 +25,7 @@ from cronstable.model.finding import Finding, Problem, Severity
 from cronstable.model.job import Job, JobOptions, Json
 from cronstable.model.printable import is_printable
 
+_MACHINE_KEYS: Final = (("user",), ("group",), ("env_file",))
 _IDENTITY: Final = frozenset({"name", "command", "schedule"})
 
 
@@ -42,6 +43,7 @@ class JobCollector(Struct):
     _jobs: dict[str, Job] = field(default_factory=dict)
     _places: dict[str, tuple[str, int]] = field(default_factory=dict)
     _disabled: dict[str, Layer] = field(default_factory=dict)
+    _pinned: list[tuple[JobOptions, tuple[Layer, ...], Problem]] = field(default_factory=list)
     _calendar_uses: dict[tuple[str, ...], list[tuple[str, JobOptions, tuple[Layer, ...]]]] = field(default_factory=dict)
 
     @property
@@ -117,10 +119,19 @@ class JobCollector(Struct):
             if not problems and "except" not in prepared.options.raw:
                 continue
             layers = (Layer(document, ("jobs", i)), *defaults.layers)
-            for problem in problems:
-                self._report(layers, problem if prepared.options.enabled else excuse_disabled(problem))
+            for problem in problems if prepared.options.enabled else map(excuse_disabled, problems):
+                if prepared.options.on_nodes and problem.path[:1] in _MACHINE_KEYS:
+                    self._pinned.append((prepared.options, layers, problem))
+                else:
+                    self._report(layers, problem)
             if names := prepared.options.calendars:
                 self._calendar_uses.setdefault(names, []).append((str(job.get("name")), prepared.options, layers))
+
+    def check_pinned(self, node: str) -> None:
+        """Report the missing accounts and env files of the pinned jobs that run on ``node``."""
+        for options, layers, problem in self._pinned:
+            if options.runs_on(node):
+                self._report(layers, problem)
 
     def apply_calendars(self) -> None:
         """Give the jobs the calendars that they name. Call this last, because any file can define a calendar."""

@@ -100,6 +100,7 @@ class _Loader(Struct):
     def finish(self, path: str) -> LoadResult:
         """Run the checks that span all files and return the result."""
         self.job_set.apply_calendars()
+        self.job_set.check_pinned(self.hostname if self.cluster is None else self.cluster.node_name)
         rules = self._build_rules(path)
         if "state" not in self._section_documents:
             self._check_jobs_without_state()

@@ -342,6 +342,18 @@ def _suggest_mapping(text: str) -> str | None:
     return None
 
 
+def _suggest_for_systemd(text: str) -> str | None:
+    """Return what to write in place of a text such as ``mon..fri *-*-* 03:00``."""
+    if not re.search(r"^oncalendar|[0-9*]:[0-9*]|\*-[0-9*]+[-~]|^(minutely|quarterly|semiannually)$", text):
+        return None
+    day = "(?:mon|tue|wed|thu|fri|sat|sun)"
+    found = re.fullmatch(
+        rf"(?:oncalendar=)?(?:({day}(?:(?:,|\.\.){day})*) )?(?:\*-\*-\* )?(\d\d?):(\d\d)(?::00)?", text
+    )
+    line = found and f'write "{int(found[3])} {int(found[2])} * * {(found[1] or "*").replace("..", "-")}", or '
+    return f"{line or ''}convert the timer with `cronstable import systemd FILE`"
+
+
 def _pad_columns(words: list[str]) -> tuple[str, ...]:
     if len(words) == 5:
         return ("0", *words, "*")
@@ -372,6 +384,8 @@ def _explain_whole(expression: str) -> FieldError | None:
         return FieldError("columns", "this is not a cron expression", f'write "{nickname}"')
     if mapping := _suggest_mapping(" ".join(words).lower()):
         return FieldError("columns", "this is not a cron expression", mapping)
+    if hint := _suggest_for_systemd(" ".join(words).lower()):
+        return FieldError("columns", "this looks like systemd's OnCalendar, not a cron expression", hint)
     if re.match(r"\s*-[*@]", expression):
         return FieldError("columns", "a leading - belongs only in a crontab", f"write {' '.join(words)[1:]}")
     if re.search("[\u2018-\u201f]", expression):

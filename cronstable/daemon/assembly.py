@@ -37,6 +37,7 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
         pausing=layers.control.pausing,
         draining=layers.control.draining,
         cancelling=layers.monitoring.sharing.cancelling,
+        pinned=layers.monitoring.pinned,
         active=base.active,
         idempotent=IdempotentStarts(
             choose_store=keys.choose, background=base.background, clock=base.clock, ids=base.ids, log=log
@@ -176,6 +177,7 @@ def _list_scheduling_loops(layers: Layers) -> list[Step]:
         partial(layers.retrying.retries.run, layers.dispatching.dispatcher, layers.repairing.repairs.holds_retry),
         layers.retrying.scan.run,
         layers.monitoring.lateness.run,
+        layers.monitoring.pinned.run,
         layers.reporting.alerts.run,
         layers.reporting.cluster_events.watch_leader,
         layers.storage.counters.end_restore,

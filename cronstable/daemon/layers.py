@@ -42,6 +42,7 @@ from cronstable.engine.peers.own_work import OwnWork
 from cronstable.engine.peers.sharing import RunSharing
 from cronstable.engine.reporting.alerts import Alerts
 from cronstable.engine.reporting.lateness import LatenessWatch
+from cronstable.engine.reporting.pinned_jobs import PinnedJobs
 from cronstable.engine.reporting.stuck_runs import StuckRuns
 from cronstable.engine.retry.retries import Retries
 from cronstable.engine.schedule.early import EarlyStarts
@@ -279,6 +280,16 @@ class Monitoring:
             admissions=admitting.admissions,
             alerts=alerts,
             log=base.log,
+        )
+        self.pinned = PinnedJobs(
+            current=current,
+            gate=admitting.gate,
+            pauses=storage.pauses,
+            cluster=base.cluster,
+            state=state,
+            runs=self.sharing,
+            alerts=alerts,
+            clock=base.clock,
         )
         context = DaemonContext(host, deps.environ, tasks, base.active)
         self.plugins = PluginObservers(

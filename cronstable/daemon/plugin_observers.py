@@ -42,6 +42,11 @@ class DaemonContext(Struct, frozen=True):
     def set_usage(self, key: RunKey, usage: Resources) -> None:
         self._active.set_usage(key, usage)
 
+    def fail_run(self, key: RunKey, reason: str) -> None:
+        if (active := self._active.find(key.job, key.run_id)) is not None:
+            active.is_failed = active.is_failed or not active.cancellation.requested
+            active.cancellation.request(reason, grace=0.0)
+
 
 class _Lifetime(Struct, frozen=True):
     """The task that stays inside one observer's context manager. ``settled`` is set once it is ready or has failed."""

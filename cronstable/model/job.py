@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, StrEnum, auto
+from fnmatch import fnmatchcase
 from functools import partial
 from types import MappingProxyType
 from typing import Any, Final, TypeAlias
@@ -165,6 +166,15 @@ class JobOptions:
     def calendars(self) -> tuple[str, ...]:
         """The names in ``except``, sorted and without repeats."""
         return tuple(sorted(set(self._read("except") or ())))
+
+    @property
+    def on_nodes(self) -> tuple[str, ...]:
+        """The names and patterns of the nodes that run the job. Empty if it has no ``onNodes``."""
+        return tuple(self._read("onNodes") or ())
+
+    def runs_on(self, node: str) -> bool:
+        """Return False if ``onNodes`` keeps the job off the node with this name."""
+        return not self.on_nodes or any(fnmatchcase(node, pattern) for pattern in self.on_nodes)
 
     @property
     def has_alert(self) -> bool:
@@ -578,6 +588,8 @@ _MONITORING: Final = (
     JobKey("statsd", InId.ALWAYS),
     JobKey("monitor", InId.NEVER),
     JobKey("monitorResources", InId.NEVER, default=False),
+    JobKey("memoryLimit", InId.UNLESS_DEFAULT, overridable=True),
+    JobKey("onNodes", InId.UNLESS_DEFAULT, overridable=True),
 )
 
 JOB_KEYS: Final[Mapping[str, JobKey]] = MappingProxyType(

@@ -276,8 +276,10 @@ def explain_failure(reason: str) -> str:
 def _explain_rule(rule: str) -> str:
     if match := re.fullmatch(r"failsWhen=nonzeroReturn and retcode=(-?)(\d{1,10})", rule):
         sign, code = match.groups()
-        name = f" (SIG{_SIGNALS[code]})" if code in _SIGNALS else ""
-        return f"killed by signal {code}{name}" if sign else f"exit {code}"
+        # A shell exits with 128 plus the number of the signal that has ended its command.
+        number = code if sign else str(int(code) - 128) if 128 < int(code) < 160 else None
+        killed = f"killed by signal {number}" + (f" (SIG{_SIGNALS[number]})" if number in _SIGNALS else "")
+        return killed if sign else f"exit {code}" if number is None else f"exit {code}, {killed}"
     return _RULE_TEXTS.get(rule, rule)
 
 

@@ -41,12 +41,13 @@ PROVIDERS: Final[Mapping[tuple[str, str], str]] = MappingProxyType(
         ("command", "postgres"): "cronstable-postgres",
         ("command", "import cronjob"): "cronstable-k8s",
         ("command", "import celery-beat"): "cronstable-celery",
+        ("command", "import systemd"): "cronstable-systemd",
     }
 )
 """The distribution that provides each (kind, name)."""
 
-YIELDING_NAMES: Final = frozenset({(NOTIFIER, "apprise"), (STATE_STORE, "redis")})
-"""The entries of ``PROVIDERS`` that were free in version 2.1. A third-party plugin that provides one keeps it."""
+YIELDING_NAMES: Final = frozenset({(NOTIFIER, "apprise"), (STATE_STORE, "redis"), ("command", "import systemd")})
+"""The entries of ``PROVIDERS`` that were free in an earlier release. Another plugin that provides one keeps it."""
 
 YIELDING_KEYS: Final = ("pools", "jobs[].pool", "jobs[].after")
 """The entries of ``PATHS`` that were free in version 2.1. A third-party plugin that provides one keeps it."""

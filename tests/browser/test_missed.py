@@ -35,7 +35,7 @@ def restarted(daemons, tmp_path_factory):
 
 def test_downtime_is_shown_as_missed_in_the_history_and_the_decisions(restarted, open_page):
     page = open_page(f"{restarted.url}#/jobs/job/tick/history")
-    expect(page.locator("#panel tbody tr", has_text=CLAUSE).first.locator(".chip.warn")).to_have_text("missed")
+    expect(page.locator("#panel tbody tr", has_text=CLAUSE).first.locator(".chip.bad")).to_have_text("missed")
     expect(page.locator("#panel .bars .o-missed").first).to_be_visible()
     page.goto(f"{restarted.url}#/jobs/job/tick/why")
     expect(page.locator("#panel .decisions li", has_text=CLAUSE).first.locator(".chip.warn")).to_have_text("missed")
@@ -48,11 +48,12 @@ def test_a_missed_run_is_marked_in_the_job_table_and_the_handover_list(restarted
     rows = {"lost": missed, "spared": skipped}
     late = {"job": "lost", "node": "node-b", "scheduled_at": missed["scheduled_at"], "count": 2, "missed": True}
     page = open_page("about:blank")
-    mock_response(page, "jobs", [job | {"name": name, "last_run": row, "history": [row]} for name, row in rows.items()])
+    jobs = [job | {"name": name, "last_run": row, "history": [row]} for name, row in rows.items()]
+    mock_response(page, "jobs", [jobs[0] | {"health": "missed"}, jobs[1] | {"health": "ok"}])
     mock_response(page, "cluster", CLUSTER)
     mock_response(page, "handover", {"occurrences": [{**late, "reason": "outside-window"}]})
     page.goto(f"{restarted.url}#/jobs")
-    expect(page.locator('[data-job="lost"] .chip.warn')).to_have_text("missed")
+    expect(page.locator('[data-job="lost"] .chip.bad')).to_have_text("missed")
     expect(page.locator('[data-job="spared"] .chip.dim')).to_have_text("skipped")
     expect(page.locator('[data-job="lost"] .c-last')).to_contain_text(f"missed: {CLAUSE}")
     expect(page.locator('[data-job="lost"] .spark')).to_have_attribute("aria-label", "last 1: 1 missed")

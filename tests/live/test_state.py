@@ -329,12 +329,13 @@ def test_denied_permissions_lose_no_stored_record_and_no_run(daemon: Daemon) -> 
 
     before = read_stream("runs%2Ftick")
     (records / "runs%2Ftick").chmod(0o500)
-    # Only this stream is unwritable. Its records are dropped and counted, while other streams continue.
-    daemon.wait_until(lambda: "run-record" in (fetch_state("dropped_writes") or {}), "a row that is dropped")
+    # Only this stream is unwritable. Its records wait, while other streams continue.
+    daemon.wait_until(partial(has_run, stamps, len(read_scheduled_times(stamps)) + 3), "runs without rows")
     mark = daemon.read_watermark("tick")
     daemon.wait_until(lambda: daemon.read_watermark("tick") > mark, "the watermark to go on")
     (records / "runs%2Ftick").chmod(0o700)
-    daemon.wait_until(lambda: len(read_stream("runs%2Ftick")) > len(before), "rows again")
+    daemon.wait_until(partial(has_rows, {str(at) for at in read_scheduled_times(stamps)}), "the rows that waited")
+    assert not fetch_state("dropped_writes")
     assert before.items() <= read_stream("runs%2Ftick").items()
 
     # An unreadable record hides only its own row, and only while it is unreadable.

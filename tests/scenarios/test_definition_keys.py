@@ -27,10 +27,10 @@ http.keepAlive http.method http.quoteIdempotencyKey http.secrets.*.fromEnvVar ht
 http.tls.ca http.tls.cert http.url.fromEnvVar http.url.fromFile killTimeout kubernetesJob.args kubernetesJob.command
 kubernetesJob.deploymentId kubernetesJob.fromFile kubernetesJob.image kubernetesJob.kubeconfig kubernetesJob.namespace
 kubernetesJob.serviceAccountName kubernetesJob.startTimeout kubernetesJob.ttlSecondsAfterFinished maxLineLength
-monitor.fail monitor.log monitor.method monitor.start monitor.success monitor.url.fromEnvVar monitor.url.fromFile
-monitorResources monitorResources.enabled monitorResources.history monitorResources.interval name
+memoryLimit monitor.fail monitor.log monitor.method monitor.start monitor.success monitor.url.fromEnvVar
+monitor.url.fromFile monitorResources monitorResources.enabled monitorResources.history monitorResources.interval name
 onFailure.retry.backoffMultiplier onFailure.retry.initialDelay onFailure.retry.jitter onFailure.retry.maximumDelay
-onFailure.retry.maximumRetries onLeaseLost onMissed onUnfinishedClaim onlyIfLastSucceeded params.*.choices
+onFailure.retry.maximumRetries onLeaseLost onMissed onNodes onUnfinishedClaim onlyIfLastSucceeded params.*.choices
 params.*.default params.*.description params.*.secret pool priority redactArchivedSecrets report.apprise.maskSecrets
 report.apprise.timeout report.apprise.url.fromEnvVar report.apprise.url.fromFile report.mail.from report.mail.html
 report.mail.maskSecrets report.mail.password.fromEnvVar report.mail.password.fromFile report.mail.smtpHost

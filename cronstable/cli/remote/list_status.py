@@ -378,6 +378,8 @@ def _format_note(entry: Row, run: Row, now: float) -> str:
     notes = [f"running as {live['handle']}" for live in to_rows(entry.get("running_on")) if "handle" in live]
     if entry.get("health") in _TROUBLE[1:] and entry.get("running_on"):
         notes.append("running again")
+    if entry.get("health_note"):
+        notes.append(str(entry["health_note"]))
     if entry.get("removed"):
         notes.append("not in this node's configuration")
     if isinstance(paused, dict):

@@ -52,6 +52,9 @@ def parse_runner(
 
 
 def _check_options(backend: RunnerBackend, job: Mapping[str, Json], options: JobOptions) -> Iterator[Problem]:
+    if job.get("memoryLimit") is not None and "memoryLimit" not in options.overridden:
+        hint = f"remove it, and limit the memory where `{backend.name}` does the work"
+        yield Problem(("memoryLimit",), f"needs a local process, and `{backend.name}` starts none", hint=hint)
     for key in PROCESS_KEYS:
         if job.get(key) is not None and job[key] is not False:
             yield Problem((key,), f"needs a local process, and `{backend.name}` starts none", hint=f"remove `{key}`")

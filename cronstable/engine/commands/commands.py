@@ -24,6 +24,7 @@ from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.peers.cancelling import Cancelling
+from cronstable.engine.reporting.pinned_jobs import PinnedJobs
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Seconds
 from cronstable.model.decision import Decision, DecisionRecord, Reason, Verdict, because
@@ -67,6 +68,7 @@ class Commands(RunObserver):
     _pausing: Pausing
     _draining: Draining
     _cancelling: Cancelling
+    _pinned: PinnedJobs
     _active: ActiveRuns
     _idempotent: IdempotentStarts
     _shutdown: Callable[[], None]
@@ -78,7 +80,10 @@ class Commands(RunObserver):
 
     async def do(self, command: Command, by: Actor) -> CommandOutcome:
         """Execute ``command`` on behalf of ``by``."""
-        if isinstance(command, StartRun):
+        outcome: CommandOutcome
+        if isinstance(command, StartRun | RerunOccurrence) and (why := self._pinned.explain_refusal(command.job)):
+            outcome = Refused(why)
+        elif isinstance(command, StartRun):
             outcome = await self._start(command, by)
         elif isinstance(command, RerunOccurrence):
             outcome = await self._rerunning.do(command, by.label)

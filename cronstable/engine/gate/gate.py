@@ -65,10 +65,20 @@ class Gate:
         self._loaded = anyio.Event()
         self.jobs: Mapping[str, Job] = MappingProxyType({})
         """The jobs that may start. During a reload they lag behind ``Current.jobs`` until the election has changed."""
+        self.elsewhere: Mapping[str, Job] = {}
+        """The enabled jobs that ``onNodes`` keeps off this node. In ``jobs`` they are disabled."""
+        self.configured = self.jobs
+        """The same jobs as ``jobs``, but as the configuration has them."""
 
     def load(self) -> None:
         """Let the jobs of the current configuration start. Active runs are not affected."""
-        self.jobs = self._current.jobs
+        jobs, node = self._current.jobs, self._current.node
+        self.configured = jobs
+        self.elsewhere = {
+            name: job for name, job in jobs.items() if not job.options.runs_on(node) and job.options.enabled
+        }
+        off = {name: replace(job, options=replace(job.options, enabled=False)) for name, job in self.elsewhere.items()}
+        self.jobs = MappingProxyType({**jobs, **off}) if off else jobs
         loaded, self._loaded = self._loaded, anyio.Event()
         loaded.set()
 

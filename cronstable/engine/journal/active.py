@@ -32,6 +32,7 @@ class ActiveRun(Struct, eq=False):
     ahead: tuple[ActiveRun, ...] = ()
     queued: bool = False
     is_adopted: bool = False
+    is_failed: bool = False  # its cancellation counts as a failure
     usage: Resources | None = None
     _is_finished: bool = False
     _finished: anyio.Event | None = None

@@ -57,7 +57,7 @@ class OwnWork:
         """Return True if each node runs the job for itself, or None if this node does not know the job."""
         if (job := self.find_job(name)) is None:
             return None if self._cluster.elects else True
-        return not self._scopes.is_elected(job)
+        return not self._scopes.is_elected(job) and job.options.runs_on(self._current.node)
 
     def describe(self, name: str) -> Work:
         """Name the job's active runs, waiting retry and waiting attempts. A retry has the id of its first attempt."""

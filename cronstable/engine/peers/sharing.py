@@ -268,7 +268,7 @@ class RunSharing(RunObserver):
         if cluster is None and not others:
             return table.get(job.name)
         recent = table.list_recent_nodes(job.name, self._host.clock.now().wall)
-        return table.get(job.name, {self._replica.node, *others, *recent})
+        return table.get(job.name, set(filter(job.options.runs_on, (self._replica.node, *others, *recent))))
 
     def get_day(self, job: str, own: Day | None, node: str | None = None) -> Day | None:
         return self._replica.get_day(job, own, node)

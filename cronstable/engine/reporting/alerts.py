@@ -39,7 +39,7 @@ from cronstable.model.clock import Seconds, time_until_next_tick
 from cronstable.model.hooks import Alert
 from cronstable.model.job import Job
 from cronstable.model.output import shorten_output
-from cronstable.model.results import outdates
+from cronstable.model.results import LastRun, outdates
 from cronstable.model.runs import Outcome, RunRecord
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import Report
@@ -136,6 +136,19 @@ class Alerts(RunObserver):
 
         self._submit(self._name_incident(job), change, record, job)
 
+    def note_runs_elsewhere(self, job: Job, last: LastRun | None) -> None:
+        """End the incident of a pinned job that had no node, if one of several nodes has run it since."""
+        incident = None if _find_only_node(job) else self._incidents.known.get(self._name_incident(job))
+        is_open = incident is not None and incident.kind != "recovered"
+        if (
+            incident
+            and is_open
+            and last
+            and last.run.outcome is Outcome.SUCCESS
+            and last.run.finished_at > incident.since
+        ):
+            self.on_report(Report("onSuccess", job, last.run, self._current.hostname))
+
     async def _open(self, job: Job, incident: Incident | None, since: float) -> Incident:
         """Return the job's open incident, or a new one."""
         if incident is not None and incident.kind != "recovered":
@@ -204,11 +217,19 @@ class Alerts(RunObserver):
 
     def _name_incident(self, job: Job) -> str:
         if is_every_node(job):
-            return make_stream_name(f"{PREFIX}/node", self._current.node, job.name)
+            node = _find_only_node(job) if job.name in self._gate.elsewhere else self._current.node
+            if node is not None:
+                return make_stream_name(f"{PREFIX}/node", node, job.name)
         return make_stream_name(f"{PREFIX}/job", job.name)
 
     def _now(self) -> float:
         return self._host.clock.now().wall
+
+
+def _find_only_node(job: Job) -> str | None:
+    """Return the one name in ``onNodes``. Other nodes then use that node's incident, which its success ends."""
+    first, *others = job.options.on_nodes or ("*",)
+    return None if others or any(char in first for char in "*?[") else first
 
 
 def _find_policy(job: Job | None) -> AlertPolicy | None:

@@ -198,7 +198,9 @@ class Launcher:
                 values = sorted(job.options.fill_params(key.params).items())
                 record = replace(record, param_values=job.options.mask_params(values))
             record = mark_interruption(job, record, stopping=self._current.stopping)
-            if record.outcome is Outcome.CANCELLED:
+            if record.outcome is Outcome.CANCELLED and active.is_failed:
+                record = replace(record, outcome=Outcome.FAILURE)
+            elif record.outcome is Outcome.CANCELLED:
                 record = replace(record, cancelled_by=active.cancellation.by)
             self._log_result(record)
             self._ending.finish(job, record)

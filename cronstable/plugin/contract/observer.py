@@ -63,3 +63,6 @@ class ObserverContext(Protocol):
 
     def set_usage(self, key: RunKey, usage: Resources) -> None:
         """Set the resources that an active run has used so far. The last value goes into its record."""
+
+    def fail_run(self, key: RunKey, reason: str) -> None:
+        """End an active run at once, as a failure with this reason. It is retried and reported like any other."""

@@ -444,6 +444,8 @@ def _describe_optional_fields(snapshot: HostSnapshot, job: Job) -> dict[str, Jso
         entry["queued"] = True
     if isinstance(limits := options.raw.get("sla"), dict):
         entry["sla"] = _describe_sla(limits, snapshot.late.get(job.name, ()))
+    if options.on_nodes:
+        entry["onNodes"] = [*options.on_nodes]
     if options.calendars:
         entry["except"] = [*options.calendars]
     if options.raw.get("concurrencyScope") == "cluster":

@@ -6,6 +6,7 @@ from collections import Counter
 from typing import Final, Literal, TypeAlias
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from cronstable.api import ClusterPolicy, HostSnapshot, Job, JobRuns, Json, Outcome, Reason, RunRecord, Trigger
 from cronstable.builtin.web.documents.admission import find_retries, find_waiting
@@ -17,17 +18,19 @@ HealthName: TypeAlias = Literal["stuck", "retrying", "failing", "missed", "block
 
 
 class JobHealth(Struct, frozen=True):
-    """A job's health. ``incident`` is the row that needs a person."""
+    """A job's health. ``incident`` is the row that needs a person. ``note`` says that the job has no node."""
 
     name: HealthName
     incident: RunRecord | None = None
+    note: str | None = None
 
     def describe(self) -> dict[str, Json]:
         """Return the fields ``health`` and ``incident`` of a job."""
+        fields: dict[str, Json] = {"health": self.name, **({"health_note": self.note} if self.note else {})}
         if (run := self.incident) is None:
-            return {"health": self.name}
+            return fields
         names = {"run_id": run.key.run_id or None, "scheduled_at": format_time(run.key.nominal_time), "node": run.node}
-        return {"health": self.name, "incident": {**describe_run(run), **names}}
+        return {**fields, "incident": {**describe_run(run), **names}}
 
 
 _OK: Final = JobHealth("ok")
@@ -41,12 +44,18 @@ class HealthJudge:
         self._node = node
         self._waiting = find_waiting(snapshot, node)
         self._retries = find_retries(snapshot, node)
+        is_connected = get_coverage(snapshot).source in ("store", "peers")
+        self._nodes = [each.name for each in list_members(snapshot) if each.status == "up"] if is_connected else None
         self._stopped = _list_stopped_policies(snapshot)
 
     def judge(self, job: Job) -> JobHealth:
         """Return the job's worst condition. A new run does not hide a failure until it has succeeded."""
         runs = get_job_runs(self._snapshot, job, self._node)
-        if (job.options.enabled or is_on_other_node(job)) and (trouble := self._find_trouble(job, runs)) is not None:
+        trouble = self._find_trouble(job, runs) if job.options.enabled or is_on_other_node(job) else None
+        if job.options.on_nodes and job.options.enabled and not any(map(job.options.runs_on, self._nodes or ())):
+            note = f"no node that matches {', '.join(job.options.on_nodes)} is up"
+            trouble = trouble if self._nodes is None else replace(trouble or JobHealth("blocked"), note=note)
+        if trouble is not None:
             return trouble
         return JobHealth("running") if runs.running else _OK
 

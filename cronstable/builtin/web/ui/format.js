@@ -148,6 +148,7 @@ export function formatExit(run) {
   if (isInterrupted(run)) return "interrupted";
   if (run.missed || run.skip_reason === "stuck") return run.missed ? "missed" : "stuck";
   if (run.outcome === "cancelled") return "cancelled";
+  if (reason.startsWith("used more than")) return "out of memory";
   if (code === -100) {
     const limit = Number(reason.match(/executionTimeout of (\S+) s/)?.[1] ?? run.duration);
     return `killed after ${Number.isInteger(limit) ? formatSpan(limit) : formatDuration(limit)}`;
@@ -158,7 +159,7 @@ export function formatExit(run) {
   if (code === null) return run.outcome;
   if (code < 0) return `killed by signal ${-code}`;
   if (code === 0) return run.outcome === "success" ? "ok" : "failed";
-  return `exit ${code}`;
+  return code > 128 && code < 160 ? `exit ${code}, killed by signal ${code - 128}` : `exit ${code}`;
 }
 
 /** Return what a run's failure reason adds to `formatExit`, or "". */

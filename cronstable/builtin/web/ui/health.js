@@ -45,7 +45,7 @@ export function assess(job) {
 
 /** Return a job's place in the default order: incidents, running, late or blocked, waiting, and then the rest. */
 export function rank(job) {
-  if (job.incident || job.state === "retrying") return 0;
+  if (job.incident || job.health_note || job.state === "retrying") return 0;
   if (job.state === "running") return job.slow || job.late ? 1 : 2;
   if (job.late || job.state === "blocked") return 3;
   return job.waiting ? 4 : 5;

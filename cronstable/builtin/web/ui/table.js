@@ -410,6 +410,7 @@ export class JobsView {
       const count = job.running_on.length > 1 ? `${job.running_on.length} runs, ` : "";
       return [[elapsed, on(listRunningNodes(job).join(", "))], count + describeEstimate(job)];
     }
+    if (job.health_note && !job.incident) return [job.health_note, null];
     if (job.waiting) return [job.waiting[0].detail, describeWait(job.waiting[0])];
     const run = job.incident ?? job.last_run;
     if (!run) return [job.runs_note ? "not known" : "never", null];
@@ -484,6 +485,7 @@ function renderTags(job) {
   if (job.paused && job.state !== "paused") all.push(h("span", { class: "tag warn" }, "paused"));
   if (job.paused?.note) all.push(h("span", { class: "tag", title: job.paused.note }, job.paused.note));
   if (job.runner) all.push(h("span", { class: "tag runner", title: `runner: ${job.runner}` }, job.runner));
+  if (job.onNodes) all.push(h("span", { class: "tag", title: "onNodes" }, `on ${job.onNodes.join(", ")}`));
   if (job.queued) all.push(h("span", { class: "tag" }, "queued"));
   if (job.waiting?.length > (job.state === "waiting" ? 1 : 0)) {
     all.push(h("span", { class: "tag run", title: job.waiting[0].detail }, `${job.waiting.length} waiting`));

@@ -92,6 +92,9 @@ def _check_links(context: RuleContext, job: Job, needs: Mapping[str, Needs], lin
             everywhere, once = (parent, job) if _is_everywhere(parent) else (job, parent)
             message = f"{quote(everywhere.name)} runs on every node, but {quote(once.name)} only on the leader"
             yield Problem(link.path, message, hint="give both jobs `clusterPolicy: EveryNode`, or neither")
+        elif set(parent.options.on_nodes) != set(job.options.on_nodes):
+            message = f"{quote(name)} and this job have different `onNodes`, but a node sees only its own runs"
+            yield Problem(link.path, message, hint="give both jobs the same `onNodes`")
         if not parent.options.enabled:
             effect = "starts without it" if link.when is When.ALWAYS else "is always skipped"
             hint = f"enable {quote(name)}, or remove it from `after`"

@@ -601,6 +601,9 @@ class SeveralReceivers:
         self.world, self.names = world, list(names)
         world.reports._make = lambda *_: self
 
+    async def send(self, message):
+        raise AssertionError("each receiver gets its own call")
+
     async def list_receivers(self):
         return self.names
 

@@ -1,0 +1,88 @@
+"""Converts the ``Exec`` lines of a service to one command. systemd.service(5) defines them."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from itertools import groupby
+from typing import Final
+
+from cronstable.api import Json
+from cronstable_systemd.units import NotConvertible, Unit
+from cronstable_systemd.values import split_words
+
+_KEYS: Final = ("ExecCondition", "ExecStartPre", "ExecStart", "ExecStartPost")
+_NAME: Final = r"[A-Za-z_][A-Za-z0-9_]*"
+_SPLIT_VARIABLE: Final = re.compile(rf"\$({_NAME})")
+_EXACT_VARIABLE: Final = re.compile(rf"(\$\$|\$\{{{_NAME}\}})")
+
+
+@dataclass(frozen=True, slots=True)
+class _Command:
+    key: str
+    prefixes: str
+    words: list[str]
+
+    @property
+    def has_variables(self) -> bool:
+        return ":" not in self.prefixes and any(
+            _SPLIT_VARIABLE.fullmatch(word) or set(_EXACT_VARIABLE.findall(word)) - {"$$"} for word in self.words
+        )
+
+    @property
+    def literal_words(self) -> list[str]:
+        return self.words if ":" in self.prefixes else [word.replace("$$", "$") for word in self.words]
+
+    def format_for_shell(self) -> str:
+        text = " ".join(map(_quote, self.words)) if self.has_variables else shlex.join(self.literal_words)
+        if "-" in self.prefixes:
+            return f"{text} || true"
+        # A condition that fails skips the run without a failure, except with 255.
+        return f"{text} || exit $(($? == 255))" if self.key == "ExecCondition" else text
+
+
+def convert_commands(service: Unit, environment: Mapping[str, str], *, has_user: bool) -> Json:
+    """Return a list of words, or a shell script if one program with fixed arguments is not enough."""
+    commands = [command for key in _KEYS for command in _read(service, key, environment, has_user=has_user)]
+    if not any(command.key == "ExecStart" for command in commands):
+        raise NotConvertible(service.path, "[Service] has no ExecStart")
+    umask = service.get("Service", "UMask")
+    if umask is not None and not re.fullmatch("[0-7]{1,4}", umask.value):
+        raise NotConvertible(umask.place, "UMask is not an octal number")
+    first = commands[0]
+    if len(commands) == 1 and umask is None and not first.has_variables and "-" not in first.prefixes:
+        return [*first.literal_words]
+    # -e ends the script at a failure, and -f keeps a * in a variable as it is.
+    lines = ["set -ef", *([f"umask {umask.value}"] if umask else []), *(each.format_for_shell() for each in commands)]
+    return "\n".join(lines) + "\n"
+
+
+def _read(service: Unit, key: str, environment: Mapping[str, str], *, has_user: bool) -> Iterator[_Command]:
+    for setting in service.list_values("Service", key):
+        for is_separator, group in groupby(split_words(service, setting), lambda word: word is None):
+            if is_separator:
+                continue
+            first, *arguments = (word or "" for word in group)
+            program = first.lstrip("-@:+!")
+            prefixes = first.removesuffix(program)
+            if not program:
+                raise NotConvertible(setting.place, f"{key} names no program")
+            if "@" in prefixes:
+                service.remark(setting, "the program gets its own name, not the one after @")
+            if has_user and ("+" in prefixes or "!" in prefixes):
+                service.remark(setting, "this command ran as root, and now runs as the job's user")
+            split = (match[1] for word in arguments if (match := _SPLIT_VARIABLE.fullmatch(word)))
+            for name in (name for name in split if re.search("[\"']", environment.get(name, ""))):
+                service.remark(setting, f"the shell keeps the quotes in ${name}, which systemd removes")
+            yield _Command(key, prefixes, [program, *arguments["@" in prefixes :]])
+
+
+def _quote(word: str) -> str:
+    """Quote a word for the shell. ``$NAME`` as a whole word is split at spaces, and ``${NAME}`` never is."""
+    if _SPLIT_VARIABLE.fullmatch(word):
+        return word
+    pieces = enumerate(_EXACT_VARIABLE.split(word))
+    quoted = ("\\$" if text == "$$" else f'"{text}"' if n % 2 else shlex.quote(text) for n, text in pieces if text)
+    return "".join(quoted) or "''"

@@ -1,0 +1,118 @@
+"""Converts the triggers of a timer to a schedule."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Sequence
+from datetime import UTC, datetime
+from itertools import groupby
+from typing import Final
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+
+from oncalendar import BaseIterator, OnCalendarError
+
+from cronstable.api import Json
+from cronstable_systemd.units import NotConvertible, Setting, Unit
+from cronstable_systemd.values import is_true, parse_span
+
+_AT_START: Final = ("OnBootSec", "OnStartupSec", "OnActiveSec")
+_INTERVALS: Final = {"OnUnitActiveSec": "start", "OnUnitInactiveSec": "end"}
+_WEEKDAYS: Final = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
+_LAST_YEAR: Final = 2099
+_MAX_ITEMS: Final = 100
+
+
+def convert_timer(timer: Unit) -> dict[str, Json]:
+    """Return the keys of a job that say when it runs."""
+    items: list[Json] = []
+    zones: dict[str | None, Setting] = {}
+    for setting in timer.list_values("Timer", "OnCalendar", *_AT_START, *_INTERVALS):
+        if setting.key == "OnCalendar":
+            item, zone = convert_calendar(setting)
+            zones.setdefault(zone, setting)
+        else:
+            item = _convert_span(timer, setting)
+        items += [] if item in items else [item]
+    if not 0 < len(items) <= _MAX_ITEMS:
+        raise NotConvertible(timer.path, f"[Timer] needs 1 to {_MAX_ITEMS} triggers, such as OnCalendar")
+    if len(zones) > 1:
+        place = list(zones.values())[1].place
+        raise NotConvertible(place, "a job has one time zone, and this is a second one; split the timer")
+    keys: dict[str, Json] = {"schedule": items[0] if len(items) == 1 else items}
+    if (only_zone := next(iter(zones), None)) is not None:
+        keys["timezone"] = only_zone
+    if is_true(timer.get("Timer", "Persistent")) and zones:
+        keys["onMissed"] = "run-once"
+    if (delay := timer.get("Timer", "RandomizedDelaySec")) and parse_span(delay):
+        timer.remark(delay, "the random delay is lost; an H in a column of `schedule` gives each job its own time")
+    return keys
+
+
+def _convert_span(timer: Unit, setting: Setting) -> Json:
+    seconds = parse_span(setting)
+    if setting.key in _AT_START:
+        timer.remark(setting, f"{setting.key} becomes @reboot, which starts with the daemon and without the delay")
+        return "@reboot"
+    if seconds is None or seconds < 1:
+        raise NotConvertible(setting.place, f"{setting.key} must be finite and at least a second")
+    timer.remark(setting, f"the interval counts from a fixed time, not from the last {_INTERVALS[setting.key]}")
+    size, unit = next(each for each in ((3600, "h"), (60, "m"), (1, "s")) if round(seconds) % each[0] == 0)
+    return {"every": f"{round(seconds) // size}{unit}"}
+
+
+def convert_calendar(setting: Setting) -> tuple[Json, str | None]:
+    """Return the schedule of an ``OnCalendar`` expression, and its time zone if it names one."""
+    text, zone = _split_zone(setting.value)
+    if re.fullmatch(r"@[0-9]{1,10}", text):
+        return {"at": f"{datetime.fromtimestamp(int(text[1:]), UTC):%Y-%m-%dT%H:%M:%SZ}"}, zone
+    try:
+        times = BaseIterator(re.sub(r"(?<=[0-9])\.0+$", "", text), datetime(2000, 1, 1, tzinfo=UTC))
+    except (OnCalendarError, ValueError) as error:
+        hint = "check it with `systemd-analyze calendar`; fractions of a second are not supported"
+        raise NotConvertible(setting.place, f"OnCalendar cannot be read ({str(error).lower()}); {hint}") from None
+    years = [year for year in times.years if year <= _LAST_YEAR]
+    if not years:
+        raise NotConvertible(setting.place, f"a schedule ends with the year {_LAST_YEAR}")
+    from_end = [f"L{day + 1 or ''}" for day in sorted(times.days) if day < 0]
+    days = ",".join(from_end) or _format_column(times.days, 1, 31)
+    weekdays = "*" if len(times.weekdays) == len(_WEEKDAYS) else _format_weekdays(times.weekdays)
+    clock = [_format_column(times.minutes, 0, 59), _format_column(times.hours, 0, 23)]
+    columns = [*clock, days, _format_column(times.months, 1, 12), weekdays]
+    second, year = _format_column(times.seconds, 0, 59), _format_column(years, 1970, _LAST_YEAR)
+    line = " ".join([second, *columns, year] if second != "0" else [*columns, year] if year != "*" else columns)
+    # Cron would take either day column, and systemd needs both.
+    return line if "*" in (days, weekdays) else {"cron": line, "dayMatch": "all"}, zone
+
+
+def _split_zone(text: str) -> tuple[str, str | None]:
+    *rest, last = text.split()
+    if rest and re.fullmatch(r"[A-Za-z][\w/+-]*", last):
+        try:
+            return " ".join(rest), "UTC" if last.upper() == "UTC" else ZoneInfo(last).key
+        except (ZoneInfoNotFoundError, ValueError, OSError):
+            pass
+    return text, None
+
+
+def _format_column(values: Collection[int], first: int, last: int) -> str:
+    found = sorted(values)
+    if len(found) == last - first + 1:
+        return "*"
+    if len(found) > 2 and (step := found[1] - found[0]) > 1 and found == list(range(found[0], found[-1] + 1, step)):
+        is_whole = found[0] == first == 0 and (last + 1) % step == 0 and found[-1] + step > last
+        return f"*/{step}" if is_whole else f"{found[0]}-{found[-1]}/{step}"
+    return ",".join(_format_runs([*map(str, run)]) for run in _list_runs(found))
+
+
+def _format_weekdays(days: Collection[int]) -> str:
+    # Sunday is 0 in cron, so no range ends with it.
+    runs = [*_list_runs(sorted(day for day in days if day < 6)), *([[6]] if 6 in days else [])]
+    return ",".join(_format_runs([_WEEKDAYS[day] for day in run]) for run in runs)
+
+
+def _list_runs(values: Sequence[int]) -> list[list[int]]:
+    return [[value for _, value in run] for _, run in groupby(enumerate(values), lambda pair: pair[1] - pair[0])]
+
+
+def _format_runs(run: Sequence[str]) -> str:
+    return f"{run[0]}-{run[-1]}" if len(run) > 2 else ",".join(run)

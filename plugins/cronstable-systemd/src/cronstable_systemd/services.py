@@ -1,0 +1,143 @@
+"""Converts a timer and its service to a job, and names each setting that is lost."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from cronstable.api import Json, read_text_file
+from cronstable_systemd.commands import convert_commands
+from cronstable_systemd.schedules import convert_timer
+from cronstable_systemd.units import NotConvertible, Setting, Unit
+from cronstable_systemd.values import expand, is_user_unit, parse_span, split_words
+
+_HARMLESS: Final = re.compile(
+    r"Description|Documentation|DefaultDependencies|AccuracySec|FixedRandomDelay|RemainAfterElapse|Syslog\w+|X-.*"
+)
+_DEFAULT_OUTPUTS: Final = ("journal", "syslog", "inherit", "null")
+_LOSSES: Final = {
+    r"(Condition|Assert)\w+": "the job runs without the condition {}; test it in the command",
+    r"(Protect|Private|Restrict|SystemCall|ReadOnly|ReadWrite|Inaccessible|Capability|Ambient|Root|Device|IPAddress)\w+"
+    r"|Bind\w*Paths|NoNewPrivileges|LockPersonality|MemoryDenyWriteExecute|DynamicUser|Proc\w+|RemoveIPC": (
+        "the job runs without the sandbox setting {}"
+    ),
+    r"After|Before|Wants|Requires\w*|Requisite|BindsTo|PartOf|Conflicts": (
+        "no unit is started or waited for ({}); `after` orders jobs"
+    ),
+    r"Restart\w*": "{} is lost; `onFailure.retry` repeats a failed run",
+    r"OnFailure|OnSuccess": "{} is lost; use `alert` or `after`",
+    r"Standard\w+": "{} is lost; redirect the stream in the command",
+    r"SuccessExitStatus": "{} is lost, so every exit code but 0 is a failure",
+    r".*": "not carried over: {}",
+}
+_PRIORITIES: Final = ((15, "idle"), (1, "below-normal"), (0, "normal"), (-7, "above-normal"), (-99, "high"))
+"""The lowest nice value of each priority."""
+
+
+def convert(timer: Unit, service: Unit) -> dict[str, Json]:
+    """Return the job. The differences are added to the ``remarks`` of both units."""
+    timing, environment = convert_timer(timer), _read_environment(service)
+    account = {key.lower(): _read_text(service, key) for key in ("User", "Group") if service.get("Service", key)}
+    job: dict[str, Json] = {"name": timer.name.removesuffix(".timer")}
+    if (description := service.get("Unit", "Description") or timer.get("Unit", "Description")) is not None:
+        with suppress(NotConvertible):
+            job["description"] = expand(service, description, description.value)
+    job |= timing | {"command": convert_commands(service, environment, has_user="user" in account)} | account
+    job |= dict(_convert_env_file(service, environment))
+    if environment:
+        job["environment"] = [{"key": key, "value": value} for key, value in environment.items()]
+    job |= dict(_convert_directory(service, account.get("user"))) | dict(_convert_limits(service))
+    for unit in (timer, service):
+        _name_losses(unit)
+    return job
+
+
+def _read_text(service: Unit, key: str) -> str:
+    setting = service.get("Service", key)
+    return "" if setting is None else expand(service, setting, setting.value)
+
+
+def _read_environment(service: Unit) -> dict[str, str]:
+    found = {}
+    for setting in service.list_values("Service", "Environment"):
+        for word in split_words(service, setting):
+            name, equals, value = (word or "").partition("=")
+            if equals and re.fullmatch(r"[A-Za-z_][A-Za-z0-9_]*", name):
+                found[name] = value
+            else:
+                service.remark(setting, "a word that is not NAME=VALUE is ignored; quote a value with spaces")
+    return found
+
+
+def _convert_env_file(service: Unit, environment: dict[str, str]) -> Iterator[tuple[str, Json]]:
+    """Yield ``env_file``. Remove from ``environment`` what the file sets, because in systemd the file wins."""
+    files: list[tuple[Setting, str]] = []
+    for setting in service.list_values("Service", "EnvironmentFile"):
+        path = expand(service, setting, setting.value.removeprefix("-"))
+        if setting.value.startswith("-") and not Path(path).exists():
+            service.remark(setting, "this optional file is left out, because it does not exist here")
+        else:
+            files.append((setting, path))
+    for setting, _ in files[:-1]:
+        service.remark(setting, "this file is left out, because a job has one `env_file`; merge the files")
+    for setting, path in files[-1:]:
+        try:
+            for name in re.findall(r"(?m)^\s*(\w+)\s*=", read_text_file(path)):
+                environment.pop(name, None)
+        except OSError as error:
+            order = "; `environment` will override it, unlike in systemd" if environment else ""
+            service.remark(setting, f"the file cannot be read here ({error.strerror}){order}")
+        yield "env_file", path
+
+
+def _convert_directory(service: Unit, user: str | None) -> Iterator[tuple[str, Json]]:
+    setting = service.get("Service", "WorkingDirectory")
+    path = _read_text(service, "WorkingDirectory").removeprefix("-") or ("~" if is_user_unit(service) else "")
+    if setting is not None and setting.value.startswith("-"):
+        service.remark(setting, "a missing directory now fails the run")
+    if setting is not None and path == "~" and user is not None:
+        try:
+            path = str(Path(f"~{user}").expanduser())
+        except RuntimeError:
+            raise NotConvertible(setting.place, f"the home of {user} is not known here; write its path") from None
+    if path:
+        yield "workingDirectory", path
+
+
+def _convert_limits(service: Unit) -> Iterator[tuple[str, Json]]:
+    kind = service.get("Service", "Type")
+    start, whole = service.get("Service", "TimeoutStartSec", "TimeoutSec"), service.get("Service", "RuntimeMaxSec")
+    if kind is not None and kind.value == "forking":
+        service.remark(kind, "the run ends when its first process exits")
+    # Only a oneshot service is starting for as long as it runs, and RuntimeMaxSec does not apply to it.
+    timeout = start if kind is not None and kind.value == "oneshot" else whole
+    stop = service.get("Service", "TimeoutStopSec", "TimeoutSec")
+    for key, setting in (("executionTimeout", timeout), ("killTimeout", stop)):
+        if setting is not None and (seconds := parse_span(setting)):
+            yield key, math.ceil(seconds)
+    if (memory := service.get("Service", "MemoryMax") or service.get("Service", "MemoryLimit")) is not None:
+        if size := re.fullmatch(r"([0-9]*[1-9][0-9]*(?:\.[0-9]+)?|0\.[0-9]+) ?([KMGT]?)B?", memory.value):
+            yield "memoryLimit", f"{size[1]}{size[2]}{'iB' if size[2] else 'B'}"
+        elif memory.value != "infinity":
+            service.remark(memory, f"{memory.key} is lost; give `memoryLimit` a size such as 2GiB")
+    if (nice := service.get("Service", "Nice")) is not None:
+        if not re.fullmatch(r"[-+]?[0-9]{1,2}", nice.value):
+            raise NotConvertible(nice.place, "Nice is not a number from -20 to 19")
+        yield "priority", next(name for lowest, name in _PRIORITIES if int(nice.value) >= lowest)
+
+
+def _name_losses(unit: Unit) -> None:
+    """Add one remark for each kind of setting that the conversion has not read."""
+    lost: dict[str, list[Setting]] = {}
+    for setting in unit.list_unread():
+        is_plain_output = setting.key.startswith("Standard") and setting.value in _DEFAULT_OUTPUTS
+        is_off = setting.value.lower() in ("no", "false", "off") and not setting.key.startswith(("Condition", "Assert"))
+        if not (setting.section == "Install" or _HARMLESS.fullmatch(setting.key) or is_plain_output or is_off):
+            text = next(text for pattern, text in _LOSSES.items() if re.fullmatch(pattern, setting.key))
+            lost.setdefault(text, []).append(setting)
+    for text, settings in lost.items():
+        unit.remark(settings[0], text.format(", ".join(each.key for each in settings)))

@@ -1,0 +1,125 @@
+"""Reads a unit with its drop-ins. systemd.unit(5) and systemd.syntax(7) define the format."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from cronstable.api import read_text_file
+
+SYSTEM_FOLDERS: Final = tuple(Path(root, "systemd/system") for root in ("/etc", "/run", "/usr/local/lib", "/usr/lib"))
+"""Where systemd looks for units. An earlier folder overrides a later one."""
+
+
+class NotConvertible(Exception):
+    """A timer cannot become a job. The text begins with the file, and the line if one is to blame."""
+
+    def __init__(self, place: object, problem: str) -> None:
+        super().__init__(f"{place}: {problem}")
+
+
+@dataclass(frozen=True, slots=True)
+class Setting:
+    """One assignment. ``place`` is its file and line."""
+
+    section: str
+    key: str
+    value: str
+    place: str
+
+
+@dataclass(slots=True)
+class Unit:
+    """The settings of a unit in their order. ``remarks`` collects what the conversion has to say about them."""
+
+    name: str
+    path: Path
+    settings: list[Setting] = field(default_factory=list)
+    remarks: list[str] = field(default_factory=list)
+    _read: set[tuple[str, str]] = field(default_factory=set)
+
+    def list_values(self, section: str, *keys: str) -> list[Setting]:
+        """Return the assignments to the keys. An empty one drops all before it."""
+        self._read.update((section, key) for key in keys)
+        found: list[Setting] = []
+        for setting in self.settings:
+            if setting.section == section and setting.key in keys:
+                found = [*found, setting] if setting.value else []
+        return found
+
+    def get(self, section: str, *keys: str) -> Setting | None:
+        """Return the last assignment to any of the keys, unless it is empty."""
+        return next(reversed(self.list_values(section, *keys)), None)
+
+    def list_unread(self) -> list[Setting]:
+        """Return the last assignment to each key that nobody has asked for, unless it is empty."""
+        last = {(each.section, each.key): each for each in self.settings if (each.section, each.key) not in self._read}
+        return [each for each in last.values() if each.value]
+
+    def remark(self, setting: Setting, text: str) -> None:
+        """Note a difference in behaviour."""
+        self.remarks.append(f"{setting.place}: {text}")
+
+
+def list_folders(timer: Path, given: Sequence[Path]) -> list[Path]:
+    """Return the folders in which to look for a timer's files, the strongest first."""
+    folder = timer.parent.parent if timer.parent.suffix in (".wants", ".requires") else timer.parent
+    is_installed = folder.resolve() in {each.resolve() for each in SYSTEM_FOLDERS}
+    linked = [timer.resolve().parent] if timer.is_symlink() else []
+    own = given if folder in given else [folder, *given]
+    return list(dict.fromkeys([*(SYSTEM_FOLDERS if is_installed else ()), *own, *linked]))
+
+
+def read_unit(name: str, folders: Sequence[Path]) -> Unit | None:
+    """Return the unit with this name, or None if no folder has it or its template."""
+    stem, _, kind = name.rpartition(".")
+    names = [name, f"{stem.partition('@')[0]}@.{kind}"] if "@" in stem else [name]
+    path = next((folder / each for each in names for folder in folders if (folder / each).exists()), None)
+    if path is None:
+        return None
+    if not path.is_file() or not path.stat().st_size:
+        raise NotConvertible(path, "the unit is masked")
+    prefixes = [f"{stem[: dash.end()]}.{kind}" for dash in re.finditer("-", stem.partition("@")[0])]
+    drop_ins: dict[str, Path] = {}
+    for folder in folders:
+        for owner in (*names, *reversed(prefixes), kind):
+            for file in (folder / f"{owner}.d").glob("*.conf"):
+                drop_ins.setdefault(file.name, file)
+    unit = Unit(name, path)
+    for file in (path, *(drop_ins[each] for each in sorted(drop_ins))):
+        _parse(file, unit)
+    return unit
+
+
+def _parse(path: Path, unit: Unit) -> None:
+    section = ""
+    for number, line in _join_lines(path):
+        key, equals, value = line.partition("=")
+        if line.startswith("[") and line.endswith("]"):
+            section = line[1:-1]
+        elif equals and section:
+            unit.settings.append(Setting(section, key.strip(), value.strip(), f"{path}:{number}"))
+        else:
+            unit.remarks.append(f"{path}:{number}: the line is ignored: it is not KEY=VALUE within a section")
+
+
+def _join_lines(path: Path) -> Iterator[tuple[int, str]]:
+    """Yield each line that is no comment, joined with its continuations, and its number."""
+    try:
+        text = read_text_file(str(path))
+    except OSError as error:
+        raise NotConvertible(path, f"it cannot be read: {error.strerror}") from None
+    first, begun = 0, ""
+    for number, raw in enumerate([*re.split(r"\r\n|[\r\n]", text), ""], 1):
+        if raw.lstrip().startswith(("#", ";")):
+            continue
+        first, line = first or number, begun + raw
+        if (len(line) - len(line.rstrip("\\"))) % 2:
+            begun = f"{line[:-1]} "
+            continue
+        if line.strip():
+            yield first, line.strip()
+        first, begun = 0, ""

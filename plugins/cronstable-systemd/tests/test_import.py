@@ -1,0 +1,214 @@
+"""``cronstable import systemd`` on unit files."""
+
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import yaml
+from click.testing import CliRunner
+from cronstable_systemd.command import systemd_command
+
+TIMER = """\
+[Timer]
+OnCalendar=Mon..Fri 03:00 Europe/Berlin
+Persistent=true
+
+[Install]
+WantedBy=timers.target
+"""
+SERVICE = """\
+[Unit]
+Description=Büro backup
+[Service]
+Type=oneshot
+User=root
+Environment=A=1 "B=two words"
+WorkingDirectory=/tmp
+TimeoutStartSec=1h 30min
+MemoryMax=2G
+ExecStart=/bin/backup --to "/mnt/a b" 100%%
+"""
+JOB = {
+    "name": "backup",
+    "description": "Büro backup",
+    "schedule": "0 3 * * mon-fri",
+    "timezone": "Europe/Berlin",
+    "onMissed": "run-once",
+    "command": ["/bin/backup", "--to", "/mnt/a b", "100%"],
+    "user": "root",
+    "environment": [{"key": "A", "value": "1"}, {"key": "B", "value": "two words"}],
+    "workingDirectory": "/tmp",
+    "executionTimeout": 5400,
+    "memoryLimit": "2GiB",
+}
+
+
+def run_import(*paths):
+    result = CliRunner().invoke(systemd_command, [*map(str, paths)], standalone_mode=False, catch_exceptions=False)
+    return result.return_value, result.stdout, result.stderr
+
+
+@pytest.fixture
+def convert(tmp_path):
+    """Write the files, and return the jobs and the remarks."""
+
+    def convert(timer=TIMER, service=SERVICE, *, encoding="utf-8", others=(), code=0):
+        for name, text in {"backup.timer": timer, "backup.service": service, **dict(others)}.items():
+            (tmp_path / name).parent.mkdir(exist_ok=True)
+            (tmp_path / name).write_bytes(text.encode(encoding))
+        found, text, remarks = run_import(tmp_path)
+        assert found == code, remarks
+        return yaml.safe_load(text)["jobs"], remarks.replace(f"{tmp_path}/", "").splitlines()
+
+    return convert
+
+
+def list_errors(text, folder):
+    (folder / "jobs.yaml").write_text(text)
+    command = [sys.executable, "-m", "cronstable", "-c", str(folder / "jobs.yaml"), "-v", "--json"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    return [each["message"] for each in json.loads(done.stdout) if each["severity"] == "error"]
+
+
+def test_a_timer_keeps_its_meaning_and_systemds_habits(convert, tmp_path):
+    assert convert() == ([JOB], [])
+    _, text, _ = run_import(tmp_path / "backup.timer")
+    defaults = yaml.safe_load(text)["defaults"]
+    assert (defaults["utc"], defaults["concurrencyPolicy"]) == (False, "Forbid")
+    assert defaults["failsWhen"] == {"producesStderr": False}
+    assert list_errors(text.replace("    user: root\n", ""), tmp_path) == []
+
+
+SAVED = {
+    "CRLF": lambda text: text.replace("\n", "\r\n"),
+    "no last newline": str.rstrip,
+    "spaces": lambda text: text.replace("\n", " \t\n  ").replace("Type=", "Type = "),
+    "comments": lambda text: text.replace("\n", "\n# User=other\n  ; OnCalendar=hourly\n"),
+    "continued": lambda text: text.replace(" --to ", " \\\n# where\n   --to \\\n").replace("Fri ", "Fri\\\n"),
+    "continued with CRLF": lambda text: text.replace(" --to ", " \\\n --to ").replace("\n", "\r\n"),
+    "reset": lambda text: text.replace("[Timer]\n", "[Timer]\nOnBootSec=1\nOnCalendar=hourly\nOnCalendar=\n").replace(
+        "[Service]\n", "[Service]\nExecStart=/bin/old\nExecStart=\nEnvironment=C=3\nEnvironment=\n"
+    ),
+}
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("save", SAVED.values(), ids=SAVED)
+def test_files_as_people_save_them_give_the_same_job(convert, save, encoding):
+    assert convert(save(TIMER), save(SERVICE), encoding=encoding) == ([JOB], [])
+
+
+def test_drop_ins_apply_in_the_order_of_their_names(convert):
+    others = {
+        "backup.timer.d/20-late.conf": "[Timer]\nOnCalendar=\nOnCalendar=05:00\n",
+        "backup.timer.d/10-early.conf": "[Timer]\nOnCalendar=04:00\nPersistent=no\n",
+        "backup.timer.d/30.conf.bak": "[Timer]\nOnCalendar=06:00\n",
+        "service.d/all.conf": "[Service]\nMemoryMax=512M\n",
+    }
+    (job,), _ = convert(others=others)
+    assert (job["schedule"], job["memoryLimit"], job.keys() & {"onMissed", "timezone"}) == (
+        "0 5 * * *",
+        "512MiB",
+        set(),
+    )
+
+
+def test_an_enabled_instance_of_a_template_gets_its_name(convert, tmp_path):
+    (tmp_path / "timers.target.wants").mkdir()
+    (tmp_path / "timers.target.wants/dump@15-main.timer").symlink_to(tmp_path / "dump@.timer")
+    others = {"dump@.timer": TIMER, "dump@.service": "[Service]\nExecStart=/bin/dump %i %I\n"}
+    (_, job), _ = convert(others=others)
+    assert (job["name"], job["command"]) == ("dump@15-main", ["/bin/dump", "15-main", "15/main"])
+
+
+@pytest.mark.parametrize(
+    ("lines", "printed", "code"),
+    [
+        (r"""ExecStart=SHOW "a b" 'c "d"' e\x20f \; * > $$A""", '<a b><c "d"><e f><;><*><>><$A>', 0),
+        (
+            "ExecStart=SHOW $B ${B} x${A}y $NONE ${NONE} '$(id)' * $STAR",
+            "<two><words><two words><x1y><><$(id)><*><*>",
+            0,
+        ),
+        ("ExecStart=:SHOW $B", "<$B>", 0),
+        ("ExecStart=SHOW 1 ; SHOW 2\nExecStartPost=SHOW 3\nExecStartPre=SHOW 0", "<0><1><2><3>", 0),
+        ("ExecStartPre=-/bin/false\nExecStart=SHOW 1\nExecStart=/bin/false\nExecStart=SHOW 2", "<1>", 1),
+        ("ExecCondition=/bin/false\nExecStart=SHOW 1", "", 0),
+        ('ExecCondition=/bin/sh -c "exit 255"\nExecStart=SHOW 1', "", 1),
+        ("UMask=0027\nExecStart=/bin/sh -c umask", "0027\n", 0),
+    ],
+)
+def test_a_command_gets_the_arguments_that_systemd_gives_it(convert, lines, printed, code):
+    service = f'[Service]\nEnvironment=A=1 "B=two words" STAR=*\n{lines}\n'.replace("SHOW", "printf <%%s>")
+    (job,), _ = convert(service=service)
+    command = ["/bin/sh", "-c", job["command"]] if isinstance(job["command"], str) else job["command"]
+    environment = {"PATH": os.defpath} | {each["key"]: each["value"] for each in job["environment"]}
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+    assert (done.stdout, done.returncode) == (printed, code)
+
+
+def test_a_variable_in_the_output_is_not_replaced_when_the_file_loads(convert, tmp_path):
+    convert(service="[Unit]\nDescription=${GONE}\n[Service]\nEnvironment=A=${GONE}\nExecStart=/bin/echo ${GONE}\n")
+    assert list_errors(run_import(tmp_path)[1], tmp_path) == []
+
+
+def test_the_environment_file_wins_as_in_systemd(convert, tmp_path):
+    files = f"EnvironmentFile=-{tmp_path}/none\nEnvironmentFile={tmp_path}/env\n"
+    (job,), remarks = convert(service=SERVICE + files, others={"env": "A=9\n"})
+    assert (job["env_file"], job["environment"]) == (f"{tmp_path}/env", JOB["environment"][1:])
+    assert remarks == ["backup.service:11: this optional file is left out, because it does not exist here"]
+
+
+@pytest.mark.parametrize(
+    ("line", "remark"),
+    [
+        ("[Unit]\nConditionACPower=false", "12: the job runs without the condition ConditionACPower"),
+        ("ProtectSystem=strict\nPrivateTmp=yes\nProtectHome=no", "11: the job runs without the sandbox setting Prot"),
+        ("MemoryMax=20%", "11: MemoryMax is lost"),
+        ("Restart=on-failure", "11: Restart is lost"),
+        ("CPUQuota=20%", "11: not carried over: CPUQuota"),
+        ("just words", "11: the line is ignored"),
+    ],
+)
+def test_a_setting_that_is_lost_gets_one_warning(convert, line, remark):
+    jobs, (found,) = convert(service=f"{SERVICE}{line}\n")
+    assert found.startswith(f"backup.service:{remark}")
+    assert [job["name"] for job in jobs] == ["backup"]
+
+
+@pytest.mark.parametrize(
+    ("timer", "service", "place"),
+    [
+        ("[Timer]\n\nOnCalendar=often\n", SERVICE, "bad.timer:3"),
+        ("[Timer]\nOnCalendar=01:00 UTC\nOnCalendar=02:00 Asia/Tokyo\n", SERVICE, "bad.timer:3"),
+        ("[Timer]\nOnUnitActiveSec=soon\n", SERVICE, "bad.timer:2"),
+        ("[Timer]\nOnCalendar=daily\nUnit=gone.service\n", SERVICE, "bad.timer:3"),
+        ("[Timer]\nOnCalendar=daily\nUnit=../backup.service\n", SERVICE, "bad.timer:3"),
+        ("[Timer]\nOnClockChange=yes\n", SERVICE, "bad.timer"),
+        (TIMER, '[Service]\nExecStart=/bin/echo "a\n', "bad.service:2"),
+        (TIMER, "[Service]\nExecStart=/bin/date +%Y\n", "bad.service:2"),
+        (TIMER, "[Service]\nUser=root\n", "bad.service"),
+        (TIMER, "", "bad.service"),
+    ],
+)
+def test_a_timer_that_cannot_be_converted_is_named_and_the_others_are_printed(convert, timer, service, place):
+    jobs, (remark,) = convert(others={"bad.timer": timer, "bad.service": service}, code=1)
+    assert jobs == [JOB]
+    assert remark.startswith(f"{place}: ")
+    assert remark.endswith("; bad.timer is left out")
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("folder", [Path("/usr/lib/systemd/system"), Path("/usr/lib/systemd/user")], ids=str)
+def test_every_installed_timer_is_imported_or_explained(folder, tmp_path):
+    if not (timers := {path.stem for path in folder.glob("*.timer")}):
+        pytest.skip("no timer is installed: apt-get install systemd")
+    _, text, remarks = run_import(folder)
+    imported = {job["name"] for job in yaml.safe_load(text)["jobs"]}
+    assert imported
+    assert [name for name in timers - imported if f"{name}.timer is left out" not in remarks] == []
+    # Only root may run a job as another user.
+    assert [error for error in list_errors(text, tmp_path) if "root" not in error] == []
