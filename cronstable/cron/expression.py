@@ -384,8 +384,8 @@ def _explain_whole(expression: str) -> FieldError | None:
         return FieldError("columns", "this is not a cron expression", f'write "{nickname}"')
     if mapping := _suggest_mapping(" ".join(words).lower()):
         return FieldError("columns", "this is not a cron expression", mapping)
-    if hint := _suggest_for_systemd(" ".join(words).lower()):
-        return FieldError("columns", "this looks like systemd's OnCalendar, not a cron expression", hint)
+    if remedy := _suggest_for_systemd(" ".join(words).lower()):
+        return FieldError("columns", "this looks like systemd's OnCalendar, not a cron expression", remedy)
     if re.match(r"\s*-[*@]", expression):
         return FieldError("columns", "a leading - belongs only in a crontab", f"write {' '.join(words)[1:]}")
     if re.search("[\u2018-\u201f]", expression):

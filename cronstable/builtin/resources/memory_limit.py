@@ -133,7 +133,7 @@ class MemoryLimits(Observer):
                     host.log.warning("memoryLimit cannot be checked: %s", type(error).__name__)
                 found, has_warned = {}, True
             for run, limit in runs:
-                if run.pid in found and self._runs.pop(run.key.run_id, None):
+                if run.pid in found and self._runs.pop(run.key.run_id, None) is not None:
                     self._context.fail_run(run.key, f"used more than {limit.text} of memory")
                     # The daemon ends the process group. Some descendants may have left it.
                     for pid in found[run.pid]:

@@ -67,7 +67,7 @@ class Gate:
         """The jobs that may start. During a reload they lag behind ``Current.jobs`` until the election has changed."""
         self.elsewhere: Mapping[str, Job] = {}
         """The enabled jobs that ``onNodes`` keeps off this node. In ``jobs`` they are disabled."""
-        self.configured = self.jobs
+        self.configured: Mapping[str, Job] = self.jobs
         """The same jobs as ``jobs``, but as the configuration has them."""
 
     def load(self) -> None:

@@ -40,10 +40,9 @@ def list_systemd(text, after, count=20):
     return None if done.returncode else re.findall(r"(?:Next elapse|#\d+): \w+ (\S+ \S+) UTC", done.stdout)
 
 
-def list_systemd_stepwise(text, after, candidates):
-    """Return systemd's times, together with each candidate that it finds when asked one second before."""
-    seconds = (int(datetime.fromisoformat(f"{at}Z").timestamp()) - 1 for at in candidates)
-    return sorted({*list_systemd(text, after), *(at for t in seconds for at in list_systemd(text, t, 1))})[:20]
+def close_day_steps(text):
+    """Write the days ``5/15`` as ``5..31/15``. With the open form, systemd can jump over days after a new year."""
+    return re.sub(r"(?<=-)[0-9.,/]+(?= |$)", lambda days: re.sub(r"(?<![0-9.])(\d+)/", r"\1..31/", days[0]), text)
 
 
 def draw_column(rng, first, last, star=0.4):
@@ -75,12 +74,8 @@ def test_the_next_20_times_are_those_of_systemd(seed):
     rng, compared = random.Random(seed), 0
     for _ in range(100):
         text, after = draw_expression(rng), rng.randrange(1_800_000_000, 1_900_000_000)
-        if (wanted := list_systemd(text, after)) is not None:
-            ours = list_ours(text, after)
-            if ours != wanted:
-                # A step that overshoots the end of a year makes systemd jump over times that it otherwise finds.
-                wanted = list_systemd_stepwise(text, after, ours)
-            assert ours == wanted, (text, after)
+        if (wanted := list_systemd(close_day_steps(text), after)) is not None:
+            assert list_ours(text, after) == wanted, (text, after)
             compared += 1
     assert compared > 80
 
@@ -101,6 +96,13 @@ def test_the_differences_at_a_clock_change_are_those_of_the_guide(text, after, t
     arguments = f"{text} Europe/Berlin", int(datetime.fromisoformat(f"{after}Z").timestamp()), 2
     assert [at[5:16] for at in list_systemd(*arguments)] == theirs
     assert [at[5:16] for at in list_ours(*arguments)] == ours
+
+
+@needs_systemd
+@pytest.mark.integration
+def test_no_day_is_left_out_after_a_new_year():
+    text, after = "*-5/15,1..29/14", int(datetime(2029, 12, 30, tzinfo=UTC).timestamp())
+    assert list_ours(text, after, 1) == list_systemd(close_day_steps(text), after, 1) == ["2030-01-01 00:00:00"]
 
 
 @pytest.mark.parametrize(
