@@ -234,3 +234,6 @@ class JobRules:
 
 
 NO_RULES: Final = JobRules({})
+
+NO_PERMIT: Final = ("",)
+"""Stands for the pools of a run that needs no permit, whatever pools its job has."""

@@ -126,13 +126,17 @@ class LoggedWaits:
         if self._queue.occupancy.is_unused and log.waits.is_idle:
             return
         self._leaving = self._leaving if log.has_outdated_notes else {}
-        self._set_logged(*log.list_active({**self._leaving, **self.held}, self._claims.boot))
+
+        def is_paused(job: str) -> bool:
+            return job in log.jobs and self._daemon.find_pause_end(log.jobs[job]) is not None
+
+        self._set_logged(*log.list_active({**self._leaving, **self.held}, self._claims.boot, is_paused))
         for start in log.waits.take_done():
             if (key := ActiveAttempt(start.job, start.at, start.attempt)) in self._own:
                 del self._own[key]
                 self._queue.withdraw(key)
         # An admitted occurrence waits again if its job is paused before its claim.
-        self._recall(lambda job: job in log.jobs and self._daemon.find_pause_end(log.jobs[job]))
+        self._recall(is_paused)
         for wait in log.waits.take_new():
             self._enter(log, wait)
         self._miss_trimmed(log)

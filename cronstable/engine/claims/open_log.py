@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from msgspec import Struct
 
@@ -16,7 +16,7 @@ from cronstable.engine.claims.rules.session import Session
 from cronstable.engine.claims.rules.sweep import CatchUpMode
 from cronstable.engine.claims.rules.types import Ledger, OccurrenceState, Start
 from cronstable.engine.gate.rules.pauses import PauseChange
-from cronstable.model.admission import ActiveAttempt
+from cronstable.model.admission import NO_PERMIT, ActiveAttempt
 from cronstable.model.clock import EpochSeconds, Instant
 from cronstable.model.decision import Reason
 from cronstable.model.job import Job, Json
@@ -195,17 +195,20 @@ class AdmissionLog(TermView):
         return list(self.waits.released)
 
     def list_active(
-        self, others: Mapping[str, ActiveAttempt], boot: float
+        self, others: Mapping[str, ActiveAttempt], boot: float, is_paused: Callable[[str], bool]
     ) -> tuple[dict[str, ActiveAttempt], Mapping[str, Sequence[str]]]:
         """Return the runs without a known result, and the pools that the notes name for them. Both are by run id.
 
-        The runs are those in notes, the ``others`` and the open claims.
+        The runs are those in notes, the ``others`` and the open claims. An interrupted run keeps its place in a pool
+        for its rerun, except while its job is paused.
         """
         notes = self.session.handover.list_live_notes(boot)
         active = {run: ActiveAttempt(job) for note in notes for run, job in note.runs.items()}
         active |= others
         active |= {run: ActiveAttempt(claim.job, claim.at, claim.attempt) for run, claim in self._ledger.open.items()}
         pools = {run: names for note in notes for run, names in note.pools.items()}
+        held = (run for run, each in active.items() if self.session.runs.is_settled(run) and is_paused(each.job))
+        pools |= dict.fromkeys(held, NO_PERMIT)
         return {run: each for run, each in active.items() if not self._has_result(run)}, pools
 
     def is_trimmed(self, job: str, at: EpochSeconds) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 
 from cronstable.engine.scope import is_every_node
-from cronstable.model.admission import ActiveAttempt, JobRules
+from cronstable.model.admission import NO_PERMIT, ActiveAttempt, JobRules
 from cronstable.model.job import ConcurrencyPolicy, Job
 
 
@@ -59,6 +59,8 @@ class Occupancy:
     def list_pools(self, job: str, run_id: str = "") -> tuple[str, ...]:
         """Return the pools in which one of the job's runs needs a permit."""
         earlier = self._own_pools.get(run_id) or self._noted_pools.get(run_id, ())
+        if earlier is NO_PERMIT:
+            return ()
         present = self._pools.get(job, ())
         return present if not earlier or earlier == present else tuple(dict.fromkeys((*earlier, *present)))
 

@@ -157,6 +157,10 @@ class RunTracker:
         """Return the occurrences whose open claim belongs to another process, and has no known fate yet."""
         return {(claim.job, claim.at) for run, claim in self._list_foreign(state).items() if run not in self._fates}
 
+    def is_settled(self, run_id: str) -> bool:
+        """Return True if the run of an open claim is known to be over. The claim may stay open for a rerun."""
+        return self._fates.get(run_id, Fate.FOLLOWED) is not Fate.FOLLOWED
+
     def record_fate(self, run_id: str, fate: Fate) -> None:
         """Record how an abandoned claim was resolved, so that the next append can close it."""
         self._fates[run_id] = fate

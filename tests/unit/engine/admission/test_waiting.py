@@ -2,7 +2,7 @@
 
 import pytest
 
-from cronstable.api import Outcome, Trigger
+from cronstable.api import Outcome, Pause, Trigger
 from tests.daemons import DUE, REPORT, Fleet, virtual
 
 HOURLY = "0 * * * *"
@@ -338,3 +338,17 @@ async def test_a_long_catch_up_takes_turns_with_the_runs_that_are_due():
         await flow.wait_until(1230)
         await flow.start(wait=120)
         assert [when for name, when in flow.timeline if name == "new"] == [pytest.approx(1290, abs=20)]
+
+
+@virtual
+async def test_a_rerun_that_a_pause_holds_leaves_its_pool_to_other_jobs():
+    jobs = [job("lost", pool="db", onUnfinishedClaim="rerun"), job("other", "1 * * * *", pool="db")]
+    flow = Flow(*jobs, lengths={"other": 40}, election="claims", state="shared", pools={"db": {"limit": 1}})
+    async with flow.running():
+        leader, follower = await flow.start("a"), await flow.start("b")
+        await flow.wait_until(2)
+        await leader.do(Pause("lost", DUE + 80))
+        leader.kill()
+        await flow.wait_until(150)
+        assert follower.leads
+        assert (flow.timeline, flow.most_at_once) == ([("lost", 0), ("other", 60), ("lost", 100)], 1)
