@@ -10,6 +10,8 @@ from cronstable.plugin.manager import load_plugins
 
 
 def test_the_schemas_of_all_plugins_match_the_meta_schema() -> None:
-    composed = compose(load_plugins({}))
-    assert set(composed.owners.values()) >= set(hints.PROVIDERS.values())
+    composed = compose(plugins := load_plugins({}))
+    with_commands = {each.plugin.distribution for each in plugins.cli_commands.values()}
+    for (kind, _), distribution in hints.PROVIDERS.items():
+        assert distribution in (with_commands if kind == "command" else composed.owners.values())
     Draft202012Validator.check_schema(composed.schema)

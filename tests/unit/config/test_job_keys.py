@@ -95,7 +95,8 @@ def test_the_schema_has_the_default_of_the_row(schemas, name):
 
 @pytest.mark.parametrize("name", JOB_KEYS)
 def test_a_value_changes_the_id_as_the_row_says_and_appears_in_the_definition(schemas, load_job, name):
-    before, after = load_job({}), load_job(write_other_value(name, schemas[name]))
+    needed = {"clusterPolicy": "EveryNode"} if name == "onNodes" else {}
+    before, after = load_job(needed), load_job(needed | write_other_value(name, schemas[name]))
     assert (before.job_set_id != after.job_set_id) == (JOB_KEYS[name].in_id is not InId.NEVER)
     (_, old), (_, new) = definitions([*before.jobs, *after.jobs])
     key = name.partition(".")[0]
