@@ -42,7 +42,7 @@ def parse_limit(job: Job) -> MemoryLimit | None:
 
 
 class ProcessScan:
-    """Finds the processes of commands: those in a command's session, and their descendants. It blocks."""
+    """Measures each command's processes: those in its session, and their descendants. Call it from a thread."""
 
     def __init__(self) -> None:
         self._parents: dict[int, int] = {}  # as first seen
@@ -84,7 +84,10 @@ class ProcessScan:
 
 
 def _read_share(pid: int, resident: int) -> int:
-    """Return a process's share of the memory that no file backs. Only Linux knows it, so others give ``resident``."""
+    """Return the bytes of a process's proportional set size, without mapped files.
+
+    Return ``resident`` if that cannot be read, as outside Linux.
+    """
     try:
         sizes = dict(re.findall(r"(?m)^(Pss\w*):\s+(\d+) kB", Path(f"/proc/{pid}/smaps_rollup").read_text("ascii")))
     except ProcessLookupError:

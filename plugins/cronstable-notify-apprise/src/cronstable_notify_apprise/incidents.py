@@ -45,7 +45,7 @@ class Paging:
         self._is_automatic = parse_qs(url.partition("?")[2]).get("action", ["map"]) == ["map"]
 
     def prepare(self, incident: str, kind: NotifyType) -> None:
-        """Point the next message at an incident. It closes it after a success, unless the URL has an ``action``."""
+        """Set the incident of the next message. A success closes it, unless the URL has an ``action``."""
         if not self._is_paging:
             return
         key = f"{self._prefix}/{incident}"

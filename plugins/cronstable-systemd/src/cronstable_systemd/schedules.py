@@ -90,7 +90,7 @@ def _split_zone(text: str) -> tuple[str, str | None]:
         try:
             return " ".join(rest), "UTC" if last.upper() == "UTC" else ZoneInfo(last).key
         except (ZoneInfoNotFoundError, ValueError, OSError):
-            pass
+            pass  # The word is no zone, so the caller parses it as part of the expression.
     return text, None
 
 
