@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 from cronstable.api import JobOptions, quorum_size
 from cronstable.builtin.web.documents.metric_families import JOB_FAMILIES, NODE_FAMILIES
 from cronstable.config import compose_schema
+from cronstable.cron.lengths import LENGTH_PATTERN
 from cronstable.plugin.manager import load_plugins
 
 DOCS = Path(__file__).parent
@@ -75,6 +76,8 @@ def _format_type(part: Mapping[str, Any]) -> str:
         return " ".join(f"`{value}`" for value in part["enum"])
     kinds = part.get("type", "any")
     words = {"object": "map", "array": "list", "string": "text", "boolean": "true, false"}
+    if LENGTH_PATTERN in part.get("pattern", ""):
+        return "length or null" if "null" in kinds else "length"
     return " or ".join(words.get(kind, kind) for kind in ([kinds] if isinstance(kinds, str) else kinds))
 
 

@@ -26,6 +26,7 @@ def cronstable_config_fragments() -> Iterable[ConfigFragment]:
             },
             "cluster.connectTimeout": {
                 "type": "number",
+                "format": "seconds",
                 "exclusiveMinimum": 0,
                 "default": 10,
                 "description": "Timeout in seconds for one request to a peer or store.",
@@ -48,6 +49,7 @@ def cronstable_config_fragments() -> Iterable[ConfigFragment]:
                 "properties": {
                     "window": {
                         "type": ["number", "string"],
+                        "format": "seconds",
                         "pattern": "^auto$",
                         "exclusiveMinimum": 0,
                         "description": "Maximum delay in seconds. `auto` is three worst-case handovers and at least "

@@ -23,7 +23,13 @@ SCHEMA: Final = {
     "description": "Ping a monitoring service while the daemon can start jobs.",
     "properties": {
         "url": secret("The URL to ping"),
-        "interval": {"type": "number", "minimum": 1, "default": 60, "description": "Seconds between two pings."},
+        "interval": {
+            "type": "number",
+            "format": "seconds",
+            "minimum": 1,
+            "default": 60,
+            "description": "Seconds between two pings.",
+        },
         "everyNode": {
             "type": "boolean",
             "default": False,

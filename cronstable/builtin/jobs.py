@@ -18,7 +18,7 @@ from cronstable.api import (
     build_tls_schema,
     hookimpl,
 )
-from cronstable.builtin.sections import choice, define, flag, mapping, number, secret, string
+from cronstable.builtin.sections import choice, define, flag, mapping, seconds, secret, string
 
 _ID: Final = "https://cronstable.dev/schema/jobs"
 
@@ -27,17 +27,17 @@ _MONITORING: Final[dict[str, JsonSchema]] = {
     "sla": mapping(
         "Thresholds at which a job counts as late.",
         {"lateAfterSeconds": 900},
-        maxTimeSinceSuccessSeconds=number("Maximum time since the last success.", 86400, exclusiveMinimum=0),
-        lateAfterSeconds=number("Maximum delay after the scheduled time.", 900, exclusiveMinimum=0),
-        maxRuntimeSeconds=number("Maximum time that a run should take.", 3600, exclusiveMinimum=0),
-        minRuntimeSeconds=number("Minimum time that a successful run should take.", 60, exclusiveMinimum=0),
+        maxTimeSinceSuccessSeconds=seconds("Maximum time since the last success.", 86400, exclusiveMinimum=0),
+        lateAfterSeconds=seconds("Maximum delay after the scheduled time.", 900, exclusiveMinimum=0),
+        maxRuntimeSeconds=seconds("Maximum time that a run should take.", 3600, exclusiveMinimum=0),
+        minRuntimeSeconds=seconds("Minimum time that a successful run should take.", 60, exclusiveMinimum=0),
     ),
     "alert": mapping(
         "Send one message when the job starts failing, then reminders, and one when it recovers.",
         {"repeatAfter": 86400},
         enabled=flag("If false, the job sends no alerts.", True),
         onMissed=flag("If true, a missed run counts as a failure.", False),
-        repeatAfter=number("Seconds between reminders. 0 means no reminders.", 3600, minimum=0, default=86400),
+        repeatAfter=seconds("Seconds between reminders. 0 means no reminders.", 3600, minimum=0, default=86400),
     ),
 }
 
@@ -120,7 +120,7 @@ _HTTP: Final = mapping(
         additionalProperties=secret("A secret"),
     ),
     tls=build_tls_schema("A private CA or a client certificate."),
-    timeout=number("Seconds until the answer must be complete.", 300, exclusiveMinimum=0, default=60),
+    timeout=seconds("Seconds until the answer must be complete.", 300, exclusiveMinimum=0, default=60),
     keepAlive=flag("Reuse connections while runs wait for the same server.", False),
     quoteIdempotencyKey=flag("Send the Idempotency-Key in quotes, as a structured header.", False),
     expectedStatus={

@@ -30,7 +30,7 @@ def mapping(description: str, example: object, required: Iterable[str] = (), **k
 
 
 string = partial(define, "string")
-number = partial(define, "number")
+seconds = partial(define, "number", format="seconds")
 integer = partial(define, "integer")
 
 

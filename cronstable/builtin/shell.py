@@ -35,6 +35,7 @@ SCHEMA = reporter(
     shell={"type": "string", "description": "The shell that runs a string command. Defaults to /bin/sh."},
     timeout={
         "type": "number",
+        "format": "seconds",
         "exclusiveMinimum": 0,
         "default": 60,
         "description": "Seconds after which the command's process group is terminated.",

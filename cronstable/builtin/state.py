@@ -33,6 +33,7 @@ def cronstable_config_fragments() -> Iterable[ConfigFragment]:
             },
             "state.gcGraceSeconds": {
                 "type": "integer",
+                "format": "seconds",
                 "default": 604800,
                 "description": "How long to keep the records of a removed job or node. 0 or less means forever.",
                 "examples": [604800],
@@ -46,6 +47,7 @@ def cronstable_config_fragments() -> Iterable[ConfigFragment]:
             },
             "state.slotTtlSeconds": {
                 "type": "number",
+                "format": "seconds",
                 "minimum": 5,
                 "default": 30,
                 "description": "How long a `concurrencyScope: cluster` slot stays taken after its holder dies.",

@@ -12,7 +12,7 @@ import sys
 from collections.abc import Sequence
 from typing import Final, NoReturn
 
-from cronstable.cli.registry import COMMANDS, COMPLETE_VARIABLE, DEFAULT_CONFIG, FAILED, OK, USAGE
+from cronstable.cli.registry import COMMANDS, COMPLETE_VARIABLE, DEFAULT_CONFIG, FAILED, OK, TASKS, USAGE
 
 LOG_FORMATS: Final = ("text", "json")
 LEVELS: Final = ("debug", "info", "warning", "error", "critical")
@@ -27,11 +27,14 @@ class _Parser(argparse.ArgumentParser):
 
 
 def _build_parser() -> _Parser:
-    lines = "\n".join(f"  {name:<12}{help_}" for name, (help_, _) in COMMANDS.items())
+    lines = "\n\n".join(
+        "\n".join([f"{task}:", *(f"  {name:<12}{COMMANDS[name][0]}" for name in names)])
+        for task, names in TASKS.items()
+    )
     parser = _Parser(
         prog="cronstable",
         description="A cron daemon whose replicas agree on who runs each occurrence.",
-        epilog=f"commands (each has its own --help):\n{lines}\n\n"
+        epilog=f"{lines}\n\nEach command has its own --help.\n"
         "exit codes: 0 success, 1 invalid configuration or failure, 2 wrong usage",
         formatter_class=argparse.RawDescriptionHelpFormatter,
         allow_abbrev=False,
@@ -41,7 +44,7 @@ def _build_parser() -> _Parser:
     parser.add_argument("--log-format", metavar="FORMAT", help=f"{' or '.join(LOG_FORMATS)} (or CRONSTABLE_LOG_FORMAT)")
     parser.add_argument(
         "--shutdown-grace",
-        metavar="SECONDS",
+        metavar="LENGTH",
         help="at shutdown, terminate runs after this time (or CRONSTABLE_SHUTDOWN_GRACE; default: wait for them)",
     )
     parser.add_argument("-v", "--validate-config", action="store_true", help="validate the configuration and exit")
@@ -101,9 +104,9 @@ def _run_options(options: argparse.Namespace) -> int:
         print(f"cronstable: unknown log format {log_format!r}; one of: {', '.join(LOG_FORMATS)}", file=sys.stderr)
         return USAGE
     try:
-        grace = _parse_seconds(options.shutdown_grace or os.environ.get("CRONSTABLE_SHUTDOWN_GRACE", ""))
+        grace = _parse_grace(options.shutdown_grace or os.environ.get("CRONSTABLE_SHUTDOWN_GRACE", ""))
     except ValueError:
-        print("cronstable: --shutdown-grace must be a number of seconds, 0 or more", file=sys.stderr)
+        print("cronstable: --shutdown-grace must be seconds or a length such as 90s or 1h30m", file=sys.stderr)
         return USAGE
     path = options.config
     if path is None:
@@ -145,10 +148,12 @@ def _validate(path: str, form: str, *, print_id: bool) -> int:
     return OK
 
 
-def _parse_seconds(text: str) -> float | None:
-    """Parse a finite, non-negative number or raise ``ValueError``. Return None for blank text."""
+def _parse_grace(text: str) -> float | None:
+    """Parse a finite length of 0 or more, or raise ``ValueError``. Return None for blank text."""
+    from cronstable.cron.lengths import parse_seconds
+
     if not text.strip():
         return None
-    if not 0 <= float(text) < float("inf"):
+    if (seconds := parse_seconds(text)) is None or not 0 <= seconds < float("inf"):
         raise ValueError(text)
-    return float(text)
+    return seconds

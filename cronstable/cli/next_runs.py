@@ -8,7 +8,6 @@ from datetime import UTC, datetime, tzinfo
 from http import HTTPStatus
 from itertools import islice
 from typing import Final
-from urllib.parse import urlencode
 from zoneinfo import ZoneInfo
 
 import click
@@ -16,7 +15,7 @@ from msgspec import Struct
 
 from cronstable.cli.registry import DEFAULT_CONFIG
 from cronstable.cli.remote.client import ErrorResponse, NodeClient, NodeError
-from cronstable.cli.remote.node_options import EPILOG, JOB, URL_VARIABLE, require_config, select_node
+from cronstable.cli.remote.node_options import EPILOG, JOB, URL_VARIABLE, build_query, require_config, select_node
 from cronstable.cli.schedule_tools import (
     Fire,
     check_quoting,
@@ -30,6 +29,7 @@ from cronstable.cli.schedule_tools import (
     parse_zone,
     print_fires,
     read_clock,
+    read_iso,
     warn_of_unnamed_hash,
 )
 from cronstable.cron.describe import describe
@@ -53,14 +53,14 @@ class OccurrenceQuery(Struct, frozen=True):
     """A request for ``count`` occurrences. ``after`` defaults to now, and ``display_zone`` to the schedule's zone."""
 
     count: int
-    after: int | None
+    after: str | None
     display_zone: tzinfo | None
 
 
 @click.command("next", epilog=EPILOG.replace("--url, --socket and -c", "--url and --socket"))
 @click.argument("what", metavar="EXPRESSION|JOB", nargs=-1, required=True, type=JOB)
 @click.option("-n", "count", type=click.IntRange(1, 10_000), default=10, show_default=True, help="Times to list.")
-@click.option("--from", "start", metavar="RFC3339", help="Start after this time, with a UTC offset (default: now).")
+@click.option("--from", "start", metavar="T", help="Start after this time, in the schedule's zone (default: now).")
 @click.option("--tz", "zone", metavar="ZONE", help="The zone of the expression; for a job, the zone to show.")
 @click.option("-c", "--config", metavar="PATH", help="Look up JOB in this configuration instead of on a node.")
 @click.option("--url", metavar="URL", help="The node's address: http://HOST:PORT, https://HOST:PORT or unix:///PATH.")
@@ -97,9 +97,9 @@ def next_command(
         raise click.UsageError("-c reads a configuration, --url and --socket ask a node: give one of them")
     check_quoting(what, "next")
     text = " ".join(what)
-    query = OccurrenceQuery(
-        count, None if start is None else parse_start(start), None if zone is None else parse_zone(zone)
-    )
+    if start is not None:
+        parse_start(start, UTC)  # Report a wrong time before a node is asked.
+    query = OccurrenceQuery(count, start, None if zone is None else parse_zone(zone))
     try:
         schedule = parse_argument(text, "", query.display_zone or UTC)
     except ScheduleError as error:
@@ -121,7 +121,7 @@ def next_command(
 
 
 def _preview_schedule(context: click.Context, schedule: Schedule, name: str, query: OccurrenceQuery) -> Preview:
-    after = int(read_clock(context)) if query.after is None else query.after
+    after = int(read_clock(context)) if query.after is None else parse_start(query.after, schedule.zone)
     fires = localize_times(
         schedule, query.display_zone or schedule.zone, islice(iterate_times(schedule, after), query.count)
     )
@@ -142,21 +142,27 @@ def _preview_from_config(
 
 def _preview_from_node(node: NodeClient, name: str, query: OccurrenceQuery, parse_error: str) -> Preview:
     """Fetch the occurrences of a job from a node, page by page."""
-    after, rows = query.after, list[Json]()
-    while True:
-        params: dict[str, str | int] = {"job": name, "count": min(PAGE_SIZE, query.count - len(rows))}
+
+    def fetch(count: int, after: int | None) -> dict[str, Json]:
         try:
-            document = node.get(
-                f"/schedule/preview?{urlencode(params | ({} if after is None else {'after': format_rfc3339(after)}))}"
-            )
+            since = None if after is None else format_rfc3339(after)
+            return node.get(f"/schedule/preview{build_query(job=name, count=count, after=since)}")
         except ErrorResponse as refused:
             if refused.status != HTTPStatus.NOT_FOUND:
                 raise
             raise NodeError(f"{node.label} has no job {name!r}, and as an expression: {parse_error}") from None
+
+    after, rows = None, list[Json]()
+    if query.after is not None:
+        is_local = (moment := read_iso(query.after)) is not None and moment.tzinfo is None
+        after = parse_start(query.after, (_find_zone(fetch(1, None).get("timezone")) if is_local else None) or UTC)
+    while True:
+        count = min(PAGE_SIZE, query.count - len(rows))
+        document = fetch(count, after)
         more = document.get("next")
         fires = more if isinstance(more, list) else []
         rows += fires
-        if len(fires) < int(params["count"]) or len(rows) >= query.count:
+        if len(fires) < count or len(rows) >= query.count:
             break
         after = _parse_fire(fires[-1], None).t
     display_zone = query.display_zone or _find_zone(document.get("timezone"))

@@ -46,5 +46,16 @@ COMMANDS: Final = MappingProxyType(
 )
 """The help line of each subcommand and its click command, as ``module:attribute`` below ``cronstable.cli``."""
 
+TASKS: Final = MappingProxyType(
+    {
+        "see what happened": ("status", "runs", "logs", "why", "list", "next"),
+        "start, repair and stop work": ("run", "rerun", "backfill", "cancel", "pause", "resume"),
+        "write jobs": ("init", "import", "explain", "diff", "schema", "simulate"),
+        "operate nodes": ("health", "drain", "undrain", "state", "plugins", "completion"),
+        "plan schedules": ("calendar", "pressure", "suggest", "duplicates"),
+    }
+)
+"""The groups in which ``--help`` lists the subcommands. The daily ones come first."""
+
 REPLACEABLE: Final = frozenset({"backfill", "drain", "health", "rerun", "undrain"})
 """The commands added after 2.0. A plugin may already use such a name, so its command takes precedence."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os.path
 import re
 from collections.abc import Iterable, Iterator, Sequence
@@ -18,7 +19,9 @@ from cronstable.cron.describe import describe
 from cronstable.cron.exclusions import Exclusion
 from cronstable.cron.expression import ClockMark, Schedule, ScheduleError
 from cronstable.cron.forms import parse_schedule, parse_schedule_text
+from cronstable.cron.lengths import LENGTH_HINT, parse_seconds
 from cronstable.cron.lint import get_zone_name
+from cronstable.cron.moments import to_iso
 from cronstable.model.admission import RuleScope
 from cronstable.model.clock import Clock
 from cronstable.model.finding import Severity
@@ -204,15 +207,35 @@ def parse_zone(name: str) -> tzinfo:
         raise click.ClickException(f"unknown timezone {name!r} (hint: a name such as Europe/Berlin or UTC)") from None
 
 
-def parse_start(text: str) -> int:
-    """Convert the RFC 3339 value of ``--from`` to Unix time, rounded down to whole seconds."""
+def read_iso(text: str) -> datetime | None:
+    """Parse a date or time as in the configuration, or in any other form of ISO 8601. Return None if it is neither."""
     try:
-        moment = datetime.fromisoformat(text)
+        return datetime.fromisoformat(to_iso(text) or text)
     except ValueError:
-        raise click.ClickException(f"--from: {text!r} is not a time (hint: 2026-01-01T00:00:00Z)") from None
-    if moment.tzinfo is None:
-        raise click.ClickException(f"--from: {text!r} has no offset (hint: {text}Z is UTC)")
+        return None
+
+
+def parse_start(text: str, zone: tzinfo) -> int:
+    """Convert the value of ``--from`` to Unix time in whole seconds. Without an offset, it is in ``zone``."""
+    if (moment := read_iso(text)) is None:
+        raise click.ClickException(f"--from: {text!r} is not a time (hint: 2026-01-01T00:00)")
+    moment = moment.replace(tzinfo=moment.tzinfo or zone)
     return int((moment - datetime(1970, 1, 1, tzinfo=UTC)).total_seconds() // 1)
+
+
+class Length(click.ParamType):
+    """An option that takes seconds or a length such as 1h30m, from ``least`` to ``most`` seconds."""
+
+    name = "length"
+
+    def __init__(self, least: float, most: float = math.inf) -> None:
+        self._range = click.FloatRange(least, most)
+
+    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> float:
+        """Return the seconds."""
+        if (seconds := parse_seconds(str(value))) is None or not math.isfinite(seconds):
+            self.fail(f"{value!r} is not a length; {LENGTH_HINT}", param, ctx)
+        return float(self._range.convert(seconds, param, ctx))
 
 
 def read_clock(context: click.Context) -> float:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, TextIO
 import click
 
 from cronstable.cli.registry import DEFAULT_CONFIG, FAILED, OK, USAGE
-from cronstable.cli.schedule_tools import parse_start
+from cronstable.cli.schedule_tools import Length, parse_start
 from cronstable.model.printable import format_count
 from cronstable.plugin.descriptors import Capability
 
@@ -39,15 +39,13 @@ COARSE_THRESHOLD: Final = 1800.0
 @click.option("--years", type=click.FloatRange(0.0001, 1000), help="Years to simulate, by month, in two processes.")
 @click.option("--seed", default="0", show_default=True, help="Any text. The same seed gives the same result.")
 @click.option("--faults", default="", metavar="LIST", help=f"Faults to inject: any of {','.join(FAULTS)}, or all.")
-@click.option(
-    "--fault-every", type=click.FloatRange(1), default=300.0, show_default=True, help="Mean seconds between faults."
-)
+@click.option("--fault-every", type=Length(1), default=300.0, show_default=True, help="Mean seconds between faults.")
 @click.option(
     "--fault-spell", type=click.IntRange(1, 20), default=1, show_default=True, help="Maximum faults in one burst."
 )
 @click.option("--backend", type=click.Choice((*BACKENDS, EACH)), help="Override the configured backend.")
 @click.option("--from", "start", metavar="T", default=DEFAULT_START, show_default=True, help="Simulated start time.")
-@click.option("--run-seconds", type=click.FloatRange(0), default=2.0, show_default=True, help="Mean run duration.")
+@click.option("--run-seconds", type=Length(0), default=2.0, show_default=True, help="Mean run duration.")
 @click.option("--failing", type=click.FloatRange(0, 1), default=0.0, show_default=True, help="Failure rate of runs.")
 @click.option("--log", "log", type=click.File("w", lazy=False), metavar="FILE", help="Write every event to FILE.")
 @click.option("--shrink", is_flag=True, help="Find the fewest faults that reproduce a violation.")
@@ -89,7 +87,7 @@ def simulate_command(
     setup = replace(
         _build_setup(loaded.config, BACKENDS[0] if backend == EACH else backend),
         kinds=_parse_faults(faults),
-        start=float(parse_start(start)),
+        start=float(parse_start(start, UTC)),
         nodes=nodes,
         seconds=seconds,
         seed=seed,

@@ -17,7 +17,7 @@ from cronstable.config.validation.messages import find_close_match, quote
 from cronstable.cron.clock_changes import find_reached_wall, to_instant
 from cronstable.cron.exclusions import NamedCalendar
 from cronstable.cron.expression import Schedule
-from cronstable.cron.moments import DAY
+from cronstable.cron.lengths import DAY
 from cronstable.model.finding import KeyPath, Problem, Severity
 from cronstable.model.job import Json
 from cronstable.model.printable import is_printable

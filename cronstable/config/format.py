@@ -3,17 +3,33 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 from typing import Literal
 
 from cronstable.model.finding import Finding, Severity, format_key_path
+from cronstable.plugin.hints import INSTALL_WITH
 
 
 def format_findings(findings: Iterable[Finding], fmt: Literal["text", "json"] = "text") -> str:
     """Format findings as one line each or as a JSON list, without a trailing newline."""
     if fmt == "json":
         return json.dumps([_to_json(finding) for finding in findings], indent=2, ensure_ascii=False)
-    return "\n".join(_format_line(finding) for finding in findings)
+    return "\n".join(_format_lines(list(findings)))
+
+
+def _format_lines(findings: Sequence[Finding]) -> Iterator[str]:
+    """Yield a line for each finding. If several lack a plugin, one last line has the command that installs them."""
+    parts = [(finding, *(finding.hint or "").partition(INSTALL_WITH)[::2]) for finding in findings]
+    commands = [command for _, _, command in parts if command and ";" not in command]
+    if len(commands) < 2:
+        yield from map(_format_line, findings)
+        return
+    from cronstable.plugin.install_command import merge_install_commands
+
+    for finding, hint, command in parts:
+        yield _format_line(replace(finding, hint=hint) if command in commands else finding)
+    yield f"install the missing plugins with: {merge_install_commands(dict.fromkeys(commands))}"
 
 
 def format_advisories(findings: Iterable[Finding]) -> Iterator[str]:

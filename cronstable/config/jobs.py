@@ -210,6 +210,11 @@ class JobCollector(Struct):
         if not isinstance(command, str | list):
             return problems
         argv = command if isinstance(command, str) else tuple(str(word) for word in command)
+        if isinstance(argv, tuple) and prepared.options.params:
+            # Imported late, because most configurations have no parameters.
+            from cronstable.config.validation.params import check_arguments
+
+            problems += check_arguments(prepared.options.params, argv)
         message = _check_command(argv)
         if message is not None:
             problems.append(Problem(("command",), message))

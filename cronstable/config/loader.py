@@ -34,7 +34,7 @@ from cronstable.config.report_sections import check_destination, check_reporters
 from cronstable.config.schema import compose, fill_defaults, to_dotted_path
 from cronstable.config.validation.conversion import NULLS
 from cronstable.config.validation.foreign_keys import explain_foreign_key
-from cronstable.config.validation.messages import UNKNOWN_KEY
+from cronstable.config.validation.messages import UNKNOWN_KEY, quote
 from cronstable.config.validation.secrets import check_secrets
 from cronstable.config.validation.validate import Validation, Validator
 from cronstable.model.admission import NO_RULES, JobRules
@@ -43,7 +43,7 @@ from cronstable.model.fingerprint import compute_job_set_id
 from cronstable.model.job import JOB_KEYS, ClusterPolicy, Job, Json
 from cronstable.plugin.descriptors import Capability, ElectionBackend, Section, StateStoreBackend
 from cronstable.plugin.errors import InvalidSettings
-from cronstable.plugin.hints import CALENDAR_SOURCE, YIELDING_KEYS
+from cronstable.plugin.hints import CALENDAR_SOURCE, INSTALL_WITH, YIELDING_KEYS
 from cronstable.plugin.manager import KEY, Plugins
 
 _NOT_SECTIONS = frozenset({"jobs", "defaults", "include"})
@@ -195,7 +195,7 @@ class _Loader(Struct):
         checked = self.validator.check(document, {key: selection.usable for key, selection in selections.items()})
         for selection in selections.values():
             self._report(source, selection.problems)
-        invalid = [self._add_plugin_hint(problem) for problem in checked.problems]
+        invalid = [_name_plugin_user(self._add_plugin_hint(problem), root) for problem in checked.problems]
         if not checked.complete:
             self._report(source, invalid)
             raise LoadAborted
@@ -429,6 +429,15 @@ def _renumber(problem: Problem, indexes: Sequence[int]) -> Problem:
         case ("jobs", int(i), *rest) if 0 <= i < len(indexes):
             return replace(problem, path=("jobs", indexes[i], *rest))
     return problem
+
+
+def _name_plugin_user(problem: Problem, root: Map) -> Problem:
+    """Add the job's name to a problem that says which plugin the job needs."""
+    if INSTALL_WITH not in (problem.hint or "") or problem.path[:1] != ("jobs",):
+        return problem
+    job = _list_jobs(root)[int(problem.path[1])]
+    name = job.get("name") if isinstance(job, Map) else None
+    return replace(problem, message=f"{problem.message} in job {quote(name)}") if isinstance(name, str) else problem
 
 
 def _excuse_if_disabled(problem: Problem, root: Map, defaults: FileDefaults) -> Problem:

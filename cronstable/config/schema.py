@@ -12,6 +12,7 @@ from typing import Any, Final, TypeAlias
 
 from msgspec import Struct, field
 
+from cronstable.cron.lengths import LENGTH_PATTERN, SECONDS_FORMAT
 from cronstable.model.finding import KeyPath
 from cronstable.model.job import MASK_KEY, Json
 from cronstable.plugin.descriptors import JsonSchema
@@ -130,7 +131,22 @@ def compose_schema(plugins: Plugins) -> dict[str, Json]:
         job |= {"required": ["name"], "anyOf": any_of}
     _list_backends(schema, "cluster", [name for name in plugins.election_backends if name != "none"])
     _list_backends(schema, "state", list(plugins.state_stores))
-    return schema
+    with_lengths: dict[str, Json] = _allow_lengths(schema)
+    return with_lengths
+
+
+def _allow_lengths(part: Any) -> Any:
+    """Return a copy of a schema in which seconds may be text. An editor sees a length before it is converted."""
+    if isinstance(part, list):
+        return [_allow_lengths(item) for item in part]
+    if not isinstance(part, Mapping):
+        return part
+    if part.get("format") != SECONDS_FORMAT or "type" not in part:
+        return {key: value if key in ("default", "examples") else _allow_lengths(value) for key, value in part.items()}
+    types = [part["type"]] if isinstance(part["type"], str) else part["type"]
+    pattern = "|".join(filter(None, [part.get("pattern"), f"^(?=.){LENGTH_PATTERN}$"]))
+    rest = {key: value for key, value in part.items() if key != "format"}
+    return rest | {"type": list(dict.fromkeys([*types, "string"])), "pattern": pattern}
 
 
 def fill_defaults(schema: JsonSchema, section: Mapping[str, Json]) -> dict[str, Json]:

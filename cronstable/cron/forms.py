@@ -14,7 +14,8 @@ from cronstable.cron.describe import describe
 from cronstable.cron.expression import Schedule, ScheduleError, SchedulePart
 from cronstable.cron.fields import FieldError, shorten
 from cronstable.cron.interval import Interval
-from cronstable.cron.moments import DAY, DateOrTime, parse_duration, parse_moment
+from cronstable.cron.lengths import DAY
+from cronstable.cron.moments import DateOrTime, parse_duration, parse_moment
 from cronstable.cron.phrases import WEEKDAYS
 
 MAX_ITEMS: Final = 100

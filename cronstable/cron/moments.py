@@ -10,18 +10,11 @@ from msgspec import Struct
 
 from cronstable.cron.clock_changes import LATEST, get_offset, to_instant, to_wall
 from cronstable.cron.fields import FIRST_YEAR, FieldError, shorten
+from cronstable.cron.lengths import DAY, UNIT_SECONDS, split_length
 
-DAY: Final = 86_400
 MAX_INTERVAL_DAYS: Final = 36_500
 
-_UNITS: Final = {
-    "w": (7 * DAY, "week"),
-    "d": (DAY, "day"),
-    "h": (3600, "hour"),
-    "m": (60, "minute"),
-    "s": (1, "second"),
-}
-_DURATION: Final = re.compile("".join(f"(?:([0-9]{{1,20}}){unit} ?)?" for unit in _UNITS))
+_UNIT_NAMES: Final = {"w": "week", "d": "day", "h": "hour", "m": "minute", "s": "second"}
 _UNITS_HINT: Final = "write a whole number and one of the units s, m, h, d and w, such as `every: 90m` or `every: 2w`"
 _MOMENT: Final = re.compile(
     r"(\d{4}-\d\d-\d\d)(?:[T ](\d\d?:\d\d(?::\d\d)?)(?:\.0{1,9})? ?(Z|[-+]\d\d(?::?[0-5]\d)?)?)?", re.ASCII
@@ -56,18 +49,17 @@ def parse_duration(text: str) -> Duration:
     shown = f"`every: {shorten(text)}`"
     if re.fullmatch(r"-[0-9.]+[a-z]*|(?:0+[wdhms]?){1,5}", text[:40]) and len(text) <= 40:
         raise FieldError("every", f"{shown} is not a positive interval", _UNITS_HINT)
-    found = _DURATION.fullmatch(text) if text else None
-    if found is None:
+    if (written := split_length(text)) is None or "." in text:
         raise _explain_duration(text, shown)
-    counts = {unit: int(count) for unit, count in zip(_UNITS, found.groups(), strict=True) if count and int(count)}
-    seconds = sum(count * _UNITS[unit][0] for unit, count in counts.items())
+    counts = {unit: int(count) for unit, count in written.items() if int(count)}
+    seconds = sum(count * UNIT_SECONDS[unit] for unit, count in counts.items())
     if not 0 < seconds <= MAX_INTERVAL_DAYS * DAY:
         raise FieldError("every", f"{shown} is not between 1s and {MAX_INTERVAL_DAYS}d", "for one run, write `at`")
     is_local = counts.keys() <= {"w", "d"}
     if not is_local and counts.keys() & {"w", "d"}:
         message = f"{shown} mixes days, which keep the time of day, with elapsed time"
         raise FieldError("every", message, f"write `every: {_format_elapsed(seconds)}`")
-    words = " ".join(f"{count} {_UNITS[unit][1]}{'s' * (count > 1)}" for unit, count in counts.items())
+    words = " ".join(f"{count} {_UNIT_NAMES[unit]}{'s' * (count > 1)}" for unit, count in counts.items())
     compact = "".join(f"{count}{unit}" for unit, count in counts.items())
     return Duration(compact, words.removeprefix("1 ") if len(counts) == 1 else words, seconds, is_local)
 
@@ -87,9 +79,9 @@ def _explain_duration(text: str, shown: str) -> FieldError:
         return FieldError(
             "every", f"{shown} is not an interval, because months and years vary in length", hint + minutes
         )
-    if word.startswith(("ms", "mil", "mic")) or word[0] not in _UNITS:
+    if word.startswith(("ms", "mil", "mic")) or word[0] not in UNIT_SECONDS:
         return FieldError("every", f"{shown} has an unknown unit", _UNITS_HINT)
-    seconds = round(float(number) * _UNITS[word[0]][0], 3)
+    seconds = round(float(number) * UNIT_SECONDS[word[0]], 3)
     if not seconds.is_integer() or not seconds:
         return FieldError("every", f"{shown} is not a whole, positive number of seconds", _UNITS_HINT)
     better = f"{number}{word[0]}" if number.isdigit() else _format_elapsed(int(seconds))
@@ -97,23 +89,28 @@ def _explain_duration(text: str, shown: str) -> FieldError:
 
 
 def _format_elapsed(seconds: int) -> str:
-    unit = next(unit for unit in "hms" if seconds % _UNITS[unit][0] == 0)
-    return f"{seconds // _UNITS[unit][0]}{unit}"
+    unit = next(unit for unit in "hms" if seconds % UNIT_SECONDS[unit] == 0)
+    return f"{seconds // UNIT_SECONDS[unit]}{unit}"
+
+
+def to_iso(text: str) -> str | None:
+    """Return a date or time such as ``2027-03-01 9:00`` in ISO 8601, or None if ``text`` has another form."""
+    if (found := _MOMENT.fullmatch(text.strip().upper())) is None:
+        return None
+    day, time, offset = found.groups("")
+    return f"{day}T{time.zfill(5 if len(time) < 6 else 8)}{offset}" if time else day
 
 
 def parse_moment(key: str, text: str, zone: tzinfo) -> DateOrTime:
     """Parse the date or time of ``key``, which is in ``zone`` unless it has an offset. Raise FieldError if invalid."""
     shown = f"`{key}: {shorten(text)}`"
     hint = "write a date such as 2027-03-01, or a time such as 2027-03-01T10:00 or 2027-03-01T10:00:00Z"
-    found = _MOMENT.fullmatch(text.strip().upper())
-    if found is None:
+    if (iso := to_iso(text)) is None:
         if key == "at" and (daily := re.fullmatch(r"([01]?[0-9]|2[0-3]):([0-5][0-9])", text)):
             hint += f'; for every day, write `schedule: "{int(daily[2])} {int(daily[1])} * * *"`'
         raise FieldError(key, f"{shown} is not a date", hint)
-    day, time, offset = found.groups("")
-    text = f"{day}T{time.zfill(5 if len(time) < 6 else 8)}{offset}" if time else day
     try:
-        moment = datetime.fromisoformat(text)
+        moment = datetime.fromisoformat(iso)
     except ValueError:
         raise FieldError(key, f"{shown} is not a date or time that exists", hint) from None
     wall = to_wall(moment)
@@ -121,6 +118,6 @@ def parse_moment(key: str, text: str, zone: tzinfo) -> DateOrTime:
         raise FieldError(key, f"{shown} is too far away", f"write a year from {FIRST_YEAR} to 9000")
     if moment.tzinfo is not None:
         at = min(int(moment.timestamp()), LATEST)
-        return DateOrTime(text, at + get_offset(at, zone), at, at)
+        return DateOrTime(iso, at + get_offset(at, zone), at, at)
     first = to_instant(wall, zone)
-    return DateOrTime(text, wall, first, first if time else to_instant(wall + DAY, zone) - 1)
+    return DateOrTime(iso, wall, first, first if "T" in iso else to_instant(wall + DAY, zone) - 1)

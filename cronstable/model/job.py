@@ -18,6 +18,7 @@ from msgspec import Struct
 
 from cronstable.cron.expression import Schedule
 from cronstable.cron.forms import MAX_ITEMS
+from cronstable.cron.lengths import SECONDS_FORMAT
 
 Json: TypeAlias = "None | bool | int | float | str | list[Json] | dict[str, Json]"
 """Any JSON value, such as a part of a validated configuration."""
@@ -298,6 +299,7 @@ _text = partial(_define, "string")
 _optional_text = partial(_define, ["string", "null"])
 _number = partial(_define, "number")
 _integer = partial(_define, "integer")
+_seconds = partial(_define, format=SECONDS_FORMAT)
 
 
 _FAILS_WHEN: Final = (
@@ -312,7 +314,7 @@ FAILS_WHEN_FIELDS: Final[Mapping[str, str]] = MappingProxyType({key: name for ke
 RETRY_DEFAULTS: Final[Mapping[str, Json]] = MappingProxyType(
     {"maximumRetries": 0, "initialDelay": 1, "maximumDelay": 300, "backoffMultiplier": 2}
 )
-"""The required keys of ``onFailure.retry``, with the values that apply to a job without that section."""
+"""The values of the keys that ``onFailure.retry`` leaves out."""
 
 _SCHEDULE_ITEM: Final[_Schema] = {
     "type": ["string", "object"],
@@ -518,9 +520,14 @@ _RUNS: Final = (
         "executionTimeout",
         "execution_timeout",
         InId.ALWAYS,
-        _define(["number", "null"], "Maximum duration of a run in seconds.", 3600, exclusiveMinimum=0),
+        _seconds(["number", "null"], "Maximum duration of a run in seconds.", 3600, exclusiveMinimum=0),
     ),
-    _field("killTimeout", "kill_timeout", InId.ALWAYS, _number("Seconds between SIGTERM and SIGKILL.", 30, minimum=0)),
+    _field(
+        "killTimeout",
+        "kill_timeout",
+        InId.ALWAYS,
+        _seconds("number", "Seconds between SIGTERM and SIGKILL.", 30, minimum=0),
+    ),
     _field(
         "failsWhen",
         "fails_when",
@@ -537,11 +544,13 @@ _RUNS: Final = (
         _mapping(
             "Retry a failed run with exponential backoff.",
             {"maximumRetries": 3, "initialDelay": 1, "maximumDelay": 300, "backoffMultiplier": 2},
-            required=RETRY_DEFAULTS,
+            required=["maximumRetries"],
             maximumRetries=_integer("Maximum number of retries. -1 means no limit.", 3, minimum=-1),
-            initialDelay=_number("Seconds before the first retry.", 1, minimum=0),
-            maximumDelay=_number("Maximum seconds between two attempts.", 300, exclusiveMinimum=0),
-            backoffMultiplier=_number("The factor by which the delay grows with each retry.", 2, exclusiveMinimum=0),
+            initialDelay=_seconds("number", "Seconds before the first retry. By default, 1.", 1, minimum=0),
+            maximumDelay=_seconds(
+                "number", "Maximum seconds between attempts. By default, 300.", 300, exclusiveMinimum=0
+            ),
+            backoffMultiplier=_number("Each delay is this many times the last. By default, 2.", 2, exclusiveMinimum=0),
             jitter=_number("Shorten each delay at random by up to this fraction.", 0.2, minimum=0, maximum=1),
         ),
     ),
@@ -555,12 +564,12 @@ _RUNS: Final = (
     JobKey(
         "startingDeadlineSeconds",
         InId.NEVER,
-        _define(["integer", "null"], "Maximum seconds by which a run may start late.", 600, exclusiveMinimum=0),
+        _seconds(["integer", "null"], "Maximum seconds by which a run may start late.", 600, exclusiveMinimum=0),
     ),
     JobKey(
         "catchupJitterSeconds",
         InId.NEVER,
-        _integer("Spread late starts over this many seconds.", 30, minimum=0),
+        _seconds("integer", "Spread late starts over this many seconds.", 30, minimum=0),
         default=0,
     ),
     JobKey("onlyIfLastSucceeded", InId.ALWAYS, _flag("Skip the job if its last run failed."), default=False),

@@ -14,6 +14,9 @@ STATE_STORE: Final = "state store"
 NOTIFIER: Final = "notifier"
 CALENDAR_SOURCE: Final = "calendar source"
 
+INSTALL_WITH: Final = "; install it with: "
+"""The words before the command that installs a missing plugin."""
+
 _GOSSIP: Final = "cronstable-gossip"
 _WEBHOOK: Final = "cronstable-notify-webhook"
 _APPRISE: Final = "cronstable-notify-apprise"

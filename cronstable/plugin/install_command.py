@@ -8,10 +8,14 @@ from __future__ import annotations
 import json
 import os
 import shlex
+from collections.abc import Collection
 from importlib.metadata import Distribution
+from typing import Final
 from urllib.parse import unquote, urlsplit
 
 from cronstable import __version__
+
+_BUILD_NOTE: Final = " ('make dist' in a checkout builds that file)"
 
 
 def format_install_command(plugin: str, host: Distribution | None, python: str) -> str:
@@ -25,8 +29,15 @@ def format_install_command(plugin: str, host: Distribution | None, python: str) 
     wheel = f"{plugin.replace('-', '_')}-{__version__}-py3-none-any.whl"
     source = None if host is None else _find_source(plugin, wheel, host)
     if source is None:
-        return f"{shlex.join(installer)} dist/{wheel} ('make dist' in a checkout builds that file)"
+        return f"{shlex.join(installer)} dist/{wheel}{_BUILD_NOTE}"
     return shlex.join([*installer, source])
+
+
+def merge_install_commands(commands: Collection[str]) -> str:
+    """Return one command that does the work of several from ``format_install_command``."""
+    words = [shlex.split(command.removesuffix(_BUILD_NOTE)) for command in commands]
+    note = _BUILD_NOTE if any(command.endswith(_BUILD_NOTE) for command in commands) else ""
+    return shlex.join([*words[0][:-1], *(each[-1] for each in words)]) + note
 
 
 def _find_source(plugin: str, wheel: str, host: Distribution) -> str | None:

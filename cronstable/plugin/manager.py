@@ -160,7 +160,7 @@ class Plugins(Struct, frozen=True):
             from cronstable.plugin.install_command import format_install_command
 
             host = next(iter(distributions(name="cronstable")), None)
-            return f"{known} provides it; install it with: {format_install_command(known, host, sys.executable)}"
+            return f"{known} provides it{hints.INSTALL_WITH}{format_install_command(known, host, sys.executable)}"
         # A plugin that failed before it yielded anything could be the provider.
         silent = [f"{health.plugin}: {health.error}" for health in broken if not health.provides]
         if silent:

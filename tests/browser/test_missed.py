@@ -49,7 +49,9 @@ def test_a_missed_run_is_marked_in_the_job_table_and_the_handover_list(restarted
     late = {"job": "lost", "node": "node-b", "scheduled_at": missed["scheduled_at"], "count": 2, "missed": True}
     page = open_page("about:blank")
     health = {"lost": "missed", "spared": "ok"}
-    jobs = [job | {"name": name, "last_run": row, "history": [row], "health": health[name]} for name, row in rows.items()]
+    jobs = [
+        job | {"name": name, "last_run": row, "history": [row], "health": health[name]} for name, row in rows.items()
+    ]
     mock_response(page, "jobs", jobs)
     for entry in jobs:  # The page fetches a job again when its next time has passed.
         mock_response(page, f"jobs/{entry['name']}", entry)

@@ -7,14 +7,14 @@ from collections.abc import Iterable
 from typing import Final
 
 from cronstable.api import ConfigFragment, JsonSchema, ObserverProvider, Problem, hookimpl
-from cronstable.builtin.sections import flag, integer, number
+from cronstable.builtin.sections import flag, integer, seconds
 
 SCHEMA: Final[JsonSchema] = {
     "type": ["boolean", "object"],
     "description": "Sample the processor and memory use of runs.",
     "properties": {
         "enabled": flag("Turn sampling on or off.", True),
-        "interval": number("Seconds between samples.", 5, minimum=0.1, default=1),
+        "interval": seconds("Seconds between samples.", 5, minimum=0.1, default=1),
         "history": integer("Number of samples to keep.", 600, minimum=0, maximum=2000, default=120),
     },
     "additionalProperties": False,

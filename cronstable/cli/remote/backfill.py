@@ -18,7 +18,7 @@ from cronstable.cli.remote.backfill_rules import Row, SeenRuns, find_beginning, 
 from cronstable.cli.remote.client import NodeClient, NodeError, build_job_path
 from cronstable.cli.remote.node_options import EPILOG, JOB, node_options
 from cronstable.cli.remote.start_options import check_params, list_occurrences, param_option, read_node_time
-from cronstable.cli.remote.time_of_day import get_job_zone, parse_day_or_moment
+from cronstable.cli.remote.time_of_day import get_job_zone, parse_moment
 from cronstable.cli.schedule_tools import format_rfc3339
 from cronstable.cli.terminal import BAD, DIM, GOOD, is_terminal, sanitize
 from cronstable.engine.retry.rules.policy import read_retry_policy
@@ -193,7 +193,7 @@ def _list_times(node: NodeClient, job: str, entry: Row, bounds: tuple[str, str],
 
 def _parse_span(text: str, now: float, zone: tzinfo | None) -> tuple[int, int]:
     """Return the first second that an argument covers, and the first after it."""
-    spans = parse_day_or_moment(text).get_spans(now, zone)
+    spans = parse_moment(text).get_spans(now, zone)
     return spans[0][0], spans[-1][1]
 
 

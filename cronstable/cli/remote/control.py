@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import threading
 from collections.abc import Sequence
-from datetime import UTC, datetime
+from datetime import UTC, datetime, tzinfo
 from http import HTTPStatus
 from typing import Final
 
@@ -14,8 +14,9 @@ import click
 from cronstable.cli.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path
 from cronstable.cli.remote.node_options import EPILOG, JOB, node_options
 from cronstable.cli.remote.time_of_day import find_next, get_job_zone, parse_time_of_day
-from cronstable.cli.schedule_tools import read_clock
+from cronstable.cli.schedule_tools import read_clock, read_iso
 from cronstable.cli.terminal import format_time, sanitize, show_json
+from cronstable.cron.lengths import parse_length
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
@@ -23,8 +24,8 @@ from cronstable.model.printable import format_count
 POLL_INTERVAL: Final[Seconds] = 0.5
 MAX_OTHER_ANSWERS: Final = 60
 """How often in a row another node may answer while ``--wait`` looks for the drained one behind a load balancer."""
-_DURATION: Final = re.compile(r"(\d+(?:\.\d+)?)\s*(s|m|min|h|d|w)?")
-_UNIT_SECONDS: Final = {"s": 1, "m": 60, "min": 60, "h": 3_600, "d": 86_400, "w": 604_800}
+_SINGLE_UNIT: Final = re.compile(r"(\d+(?:\.\d+)?)\s*(min|[smhdw]?)", re.IGNORECASE)
+"""The spellings that only ``--for`` accepts: no unit, ``min``, a space before the unit, and upper case."""
 
 _jobs_argument = click.argument("jobs", metavar="[JOB]...", nargs=-1, type=JOB)
 _all_option = click.option("--all", "is_all", is_flag=True, help="Select every job.")
@@ -36,8 +37,8 @@ _json_option = click.option("--json", "as_json", is_flag=True, help="Print the r
 @_jobs_argument
 @node_options
 @_all_option
-@click.option("--for", "length", metavar="LENGTH", help="The length of the pause, such as 90s, 30m, 2h or 1d.")
-@click.option("--until", metavar="T", help="The end of the pause: a time of day, or a date and time with an offset.")
+@click.option("--for", "length", metavar="LENGTH", help="The length of the pause, such as 90s, 1h30m or 2d.")
+@click.option("--until", metavar="T", help="The end of the pause: a time of day, or a date and time.")
 @click.option("--note", metavar="TEXT", help="A reason to show with the pause.")
 @_strict_option
 @_json_option
@@ -56,8 +57,8 @@ def pause_command(
     JOB is a name, or a pattern with * and ?. A paused job can still be started manually. In a cluster, the command
     waits for the leader's confirmation, and says so if there is none.
 
-    LENGTH is a number followed by s, m, h, d or w. A pause lasts one hour by default and at most 30 days. --until 23:00
-    means the next 23:00 in the job's time zone. For several jobs, give it an offset, as in 23:00Z.
+    A pause lasts one hour by default and at most 30 days. T is in the job's time zone, and 23:00 means the next 23:00.
+    For several jobs, give T an offset, as in 23:00Z.
 
     \b
     cronstable pause sync --for 2h --note 'maintenance' --url http://node-a:8080
@@ -71,17 +72,12 @@ def pause_command(
         raise click.UsageError("--for and --until cannot be used together")
     body: dict[str, Json] = {} if note is None else {"note": note}
     if length is not None:
-        body["durationSeconds"] = parse_duration(length)
+        body["durationSeconds"] = _parse_for(length)
     selection, local = _select(node, jobs, is_all), ""
-    if until is not None and (wanted := parse_time_of_day(until)) is not None:
-        if wanted.tzinfo is None and selection:
-            raise click.UsageError(f"--until: several jobs may have several time zones (hint: {until}Z is UTC)")
-        zone = wanted.tzinfo or get_job_zone(node.get(build_job_path(jobs[0])))
-        moment = find_next(wanted, read_clock(click.get_current_context()), zone)
+    if until is not None:
+        moment, is_local = _parse_until(node, None if selection else jobs[0], until)
         body["until"] = moment.astimezone(UTC).isoformat()
-        local = f" ({moment:%a %H:%M %Z})"
-    elif until is not None:
-        body["until"] = _parse_until(until)
+        local = f" ({moment.astimezone(moment.tzinfo):%a %H:%M %Z})" if is_local else ""
     response = node.post("/pause" if selection else build_job_path(jobs[0], "/pause"), selection | body)
     paused = response.get("paused")
     end = format_time(paused.get("until")) if isinstance(paused, dict) else ""
@@ -204,19 +200,29 @@ def _print(response: dict[str, Json], as_json: bool, text: str) -> None:
         click.echo(f"{text}; {sanitize(message)}" if (message := response.get("message")) else text)
 
 
-def parse_duration(text: str) -> float:
-    """Convert a duration such as 90s, 30m or 2h to seconds, or raise ``click.UsageError``."""
-    found = _DURATION.fullmatch(text.strip().lower())
-    if found is None:
-        raise click.UsageError(f"{text!r} is not a duration (hint: 90s, 30m, 2h, 1d)")
-    return float(found[1]) * _UNIT_SECONDS[found[2] or "s"]
+def _parse_for(text: str) -> float:
+    """Convert the value of ``--for`` to seconds, or raise ``click.UsageError``."""
+    found = _SINGLE_UNIT.fullmatch(text.strip())
+    seconds = parse_length(text if found is None else found[1] + (found[2][:1].lower() or "s"))
+    if seconds is None:
+        raise click.UsageError(f"--for: {text!r} is not a length (hint: 90s, 30m, 1h30m, 2d)")
+    if text.strip().endswith("M"):
+        click.echo(f"cronstable: warning: {text!r} means minutes; for a month, write 30d", err=True)
+    return seconds
 
 
-def _parse_until(text: str) -> str:
-    try:
-        moment = datetime.fromisoformat(text)
-    except ValueError:
-        raise click.UsageError(f"--until: {text!r} is not a time (hint: 23:00 or 2026-01-01T06:00:00Z)") from None
-    if moment.tzinfo is None:
-        raise click.UsageError(f"--until: {text!r} has no offset (hint: {text}Z is UTC)")
-    return moment.astimezone(UTC).isoformat()
+def _parse_until(node: NodeClient, job: str | None, text: str) -> tuple[datetime, bool]:
+    """Return the end of a pause, and whether it depended on the zone or the day. ``job`` is None for several jobs."""
+    wanted = parse_time_of_day(text) or read_iso(text)
+    if wanted is None:
+        raise click.UsageError(f"--until: {text!r} is not a time (hint: 23:00 or 2026-01-01T06:00)")
+    if wanted.tzinfo is not None:
+        zone: tzinfo | None = wanted.tzinfo
+    elif job is not None:
+        zone = get_job_zone(node.get(build_job_path(job)))
+    else:
+        hint = wanted.isoformat("T", "seconds") if isinstance(wanted, datetime) else text
+        raise click.UsageError(f"--until: several jobs may have several time zones (hint: {hint}Z is UTC)")
+    if isinstance(wanted, datetime):
+        return wanted.replace(tzinfo=zone), wanted.tzinfo is None
+    return find_next(wanted, read_clock(click.get_current_context()), zone), True

@@ -10,6 +10,7 @@ import click
 
 from cronstable.cli.remote.client import NodeClient, NodeError
 from cronstable.cli.remote.node_options import EPILOG, node_options
+from cronstable.cli.schedule_tools import Length
 from cronstable.cli.terminal import sanitize
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
@@ -21,10 +22,10 @@ POLL_INTERVAL: Final[Seconds] = 0.2
 @click.command("health", epilog=EPILOG)
 @click.option("--live", is_flag=True, help="Only check that the daemon answers, even if it is starting or stopping.")
 @click.option("--strict", is_flag=True, help="Also fail if the node cannot reach a store, or if no node leads.")
-@click.option("--wait", type=click.IntRange(0, 86_400), default=0, metavar="SECONDS", help="Keep trying for this long.")
+@click.option("--wait", type=Length(0, 86_400), default=0, help="Keep trying for this long.")
 @click.option("--json", "as_json", is_flag=True, help="Print the API's response.")
 @node_options
-def health_command(node: NodeClient, live: bool, strict: bool, wait: int, as_json: bool) -> None:
+def health_command(node: NodeClient, live: bool, strict: bool, wait: Seconds, as_json: bool) -> None:
     """Exit with 0 if the node is ready to run jobs, and with 1 if not. Followers are ready too. Needs no token.
 
     A ready node may still lack a store or a leader. That is a warning, and with --strict a failure.

@@ -14,7 +14,7 @@ import click
 from cronstable.cli.remote.client import NodeClient, build_job_path, to_rows
 from cronstable.cli.remote.node_options import EPILOG, JOB, build_query, node_options, ran_on_option
 from cronstable.cli.remote.waiting import explain_reason, format_pools, format_retry, format_waiting
-from cronstable.cli.schedule_tools import read_clock
+from cronstable.cli.schedule_tools import Length, read_clock
 from cronstable.cli.terminal import (
     BAD,
     BUSY,
@@ -92,8 +92,7 @@ def list_command(patterns: tuple[str, ...], node: NodeClient, ran_on: str | None
 @click.option("--watch", is_flag=True, help="Refresh the status until Ctrl-C.")
 @click.option(
     "--interval",
-    metavar="SECONDS",
-    type=click.FloatRange(0.5, 3600),
+    type=Length(0.5, 3600),
     default=2.0,
     show_default=True,
     help="Time between refreshes.",

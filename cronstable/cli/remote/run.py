@@ -54,9 +54,9 @@ def run_command(
     gets a warning. A start into a full pool is refused. If the job has a pending retry, the run takes its place. To
     repair a failed occurrence together with its children, use `cronstable rerun`.
 
-    T is a time such as 2026-11-30T02:30:00Z, or 02:30 for today in the job's time zone. The job gets it in
-    CRONSTABLE_SCHEDULED_AT. A future T is refused. If T has succeeded or the job was not due then, a terminal asks
-    first, and a script gets a warning.
+    T is a time such as 2026-11-30T02:30, or 02:30 for today. Without an offset it is in the job's time zone. The job
+    gets it in CRONSTABLE_SCHEDULED_AT. A future T is refused. If T has succeeded or the job was not due then, a
+    terminal asks first, and a script gets a warning.
 
     \b
     cronstable run nightly-backup --url http://node-a:8080
@@ -114,7 +114,7 @@ def _choose_time(
     if force:
         return at
     if at > now:
-        today = f"{moment.text} means today, and " if moment.instant is None else ""
+        today = f"{moment.text} means today, and " if (moment.instant or moment.on or moment.day) is None else ""
         raise click.ClickException(
             f"{today}{format_rfc3339(at)} is in the future; give a past time, or --force to run it ahead of time"
         )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from datetime import datetime
 from typing import Final
 
 import click
@@ -94,11 +95,14 @@ def resolve_moment(
 ) -> tuple[int, bool]:
     """Return the Unix time that ``moment`` stands for, and whether the job is due then.
 
-    A time of day means the latest past occurrence within it.
+    A time of day means the latest past occurrence within it. A date means the only occurrence on that day.
     """
     zone = get_job_zone(entry)
     if moment.instant is None and moment.is_in_dst_gap(now, zone):
-        raise click.ClickException(f"clocks go forward today and skip {moment.text}; give a time with its offset")
+        raise click.ClickException(f"clocks go forward and skip {moment.text}; give a time with its offset")
     spans = moment.get_spans(now, zone)
-    due = [at for start, end in spans for at in list_occurrences(node, job, start, end - 1, end - start)]
+    due = [at for start, end in spans for at in list_occurrences(node, job, start, end - 1, min(end - start, 60))]
+    if moment.day is not None and len(due) > 1:
+        first = datetime.fromtimestamp(due[0], zone).isoformat()
+        raise click.ClickException(f"{job} is due more than once on {moment.day}; give a time (hint: {first})")
     return max((at for at in due if at <= now), default=due[0] if due else spans[0][0]), bool(due)

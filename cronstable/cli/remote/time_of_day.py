@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta, tzinfo
 from zoneinfo import ZoneInfo
 
@@ -13,11 +12,15 @@ from msgspec import Struct
 
 from cronstable.cli.remote.client import NodeError
 from cronstable.cli.remote.why_not_due import is_in_dst_gap
+from cronstable.cli.schedule_tools import read_iso
 from cronstable.model.job import Json
 
 
 class TimeArgument(Struct, frozen=True):
-    """The argument T: an instant, a whole ``day``, or a time of day that covers ``length`` seconds."""
+    """The argument T: an instant, a whole ``day``, or a time of day that covers ``length`` seconds.
+
+    The time of day is ``on`` a date, or else today.
+    """
 
     text: str
     instant: datetime | None = None
@@ -26,11 +29,12 @@ class TimeArgument(Struct, frozen=True):
     second: int = 0
     length: int = 1
     day: date | None = None
+    on: date | None = None
 
     def get_spans(self, now: float, zone: tzinfo | None) -> list[tuple[int, int]]:
         """Return the (start, end) ranges that T covers, in Unix time.
 
-        A time of day means today in ``zone`` (None for local time). It occurs twice when clocks are set back.
+        A time of day is in ``zone`` (None for local time). It occurs twice when clocks are set back.
         """
         if self.instant is not None:
             at = int((self.instant - datetime(1970, 1, 1, tzinfo=UTC)) // timedelta(seconds=1))
@@ -40,47 +44,40 @@ class TimeArgument(Struct, frozen=True):
                 int(datetime.combine(self.day + timedelta(days), time(), zone).timestamp()) for days in (0, 1)
             )
             return [(start, end)]
-        wall = self._resolve_today(now, zone)
+        wall = self._to_wall_time(now, zone)
         starts = sorted({int(wall.replace(fold=fold).timestamp()) for fold in (0, 1)})
         return [(start, start + self.length) for start in starts]
 
     def is_in_dst_gap(self, now: float, zone: tzinfo | None) -> bool:
         """Return True if T does not exist in ``zone`` because clocks are set forward."""
         if self.instant is None:
-            return self.day is None and is_in_dst_gap(self._resolve_today(now, zone))
+            return self.day is None and is_in_dst_gap(self._to_wall_time(now, zone))
         wall = self.instant.replace(tzinfo=zone)
         return zone is not None and is_in_dst_gap(wall) and wall.utcoffset() == self.instant.utcoffset()
 
-    def _resolve_today(self, now: float, zone: tzinfo | None) -> datetime:
-        today = datetime.fromtimestamp(now, UTC).astimezone(zone)
-        return datetime(today.year, today.month, today.day, self.hour, self.minute, self.second, tzinfo=zone)
+    def _to_wall_time(self, now: float, zone: tzinfo | None) -> datetime:
+        day = self.on or datetime.fromtimestamp(now, UTC).astimezone(zone)
+        return datetime(day.year, day.month, day.day, self.hour, self.minute, self.second, tzinfo=zone)
 
 
 def parse_moment(text: str) -> TimeArgument:
-    """Parse a time with an offset, or a time of day. Raise ``click.UsageError`` for any other text."""
-    parts = text.split(":")
-    if len(parts) in (2, 3) and all(len(part) == 2 and part.isascii() and part.isdigit() for part in parts):
-        hour, minute, second = (*map(int, parts), 0)[:3]
+    """Parse a date, a time of day, or both with an optional offset. Raise ``click.UsageError`` for any other text."""
+    if found := re.fullmatch(r"(\d\d?):(\d\d)(?::(\d\d))?", text, re.ASCII):
+        hour, minute, second = map(int, found.groups("0"))
         if hour > 23 or minute > 59 or second > 59:
             raise click.UsageError(f"{text!r} is not a time of day (hint: 02:30)")
-        return TimeArgument(text, None, hour, minute, second, 60 if len(parts) == 2 else 1)
-    try:
-        moment = datetime.fromisoformat(text)
-    except ValueError:
-        raise click.UsageError(f"{text!r} is not a time (hint: 2026-01-01T02:30:00Z, or 02:30 for today)") from None
-    if moment.tzinfo is None:
-        raise click.UsageError(f"{text!r} has no offset (hint: {text}Z is UTC)")
-    return TimeArgument(text, moment)
-
-
-def parse_day_or_moment(text: str) -> TimeArgument:
-    """Parse a date, or what ``parse_moment`` accepts."""
-    if not re.fullmatch(r"\d{4}-\d\d-\d\d", text):
-        return parse_moment(text)
-    with suppress(ValueError):
-        if date.min < (day := date.fromisoformat(text)) < date.max - timedelta(2):
-            return TimeArgument(text, day=day)
-    raise click.UsageError(f"{text!r} is not a date (hint: 2026-01-31)")
+        return TimeArgument(text, None, hour, minute, second, 1 if found[3] else 60)
+    moment, is_date = read_iso(text), bool(re.fullmatch(r"\d{4}-\d\d-\d\d", text))
+    if moment is not None and moment.tzinfo is not None:
+        return TimeArgument(text, moment)
+    if moment is None or not date.min < moment.date() < date.max - timedelta(2):
+        if is_date:
+            raise click.UsageError(f"{text!r} is not a date (hint: 2026-01-31)")
+        raise click.UsageError(f"{text!r} is not a time (hint: 2026-01-01T02:30, or 02:30 for today)")
+    if is_date:
+        return TimeArgument(text, day=moment.date())
+    length = 60 if text.count(":") == 1 else 1
+    return TimeArgument(text, None, moment.hour, moment.minute, moment.second, length, on=moment.date())
 
 
 def get_job_zone(entry: Mapping[str, Json]) -> tzinfo | None:

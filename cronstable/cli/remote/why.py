@@ -12,7 +12,7 @@ from msgspec import Struct, structs
 
 from cronstable.cli.remote.client import NodeClient, NodeError, build_job_path, to_rows
 from cronstable.cli.remote.node_options import JOB, node_options
-from cronstable.cli.remote.time_of_day import TimeArgument, get_job_zone, parse_day_or_moment
+from cronstable.cli.remote.time_of_day import TimeArgument, get_job_zone, parse_moment
 from cronstable.cli.remote.waiting import explain_reason, format_retry
 from cronstable.cli.remote.why_history import HISTORY, add_history, add_waiting, find_latest, is_detail
 from cronstable.cli.remote.why_not_due import (
@@ -82,7 +82,7 @@ def why_command(context: click.Context, job: str, when: str | None, node: NodeCl
 
     Exit code: 0 on success, 1 if the request fails or no decision is remembered, 2 for wrong usage.
     """
-    moment = None if when is None else parse_day_or_moment(when)
+    moment = None if when is None else parse_moment(when)
     now = read_clock(context)
     entry = node.get(build_job_path(job, "?removed=true"))
     answer, waiting = _fetch_decisions(node, job), to_rows(entry.get("waiting", []))

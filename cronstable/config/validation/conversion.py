@@ -15,6 +15,7 @@ from functools import cached_property
 from typing import Any, Final, TypeAlias
 
 from cronstable.config.document import Map, Seq
+from cronstable.cron.lengths import SECONDS_FORMAT, parse_length
 from cronstable.model.job import SECRET_SOURCES, Json
 from cronstable.plugin.descriptors import JsonSchema
 
@@ -52,6 +53,7 @@ class Rule:
 
     - ``text``: any text is valid here, so the shape omits it.
     - ``opaque``: the schema names no type, so scalars follow YAML 1.2.
+    - ``seconds``: the value is a number of seconds, and may be written as a length.
     - ``secret``: the value is the source of a secret.
     - ``template``: the value is a Jinja2 template.
     """
@@ -67,6 +69,7 @@ class Rule:
         self.text = mask and "string" in self.types and schema.keys() <= _NON_TEXT_KEYWORDS
         # Keywords such as ``if`` and ``uniqueItems`` inspect nested values, so all text below them matters.
         mask = mask and schema.keys() <= _NON_TEXT_KEYWORDS | _TEXT_KEYWORDS
+        self.seconds = schema.get("format") == SECONDS_FORMAT
         self.path = key in PATH_KEYS
         self.template = schema.get("contentMediaType") == "text/x-jinja2"
         properties: Mapping[str, JsonSchema] = schema.get("properties", {})
@@ -171,6 +174,8 @@ def convert(text: str, quoted: bool, rule: Rule) -> Json:
     """
     if rule.opaque:
         return text if quoted else _parse_scalar(text)
+    if rule.seconds and (seconds := parse_length(text)) is not None:
+        return seconds
     types = rule.types
     if "string" in types and (quoted or len(types) == 1):
         return text

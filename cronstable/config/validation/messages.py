@@ -6,6 +6,7 @@ Messages never quote a value that could be a secret, such as one whose schema is
 from __future__ import annotations
 
 import difflib
+import json
 import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final
@@ -13,6 +14,7 @@ from typing import Any, Final
 from jsonschema.exceptions import ValidationError
 from msgspec import Struct
 
+from cronstable.cron.lengths import LENGTH_HINT, SECONDS_FORMAT
 from cronstable.model.finding import KeyPath, Problem
 from cronstable.model.redaction import contains_secret, is_secret_path
 
@@ -63,6 +65,8 @@ _SYNONYMS: Final = {
     "concurrencyPolicy: Forbid": "nooverlap singleton",
     "onFailure.retry": "retry retries maxretries maximumretries backofflimit",
     "onFailure.report.mail": "mail mailto email",
+    "onNodes": "node nodes host hosts machine nodename nodeselector",
+    "memoryLimit": "memory memorymax maxmemory",
     "jobs": "tasks crons cronjobs",
 }
 """Replacements for the keys of other schedulers, which are listed in lower case and without separators."""
@@ -147,6 +151,8 @@ def _explain_type(error: _SchemaFailure) -> Iterator[Problem]:
     scalar = not {"object", "array", "string"} & set(types) or isinstance(error.instance, dict | list)
     actual = _describe_value(error) if scalar else ", not text"
     hint = _suggest_list(error, types)
+    if error.schema.get("format") == SECONDS_FORMAT:
+        wanted, hint = f"{wanted} of seconds or a length", LENGTH_HINT
     if "string" in types and isinstance(error.instance, dict):
         hint = "put text that contains `: ` or starts with { in quotes"
     if error.path[-2:] == ("schedule", "at") and isinstance(error.instance, list):
@@ -164,7 +170,12 @@ def _suggest_list(error: _SchemaFailure, types: list[str]) -> str | None:
             first = next(iter(error.instance))
             return f"write a list of pairs: `- key: {first}` and below it `value: ...`"
         return f"write a list of mappings, each with {', '.join(f'`{key}`' for key in keys)}"
-    return "begin the line with `- `" if not isinstance(error.instance, dict) else None
+    if isinstance(error.instance, dict) or items.get("type") == "object":
+        return None
+    if not isinstance(error.instance, str) or _describe_value(error) != f", not `{error.instance}`":
+        return "put the items in square brackets, with commas between them"
+    listed = error.instance if re.fullmatch(r"\w[\w./, -]*", error.instance) else json.dumps(error.instance)
+    return f"write `{error.path[-1]}: [{listed}]`"
 
 
 def _explain_required(error: _SchemaFailure) -> Iterator[Problem]:

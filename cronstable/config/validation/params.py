@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
-from cronstable.model.finding import KeyPath, Problem
+from cronstable.model.finding import KeyPath, Problem, Severity
 from cronstable.model.job import JobOptions
 from cronstable.model.runs import Params
 
@@ -16,6 +16,7 @@ MAX_BYTES: Final = 2048
 MAX_QUOTE_LENGTH: Final = 80
 
 _NAME: Final = re.compile(r"[A-Za-z][A-Za-z0-9_]{0,63}")
+_SHELL: Final = re.compile(r"(.*/)?((ba|da|a|k|z|c|tc|fi)?sh|pwsh|powershell)(\.exe)?")
 _DAEMON_NAME: Final = re.compile(r"CRONSTABLE_.*|TRACEPARENT|TRACESTATE", re.IGNORECASE)
 _SYSTEM_NAME: Final = re.compile(
     # The loader and the C library.
@@ -62,6 +63,19 @@ def check_declarations(declared: Mapping[str, Mapping[str, Any]]) -> Iterator[Pr
     if (size := _measure({name: param.get("default", "") for name, param in declared.items()})) > MAX_BYTES:
         message = f"the names and defaults take {size} bytes as JSON, and the limit is {MAX_BYTES}"
         yield Problem(("params",), message, hint="keep long values in a file, and pass its name")
+
+
+def check_arguments(declared: Iterable[str], arguments: Sequence[str]) -> Iterator[Problem]:
+    """Yield an advisory for each parameter that a command without a shell refers to. Nothing would expand it."""
+    if any(_SHELL.fullmatch(word) for word in arguments):
+        return
+    for name in filter(_NAME.fullmatch, declared):
+        reference = re.compile(rf"\$[{{(]?{name}\b|{{{{ *(params\.)?{name} *}}}}")
+        for i, word in enumerate(arguments):
+            if reference.search(word):
+                message = f"the parameter {name} is not filled in, because a list runs without a shell"
+                hint = f'write the command as one string with "${name}", or let the program read the variable {name}'
+                yield Problem(("command", i), message, Severity.ADVISORY, hint=hint)
 
 
 def accept_values(options: JobOptions, given: Mapping[str, str]) -> Params:

@@ -11,20 +11,24 @@ from typing import Final
 import holidays
 from holidays.registry import COUNTRIES
 
-from cronstable.api import CalendarContext, CalendarDates, Exclusion, InvalidSettings, Problem
+from cronstable.api import CalendarContext, CalendarDates, Exclusion, InvalidSettings, Problem, Severity
 from cronstable_calendars.expiry import check_expiry
 
 _YEARS: Final = range(1970, 2100)
 _KNOWN_YEAR: Final = 2025
 """A year that the library knows for every country. A warning about a later year marks the end of its data."""
 _ENGLISH: Final = "en_US"
+_BRITISH_PARTS: Final = {"england": "ENG", "scotland": "SCT", "wales": "WLS", "northernireland": "NIR"}
+_NATIONWIDE: Final = "none"
+"""The ``subdivision`` that asks for the nationwide holidays only."""
 
 
 def read_holidays(section: Mapping[str, str], context: CalendarContext) -> CalendarDates:
     """Return the holidays of all years that the library knows, or raise ``InvalidSettings``."""
     country = _find_country(section["country"])
     nation = holidays.country_holidays(country)
-    region = _find_subdivision(section["subdivision"], country, nation) if "subdivision" in section else None
+    named = section.get("subdivision")
+    region = None if named in (None, _NATIONWIDE) else _find_subdivision(str(named), country, nation)
     # Without a language, the library takes it from the node's locale.
     native = nation.default_language or _ENGLISH
     local, end = _list_holidays(country, region, native, min(nation.end_year + 1, _YEARS.stop))
@@ -35,7 +39,24 @@ def read_holidays(section: Mapping[str, str], context: CalendarContext) -> Calen
         for day, name in sorted(local.items())
     ]
     remedy = f"upgrade the package `holidays`, or use `dates` instead; its jobs have no occurrences from {end} on"
-    return CalendarDates(exclusions, date(end, 1, 1), check_expiry(max(local, default=None), context, remedy))
+    advisories = check_expiry(max(local, default=None), context, remedy)
+    if named is None and (example := _find_regional_holiday(country, nation)):
+        message = f"every part of {country} has holidays that the nationwide list lacks, such as {example}"
+        hint = f"add `subdivision` with one of these codes, or `subdivision: {_NATIONWIDE}` to keep this list"
+        advisories += (Problem(("country",), message, Severity.ADVISORY, tuple(nation.subdivisions), hint),)
+    return CalendarDates(exclusions, date(end, 1, 1), advisories)
+
+
+def _find_regional_holiday(country: str, nation: holidays.HolidayBase) -> str | None:
+    """Return a holiday of the first subdivision if the nationwide list fits no subdivision, and else None."""
+    language = _ENGLISH if _ENGLISH in nation.supported_languages else nation.default_language
+    shared, examples = holidays.country_holidays(country, years=_KNOWN_YEAR), []
+    for region in nation.subdivisions:
+        local = holidays.country_holidays(country, subdiv=region, years=_KNOWN_YEAR, language=language)
+        if not (extra := sorted(local.keys() - shared.keys())):
+            return None
+        examples.append(f"{local[extra[0]]} in {region}")
+    return next(iter(examples), None)
 
 
 def _list_holidays(country: str, region: str | None, language: str, end: int) -> tuple[Mapping[date, str], int]:
@@ -60,6 +81,8 @@ def _find_country(text: str) -> str:
     names = {names[1]: key.replace("_", " ").title() for key, names in COUNTRIES.items()}
     if text.lower() == "false":
         hint = 'a tool has read NO as a boolean; for Norway, write "NO" in quotes'
+    elif part := _BRITISH_PARTS.get(_simplify(text)):
+        hint = f"write `country: GB`, and below it `subdivision: {part}`"
     elif (parts := text.replace("_", "-").split("-"))[1:] and (code := codes.get(_simplify(parts[0]))):
         hint = f"write `country: {code}`, and a region as `subdivision: {parts[1][:20]}`"
     elif close := _find_close(text, codes):
@@ -78,7 +101,7 @@ def _find_subdivision(text: str, country: str, nation: holidays.HolidayBase) -> 
     if close := _find_close(text, codes):
         hint = f"did you mean {' or '.join(close)}?"
     elif codes:
-        hint = "write one of the codes, or remove the key to get only the nationwide holidays"
+        hint = "write one of the codes, or `subdivision: none` to get only the nationwide holidays"
     else:
         hint = f"remove the key, because no regional holidays are known for {country}"
     message = f"unknown subdivision {text[:60]!r} of {country}"

@@ -32,6 +32,7 @@ SCHEMA: Final[JsonSchema] = {
         "lostAfter": {
             "description": "Seconds after which a task without a result fails its run, unless a worker has it.",
             "type": "number",
+            "format": "seconds",
             "minimum": 1,
             "default": 3600,
         },

@@ -26,6 +26,7 @@ SCHEMA: Final[JsonSchema] = {
         "ttl": {
             "description": "The lease duration, from 3 to 86400 seconds.",
             "type": "number",
+            "format": "seconds",
             "minimum": 3,
             "maximum": 86400,
             "default": DEFAULT_TTL,

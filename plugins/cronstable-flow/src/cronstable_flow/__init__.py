@@ -66,6 +66,7 @@ POOLS: Final[JsonSchema] = {
             },
             "maxWaitSeconds": {
                 "type": ["number", "null"],
+                "format": "seconds",
                 "exclusiveMinimum": 0,
                 "maximum": MAX_WAIT_SECONDS,
                 "description": "A run that waits longer for room is missed. Without it, there is no limit.",

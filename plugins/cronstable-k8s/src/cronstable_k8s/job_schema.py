@@ -55,10 +55,20 @@ SCHEMA: Final[JsonSchema] = {
         "kubeconfig": _key("string", "A kubeconfig. By default, $KUBECONFIG or the pod's account.", "/etc/kubeconfig"),
         "deploymentId": _key("string", "Separates deployments of cronstable that share a namespace.", "staging"),
         "startTimeout": _key(
-            ["number", "null"], "Seconds that a pod may be unable to start.", 60, exclusiveMinimum=0, default=300
+            ["number", "null"],
+            "Seconds that a pod may be unable to start.",
+            60,
+            format="seconds",
+            exclusiveMinimum=0,
+            default=300,
         ),
         "ttlSecondsAfterFinished": _key(
-            "integer", "Seconds that a finished Job stays. By default, 3600.", 600, minimum=MIN_TTL, maximum=2**31 - 1
+            "integer",
+            "Seconds that a finished Job stays. By default, 3600.",
+            600,
+            format="seconds",
+            minimum=MIN_TTL,
+            maximum=2**31 - 1,
         ),
     },
 }

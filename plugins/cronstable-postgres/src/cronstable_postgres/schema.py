@@ -56,6 +56,7 @@ CLUSTER_SCHEMA: Final = _build_section(
     electionName={**_NAMESPACE, "description": "Nodes with the same name elect one leader."},
     ttl={
         "type": "number",
+        "format": "seconds",
         "minimum": 3,
         "default": DEFAULT_TTL,
         "description": "The lease duration in seconds, at least 3; renewed every ttl / 3, 5 by default.",
