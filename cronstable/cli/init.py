@@ -2,13 +2,23 @@
 
 from __future__ import annotations
 
+import json
 import os
+import shlex
+import socket
 import sys
 from typing import Final
 
 import click
 
+from cronstable.cli.loading import load_plugins_and_warn
+from cronstable.cli.registry import DEFAULT_CONFIG
+from cronstable.plugin.hints import STATE_STORE
+from cronstable.system.clock import SystemIds
+
 FILE_NAME: Final = "cronstable.yaml"
+TOKEN_FILE_NAME: Final = "cronstable.token"
+PORTS: Final = range(8080, 8100)
 
 _STARTER: Final = """\
 # cronstable configuration. Check it with: cronstable -v -c THIS_FILE
@@ -20,7 +30,7 @@ defaults:
   # One message when a job starts failing, a daily reminder, and one message when it recovers.
   alert:
     onMissed: true              # a run that was missed, as in an outage, counts as a failure
-    repeatAfter: 86400
+    repeatAfter: 1d
     report:
       mail:
         to: ""                  # your address; no mail is sent while it is empty
@@ -38,8 +48,8 @@ jobs:
   #   command: ["/usr/local/bin/backup", "--all"]
   #   schedule: "H 2 * * *"     # H picks a fixed minute from the job's name
   #   concurrencyPolicy: Forbid
-  #   # concurrencyScope: cluster   # add this with `state` below, so that it cannot overlap on two nodes either
-  #   executionTimeout: 3600
+  #   # concurrencyScope: cluster   # in a cluster, so that it cannot overlap on two nodes either
+  #   executionTimeout: 1h
   #   environment:
   #     - key: TARGET
   #       value: ${BACKUP_TARGET:-/var/backups}
@@ -51,44 +61,91 @@ jobs:
 #   filesystem:
 #     path: /mnt/shared/cronstable
 
-# Keeps history and alerts across restarts and changes of leader (needs the same plugin):
-# state:
-#   path: /mnt/shared/cronstable
-
 # Pings a service such as healthchecks every minute, so that a dead daemon is noticed:
 # heartbeat:
 #   url: {fromEnvVar: HEARTBEAT_URL}
+"""
 
-# The HTTP API and dashboard:
-# web:
-#   listen:
-#     - http://127.0.0.1:8080
+_STATE: Final = """
+# Keeps history and alerts across restarts. In a cluster, all nodes need the same directory.
+{0}state:
+{0}  path: {1}
+"""
+
+_WEB: Final = f"""
+# The dashboard, and the address for commands such as `cronstable status`.
+web:
+  listen: ["http://127.0.0.1:{{}}"]
+  authTokens: [{{{{fromFile: {TOKEN_FILE_NAME}, scopes: [control], label: admin}}}}]
+  anonymousScopes: [view]       # every user of this machine may look; remove this to ask for the token
+"""
+
+_SERVICE_WEB: Final = """
+# The address for commands such as `cronstable status`. Only root and the daemon's user and group can use it.
+web:
+  listen: ["unix:///run/cronstable/cronstable.sock"]
+  socketMode: "0660"
+  # For the dashboard, add http://127.0.0.1:8080 above, and a token in a file that the daemon's user can read:
+  # authTokens: [{fromFile: cronstable.token, scopes: [control], label: admin}]
 """
 
 
-def write_starter(directory: str) -> str:
+def write_starter(directory: str, port: int | None, *, has_store: bool) -> str:
     """Write the starter configuration into ``directory``, which is created if needed. Return the file's path.
 
+    Without a ``port``, the file is for the system service, whose user could not read a token of the caller's.
     Raises ``FileExistsError`` if the file exists, and ``OSError`` for other failures.
     """
     os.makedirs(directory, exist_ok=True)
     path = os.path.join(directory, FILE_NAME)
+    state = "/var/lib/cronstable/state" if port is None else os.path.join(os.path.abspath(directory), "state")
+    quoted = json.dumps(state.replace("$", "$$"), ensure_ascii=False)
     with open(path, "x", encoding="utf-8") as file:
-        file.write(_STARTER)
+        file.write(_STARTER + _STATE.format("" if has_store else "# ", quoted))
+        file.write(_SERVICE_WEB if port is None else _WEB.format(port))
+    if port is not None and not os.path.lexists(token := os.path.join(directory, TOKEN_FILE_NAME)):
+        with open(os.open(token, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w", encoding="ascii") as file:
+            file.write(f"{SystemIds().token(32)}\n")
     return path
+
+
+def _is_free(port: int) -> bool:
+    try:
+        socket.create_server(("127.0.0.1", port)).close()
+    except OSError:
+        return False
+    return True
 
 
 @click.command("init")
 @click.argument("directory", default=".", type=click.Path(file_okay=False))
 def init_command(directory: str) -> int:
-    """Write a commented starter configuration into DIRECTORY. Never overwrites anything."""
+    """Write a commented starter configuration into DIRECTORY. Never overwrites anything.
+
+    The daemon then keeps its history in DIRECTORY and serves the dashboard on 127.0.0.1. Starting and pausing jobs
+    needs the token in DIRECTORY, which only you can read. In /etc/cronstable.d, the file uses the directories of the
+    systemd service and a Unix socket instead.
+    """
+    is_service = os.path.abspath(directory) == DEFAULT_CONFIG
+    port = None if is_service else next(filter(_is_free, PORTS), PORTS[0])
+    plugins = load_plugins_and_warn(lambda _: None)
+    has_store = "filesystem" in plugins.state_stores
     try:
-        path = write_starter(directory)
+        path = write_starter(directory, port, has_store=has_store)
     except FileExistsError as error:
         print(f"cronstable: {error.filename or error} exists; nothing was written", file=sys.stderr)
         return 1
     except OSError as error:
         print(f"cronstable: cannot write into {directory}: {error.strerror or error}", file=sys.stderr)
         return 1
-    print(f"wrote {path}; try: cronstable --validate-config -c {path}")
+    option = "" if is_service else f" -c {shlex.quote(path)}"
+    print(f"wrote {path}")
+    print(f"start the daemon:          {'systemctl start cronstable' if is_service else f'cronstable{option}'}")
+    print(f"then, in another terminal: cronstable status{option}")
+    if port is not None:
+        token = os.path.join(directory, TOKEN_FILE_NAME)
+        print(f"dashboard:                 http://127.0.0.1:{port}/ (its buttons need the token in {token})")
+    if not has_store:
+        missing = plugins.explain_missing(STATE_STORE, "filesystem")
+        print(f"the history is lost at each restart until you uncomment `state`; {missing}")
     return 0

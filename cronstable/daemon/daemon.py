@@ -348,7 +348,7 @@ class Daemon:
             fleet=next(iter(self.host.fleet.values()), None),
             reboot_pending=scheduling.reboot.pending,
             reboot_ran=scheduling.reboot.ran,
-            paused=layers.storage.pauses.active,
+            paused=layers.storage.pauses.in_force,
             retries=layers.retrying.retries.pending,
             late=monitoring.lateness.late,
             resources=self._active.get_usage(),

@@ -113,6 +113,7 @@ class LeaseBackend:
         self._sleep = anyio.CancelScope()
         self._store_free = anyio.Lock()
         self._hurried = anyio.Event()
+        self._has_reboot_jobs = False
         self._reboot_marks: ClusterRebootMarks | MemoryRebootMarks = (
             ClusterRebootMarks(store, context.job_set_id, host, timing.op_timeout)
             if isinstance(store, RebootMarks)
@@ -189,6 +190,7 @@ class LeaseBackend:
 
     def reboot_ran(self, job: str) -> bool | None:
         """Return whether a deferred @reboot job has run under the current job-set id, or None if not known yet."""
+        self._has_reboot_jobs = True
         return self._reboot_marks.has_run(job)
 
     async def mark_reboot_ran(self, job: str) -> bool:
@@ -286,7 +288,9 @@ class LeaseBackend:
         identity = str(self._state.me)
         details = self._describe(identity) if self._describe else f"(identity={identity}, ttl={self._timing.ttl:g})"
         if lease.is_quorate(self._state, self._host.clock.now().boot):
-            self._host.log.info("cluster: %s election ready %s", self._context.backend, details)
+            named = details.replace(identity, self._state.me.name)
+            self._host.log.info("cluster: %s election ready %s", self._context.backend, named)
+            self._host.log.debug("cluster: this process's identity is %s", identity)
         else:
             self._host.log.warning("cluster: %s election starts without contact %s", self._context.backend, details)
 
@@ -364,7 +368,7 @@ class LeaseBackend:
             failure = await self._reboot_marks.read()
         if failure is None:
             self._notify()
-        else:
+        elif self._has_reboot_jobs:
             self._log.log_note(Note("marks", NoteLevel.WARNING, f"the @reboot marks could not be read: {failure}"))
 
     async def _watch_deadlines(self) -> None:
@@ -399,6 +403,7 @@ class LeaseBackend:
         if answered and not self._state.failures and self._health.error is None:
             self._log.log_recovery()
         if self._summarise(before, now) != self._summarise(self._state, now):
+            self._log.log_leader(None if self._state.leading else lease.get_leader_name(self._state, now.boot))
             self._notify()
         if (before.deadline, before.quorum_until) != (self._state.deadline, self._state.quorum_until):
             self._rescheduled.set()
@@ -424,20 +429,31 @@ class ElectionLog:
         self._logged_at: dict[str, float] = {}
         self._suppressed: dict[str, int] = {}
         self._logged_bugs: set[str] = set()
+        self._followed: str | None = None
+        self._has_lost_contact = False
+
+    def log_leader(self, other: str | None) -> None:
+        """Log whom this node follows, if that has changed. ``other`` is None if no other node is known to lead."""
+        if other not in (None, self._followed):
+            self._host.log.info("cluster: following %s", other)
+        self._followed = other
 
     def log_command(self, command: Command, store_error: str | None) -> None:
         """Log ``command`` if it is a note or a change of leadership or quorum. A lost quorum names ``store_error``."""
         log = self._host.log
         match command:
             case Gained(fence):
-                log.info("cluster: this node is the leader (%s, fence %d)", self._backend, fence)
+                log.info("cluster: this node is the leader (%s)", self._backend)
+                log.debug("cluster: the fence of this term is %d", fence)
             case Lost(reason):
                 write = log.info if reason in (Loss.STOPPED, Loss.DRAINED) else log.warning
                 write("cluster: leadership lost: %s", reason)
             case Quorum(quorate):
                 if quorate:
-                    log.info("cluster: in contact with the %s lease", self._backend)
+                    write = log.info if self._has_lost_contact else log.debug
+                    write("cluster: in contact with the %s lease", self._backend)
                 else:
+                    self._has_lost_contact = True
                     why = describe_store_failure(self._backend, store_error)
                     log.warning("cluster: no contact with the %s lease: Leader jobs stop here; %s", self._backend, why)
             case Note():

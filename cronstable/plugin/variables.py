@@ -12,7 +12,7 @@ from cronstable.model.decision import STUCK, because
 from cronstable.model.job import Json
 from cronstable.model.output import truncate_output
 from cronstable.model.printable import format_count
-from cronstable.model.runs import Outcome, RunRecord, explain_failure
+from cronstable.model.runs import Outcome, RunRecord, Trigger, explain_failure
 from cronstable.plugin.contract.notifier import LeaderChange, Message, QuorumLoss, Report
 
 NAMED_JOBS: Final = 10
@@ -213,13 +213,14 @@ def _format_details(report: Report, reason: str) -> str:
         lines += [("node", record.node or "")]
     if alert is not None:
         lines += [("failures in a row", str(alert.streak)), ("first failure", _format_time(alert.since) or "")]
-        lines += [("last success", _format_time(alert.last_success_at) or "none known")]
+        label = "previous success" if alert.kind == "recovered" else "last success"
+        lines += [(label, _format_time(alert.last_success_at) or "none known")]
     if record.outcome is not Outcome.SKIPPED:
         code = "" if record.exit_code is None else str(record.exit_code)
         took = "" if record.duration is None else f"{record.duration:.1f} s"
-        attempt = str(record.key.attempt + 1) if record.key.attempt else ""
+        retry = str(record.key.attempt) if record.trigger is Trigger.RETRY else ""
         lines += [("exit code", code), ("started", _format_time(record.started_at) or ""), ("took", took)]
-        lines += [("attempt", attempt), ("run", record.key.run_id)]
+        lines += [("retry", retry), ("run", record.key.run_id)]
     more = f" and {len(report.blocked) - NAMED_JOBS} more" if len(report.blocked) > NAMED_JOBS else ""
     lines += [("blocks", ", ".join(report.blocked[:NAMED_JOBS]) + more)]
     name, needs_repair = shlex.quote(report.job.name), report.event == "onPermanentFailure"

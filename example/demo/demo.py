@@ -14,7 +14,6 @@ import select
 import signal
 import sys
 import time
-from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -22,7 +21,7 @@ from functools import partial
 from typing import Any
 
 from fleet import BACKENDS, FIRST_PORT, JOBS, LEADER_JOB, MAX_NODES, OTHER_JOBS, Fleet, Node
-from stores import TTL, DemoError, Peers
+from stores import DemoError, Directory, Peers
 
 MAX_FIRST_PORT = 65536 - MAX_NODES
 """The highest DEMO_PORT that leaves a port for every node."""
@@ -31,11 +30,11 @@ POLL_INTERVAL = 0.2
 WAIT_TIMEOUT = 60.0
 """Seconds until a command such as ``wait leader`` fails."""
 SKIP_POLL_SECONDS = 1.0
-SKIP_REPORT_SECONDS = 10.0
 DECISION_LIMIT = 60
 """Number of decisions fetched per poll. It covers a node that was frozen or busy for as many seconds."""
-FOLLOWER_SKIPS = ("not-leader", "not-owner")
-"""The routine skip reasons of followers, which are counted instead of printed."""
+ROUTINE_SKIPS = ("not-leader", "not-owner", "fate-unknown")
+"""The skips of followers and of a new cluster's first seconds, which are not printed."""
+LATE_START = "catch-up"
 DEFAULT_SCRIPT = (
     "wait run; wait 5; kill; wait moved; wait run; wait 3; restart; wait 5; term; wait moved; wait run; wait 3; quit"
 )
@@ -52,18 +51,19 @@ LEADERLESS_POLLS = 5
 """Consecutive polls without a leader before the demo reports it. A normal election is shorter."""
 
 KEYS = {"k": "kill", "t": "term", "s": "stop", "c": "cont", "r": "restart", "q": "quit", "?": "help"}
-LEASE_KEYS = {"a": "away", "b": "back"}
+SERVER_KEYS = {"a": "away", "b": "back"}
 GOSSIP_KEYS = {"d": "drift", "n": "clash", "m": "mend", "g": "grow"}
 LEASE_HELP = """\
-  k  kill -9 the leader        another node takes over: within a second with a local directory, or after the
-                               lease's TTL with a server
-  t  SIGTERM the leader        it releases the lease, so another node takes over at once
-  s  SIGSTOP the leader        like a frozen machine: it is replaced after the TTL and wakes up as a follower
+  k  kill -9 the leader        another node takes over: at once with a local directory, or after a few seconds
+                               with a server
+  t  SIGTERM the leader        it hands over, so another node leads at once
+  s  SIGSTOP the leader        like a frozen machine: it is replaced after a few seconds and wakes up as a follower
   c  SIGCONT frozen nodes
   r  restart dead nodes
-  a  take the store away       no node leads without it (only with etcd, PostgreSQL or Kubernetes)
-  b  bring the store back      missed runs are caught up
   q  quit: stop the daemons and remove the directory"""
+SERVER_HELP = """\
+  a  take the store away       no node leads without it
+  b  bring the store back      the runs that were due meanwhile start late"""
 GOSSIP_HELP = """\
   k  kill -9 the leader        its port closes, so another node takes over at once; kill two of three, and the
                                last has no majority
@@ -115,13 +115,12 @@ class Demo:
         self._leader: str | None = None
         self._last_signal: tuple[str, float, str] | None = None
         self._last_leader_run: Run | None = None
+        self._reasons: dict[str, str] = {}
         self._runs_seen: set[tuple[str, str]] = set()
         """The node and reason of each run of the Leader job since the latest fault or repair."""
         self._decided: dict[tuple[str, str], datetime] = {}
-        self._skip_counts: Counter[str] = Counter()
         self._dashboards_shown = False
         self._skips_due = 0.0
-        self._report_due = time.monotonic() + SKIP_REPORT_SECONDS
         self._moved = False
         self._views: dict[str, dict[str, Any]] = {}
         self._seen: dict[str, str] = {}
@@ -131,10 +130,16 @@ class Demo:
     @property
     def keys(self) -> dict[str, str]:
         """The command for each key that this backend supports."""
-        return KEYS | (LEASE_KEYS if self._fleet.uses_lease else GOSSIP_KEYS)
+        return KEYS | (GOSSIP_KEYS if not self._fleet.uses_lease else SERVER_KEYS if self._has_server else {})
+
+    @property
+    def _has_server(self) -> bool:
+        return not isinstance(self._fleet.store, Directory | Peers)
 
     @property
     def _help(self) -> str:
+        if self._has_server:
+            return f"{SERVER_HELP}\n{LEASE_HELP}"
         return LEASE_HELP if self._fleet.uses_lease else GOSSIP_HELP
 
     def show_intro(self) -> None:
@@ -145,14 +150,10 @@ class Demo:
             self._show_node(node)
         show(f"  the jobs are in {self._fleet.directory}/jobs.yaml, {self._fleet.store.hint}")
         self._show_legend()
-        if self._fleet.uses_lease:
-            show(f"  the lease ttl is {TTL} s")
         show(self._help)
 
     def _show_legend(self) -> None:
-        self._screen.show(
-            "  each run shows its scheduled time (UTC), its node, and the reason from /jobs/JOB/decisions"
-        )
+        self._screen.show("  each run shows its scheduled time (UTC), its node and its job")
 
     def _show_node(self, node: Node) -> None:
         self._screen.show(f"  {node.name}  {node.url}/  {node.url}/cluster  {node.url}/jobs")
@@ -170,9 +171,6 @@ class Demo:
         if time.monotonic() >= self._skips_due:
             self._skips_due = time.monotonic() + SKIP_POLL_SECONDS
             self._poll_skips()
-        if time.monotonic() >= self._report_due:
-            self._report_due = time.monotonic() + SKIP_REPORT_SECONDS
-            self._report_skip_counts()
 
     def _poll_leader(self) -> None:
         leader, term = None, ""
@@ -190,12 +188,14 @@ class Demo:
         if self._last_signal is not None and self._last_signal[0] != leader.name:
             name, at, how = self._last_signal
             took = time.monotonic() - at
-            self._screen.announce(f"LEADERSHIP MOVED {name} -> {leader.name}, {took:.1f} s after {how} ({term})")
+            self._screen.announce(f"LEADERSHIP MOVED {name} -> {leader.name}, {took:.1f} s after {how}{term}")
             self._last_signal, self._moved = None, True
         else:
-            self._screen.announce(f"LEADER is {leader.name} ({term})")
+            self._screen.announce(f"LEADER is {leader.name}{term}")
         self._leader = leader.name
         if not self._dashboards_shown:
+            if self._fleet.uses_lease:
+                self._screen.show("  the cluster is new, so the leader starts its jobs in about five seconds")
             self._show_dashboards(leader)
 
     def _poll_peers(self, peers: Peers) -> None:
@@ -243,7 +243,7 @@ class Demo:
         decision = self._fetch_decision(run)
         # If the node has been killed since, only the job's own log line is available.
         due, reason = (decision["scheduled_at"], decision["reason"]) if decision else (run.scheduled_at, "?")
-        self._screen.show(f"{due[11:19]}  {run.node}  run   {reason:<11} {run.job}")
+        self._screen.show(f"{due[11:19]}  {run.node}  ran  {run.job}{' (late)' if reason == LATE_START else ''}")
         if run.job == LEADER_JOB:
             self._runs_seen.add((run.node, reason))
 
@@ -252,10 +252,8 @@ class Demo:
         if before is None or before.node == run.node:
             return
         gap = int((_parse_scheduled_at(run) - _parse_scheduled_at(before)).total_seconds()) - 1
-        self._screen.announce(
-            f"{LEADER_JOB}: {before.node} -> {run.node}, {max(gap, 0)} scheduled times in between: "
-            "started late now, or skipped with a reason"
-        )
+        outcome = f"{gap} of its runs were due in between" if gap > 0 else "no run was missed"
+        self._screen.announce(f"{LEADER_JOB} moved from {before.node} to {run.node}: {outcome}")
 
     def _fetch_decision(self, run: Run) -> dict[str, Any] | None:
         """Fetch the decision behind a run from the node that started it."""
@@ -265,7 +263,7 @@ class Demo:
         return None
 
     def _poll_skips(self) -> None:
-        """Print each new skip, but only count the routine skips of followers."""
+        """Print each new skip that is not routine."""
         for node in self._fleet.nodes:
             for job in JOBS:
                 rows = fetch_decisions(node, job)
@@ -277,20 +275,11 @@ class Demo:
                     self._decided[node.name, job] = max(map(_parse_decided_at, rows))
 
     def _note_skip(self, node: Node, job: str, row: dict[str, Any]) -> None:
-        if row["reason"] in FOLLOWER_SKIPS:
-            self._skip_counts[node.name] += 1
+        if row["reason"] in ROUTINE_SKIPS:
             return
-        due = row["scheduled_at"] or row["decided_at"]
-        self._screen.show(f"{due[11:19]}  {node.name}  skip  {row['reason']:<11} {job}")
-
-    def _report_skip_counts(self) -> None:
-        """Print and reset each node's count of routine skips."""
-        if self._skip_counts:
-            counts = ", ".join(f"{name} {count}" for name, count in sorted(self._skip_counts.items()))
-            self._screen.show(
-                f"{datetime.now(UTC):%H:%M:%S}  skips of followers ({' or '.join(FOLLOWER_SKIPS)}): {counts}"
-            )
-            self._skip_counts.clear()
+        self._reasons = self._reasons or node.get("/ui/reasons.json") or {}
+        due, words = row["scheduled_at"] or row["decided_at"], self._reasons.get(row["reason"], row["reason"])
+        self._screen.show(f"{due[11:19]}  {node.name}  did not run {job}: {words}")
 
     def execute(self, words: str) -> Iterator[None]:
         """Execute one command, yielding while it waits."""
@@ -316,7 +305,6 @@ class Demo:
             self._toggle_store(verb == "away")
         elif verb == "quit":
             self._poll_skips()
-            self._report_skip_counts()
             self.finished = True
         elif verb == "help":
             self._screen.show(self._help)
@@ -435,14 +423,11 @@ class Demo:
 
 
 def _describe_term(view: dict[str, Any]) -> str:
-    """Describe the current term by its fence or lease, or for gossip by the number of agreeing nodes."""
-    lease = view.get("lease")
-    if lease is None:
-        agreed = 1 + sum(peer["status"] == "agreed" for peer in view["peers"])
-        return f"{agreed} of {view['cluster_size']} agree"
-    if "leaseId" in lease:
-        return f"lease {lease['leaseId']}"
-    return f"fence {lease['fence']}" if lease.get("fence") else f"Lease {lease['namespace']}/{lease['name']}"
+    """Return the number of agreeing nodes for gossip, and nothing for a store."""
+    if view.get("lease") is not None:
+        return ""
+    agreed = 1 + sum(peer["status"] == "agreed" for peer in view["peers"])
+    return f" ({agreed} of {view['cluster_size']} agree)"
 
 
 def _describe_peers(view: dict[str, Any], names: dict[str, str]) -> str:

@@ -58,10 +58,11 @@ class Directory:
 
     def __init__(self, directory: Path) -> None:
         self._path = directory / "shared"
-        self.hint = f"the lease is below {self._path}"
+        self.hint = f"and the nodes share {self._path}"
 
     def render_section(self, name: str) -> str:
-        return f'  backend: filesystem\n  filesystem:\n    path: "{self._path}"\n    ttl: {TTL}\n'
+        keys = f'    path: "{self._path}"\n    ttl: {TTL}\n    topology: single-node\n'
+        return f"  backend: filesystem\n  filesystem:\n{keys}"
 
     def start(self) -> None:
         self._path.mkdir(exist_ok=True)

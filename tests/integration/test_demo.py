@@ -28,11 +28,9 @@ RUNNERS_DEMO = [sys.executable, str(REPO / "example" / "demo" / "runners.py")]
 TIMEOUT = 120.0
 ETCD = shutil.which("etcd", path=f"{os.environ.get('PATH', '')}:/usr/bin:/usr/local/bin")
 
-MOVED = re.compile(r"LEADERSHIP MOVED (node-[abc]) -> (node-[abc]), ([0-9.]+) s after (.+) \(fence (\d+)\)")
-FIRST = re.compile(r"LEADER is (node-[abc]) \(fence (\d+)\)")
-RUN = re.compile(r"(node-[abc])  run   leader +leader-every-second")
-REASON = re.compile(r"node-[abc]  run   (\S+) +(\S+)")
-FOLLOWER_SKIPS = re.compile(r"skips of followers \(not-leader or not-owner\): (.*)")
+MOVED = re.compile(r"LEADERSHIP MOVED (node-[abc]) -> (node-[abc]), ([0-9.]+) s after (.+)")
+FIRST = re.compile(r"LEADER is (node-[abc])\n")
+RUN = re.compile(r"(node-[abc])  ran  leader-every-second\n")
 
 
 def build_env(**more: str) -> dict[str, str]:
@@ -94,7 +92,6 @@ def test_jobs_continue_on_a_new_leader_after_a_kill(
     assert moved is not None
     assert moved[1] == first[1]
     assert moved[2] != first[1]
-    assert int(moved[5]) > int(first[2])
     assert moved[4] == "kill -9"
     before, after = done.stdout[: moved.start()], done.stdout[moved.end() :].partition("SIGTERM")[0]
     assert set(RUN.findall(before)) == {first[1]}
@@ -102,27 +99,21 @@ def test_jobs_continue_on_a_new_leader_after_a_kill(
     assert_nothing_is_left(done.stdout)
 
 
-def test_runs_show_their_reason_and_follower_skips_are_counted(
-    frozen: subprocess.CompletedProcess[str],
-) -> None:
-    done = frozen
-    reasons = {
-        # "catch-up" marks a run that was due during the handover. "?" marks one whose node no longer answers.
-        "leader-every-second": {"leader", "catch-up", "?"},
-        "prefer-every-5-seconds": {"leader", "available", "catch-up", "?"},
-        "all-every-10-seconds": {"every-node", "?"},
-    }
-    runs = [(job, reason) for reason, job in REASON.findall(done.stdout)]
-    assert ("leader-every-second", "leader") in runs
-    assert ("leader-every-second", "catch-up") in runs
-    assert [(job, reason) for job, reason in runs if reason not in reasons[job]] == []
-    counted = " ".join(FOLLOWER_SKIPS.findall(done.stdout))
-    assert len(set(re.findall(r"(node-[abc]) [1-9]", counted))) >= 2
+def test_late_runs_are_marked_and_nothing_is_missed(frozen: subprocess.CompletedProcess[str]) -> None:
+    before, _, after = frozen.stdout.partition("SIGSTOP node-")
+    assert "(late)" not in before
+    assert "ran  leader-every-second (late)" in after
+    assert "no run was missed" in after
+
+
+def test_the_demo_prints_no_internal_term_and_only_keys_that_work(killed: subprocess.CompletedProcess[str]) -> None:
+    assert re.findall(r"(?i)fence|lease|ttl|claim|fate-|not-leader|catch-up|warning", killed.stdout) == []
+    assert re.findall(r"(?m)^  ([a-z])  ", killed.stdout) == list("ktscrq")
 
 
 def test_a_killed_node_restarts_and_sigterm_hands_over(killed: subprocess.CompletedProcess[str]) -> None:
     done = killed
-    (_, second, _, _, _), (left, third, _, how, _) = MOVED.findall(done.stdout)
+    (_, second, _, _), (left, third, _, how) = MOVED.findall(done.stdout)
     assert (left, how) == (second, "SIGTERM")
     assert third != second
     assert_nothing_is_left(done.stdout)
@@ -142,7 +133,7 @@ def test_a_frozen_leader_wakes_up_as_a_follower(frozen: subprocess.CompletedProc
 def test_etcd_demo_survives_a_store_outage() -> None:
     done = run_script("wait leader; away; wait 2; back; wait leader; wait run; quit", "--backend", "etcd")
     assert done.returncode == 0, done.stderr
-    assert re.search(r"LEADER is node-[abc] \(lease \d+\)", done.stdout)
+    assert FIRST.search(done.stdout)
     assert RUN.findall(done.stdout.partition("the store comes back")[2])
     assert_nothing_is_left(done.stdout)
     port = re.search(r"--endpoints http://127\.0\.0\.1:(\d+) get", done.stdout)
@@ -242,7 +233,7 @@ def test_postgres_demo_elects_a_leader_and_removes_its_server() -> None:
 def test_kubernetes_demo_survives_a_store_outage() -> None:
     done = run_script("wait leader; away; wait 2; back; wait leader; wait run; quit", "--backend", "kubernetes")
     assert done.returncode == 0, done.stderr
-    assert re.search(r"LEADER is node-[abc] \(Lease default/cronstable-leader\)", done.stdout)
+    assert FIRST.search(done.stdout)
     assert RUN.findall(done.stdout.partition("the store comes back")[2])
     assert_nothing_is_left(done.stdout)
 

@@ -83,6 +83,8 @@ class NodeClient:
     prefix: str = ""
     token: str | None = field(default=None, repr=False)
     proxy_login: bytes = field(default=b"", repr=False)
+    token_source: str = ""
+    """The file or variable that ``token`` came from."""
 
     def get(self, path: str) -> dict[str, Json]:
         """Fetch the JSON object at ``path``, or raise ``NodeError``."""
@@ -186,6 +188,8 @@ class NodeClient:
         document = _parse_json(body)
         if not isinstance(document, dict):
             raise NodeError(self._describe_bad_response(status))
+        if status == http.HTTPStatus.UNAUTHORIZED and self.token is not None and self.token_source:
+            raise ErrorResponse(f"{self.label}: the token in {self.token_source} was refused", status, document)
         if status != http.HTTPStatus.OK:
             hint = "; --token-file names a file with a token" if status == http.HTTPStatus.UNAUTHORIZED else ""
             raise ErrorResponse(f"{self.label}: {document.get('error', f'status {status}')}{hint}", status, document)

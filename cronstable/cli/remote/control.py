@@ -82,6 +82,8 @@ def pause_command(
     paused = response.get("paused")
     end = format_time(paused.get("until")) if isinstance(paused, dict) else ""
     _print(response, as_json, f"paused {_name_jobs(jobs, response)}{f' until {end}{local}' if end else ''}")
+    if not (selection or as_json) and (children := _list_children(node, jobs[0])):
+        click.echo(f"cronstable: these jobs wait for it, so they will not run either: {', '.join(children)}", err=True)
     return int(strict and response.get("confirmed") is False)
 
 
@@ -116,6 +118,17 @@ def _select(node: NodeClient, jobs: Sequence[str], is_all: bool) -> dict[str, Js
     if len(jobs) == 1 and not patterns:
         return {}
     return {"jobs": [job for job in jobs if job not in patterns], "patterns": [*patterns]}
+
+
+def _list_children(node: NodeClient, job: str) -> list[str]:
+    """Return the jobs that have ``job`` as a parent, or nothing if the token may not view them."""
+    try:
+        entries = node.get_rows("/jobs")
+    except NodeError:
+        return []
+    return [
+        sanitize(row.get("name")) for row in entries if isinstance(names := row.get("parents"), list) and job in names
+    ]
 
 
 def _is_pattern(node: NodeClient, text: str) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
 import click
@@ -74,8 +74,8 @@ def diff_command(path: str, node: NodeClient, as_json: bool) -> int:
     + marks an added job, - a removed job and ~ a changed job. Each changed key is shown with its old value, new value
     and position in CONFIG. Values of variables and secrets are never shown. They are compared only if the token has
     the scope `control`. Otherwise the output counts the jobs that could not be fully compared. A calendar
-    is shown with the dates that it gains and loses. A warning names each pending retry that the edit would end, and
-    each history that it would hide.
+    is shown with the dates that it gains and loses. A warning names each pending retry that the edit would end,
+    each history that it would hide, and each new job that lacks the alerts of the others.
 
     \b
     cronstable diff ./cronstable.yaml --url http://node-a:8080
@@ -90,6 +90,7 @@ def diff_command(path: str, node: NodeClient, as_json: bool) -> int:
     difference = compare(running, config.jobs, configured, node.token, config.calendars)
     locator = KeyLocator(config.section_files)
     losses = [*_list_losses(difference, node.get_rows("/jobs"))] if difference.removed or difference.changed else []
+    losses += _list_unreported(difference.added, config.jobs)
     if as_json:
         ids = {"running": running.get("job_set_id"), "configured": configured}
         show_json({**ids, **_to_json(difference, locator), **({"warnings": [*losses]} if losses else {})})
@@ -109,6 +110,19 @@ def _list_losses(difference: Difference, entries: Iterable[Mapping[str, Json]]) 
             yield f"{name}: the edit ends its pending retry {retry.get('attempt')}, so the failure becomes permanent"
         if name in difference.removed and entry.get("last_run"):
             yield f"{name}: the edit hides its history; under a new name, no occurrence counts as done"
+
+
+def _list_unreported(added: Sequence[Job], jobs: Sequence[Job]) -> Iterator[str]:
+    """Yield the added jobs whose failures nobody would hear of, if that is unusual in this configuration."""
+    silent, others = [job.name for job in added if not _is_reported(job)], len(jobs) - len(added)
+    if silent and sum(map(_is_reported, jobs)) > others / 2:
+        for name in silent:
+            yield f"{name}: it has no alert, unlike most other jobs; `include` the file that has their `defaults`"
+
+
+def _is_reported(job: Job) -> bool:
+    hooks = to_rows([job.options.raw.get(key) for key in ("alert", "onFailure", "onPermanentFailure")])
+    return any(hook.get("report") for hook in hooks)
 
 
 def _ends_retry(job: Job, change: KeyChange) -> bool:
@@ -255,7 +269,7 @@ def _show(difference: Difference, locator: KeyLocator) -> None:
     elif difference.other:
         click.echo("the job-set IDs differ: something outside the job definitions changes, such as env_file names")
     elif not difference:
-        click.echo("nothing would change")
+        click.echo("no job would change; other sections, such as `web` and `cluster`, are not compared")
     if difference.not_compared:
         keys = ", ".join(sorted({key for names in difference.not_compared.values() for key in names}))
         click.echo(f"not compared: hidden values of {len(difference.not_compared)} job(s) under {sanitize(keys)}")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import shlex
 import threading
 from collections.abc import Iterator, Mapping, Sequence
@@ -13,7 +14,14 @@ import click
 
 from cronstable.cli.remote.client import NodeClient, build_job_path, to_rows
 from cronstable.cli.remote.node_options import EPILOG, JOB, build_query, node_options, ran_on_option
-from cronstable.cli.remote.waiting import explain_reason, format_pools, format_retry, format_waiting
+from cronstable.cli.remote.waiting import (
+    explain_reason,
+    explain_skip,
+    format_pools,
+    format_retry,
+    format_waiting,
+    name_attempt,
+)
 from cronstable.cli.schedule_tools import Length, read_clock
 from cronstable.cli.terminal import (
     BAD,
@@ -183,7 +191,10 @@ def runs_command(job: str, node: NodeClient, ran_on: str | None, count: int, as_
         rate = stats.get("success_rate")
         rate_text = f", {rate:.0%} successful" if isinstance(rate, int | float) else ""
         total = format_count(stats["total"], "run")
-        click.echo(f"{total}{rate_text}, average {format_duration(stats.get('avg_duration')) or '-'}")
+        counts = (row.get("skipped_count") for row in runs if row.get("skip_reason"))
+        skips = sum(count if isinstance(count, int) else 1 for count in counts)
+        skip_text = f"; {format_count(skips, 'occurrence')} below did not run" if skips else ""
+        click.echo(f"{total}{rate_text}, average {format_duration(stats.get('avg_duration')) or '-'}{skip_text}")
     headings, rows = ["STARTED", "OUTCOME", "EXIT", "TOOK", "BY", "RUN", "REASON"], [_format_run(row) for row in runs]
     if len({str(row.get("node")) for row in runs}) > 1:
         _insert_column(headings, rows, "NODE", [Cell(sanitize(row.get("node"))) for row in runs])
@@ -254,16 +265,9 @@ def _format_last(entry: Row) -> Cell:
 
 def _format_run(row: Row) -> list[Cell]:
     outcome, code = str(row.get("outcome")), row.get("exit_code")
-    attempt = row.get("attempt")
-    by = f"{row.get('trigger') or ''}{f' #{attempt}' if attempt else ''}"
+    by = name_attempt(row) or str(row.get("trigger") or "")
     skipped, failed = row.get("skip_reason"), explain_failure(str(row.get("fail_reason") or ""))
-    reason = (
-        f"{explain_reason(skipped, row.get('skip_detail'))} ({skipped})"
-        if skipped
-        else ""
-        if failed == outcome
-        else failed
-    )
+    reason = explain_skip(skipped, row.get("skip_detail")) if skipped else "" if failed == outcome else failed
     if starter := _get_label(row, "started_by"):
         by += f" ({starter})"
     if canceller := _get_label(row, "cancelled_by"):
@@ -346,6 +350,18 @@ def _format_next(entry: Row) -> Cell:
     return Cell("now" if left <= 0 else f"in {format_span(left + 0.999)}")
 
 
+def _format_next_start(entry: Row, now: float) -> Cell:
+    """Return when the job will really start next. A pause can make that later than its schedule, and a retry sooner."""
+    left = due if isinstance(due := entry.get("scheduled_in"), int | float) else math.inf
+    for pause in to_rows([entry.get("paused")]):
+        if (until := parse_time(pause.get("until"))) is not None and now + left < until.timestamp():
+            return Cell("after the pause", DIM)
+    for retry in to_rows([entry.get("retry")]):
+        if (at := parse_time(retry.get("nextRetryAt"))) is not None and at.timestamp() - now < left:
+            return _format_next({**entry, "scheduled_in": at.timestamp() - now, "never_fires": False})
+    return _format_next(entry)
+
+
 def _build_status_table(entries: Sequence[Row], now: float) -> tuple[list[str], list[list[Cell]]]:
     ranks = {state: rank for rank, state in enumerate(_STATES)}
     unknown_rank = ranks["ok"] - 0.5  # A state from a newer node sorts just before "ok".
@@ -367,7 +383,7 @@ def _format_status(entry: Row, now: float) -> list[Cell]:
         Cell(format_age(run.get("started_at" if state == "stuck" else "finished_at"), now)),
         Cell("" if code is None else str(code), BAD if run.get("outcome") == "failure" else ""),
         Cell(format_duration(run.get("duration"))),
-        _format_next(entry),
+        _format_next_start(entry, now),
         Cell(sanitize(_format_note(entry, run, now)), WARNING),
     ]
 
@@ -395,7 +411,8 @@ def _format_note(entry: Row, run: Row, now: float) -> str:
         notes.append(explain_reason(run.get("skip_reason"), run["skip_detail"]))
     elif run.get("skip_reason"):
         count = run.get("skipped_count")
-        notes.append(f"{run['skip_reason']}{f' ({count} occurrences)' if isinstance(count, int) and count > 1 else ''}")
+        several = f"{count} occurrences: " if isinstance(count, int) and count > 1 else ""
+        notes.append(several + explain_skip(run["skip_reason"], None))
     elif run.get("outcome") == "failure" and run.get("fail_reason"):
         notes.append(explain_failure(str(run["fail_reason"])))
     return "; ".join(notes)
@@ -415,7 +432,7 @@ def _format_summary(summary: Row) -> list[Cell]:
     lines += [Cell(f"{summary.get('node_name')}: {total}{f', {words}' if words else ''}", "bold")]
     conditions = {str(row.get("reason")): row.get("message") for row in to_rows(summary.get("conditions", []))}
     if isinstance(cluster, dict) and cluster.get("enabled") and "stopping" not in conditions:
-        lines.append(_format_cluster(cluster, is_blocked="blocked" in conditions))
+        lines.append(_format_cluster(cluster, conditions))
     lines += [Cell(sanitize(text)) for text in format_pools(to_rows(summary.get("pools", [])))]
     for reason, text in conditions.items():
         lines.append(
@@ -438,9 +455,11 @@ def _format_nodes(nodes: Row, summary: Row) -> Cell:
     return Cell(sanitize("; ".join(parts)), GOOD if nodes.get("up") == nodes.get("total") else BAD)
 
 
-def _format_cluster(cluster: Row, *, is_blocked: bool) -> Cell:
+def _format_cluster(cluster: Row, conditions: Row) -> Cell:
+    is_blocked = "blocked" in conditions
     if not cluster.get("quorate"):
-        return Cell("no quorum: Leader jobs do not run on this node", BAD)
+        cause = "no contact with the cluster's store" if "cluster-store" in conditions else "no quorum"
+        return Cell(f"{cause}: Leader jobs do not run on this node", BAD)
     if cluster.get("distribution") == "spread":
         return Cell("quorate; jobs are spread over the nodes", GOOD)
     if cluster.get("is_leader"):

@@ -6,13 +6,14 @@ import json
 import sys
 import threading
 from collections import deque
-from collections.abc import Collection, Generator
+from collections.abc import Collection, Generator, Mapping, Sequence
 from contextlib import closing
 from http import HTTPStatus
 from typing import Final
 
 import click
 
+from cronstable.cli.registry import FAILED
 from cronstable.cli.remote.client import (
     MAX_RECONNECTS,
     RECONNECT_INTERVAL,
@@ -34,6 +35,8 @@ IDLE_TIMEOUT: Final[Seconds] = 1.0
 """Seconds without a new line after which ``logs`` without ``-f`` stops reading an active run."""
 FETCH_TIMEOUT: Final[Seconds] = 4.0
 """The same for the first line in a cluster, where the node may have to fetch it from another."""
+SAVED_LINE: Final = ":kept-"
+"""Part of the id of a line that comes from a run's record or from the archive."""
 
 
 class _JobRemoved(Exception):
@@ -46,7 +49,7 @@ class _JobRemoved(Exception):
 @ran_on_option
 @click.option("-f", "--follow", is_flag=True, help="Print new lines as they arrive.")
 @click.option("--run", "run_id", metavar="ID", help="Show this run instead of the newest. A unique prefix is enough.")
-@click.option("-t", "--times", is_flag=True, help="Prefix each line with its time in UTC.")
+@click.option("-t", "--times", is_flag=True, help="Prefix each line with its time in UTC, if that is still known.")
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object for each line of output.")
 def logs_command(
     job: str, node: NodeClient, ran_on: str | None, follow: bool, run_id: str | None, times: bool, as_json: bool
@@ -61,8 +64,8 @@ def logs_command(
     cronstable logs -f charge-cards | grep -i error
     cronstable logs nightly-backup --run 9cc2b32 --json
 
-    Exit code: 0 on success, 1 if the request fails, the job or run is unknown or the output of a finished run times
-    out, 2 for wrong usage, 130 after Ctrl-C.
+    Exit code: 0 on success, 1 if the request fails, the job or run is unknown or the run's output cannot be fetched,
+    2 for wrong usage, 130 after Ctrl-C.
     """
     run_id = run_id and expand_run_id(node, job, run_id)
     # Stop at lines written after now, by the node's clock. Otherwise a run that keeps writing would never let us exit.
@@ -82,8 +85,10 @@ def logs_command(
                     shown, in_cluster = str(message.data.get("run_id") or ""), "node" in message.data
                     if (note := message.data.get("note")) and not (earlier or run_id):
                         _print_notice(sanitize(note))
-                    if message.data.get("node") not in (None, summary.get("node_name")):
-                        _print_notice(sanitize(f"run {shown} on {message.data['node']}"))
+                    other = None if message.data.get("node") == summary.get("node_name") else message.data.get("node")
+                    if shown:
+                        _print_heading([] if follow else node.get_runs(job, build_query(node=ran_on)), shown, other)
+                    if other is not None:
                         # The other node's clock may be ahead, which must not cut off a finished run.
                         cutoff = None if cutoff is None or _is_over(node, job, shown) else cutoff
                 elif message.event == "gap":
@@ -92,6 +97,8 @@ def logs_command(
                     if run_id and message.data.get("reason") == "no-output":
                         require_run(node, job, run_id)
                     _explain_end(message.data, shown)
+                    if shown and message.data.get("detail") and not follow:
+                        raise click.exceptions.Exit(FAILED)
         if not follow or run_id is not None:
             return
         earlier.append(shown)
@@ -104,11 +111,25 @@ def logs_command(
         wanted = newest if in_cluster else None
 
 
+def _print_heading(history: Sequence[Mapping[str, Json]], run_id: str, other: Json) -> None:
+    """Say which run is shown, unless it is this node's and nothing has happened to the job since."""
+    at = next((i for i, row in enumerate(history) if row.get("run_id") == run_id), None)
+    if other is None and not at:
+        return
+    text = f"run {run_id}{'' if other is None else f' on {other}'}"
+    if at is not None:
+        text += f", started {format_time(history[at].get('started_at'))}: {history[at].get('outcome')}"
+    if at and history[0].get("skip_reason"):
+        text += f"; the job was skipped later, at {format_time(history[0].get('finished_at'))}"
+    _print_notice(sanitize(text))
+
+
 def _show(message: Message, times: bool, as_json: bool) -> None:
     if as_json:
         click.echo(json.dumps(message.data))
         return
-    when = f"{format_time(message.data.get('at'))}  " if times else ""
+    # A saved line has only the time at which its run ended.
+    when = f"{format_time(message.data.get('at'))}  " if times and SAVED_LINE not in message.id else ""
     click.echo(
         f"{when}{sanitize_output(str(message.data.get('line', '')))}", err=message.data.get("stream") == "stderr"
     )

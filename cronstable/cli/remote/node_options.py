@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import os
 from collections.abc import Callable
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 from urllib.parse import urlencode
 
@@ -12,7 +13,7 @@ import click
 from click.shell_completion import CompletionItem
 
 from cronstable.cli.registry import DEFAULT_CONFIG
-from cronstable.cli.remote.client import NodeClient, NodeError, create_client, create_socket_client, read_token
+from cronstable.cli.remote.client import NodeClient, NodeError, create_client, create_socket_client, read_token, to_rows
 
 if TYPE_CHECKING:
     from cronstable.config import Config
@@ -36,7 +37,7 @@ ran_on_option: Final = click.option("--node", "ran_on", metavar="NAME", help="Sh
 
 EPILOG: Final = (
     f"Without --url, --socket and -c the address comes from {URL_VARIABLE} or else {DEFAULT_CONFIG}. The token comes "
-    f"from --token-file, {TOKEN_FILE_VARIABLE} or {TOKEN_VARIABLE}, never from the command line."
+    f"from --token-file, {TOKEN_FILE_VARIABLE}, {TOKEN_VARIABLE} or a token file that the configuration names."
 )
 """The last paragraph in the help of commands that contact a node."""
 
@@ -70,18 +71,17 @@ def select_node(*, url: str | None, socket: str | None, config: str | None, toke
         url = os.environ.get(URL_VARIABLE) or None
         if url is None and not os.path.exists(DEFAULT_CONFIG):
             raise click.UsageError(f"which node? --url http://HOST:PORT, --socket PATH, -c CONFIG, or {URL_VARIABLE}")
-    token = _find_token(token_file)
-    if socket is not None:
-        return create_socket_client(socket, token)
+    source = token_file or os.environ.get(TOKEN_FILE_VARIABLE) or ""
+    token = read_token(source) if source else os.environ.get(TOKEN_VARIABLE) or None
+    if socket is None and url is None:
+        url, configured = _read_web_section(config or DEFAULT_CONFIG)
+        if token is None and configured is not None:
+            token, source = read_token(configured), configured
     try:
-        return create_client(url if url is not None else _find_first_listener(config or DEFAULT_CONFIG), token)
+        client = create_client(url, token) if url is not None else create_socket_client(str(socket), token)
     except ValueError as error:
         raise click.UsageError(str(error)) from None
-
-
-def _find_token(token_file: str | None) -> str | None:
-    named = token_file or os.environ.get(TOKEN_FILE_VARIABLE) or None
-    return read_token(named) if named is not None else os.environ.get(TOKEN_VARIABLE) or None
+    return replace(client, token_source=source or TOKEN_VARIABLE)
 
 
 def require_config(path: str) -> Config:
@@ -96,12 +96,16 @@ def require_config(path: str) -> Config:
     return result.config
 
 
-def _find_first_listener(path: str) -> str:
-    listen = require_config(path).sections.get("web", {}).get("listen")
+def _read_web_section(path: str) -> tuple[str, str | None]:
+    """Return a configuration's first address, and the file of its first token that has the scope ``control``."""
+    web = require_config(path).sections.get("web", {})
+    listen = web.get("listen")
     first = listen[0] if isinstance(listen, list) and listen else listen
     if not isinstance(first, str):
         raise NodeError(f"{path} has no web.listen, so its daemon cannot be reached")
-    return first
+    labelled = (row for row in to_rows(web.get("authTokens")) if "control" in str(row.get("scopes")))
+    files = (row.get("fromFile") for row in (*to_rows([web.get("authToken")]), *labelled) if not row.get("value"))
+    return first, next((file for file in files if isinstance(file, str) and file), None)
 
 
 class JobName(click.types.StringParamType):

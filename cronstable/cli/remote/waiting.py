@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, TypeAlias
 
 from cronstable.cli.schedule_tools import format_rfc3339
-from cronstable.cli.terminal import format_span, parse_time, sanitize
+from cronstable.cli.terminal import format_span, is_terminal, parse_time, sanitize
 from cronstable.model.decision import because
 from cronstable.model.job import Json
 
@@ -21,12 +21,24 @@ def explain_reason(reason: Json, detail: Json) -> str:
     return because(str(reason), detail if isinstance(detail, str) else None)
 
 
+def explain_skip(reason: Json, detail: Json) -> str:
+    """Return ``explain_reason``'s words. Piped output also has the code, because scripts look for it."""
+    return explain_reason(reason, detail) + ("" if is_terminal() else f" ({reason})")
+
+
+def name_attempt(run: Row) -> str:
+    """Return ``retry 2`` or ``rerun`` for a run that repeats an earlier one, and else nothing."""
+    if not (number := run.get("attempt")):
+        return ""
+    return "rerun" if run.get("trigger") in ("catchup", "manual") else f"retry {number}"
+
+
 def format_waiting(waiting: Sequence[Row], now: float) -> str:
     """Describe the oldest of a job's waiting attempts, such as ``waits for orders (for 3m, missed in 27m)``."""
     first = waiting[0]
     since, deadline = parse_time(first.get("since")), parse_time(first.get("deadline"))
     facts = [
-        f"attempt {first['attempt']}" if first.get("attempt") else "",
+        name_attempt(first),
         "" if since is None else f"for {format_span(max(0, now - since.timestamp()))}",
         "" if deadline is None else f"missed in {format_span(max(0, deadline.timestamp() - now))}",
         f"{len(waiting) - 1} more waiting" if len(waiting) > 1 else "",

@@ -13,7 +13,7 @@ from msgspec import Struct, structs
 from cronstable.cli.remote.client import NodeClient, NodeError, build_job_path, to_rows
 from cronstable.cli.remote.node_options import JOB, node_options
 from cronstable.cli.remote.time_of_day import TimeArgument, get_job_zone, parse_moment
-from cronstable.cli.remote.waiting import explain_reason, format_retry
+from cronstable.cli.remote.waiting import explain_reason, explain_skip, format_retry, name_attempt
 from cronstable.cli.remote.why_history import HISTORY, add_history, add_waiting, find_latest, is_detail
 from cronstable.cli.remote.why_not_due import (
     fetch_latest_exclusion,
@@ -22,8 +22,8 @@ from cronstable.cli.remote.why_not_due import (
     format_not_due,
 )
 from cronstable.cli.schedule_tools import format_rfc3339, read_clock
-from cronstable.cli.terminal import sanitize, show_json
-from cronstable.model.decision import RULE_SKIPS, VERDICT_TEXTS, Reason, because, is_missed
+from cronstable.cli.terminal import format_duration, sanitize, show_json
+from cronstable.model.decision import RULE_SKIPS, VERDICT_TEXTS, Reason, is_missed
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
 from cronstable.model.runs import explain_failure
@@ -36,8 +36,10 @@ MAX_TIMES_SHOWN: Final = 10
 """Maximum number of scheduled times in the text output. One minute can contain sixty."""
 WALL_TIME_KEYS: Final = frozenset({"expiry", "first", "last", "until"})
 """The evidence keys whose values are Unix times."""
-BOOT_TIME_KEYS: Final = frozenset({"boot", "deadline"})
-"""The evidence keys whose values count from the node's boot. Only ``--json`` shows them."""
+INTERNAL_KEYS: Final = frozenset({"boot", "deadline", "fence", "attempt"})
+"""The evidence keys that only ``--json`` shows."""
+ROUTINE_STARTS: Final = frozenset({Reason.NO_ELECTION, Reason.LEADER, Reason.OWNER, Reason.EVERY_NODE, Reason.MANUAL})
+"""The reasons of a start that need no explanation."""
 
 DECISION_KEYS: Final = ("node", "scheduled_at", "decided_at", "verdict", "reason", "evidence", "run_id")
 RUN_KEYS: Final = ("run_id", "scheduled_at", "attempt", "outcome", "duration", "fail_reason")
@@ -338,10 +340,9 @@ def _format_group(
         for run in reversed(history)
         if run["run_id"] is not None and (run["run_id"] in started or (due is not None and run["scheduled_at"] == due))
     ]
-    yield f"{job}, {_describe_cause(due, left)}"
+    yield f"{job}, {_describe_cause(group[0], left)}"
     for row in group:
         if is_detail(row, group):
-            yield f"  {row['node']} did not start it: {because(str(row['reason']))} ({row['reason']})"
             continue
         # Retries and repeats go with the first decision that they can belong to.
         others = started - {row["run_id"]}
@@ -364,24 +365,33 @@ def _format_group(
             yield f"  no decision of {node['node']} ({since})"
 
 
-def _describe_cause(due: Json, runs: Sequence[Row]) -> str:
-    if due is not None:
-        return f"due {_format_time(due)}"
-    wanted = runs[0]["scheduled_at"] if runs else None
-    return "requested manually or at boot" if wanted is None else f"requested manually for {_format_time(wanted)}"
+def _describe_cause(row: Row, runs: Sequence[Row]) -> str:
+    if row["scheduled_at"] is not None:
+        return f"due {_format_time(row['scheduled_at'])}"
+    run, at = runs[0] if runs else {}, _format_time(row["decided_at"])
+    if row["reason"] == Reason.MANUAL or run.get("trigger") == "manual":
+        wanted = run.get("scheduled_at")
+        return f"started by hand at {at}{'' if wanted is None else f' for {_format_time(wanted)}'}"
+    return f"started at boot, at {at}" if run.get("trigger") == "reboot" else f"requested by hand or at boot, at {at}"
 
 
 def _format_decision(row: Row, runs: list[Row], answer: Decisions, *, is_settled: bool) -> Iterator[str]:
     verdict, reason = str(row["verdict"]), str(row["reason"])
-    cause = "" if row["reason"] is None else f": {sanitize(_explain(row))} ({reason})"
+    cause = "" if row["reason"] is None else f": {sanitize(explain_skip(reason, _get_words(row)))}"
     if isinstance(waiting := row.get("waiting"), dict):
-        attempt, deadline = waiting.get("attempt"), waiting.get("deadline")
-        yield f"  {f'attempt {attempt} is ' if attempt else ''}held back on {row['node']}{cause}"
+        attempt, deadline = name_attempt(waiting), waiting.get("deadline")
+        yield f"  {f'{attempt} is ' if attempt else ''}held back on {row['node']}{cause}"
         end = f"missed if it still waits at {_format_time(deadline)}" if deadline else "no deadline"
         yield f"    since {_format_time(row['decided_at'])}; {end}"
         return
     # A provisional skip has cost nothing if another node started the occurrence.
     missed = verdict == "skip" and is_missed(reason) and not (is_settled and row.get("provisional"))
+    is_routine = verdict == "run" and (row["reason"] is None or reason in ROUTINE_STARTS)
+    if is_routine and len(runs) == 1 and runs[0]["run_id"] == row["run_id"]:
+        yield f"  ran on {row['node']}: {_format_outcome(runs[0])}"
+        yield f"    run {row['run_id']}{_format_origin(runs[0], row)}"
+        return
+    cause = "" if is_routine else cause
     yield f"  {'missed' if missed else VERDICT_TEXTS.get(verdict, verdict)} on {row['node']}{cause}"
     if row["run_id"] is not None and row["run_id"] not in [run["run_id"] for run in runs]:
         here = row.get("source") == HISTORY or bool(answer.filter_local([row]))
@@ -390,9 +400,9 @@ def _format_decision(row: Row, runs: list[Row], answer: Decisions, *, is_settled
         )
     for run in runs:
         yield f"    run {run['run_id']}{_format_origin(run, row)}: {_format_outcome(run)}"
-    evidence, hidden = _get_evidence(row), BOOT_TIME_KEYS | ({"detail"} if _get_words(row) else set())
+    evidence, hidden = _get_evidence(row), INTERNAL_KEYS | ({"detail"} if _get_words(row) else set())
     facts = [(k, v) for k, v in evidence.items() if k not in hidden]
-    if facts:
+    if facts and not is_routine:
         yield f"    {', '.join(f'{name}: {_format_evidence(name, value)}' for name, value in facts)}"
     yield f"    decided {_format_time(row['decided_at'])}"
     if verdict == "skip" and not is_settled:
@@ -411,7 +421,7 @@ def _format_unanswered(answer: Decisions) -> Iterator[str]:
 
 def _format_origin(run: Row, decision: Row) -> str:
     """Return what sets a run apart from the decision under which it is listed."""
-    parts = [f"attempt {run['attempt']}"] if run["attempt"] else []
+    parts = [name_attempt(run)] if run["attempt"] else []
     if run.get("started_by"):
         parts.append(f"started by {sanitize(run['started_by'])}")
     if run.get("node", decision["node"]) != decision["node"]:
@@ -421,7 +431,7 @@ def _format_origin(run: Row, decision: Row) -> str:
 
 def _format_outcome(run: Row) -> str:
     outcome, duration, reason = run["outcome"], run["duration"], run["fail_reason"]
-    elapsed = f" in {duration:g} s" if isinstance(duration, int | float) else ""
+    elapsed = f" in {format_duration(duration)}" if isinstance(duration, int | float) else ""
     return f"{outcome}{elapsed}" + (f": {explain_failure(str(reason))}" if reason and reason != outcome else "")
 
 

@@ -71,6 +71,14 @@ class Pauses:
         self.watchers: list[Callable[[], None]] = []
         """The functions to call when ``active`` has changed."""
 
+    @property
+    def in_force(self) -> Mapping[str, Pause]:
+        """The pauses in ``active`` that have not expired."""
+        now = self._clock.now().wall
+        if all(pause.until > now for pause in self.active.values()):
+            return self.active
+        return MappingProxyType({job: pause for job, pause in self.active.items() if pause.until > now})
+
     def check(self, job: Job) -> Decision | None:
         """Return a skip decision if the job is paused now, or else None."""
         pause = self.active.get(job.name)

@@ -121,8 +121,9 @@ class MissedRuns(RunObserver):
         self.summarise()
 
     def _note(self, job: Job, row: RunRecord) -> None:
-        clause = f": {Reason.FATE_UNKNOWN.clause}" if row.skip_reason == Reason.FATE_UNKNOWN else ""
-        self._log.info("job %s: skipped %s (%s)%s", job.name, _describe(row), row.skip_reason, clause)
+        # The leader of a new cluster has said already when its jobs start.
+        write = self._log.debug if row.skip_reason == Reason.FATE_UNKNOWN else self._log.info
+        write("job %s: skipped %s (%s)", job.name, _describe(row), row.skip_reason)
 
     def _report(self, job: Job, row: RunRecord) -> None:
         why = f"{row.skip_reason}: {row.skip_detail}" if row.skip_detail else row.skip_reason

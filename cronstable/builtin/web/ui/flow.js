@@ -2,7 +2,7 @@
 
 import { h, renderButton, renderDim, renderHidden, renderHint, renderIcon, renderLink } from "./dom.js";
 import { compareNames, formatAge, formatCount, formatExit, formatSpan, renderTime } from "./format.js";
-import { describeWait, getElapsed } from "./health.js";
+import { describeWait, getElapsed, nameAttempt } from "./health.js";
 import { STATES } from "./model.js";
 
 const MAX_RELATIVES = 6; // on each side, until the user asks for all
@@ -91,7 +91,7 @@ function describeState(job, model) {
 function renderAttempts(job) {
   const items = job.waiting.slice(0, MAX_ATTEMPTS).map((each) => {
     const due = each.scheduled_at && ["due ", renderTime(each.scheduled_at)];
-    const attempt = each.attempt ? ` (attempt ${each.attempt})` : null;
+    const attempt = each.attempt ? ` (${nameAttempt(each)})` : null;
     const facts = [due, attempt, due || attempt ? ", " : null, "waiting ", describeWait(each, job.runs_source)];
     return h("li", { class: "run" }, h("p", {}, each.detail), h("p", { class: "dim fact" }, facts));
   });

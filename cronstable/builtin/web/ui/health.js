@@ -64,7 +64,7 @@ export function listRunningNodes(job) {
 /** Describe a job's pending retry: its number, its time, and in a cluster its node. */
 export function describeRetry({ retry: { attempt, maxAttempts, nextRetryAt, node }, runs_source: isCluster }) {
   const where = isCluster ? ` on ${node}` : "";
-  return `attempt ${attempt}${maxAttempts === null ? "" : ` of ${maxAttempts}`}, ${formatTime(nextRetryAt)}${where}`;
+  return `retry ${attempt}${maxAttempts === null ? "" : ` of ${maxAttempts}`}, ${formatTime(nextRetryAt)}${where}`;
 }
 
 /** Return true if the job has an active run, a waiting attempt or a retry on any node, or a queued run on this one. */
@@ -104,4 +104,10 @@ function describeLateness(job) {
   const getLimit = (check) => thresholds[`${check}Seconds`] ?? Infinity;
   const check = breaches[0]?.check ?? Object.keys(observed).find((name) => observed[name] > getLimit(name));
   return check ? `${LIMITS[check] ?? check} ${formatSpan(getLimit(check))}` : null;
+}
+
+/** Return "retry 2" or "rerun" for a run that repeats an earlier one, and else null. */
+export function nameAttempt({ attempt, trigger }) {
+  if (!attempt) return null;
+  return trigger === "catchup" || trigger === "manual" ? "rerun" : `retry\u00a0${attempt}`;
 }

@@ -119,8 +119,9 @@ export class Log {
       .catch((error) => setText(this.status, `No log: ${error.message}`));
   }
 
-  #onMessage({ event, data }) {
+  #onMessage({ event, data, id }) {
     const payload = JSON.parse(data || "{}");
+    if (id?.includes(":kept-")) payload.at = null; // a saved line has only the time at which its run ended
     if (event === "run") this.#beginRun(payload.run_id, payload.started_at, payload.node);
     else if (event === "line") this.#add(payload);
     else if (event === "gap") {

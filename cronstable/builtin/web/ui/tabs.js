@@ -22,7 +22,7 @@ import {
   getLocalZone,
   renderTime,
 } from "./format.js";
-import { describeRetry, describeWait, getRunState } from "./health.js";
+import { describeRetry, describeWait, getRunState, nameAttempt } from "./health.js";
 import { STATES } from "./model.js";
 import { renderChip, renderHandle, describeNextRun } from "./table.js";
 
@@ -140,8 +140,7 @@ function renderRun(run, { explain, showLog, runAgain }) {
     h(
       "td",
       {},
-      run.trigger,
-      run.attempt ? ` (attempt\u00a0${run.attempt})` : null,
+      nameAttempt(run) ?? run.trigger,
       h("div", { class: "dim where" }, run.node),
     ),
     h(
@@ -215,7 +214,7 @@ export function renderDecisions({ decisions, nodes }, runs, job, explain) {
   const current = [
     ...decisions.filter((row) => row.reason !== "waiting").map(moveWords),
     ...(job.waiting ?? []).map((each) => {
-      const wait = `${each.attempt ? `attempt ${each.attempt} ` : ""}waiting ${describeWait(each)}`;
+      const wait = `${each.attempt ? `${nameAttempt(each)} ` : ""}waiting ${describeWait(each)}`;
       return { ...each, decided_at: each.since, verdict: "defer", reason: "waiting", wait };
     }),
   ];
@@ -296,7 +295,7 @@ function renderVerdict({ at, due, decisions: all, runs, skips }, explain) {
 
 function renderAttempt(run, node) {
   const origin = [
-    run.attempt && `attempt ${run.attempt}`,
+    nameAttempt(run),
     run.started_by && `started by ${run.started_by}`,
     run.node !== node && `on ${run.node}`,
   ].filter(Boolean);

@@ -148,11 +148,7 @@ class FilesystemLeaseStore:
 
         answer, dead = await self._access.run_attempt("read", self._layout.lease, poll)
         if dead is not None:
-            self._host.log.warning(
-                "cluster: the holder's process has ended: its lease is let go (%s, fence %d)",
-                dead.holder.name,
-                dead.fence,
-            )
+            self._host.log.info("cluster: leader %s died; its lease is free for the next one", dead.holder.name)
         return answer
 
     async def release(self, grant: Grant, returned: Sequence[str]) -> None:

@@ -229,11 +229,13 @@ def _check_topology(topology: Topology, mount: Mount | None, has_table: bool, pl
             )
         elif mount is not None and is_local(mount):
             yield f"topology says shared, but {mount.point} is a local {mount.kind} file system: is the share mounted?"
-    elif topology is Topology.SINGLE_NODE or mount is None or not mount.is_network:
+    elif (topology is Topology.SINGLE_NODE) == (mount is not None and mount.is_network):
+        # Either the mount is shared although the setting says otherwise, or only a guess says that it is local.
         kind = f" ({mount.kind} at {mount.point})" if mount is not None else ""
         yield (
             f"the directory counts as single-node{kind}: its locks only exclude processes on THIS host; set "
-            "cluster.filesystem.topology: shared if it really is a mount that other hosts share"
+            "cluster.filesystem.topology: shared if it really is a mount that other hosts share, or single-node if no "
+            "other host uses it"
         )
 
 
