@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import replace
 from typing import Literal
+
+from msgspec.structs import replace
 
 from cronstable.model.finding import Finding, Severity, format_key_path
 from cronstable.plugin.hints import INSTALL_WITH

@@ -299,7 +299,7 @@ _text = partial(_define, "string")
 _optional_text = partial(_define, ["string", "null"])
 _number = partial(_define, "number")
 _integer = partial(_define, "integer")
-_seconds = partial(_define, format=SECONDS_FORMAT)
+_seconds = partial(_define, "number", format=SECONDS_FORMAT)
 
 
 _FAILS_WHEN: Final = (
@@ -520,14 +520,9 @@ _RUNS: Final = (
         "executionTimeout",
         "execution_timeout",
         InId.ALWAYS,
-        _seconds(["number", "null"], "Maximum duration of a run in seconds.", 3600, exclusiveMinimum=0),
+        _define(["number", "null"], "Maximum duration of a run.", 3600, format=SECONDS_FORMAT, exclusiveMinimum=0),
     ),
-    _field(
-        "killTimeout",
-        "kill_timeout",
-        InId.ALWAYS,
-        _seconds("number", "Seconds between SIGTERM and SIGKILL.", 30, minimum=0),
-    ),
+    _field("killTimeout", "kill_timeout", InId.ALWAYS, _seconds("Time between SIGTERM and SIGKILL.", 30, minimum=0)),
     _field(
         "failsWhen",
         "fails_when",
@@ -546,10 +541,8 @@ _RUNS: Final = (
             {"maximumRetries": 3, "initialDelay": 1, "maximumDelay": 300, "backoffMultiplier": 2},
             required=["maximumRetries"],
             maximumRetries=_integer("Maximum number of retries. -1 means no limit.", 3, minimum=-1),
-            initialDelay=_seconds("number", "Seconds before the first retry. By default, 1.", 1, minimum=0),
-            maximumDelay=_seconds(
-                "number", "Maximum seconds between attempts. By default, 300.", 300, exclusiveMinimum=0
-            ),
+            initialDelay=_seconds("The delay of the first retry. By default, 1s.", 1, minimum=0),
+            maximumDelay=_seconds("The longest delay. By default, 5m.", 300, exclusiveMinimum=0),
             backoffMultiplier=_number("Each delay is this many times the last. By default, 2.", 2, exclusiveMinimum=0),
             jitter=_number("Shorten each delay at random by up to this fraction.", 0.2, minimum=0, maximum=1),
         ),
@@ -564,12 +557,12 @@ _RUNS: Final = (
     JobKey(
         "startingDeadlineSeconds",
         InId.NEVER,
-        _seconds(["integer", "null"], "Maximum seconds by which a run may start late.", 600, exclusiveMinimum=0),
+        _define(["integer", "null"], "How late a run may start.", 600, format=SECONDS_FORMAT, exclusiveMinimum=0),
     ),
     JobKey(
         "catchupJitterSeconds",
         InId.NEVER,
-        _seconds("integer", "Spread late starts over this many seconds.", 30, minimum=0),
+        _integer("Spread late starts over this time.", 30, format=SECONDS_FORMAT, minimum=0),
         default=0,
     ),
     JobKey("onlyIfLastSucceeded", InId.ALWAYS, _flag("Skip the job if its last run failed."), default=False),

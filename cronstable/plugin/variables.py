@@ -218,7 +218,7 @@ def _format_details(report: Report, reason: str) -> str:
     if record.outcome is not Outcome.SKIPPED:
         code = "" if record.exit_code is None else str(record.exit_code)
         took = "" if record.duration is None else f"{record.duration:.1f} s"
-        retry = str(record.key.attempt) if record.trigger is Trigger.RETRY else ""
+        retry = str(record.key.attempt) if record.key.trigger is Trigger.RETRY else ""
         lines += [("exit code", code), ("started", _format_time(record.started_at) or ""), ("took", took)]
         lines += [("retry", retry), ("run", record.key.run_id)]
     more = f" and {len(report.blocked) - NAMED_JOBS} more" if len(report.blocked) > NAMED_JOBS else ""

@@ -18,7 +18,7 @@ Wait = Callable[[Callable[[], object], float, str], None]
 TTL = 60
 TAKEOVER_TIMEOUT = 15.0
 """Seconds to wait for a takeover: enough for a busy machine, and well below the ttl."""
-DEAD_HOLDER_MESSAGE = "the holder's process has ended: its lease is let go"
+DEAD_HOLDER_MESSAGE = " died; its lease is free for the next one"
 
 
 @pytest.fixture

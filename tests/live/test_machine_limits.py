@@ -50,7 +50,14 @@ def cluster(make_fleet, tmp_path):
     jobs = STAMP + PINNED
     for mode in ("grow", "share"):
         command = [sys.executable, str(tmp_path / "forks.py"), mode, f"{tmp_path}/{mode}"]
-        keys = {"name": mode, "command": command, "schedule": "@manual", "memoryLimit": "100MiB", "onFailure": retry}
+        report = {"report": {"shell": {"command": f'echo "$CRONSTABLE_FAIL_REASON" >> {tmp_path}/{mode}.reports'}}}
+        keys = {
+            "name": mode,
+            "command": command,
+            "schedule": "@manual",
+            "memoryLimit": "100MiB",
+            "onFailure": retry | report,
+        }
         jobs += f"  - {json.dumps(keys)}\n"
     return make_fleet(jobs=f"{jobs}state: {{path: {tmp_path}/state, topology: shared}}\n")
 
@@ -89,12 +96,14 @@ def test_forked_children_are_ended_near_the_limit_and_other_jobs_go_on(cluster, 
 
     call(leader, "/jobs/share/start", b"")
     call(leader, "/jobs/grow/start", b"")
-    waiting(lambda: list_runs("share") and list_runs("grow"), 60, "both ends")
+    waiting(lambda: list_runs("share") and len(list_runs("grow")) == 2, 60, "both ends and the retry")
     assert list_runs("share") == [("success", None)]
-    assert list_runs("grow")[0] == ("failure", "used more than 100 MiB of memory")
+    assert list_runs("grow") == [("failure", "used more than 100 MiB of memory")] * 2
+    assert (tmp_path / "grow.reports").read_text().count("used more than 100 MiB of memory") >= 1
     # Each line is one MiB, and no child alone reaches the limit. The five interpreters need some memory too.
-    children = Counter((tmp_path / "grow").read_text().split()).most_common(4)
-    assert 70 <= sum(count for _, count in children) <= 130
+    children = list(Counter((tmp_path / "grow").read_text().split()).items())
+    for attempt in (children[:4], children[4:]):
+        assert 70 <= sum(count for _, count in attempt) <= 130
     waiting(lambda: not any(is_running(int(pid)) for pid, _ in children), 10, "the end of the children")
     assert "used more than 100 MiB of memory" in invoke(status_command, leader)
     cluster.wait_for_next_run()

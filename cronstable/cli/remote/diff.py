@@ -114,9 +114,10 @@ def _list_losses(difference: Difference, entries: Iterable[Mapping[str, Json]]) 
 
 def _list_unreported(added: Sequence[Job], jobs: Sequence[Job]) -> Iterator[str]:
     """Yield the added jobs whose failures nobody would hear of, if that is unusual in this configuration."""
-    silent, others = [job.name for job in added if not _is_reported(job)], len(jobs) - len(added)
-    if silent and sum(map(_is_reported, jobs)) > others / 2:
-        for name in silent:
+    new = {job.name for job in added}
+    others = [_is_reported(job) for job in jobs if job.name not in new]
+    if sum(others) > len(others) / 2:
+        for name in (job.name for job in added if not _is_reported(job)):
             yield f"{name}: it has no alert, unlike most other jobs; `include` the file that has their `defaults`"
 
 

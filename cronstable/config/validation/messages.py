@@ -162,7 +162,7 @@ def _explain_type(error: _SchemaFailure) -> Iterator[Problem]:
 
 def _suggest_list(error: _SchemaFailure, types: list[str]) -> str | None:
     items = error.schema.get("items")
-    if types != ["array"] or not isinstance(items, Mapping):
+    if set(types) - {"null"} != {"array"} or not isinstance(items, Mapping):
         return None
     if items.get("type") == "object" and isinstance(error.instance, dict):
         keys = list(items.get("required") or items.get("properties", {}))

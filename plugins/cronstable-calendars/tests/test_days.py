@@ -72,7 +72,7 @@ def test_dates_that_run_out_are_a_warning(load_calendar, dates, warning):
         ("country: DE, subdivision: BY", "2027-01-06", "Epiphany (Heilige Drei Könige)"),
         ("country: germany, subdivision: Bayern", "2027-01-06", "Epiphany (Heilige Drei Könige)"),
         ("country: de, subdivision: de-by", "2099-01-06", "Epiphany (Heilige Drei Könige)"),
-        ("country: DE", "2027-01-06", None),
+        ("country: DE, subdivision: none", "2027-01-06", None),
         ("country: NO", "2027-05-17", "Constitution Day"),
         ("country: CA, subdivision: ON", "2027-02-15", "Family Day"),
         ("country: AT, subdivision: 9", "2027-10-26", "National Day (Nationalfeiertag)"),
@@ -102,3 +102,13 @@ def test_a_library_is_imported_only_for_its_kind_of_calendar(tmp_path):
     imported = {line.rpartition("|")[2].strip() for line in done.stderr.splitlines()}
     assert "cronstable_calendars.expiry" in imported
     assert not imported & {"holidays", "icalendar", "recurring_ical_events"}
+
+
+@pytest.mark.parametrize(("country", "is_warned"), [("GB", True), ("CH", True), ("FR", False), ("NO", False)])
+def test_a_country_whose_parts_all_have_more_holidays_gets_a_warning(load_calendar, country, is_warned):
+    result = load_calendar(f"{{holidays: {{country: '{country}'}}}}")
+    assert result.config is not None
+    assert ["subdivision" in finding.hint for finding in result.findings] == [True] * is_warned
+    for finding in result.findings:
+        for code in (*finding.allowed[:2], "none"):
+            assert not load_calendar(f"{{holidays: {{country: '{country}', subdivision: {code}}}}}").findings

@@ -76,7 +76,7 @@ def test_startup_log_names_path_and_identity(tmp_path: Path) -> None:
             holder = json.loads(next((tmp_path / "default" / "leases").glob("*.lease")).read_text())["holder"]
             assert holder.startswith("a#")
             assert line == (
-                f"cluster: filesystem election ready at {tmp_path} (election=cluster/leader, identity={holder}, ttl=15)"
+                f"cluster: filesystem election ready at {tmp_path} (election=cluster/leader, identity=a, ttl=15)"
             )
 
     run_in_virtual_time(scenario)
@@ -146,7 +146,7 @@ def test_a_leader_whose_process_has_ended_is_replaced_within_half_a_second(tmp_p
             a.host.threads.hang.add("cronstable-fs")
             a.files.end()
             await until(lambda: b.leads or c.leads, within=0.5, what="the takeover")
-            assert len(b.host.logged("has ended") + c.host.logged("has ended")) == 1
+            assert len(b.host.logged(" died; ") + c.host.logged(" died; ")) == 1
 
     run_in_virtual_time(scenario)
 
@@ -266,20 +266,22 @@ def test_a_mount_that_hangs_at_start_elects_no_leader_and_recovers_by_itself(tmp
     run_in_virtual_time(scenario)
 
 
-def test_a_local_directory_is_warned_about_at_start(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("topology", "count"), [(Topology.AUTO, 1), (Topology.SINGLE_NODE, 0)])
+def test_a_local_directory_is_warned_about_unless_it_is_meant(tmp_path: Path, topology: Topology, count: int) -> None:
     class LocalDisk(SystemFiles):
         def mounts(self) -> str | None:
             return "/dev/vda / ext4 rw 0 0\n"
 
     async def scenario() -> None:
         host = FakeHost(VirtualClock.of_loop(), "a", fs=LocalDisk())
-        settings = FilesystemSettings(str(tmp_path), topology=Topology.SINGLE_NODE)
+        settings = FilesystemSettings(str(tmp_path), topology=topology)
         election = FilesystemElection(host.context("filesystem", settings), host, settings, platform="linux")
         async with anyio.create_task_group() as tasks:
             await tasks.start(lambda *, task_status: election.run(host, task_status=task_status))
             tasks.cancel_scope.cancel()
-        (line,) = host.logged("its locks only exclude processes on THIS host")
-        assert line.startswith(f"cluster.backend filesystem: {tmp_path}: the directory counts as single-node")
+        lines = host.logged("its locks only exclude processes on THIS host")
+        start = f"cluster.backend filesystem: {tmp_path}: the directory counts as single-node"
+        assert [line[: len(start)] for line in lines] == [start] * count
 
     run_in_virtual_time(scenario)
 

@@ -17,7 +17,7 @@ from cronstable_fs.process_locks import REPLACED_KEPT_OPEN
 
 from cronstable.api import Held, Seen, StoreUnavailable, Vacant
 
-HOLDER_ENDED_MESSAGE = "the holder's process has ended"
+HOLDER_ENDED_MESSAGE = " died; "
 
 
 def document(share: Any) -> dict[str, Any]:
@@ -49,7 +49,7 @@ def test_dead_holders_lease_is_released_at_once_and_logged(share: Any) -> None:
     a.disk.die()
     assert b.observe() == Vacant(grant.fence)
     (line,) = b.host.logged(HOLDER_ENDED_MESSAGE)
-    assert line == f"cluster: the holder's process has ended: its lease is let go (a, fence {grant.fence})"
+    assert line == "cluster: leader a died; its lease is free for the next one"
     taken = b.win()
     assert taken.fence == grant.fence + 1
     assert share.list_process_locks() == [document(share)["life"]["file"]]

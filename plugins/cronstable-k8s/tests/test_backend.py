@@ -244,7 +244,7 @@ def test_view_has_the_documented_lease_fields(scenario: Any) -> None:
             assert lease.fields == (("name", "cronstable-leader"), ("namespace", "default"))
             assert (lease.identity, lease.holder, lease.fence) == (member.host.name, leader.host.name, None)
             assert (lease.expiry is not None) == (member is leader)
-        assert leader.host.logged("kubernetes election ready at Lease default/cronstable-leader (identity=a#")
+        assert leader.host.logged("kubernetes election ready at Lease default/cronstable-leader (identity=a,")
 
     scenario(main)
 

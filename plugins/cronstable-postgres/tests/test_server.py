@@ -24,6 +24,7 @@ from cronstable.leadership import LeaseTiming
 from cronstable.testing.clock import VirtualClock
 from cronstable.testing.host import FakeHost
 from cronstable.testing.lease_contract import TTL, A, B, expect_held
+from cronstable.testing.proxy import TcpProxy
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 
@@ -207,6 +208,20 @@ async def test_the_primary_is_found_behind_a_silent_host_and_a_standby(
         for _ in range(5):
             with anyio.fail_after(9):
                 assert (await make(PostgresStateStore, url=url).open()).backend == "postgres"
+
+
+async def test_an_idle_connection_to_a_host_that_went_silent_fails_no_call(make, server, monkeypatch):
+    monkeypatch.setattr("cronstable_postgres.database.PROBE_AFTER", 0.0)
+    with TcpProxy(server.port) as old, TcpProxy(server.port) as new:
+        store = make(
+            PostgresStateStore, url=f"postgresql://postgres@127.0.0.1:{old.port},127.0.0.1:{new.port}/postgres"
+        )
+        async with new.outage():
+            await store.append("s", b"1")
+        async with old.silence():
+            with anyio.fail_after(9):
+                await store.append("s", b"2")
+                assert sorted(record.data for record in await store.read("s", limit=5)) == [b"1", b"2"]
 
 
 async def test_printed_sql_is_enough_for_a_role_without_rights(make, server):

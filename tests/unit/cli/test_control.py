@@ -17,6 +17,9 @@ class ScriptedNode:
 
     post = get
 
+    def get_rows(self, path):
+        return self.answers.pop(0) if self.answers else []
+
 
 def call(command, node, **options):
     """Call a command without the options that select the node."""
@@ -32,6 +35,14 @@ def test_an_unconfirmed_pause_says_so(capsys, strict, code):
     options = {"jobs": ("a",), "is_all": False, "length": None, "until": None, "note": None}
     assert call(control.pause_command, node, strict=strict, **options) == code
     assert capsys.readouterr().out == "paused a; not confirmed\n"
+
+
+def test_a_pause_names_the_children_that_it_stops(capsys):
+    node = ScriptedNode(
+        {"paused": None}, [{"name": "a"}, {"name": "b", "parents": ["a"]}, {"name": "c", "parents": []}]
+    )
+    call(control.pause_command, node, jobs=("a",), is_all=False, length=None, until=None, note=None, strict=False)
+    assert capsys.readouterr().err.endswith("will not run either: b\n")
 
 
 def test_drain_waits_for_the_drained_node_and_not_for_another(capsys, monkeypatch):

@@ -48,7 +48,7 @@ def test_an_invalid_shutdown_grace_is_a_usage_error(
     started_with: list[DaemonOptions], tmp_path: Path, capsys: pytest.CaptureFixture[str], seconds: str
 ) -> None:
     assert run(["-c", str(tmp_path), f"--shutdown-grace={seconds}"]) == 2
-    assert "number of seconds" in capsys.readouterr().err
+    assert "must be seconds or a length" in capsys.readouterr().err
     assert started_with == []
 
 

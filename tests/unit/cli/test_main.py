@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -39,14 +40,6 @@ def test_an_unknown_option_is_a_usage_error(capsys: pytest.CaptureFixture[str]) 
     assert "usage:" in capsys.readouterr().err
 
 
-def test_help_lists_every_command(capsys: pytest.CaptureFixture[str]) -> None:
-    with pytest.raises(SystemExit) as stop:
-        run(["--help"])
-    assert stop.value.code == 0
-    text = capsys.readouterr().out
-    assert [name for name in COMMANDS if f"\n  {name}" not in text] == []
-
-
 def test_a_missing_default_configuration_is_reported_with_a_remedy(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -81,7 +74,7 @@ def test_init_writes_a_valid_starter_once_and_never_overwrites(
 ) -> None:
     target = tmp_path / "conf"
     assert run(["init", str(target)]) == 0
-    (file,) = target.iterdir()
+    (file,) = target.glob("*.yaml")
     file.write_text(file.read_text() + "# mine\n")
     assert run(["-v", "-c", str(target)]) == 0
     assert run(["init", str(target)]) == 1
@@ -105,3 +98,11 @@ def test_a_broken_pipe_prints_no_traceback(tmp_path: Path) -> None:
     )
     assert done.stdout == "{\n"
     assert "Traceback" not in done.stderr
+
+
+def test_the_help_lists_each_command_once_and_the_daily_ones_first(capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit) as stop:
+        run(["--help"])
+    assert stop.value.code == 0
+    listed = re.findall(r"(?m)^  ([a-z]+)  ", capsys.readouterr().out)
+    assert (sorted(listed), listed[0]) == (sorted(COMMANDS), "status")

@@ -117,7 +117,7 @@ def test_next_shows_both_zones_and_marks_what_a_clock_change_moved() -> None:
         (("* * * * *", "--tz", "Mars/Base"), "unknown timezone 'Mars/Base'"),
         (("* * * * *", "--tz", "../etc/passwd"), "unknown timezone"),
         (("* * * * *", "--from", "yesterday"), "'yesterday' is not a time"),
-        (("* * * * *", "--from", "2026-01-01T00:00:00"), "has no offset"),
+        (("* * * * *", "--from", "2026-01-01T25:00"), "is not a time"),
     ],
 )
 @pytest.mark.parametrize("form", [(), ("--json",)])

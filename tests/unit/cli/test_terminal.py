@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from cronstable.cli.remote.control import parse_duration
 from cronstable.cli.terminal import Cell, format_duration, format_span, sanitize, sanitize_output, show_table
 
 
@@ -29,19 +28,6 @@ def test_a_span_has_its_two_largest_units(seconds: float, words: str) -> None:
 )
 def test_duration_precision_depends_on_its_size(seconds: float | str | None, words: str) -> None:
     assert format_duration(seconds) == words
-
-
-@pytest.mark.parametrize(
-    ("text", "seconds"), [("90", 90), ("90s", 90), ("30m", 1_800), ("1.5h", 5_400), ("2 d", 172_800), ("1W", 604_800)]
-)
-def test_a_length_of_time_is_a_number_with_its_unit(text: str, seconds: float) -> None:
-    assert parse_duration(text) == seconds
-
-
-@pytest.mark.parametrize("text", ["", "h", "-1h", "1y", "1h30m", "inf", "１h x"])
-def test_an_invalid_duration_is_rejected(text: str) -> None:
-    with pytest.raises(Exception, match="is not a duration"):
-        parse_duration(text)
 
 
 @pytest.mark.parametrize(

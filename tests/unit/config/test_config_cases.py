@@ -118,11 +118,11 @@ def test_a_multi_command_case_gives_its_expected_results(
 
 def test_the_starter_is_valid_and_never_overwritten(tmp_path: Path, plugins: Plugins) -> None:
     directory = tmp_path / "conf"
-    path = Path(write_starter(str(directory)))
+    path = Path(write_starter(str(directory), 8080, has_store=False))
     result = load(str(directory), plugins=plugins, environ={}, hostname="host-1", now=0)
     assert result.config is not None
     assert result.findings == ()
     path.write_text("jobs: []\n", "utf-8")
     with pytest.raises(FileExistsError):
-        write_starter(str(directory))
+        write_starter(str(directory), 8080, has_store=False)
     assert path.read_text("utf-8") == "jobs: []\n"

@@ -25,6 +25,7 @@ def write(defaults=None, **keys):
         ({"http": {}}, ("http",), "`url` is missing"),
         ({"http": HTTP["url"]}, ("http",), "must be a mapping"),
         ({"http": HTTP, "shell": "/bin/sh"}, ("shell",), "needs a local process"),
+        ({"http": HTTP, "memoryLimit": "1GiB"}, ("memoryLimit",), "needs a local process"),
         ({"http": {"url": "example.org/hunter2"}}, ("http", "url"), "must be a URL"),
         ({"http": {"url": {"fromEnvVar": "U"}}}, ("http", "url", "fromEnvVar"), "is not set"),
         ({"http": HTTP | {"body": "{{ nmae }}"}}, ("http", "body"), "unknown variable `nmae`"),

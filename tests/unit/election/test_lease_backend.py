@@ -112,7 +112,7 @@ def test_the_first_view_reflects_the_acquired_lease() -> None:
             assert view.lease is not None
             assert (view.lease.holder, view.lease.fence, view.lease.fields) == ("node-a", 1, (("path", "/lease"),))
             assert view.lease.identity == "node-a", "the token is for the store alone"
-            assert harness.host.logged("cluster: memory election ready (identity=node-a#")
+            assert harness.host.logged("cluster: memory election ready (identity=node-a,")
 
     run_virtual(scenario)
 

@@ -12,14 +12,14 @@ from cronstable.cron.expression import Schedule
 from cronstable.model.hooks import JobEvent, Lateness
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.output import OUTPUT_TAIL, truncate_output
-from cronstable.model.runs import Outcome, Resources, RunKey, RunRecord
+from cronstable.model.runs import Outcome, Resources, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.notifier import LeaderChange, QuorumLoss, Report
 from cronstable.plugin.variables import template_variables
 
 WALL = 1_767_225_600.0
 
 RECORD = RunRecord(
-    key=RunKey("r1", "backup", int(WALL), attempt=2),
+    key=RunKey("r1", "backup", int(WALL), attempt=2, trigger=Trigger.RETRY),
     outcome=Outcome.FAILURE,
     exit_code=3,
     started_at=WALL,
@@ -48,7 +48,7 @@ def test_a_failure_message_has_the_reason_and_both_streams() -> None:
         "exit code: 3\n"
         "started: 2026-01-01T00:00:00+00:00\n"
         "took: 1.5 s\n"
-        "attempt: 3\n"
+        "retry: 2\n"
         "run: r1\n\n"
         "stdout:\ndone\n\n"
         "stderr:\ndisk full\n"

@@ -28,7 +28,7 @@ HOLIDAYS: Final[JsonSchema] = {
         "country": {"type": "string", "description": "The country's ISO 3166-1 code, such as DE."},
         "subdivision": {
             "type": "string",
-            "description": "A state or region, such as BY. Without it, only nationwide holidays count.",
+            "description": "A state or region, such as BY. With `none` or without it, only nationwide holidays count.",
         },
     },
     "examples": [{"country": "DE", "subdivision": "BY"}],

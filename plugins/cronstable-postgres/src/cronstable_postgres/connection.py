@@ -26,6 +26,7 @@ T = TypeVar("T")
 KEY_TIMEOUT: Final[Seconds] = 5.0
 HEAD_START: Final[Seconds] = 0.2
 """How long one of several hosts has before the next is tried too."""
+PROBE_TIMEOUT: Final[Seconds] = 1.0
 
 _INSPECT_SERVER: Final = """
 SELECT pg_backend_pid(), pg_is_in_recovery(), current_setting('transaction_read_only')::boolean,
@@ -49,6 +50,8 @@ class Connection:
     def __init__(self, driver: AsyncConnection[TupleRow], preamble: str = "") -> None:
         self.driver = driver
         self._preamble = preamble
+        self.has_alternatives = False
+        """Whether the settings name other hosts, to which the primary may move."""
 
     @property
     def is_direct(self) -> bool:
@@ -60,6 +63,13 @@ class Connection:
         poll = select.poll()
         poll.register(self.driver.fileno(), select.POLLIN)
         return bool(poll.poll(0))
+
+    async def answers(self) -> bool:
+        """Return True if the server answers an empty query within ``PROBE_TIMEOUT``."""
+        with anyio.move_on_after(PROBE_TIMEOUT), suppress(psycopg.Error, OSError):
+            await self.driver.execute("")
+            return True
+        return False
 
     async def run(self, statement: str, values: Mapping[str, object] | None = None) -> list[TupleRow]:
         """Run one transaction and return its rows. It is one request, so a frozen node holds no lock."""
@@ -75,6 +85,7 @@ async def connect(settings: Settings, host: Host) -> Connection:
     """Connect to a writable server, and create the tables if the database is new."""
     attempts = await conninfo_attempts_async(conninfo_to_dict(await _build_conninfo(settings, host)))
     connection = await (_open(attempts[0]) if len(attempts) == 1 else _open_first(attempts))
+    connection.has_alternatives = len(attempts) > 1
     try:
         await ensure_tables(connection.run, settings, host)
     except BaseException:

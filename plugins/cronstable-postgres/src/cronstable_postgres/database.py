@@ -11,12 +11,14 @@ import anyio
 import psycopg
 from psycopg.rows import TupleRow
 
-from cronstable.api import Host, StoreFull, StoreUnavailable
+from cronstable.api import Host, Seconds, StoreFull, StoreUnavailable
 from cronstable_postgres.connection import Connection, connect, describe_error, is_unverified_by_default
 from cronstable_postgres.layout import qualify_names
 from cronstable_postgres.settings import Settings
 
 MAX_CONNECTIONS: Final = 4
+PROBE_AFTER: Final[Seconds] = 1.0
+"""With several hosts, a connection that was idle for this long is tested first. Its server may have gone silent."""
 
 _SIZE_REMEDIES: Final = {
     psycopg.errors.DiskFull: "free disk space on the PostgreSQL server, or VACUUM the cronstable_* tables",
@@ -36,7 +38,7 @@ class Database:
         self._host = host
         self._names = {key: name.replace("%", "%%") for key, name in qualify_names(settings.schema).items()}
         self._slots = anyio.Semaphore(MAX_CONNECTIONS)
-        self._idle: list[Connection] = []
+        self._idle: list[tuple[Connection, float]] = []  # with the time of the last use
         self._generation = 0
         self._warned = False
 
@@ -52,7 +54,7 @@ class Database:
         """Close idle connections without waiting, and busy ones when their call ends. A later call reconnects."""
         self._generation += 1
         while self._idle:
-            await self._idle.pop().driver.close()
+            await self._idle.pop()[0].driver.close()
 
     async def _run(self, statement: str, values: dict[str, object], *, writes: bool) -> list[TupleRow]:
         async with self._slots:
@@ -72,16 +74,21 @@ class Database:
                 raise
             finally:
                 if connection is not None and generation == self._generation:
-                    self._idle.append(connection)
+                    self._idle.append((connection, self._host.clock.now().boot))
                 elif connection is not None:
                     await connection.driver.close()
 
     async def _take_connection(self) -> Connection:
         while self._idle:
-            connection = self._idle.pop()
-            if not connection.is_stale():
+            connection, used_at = self._idle.pop()
+            is_usable = False
+            try:
+                is_usable = not connection.is_stale() and await self._check(connection, used_at)
+            finally:
+                if not is_usable:
+                    await connection.driver.close()
+            if is_usable:
                 return connection
-            await connection.driver.close()
         connection = await connect(self.settings, self._host)
         if not self._warned and is_unverified_by_default(connection, self.settings):
             self._warned = True
@@ -91,6 +98,14 @@ class Database:
                 connection.driver.info.host,
             )
         return connection
+
+    async def _check(self, connection: Connection, used_at: float) -> bool:
+        """Return False, and close the other connections too, if an idle connection's server has gone silent."""
+        is_recent = self._host.clock.now().boot - used_at < PROBE_AFTER
+        if is_recent or not connection.has_alternatives or await connection.answers():
+            return True
+        await self.aclose()
+        return False
 
 
 def _describe_lack_of_room(error: BaseException) -> str | None:

@@ -11,7 +11,7 @@ import pytest
 import yaml
 
 from cronstable.api import Exclusion, NamedCalendar, define_calendars
-from cronstable.cli.remote.diff import CalendarChange, Difference, compare
+from cronstable.cli.remote.diff import CalendarChange, Difference, _list_unreported, compare
 from cronstable.cli.remote.source_locations import KeyLocator
 from cronstable.config import load
 from cronstable.model.definition import definitions, seal, sealing_key
@@ -231,3 +231,11 @@ def test_a_new_limit_is_a_change_of_the_pools_jobs_and_is_located_in_its_own_fil
     old, new = configs
     assert changes(compare(running(old.jobs), new.jobs, "new", None)) == {"a": {"pools.p.limit": (2, 3)}}
     assert KeyLocator(new.section_files).locate(new.jobs[0], ("pools", "p", "limit")) == (str(tmp_path / "b.yaml"), 3)
+
+
+@pytest.mark.parametrize(("others", "warned"), [(True, ["new"]), (False, [])])
+def test_a_new_job_without_the_alert_of_the_others_is_named(jobs: Any, others: bool, warned: list[str]) -> None:
+    alert = {"alert": {"report": {"shell": {"command": "true"}}}}
+    rows = [{"name": "a", **(alert if others else {})}, {"name": "new"}, {"name": "told", **alert}]
+    loaded = jobs(*({"command": "true", "schedule": "@daily", **row} for row in rows))
+    assert [text.partition(":")[0] for text in _list_unreported(loaded[1:], loaded)] == warned

@@ -5,6 +5,7 @@ from __future__ import annotations
 import http.client
 import http.server
 import json
+import re
 import socket
 import threading
 from collections.abc import Iterator
@@ -167,3 +168,21 @@ def test_the_stream_timeout_applies_to_a_response_that_closes_the_connection(
         wire.close()
     assert wire.waits == [STREAM_TIMEOUT, *after]
     assert NODE_TIMEOUT < STREAM_TIMEOUT
+
+
+def test_output_that_cannot_be_fetched_is_a_failure(scripted: ScriptedNode) -> None:
+    scripted.streams = [event("run", run_id="r1") + event("end", reason="no-output", detail="the store fails")]
+    scripted.entry = {}
+    result = run_logs(scripted)
+    assert (result.exit_code, "output is missing: the store fails" in result.stderr) == (1, True)
+
+
+def test_the_heading_says_that_the_run_is_older_than_a_skip(scripted: ScriptedNode) -> None:
+    scripted.rows = [
+        {"skip_reason": "paused", "finished_at": AT},
+        {"run_id": "r1", "outcome": "success", "started_at": AT},
+    ]
+    scripted.streams = [event("run", run_id="r1") + event("line", "r1:kept-1", line="done", at=AT) + event("end")]
+    result = run_logs(scripted, "--times")
+    assert re.fullmatch(r"cronstable: run r1, started \S+: success; the job was skipped later, at \S+\n", result.stderr)
+    assert result.stdout == "done\n"

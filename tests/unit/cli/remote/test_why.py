@@ -175,9 +175,8 @@ def test_a_run_shows_its_outcome(served: FakeNode) -> None:
     result = why("backup", "02:30", "--url", served.url)
     assert result.stdout.splitlines() == [
         "backup, due 2026-01-01T02:30:00Z",
-        "  ran on node-a: this node leads (leader)",
-        "    run r1: failure in 1.5 s: exit code 3",
-        "    decided 2026-01-01T02:30:00Z",
+        "  ran on node-a: failure in 1.5 s: exit code 3",
+        "    run r1",
     ]
 
 
@@ -193,7 +192,7 @@ def test_the_retries_of_a_run_are_reported_with_it(served: FakeNode) -> None:
     result = why("backup", "02:30", "--url", served.url)
     assert [line for line in result.stdout.splitlines() if line.startswith("    run")] == [
         "    run r1: failure in 1.5 s: exit code 3",
-        "    run r2 (attempt 1): success in 1.5 s",
+        "    run r2 (retry 1): success in 1.5 s",
     ]
 
 
@@ -211,15 +210,16 @@ def test_without_a_time_the_newest_decision_is_shown(served: FakeNode) -> None:
     served.decisions = [decision(None, "run", "manual"), decision("2026-01-01T02:30:00+00:00", "run", "leader")]
     result = why("backup", "--url", served.url)
     assert result.stdout.splitlines()[:2] == [
-        "backup, requested manually or at boot",
-        "  ran on node-a: it was started manually (manual)",
+        "backup, started by hand at 2026-01-01T11:00:00Z",
+        "  ran on node-a",
     ]
 
 
 def test_a_manual_run_for_a_scheduled_time_names_that_time(served: FakeNode) -> None:
     served.decisions = [decision(None, "run", "manual", "r1")]
     served.runs = [ended("r1", "success", at="2026-01-01T02:30:00+00:00")]
-    assert why("backup", "--url", served.url).stdout.startswith("backup, requested manually for 2026-01-01T02:30:00")
+    heading = why("backup", "--url", served.url).stdout.splitlines()[0]
+    assert heading == "backup, started by hand at 2026-01-01T11:00:00Z for 2026-01-01T02:30:00Z"
 
 
 def test_a_time_of_day_means_today_in_the_zone_of_the_job(served: FakeNode) -> None:
@@ -421,7 +421,7 @@ def test_a_non_http_server_gives_a_one_line_error() -> None:
         ("backup", "--url", "http://x", "--socket", "y"),
         ("backup", "25:00", "--url", "http://x"),
         ("backup", "soon", "--url", "http://x"),
-        ("backup", "2026-01-01T02:30:00", "--url", "http://x"),
+        ("backup", "2026-02-30T02:30:00", "--url", "http://x"),
     ],
 )
 def test_wrong_usage_ends_with_2(arguments: tuple[str, ...]) -> None:
@@ -477,10 +477,8 @@ def test_decisions_are_grouped_by_time_and_unresponsive_nodes_listed(served: Fak
     for arguments in (("backup", "02:30"), ("backup",)):
         assert why(*arguments, "--url", served.url).stdout.splitlines() == [
             "backup, due 2026-01-01T02:30:00Z",
-            "  ran on node-b: this node leads (leader)",
-            "    run r1: success in 1.5 s",
-            "    decided 2026-01-01T02:30:00Z",
-            "  node-a did not start it: another node leads (not-leader)",
+            "  ran on node-b: success in 1.5 s",
+            "    run r1",
             "  no decision of node-d (it reports 1, back to 2026-01-01T01:00:00Z)",
             "no answer from node-c: no answer in time",
             "no answer from e:1: not in contact",
@@ -501,9 +499,9 @@ def test_the_full_run_history_is_fetched_only_if_needed(served: FakeNode) -> Non
     times = [f"2026-01-01T{11 - n // 60:02}:{59 - n % 60:02}:00+00:00" for n in range(300)]
     served.decisions = [decision(at, "run", "leader", f"r{n}") for n, at in enumerate(times)]
     served.runs = [ended(f"r{n}", "success", at=at) for n, at in enumerate(times)]
-    assert "    run r7: success in 1.5 s" in why("backup", "11:52", "--url", served.url).stdout.splitlines()
+    assert "success in 1.5 s\n    run r7\n" in why("backup", "11:52", "--url", served.url).stdout
     assert [path for path in served.asked if "/runs" in path] == ["/jobs/backup/runs?limit=100"]
-    assert "    run r299: success in 1.5 s" in why("backup", "07:00", "--url", served.url).stdout.splitlines()
+    assert "success in 1.5 s\n    run r299\n" in why("backup", "07:00", "--url", served.url).stdout
     assert [path for path in served.asked if "/runs" in path][-1] == "/jobs/backup/runs?limit=10000"
 
 
@@ -611,7 +609,6 @@ def test_the_history_answers_for_a_time_in_a_gap(served: FakeNode, hour: int, fo
         f"  missed on node-b: {Reason.OUTSIDE_WINDOW.clause} (outside-window)",
         "    count: 4, first: 2026-01-01T02:00:00Z, last: 2026-01-01T05:00:00Z",
         "    decided 2026-01-01T06:10:00Z",
-        *["  node-a did not start it: another node leads (not-leader)"] * follower,
     ]
     *own, row = json.loads(why("job", f"{at}Z", "--url", served.url, "--json").output)["decisions"]
     assert [row["reason"] for row in own] == ["not-leader"] * follower
@@ -642,7 +639,7 @@ def test_a_run_outranks_the_gap_around_it(served: FakeNode, policy: str, skips: 
     run = {**ended("r1", "success", at="2026-01-01T03:00:00+00:00"), "node": "node-c"}
     served.runs = [GAP, {**run, "started_at": "2026-01-01T03:00:01+00:00"}]
     output = why("job", "03:00", "--url", served.url).output
-    assert "  ran on node-c\n    run r1: success in 1.5 s\n" in output
+    assert "  ran on node-c: success in 1.5 s\n    run r1\n" in output
     assert output.count("missed on node-b") == skips
 
 
@@ -673,10 +670,9 @@ def test_the_stored_run_and_its_retries_come_first(served, follower, when):
         "backup, due 2026-01-01T02:30:00Z",
         "  ran on node-b",
         "    run r1: failure in 1.5 s",
-        "    run r2 (attempt 1, on node-c): failure in 1.5 s",
-        "    run r3 (attempt 2): still running",
+        "    run r2 (retry 1, on node-c): failure in 1.5 s",
+        "    run r3 (retry 2): still running",
         "    decided 2026-01-01T02:30:01Z",
-        *["  node-a did not start it: another node leads (not-leader)"] * follower,
     ]
     rows = json.loads(why("backup", *when, "--url", served.url, "--json").output)["decisions"]
     assert [(row["verdict"], row["node"]) for row in rows] == [*[("skip", "node-a")] * follower, ("run", "node-b")]
@@ -686,8 +682,8 @@ def test_the_latest_run_may_be_a_manual_one_on_another_node(served):
     served.decisions = [decision(DUE, "skip", "not-leader")]
     served.runs = [stored("m1", "success", "node-c", at=None, began="04:00:00", trigger="manual", started_by="ops")]
     assert why("backup", "--url", served.url).output.splitlines()[1:3] == [
-        "  ran on node-c: it was started manually (manual)",
-        "    run m1 (started by ops): success in 1.5 s",
+        "  ran on node-c: success in 1.5 s",
+        "    run m1 (started by ops)",
     ]
 
 
@@ -710,7 +706,7 @@ def test_a_repeat_does_not_hide_why_the_occurrence_was_skipped(served):
     served.runs = [repeat, stored(None, "skipped", skip_reason="paused")]
     lines = why("backup", "02:30", "--url", served.url).output.splitlines()
     assert [line for line in lines if " on node-b" in line] == [
-        "  ran on node-b: it was started manually (manual)",
+        "  ran on node-b: success in 1.5 s",
         "  skipped on node-b: the job is paused (paused)",
     ]
 
@@ -718,7 +714,7 @@ def test_a_repeat_does_not_hide_why_the_occurrence_was_skipped(served):
 def test_a_repeat_on_the_first_page_does_not_end_the_search(served):
     later = [stored(f"m{n}", "success", at="2026-01-01T01:00:00+00:00", began="09:00:00") for n in range(100)]
     served.runs = [*later, stored("r1", "failure")]
-    assert "run r1: failure" in why("backup", "02:30", "--url", served.url).output
+    assert "failure in 1.5 s\n    run r1\n" in why("backup", "02:30", "--url", served.url).output
 
 
 def test_each_node_has_its_own_runs_of_an_every_node_job(served):
@@ -731,7 +727,7 @@ def test_each_node_has_its_own_runs_of_an_every_node_job(served):
         "run a1",
         "ran on node-b",
         "run b1",
-        "run b2 (attempt 1)",
+        "run b2 (retry 1)",
     ]
 
 

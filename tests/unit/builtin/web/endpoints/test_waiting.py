@@ -170,7 +170,8 @@ async def test_commands_tell_a_skip_from_a_miss_and_explain_it(
     host.set(history={"job": (replace(row, skip_detail=detail),)})
     async with serve() as call:
         assert (await get_valid(call, "/jobs/job/runs", "Runs"))["runs"][0].get("skip_detail") == detail
-        assert (await invoke(status_command))[-1] == f"{state} job just now in 1 min 30 s {words if detail else reason}"
+        note = words if detail else f"{words} ({reason})"
+        assert (await invoke(status_command))[-1] == f"{state} job just now in 1 min 30 s {note}"
         assert (await invoke(runs_command, "job"))[-1].split()[
             1:
         ] == f"{state} 2027-01-15T08:00:00Z {words} ({reason})".split()
