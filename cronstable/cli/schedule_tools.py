@@ -223,7 +223,7 @@ def parse_start(text: str, zone: tzinfo) -> int:
     return int((moment - datetime(1970, 1, 1, tzinfo=UTC)).total_seconds() // 1)
 
 
-class Length(click.ParamType):
+class Length(click.ParamType[float]):
     """An option that takes seconds or a length such as 1h30m, from ``least`` to ``most`` seconds."""
 
     name = "length"

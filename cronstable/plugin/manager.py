@@ -40,7 +40,7 @@ from cronstable.plugin.descriptors import (
 )
 from cronstable.plugin.discovery import DiscoveredPlugin, PluginInfo, discover, format_error
 from cronstable.plugin.errors import PluginError
-from cronstable.plugin.validate import check, list_key_paths, validate_schemas
+from cronstable.plugin.validate import check, is_first_party, list_key_paths, validate_schemas
 
 __all__ = ["PluginHealth", "PluginInfo", "Plugins", "Provided", "load_factory", "load_plugins"]
 
@@ -324,7 +324,7 @@ def _call_hook(hook: str, function: Callable[..., object], loaded: _LoadedPlugin
         loaded.descriptors.append(descriptor)
         try:
             check(descriptor)
-            if not loaded.plugin.builtin:
+            if not is_first_party(descriptor):
                 validate_schemas(descriptor)
         except PluginError as error:
             raise PluginError(f"{kind} {_identify(descriptor)[1]}: {error}") from error

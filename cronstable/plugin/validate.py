@@ -1,7 +1,7 @@
 """Validates descriptors, and raises a ``PluginError`` that names the mistake and its remedy.
 
 ``check`` runs on every descriptor. The slower ``validate_schemas`` runs only on third-party descriptors at start; a
-test runs it on the built-in ones.
+test runs it on this project's.
 """
 
 from __future__ import annotations
@@ -9,9 +9,6 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping
 from typing import TypeGuard
-
-from jsonschema import Draft202012Validator
-from jsonschema.exceptions import SchemaError
 
 from cronstable.plugin.descriptors import (
     API_VERSION,
@@ -37,10 +34,7 @@ _KEY_PATH = re.compile(r"[A-Za-z_$][\w$-]*(\[\])?(\.[A-Za-z_$][\w$-]*(\[\])?)*")
 _RULE_KEY = re.compile(r"(jobs\[\]\.)?[A-Za-z_][\w-]*")
 
 _FIRST_PARTY = "https://cronstable.dev/schema/"
-"""The start of the ``$id`` of this project's schemas.
-
-A test checks those against the meta-schema. Doing it at every start would take as long as loading the configuration.
-"""
+"""The start of the ``$id`` of this project's schemas. Checking them at every start would double its time."""
 
 _SUBSCHEMA = ("additionalProperties", "items", "contains", "not", "if", "then", "else", "propertyNames")
 _SUBSCHEMAS = ("allOf", "anyOf", "oneOf", "prefixItems")
@@ -78,14 +72,24 @@ def check(descriptor: Descriptor) -> None:
                 _check_name(descriptor.section.removeprefix("cluster."))
 
 
+def is_first_party(descriptor: Descriptor) -> bool:
+    """Return True if all of a descriptor's schemas are this project's, or if it has none."""
+    if isinstance(descriptor, ConfigFragment):
+        return descriptor.id.startswith(_FIRST_PARTY)
+    return all(str(schema.get("$id")).startswith(_FIRST_PARTY) for _, schema in list_schemas(descriptor))
+
+
 def validate_schemas(descriptor: Descriptor) -> None:
     """Check that a descriptor's schemas are valid, self-contained and matched by their examples."""
+    # Imported late, because a command that only asks a node needs no schema.
+    from jsonschema import Draft202012Validator
+    from jsonschema.exceptions import SchemaError
+
     for where, schema in list_schemas(descriptor):
-        if not str(schema.get("$id")).startswith(_FIRST_PARTY):
-            try:
-                Draft202012Validator.check_schema(schema)
-            except SchemaError as error:
-                raise PluginError(f"{where} is not a JSON Schema: {error.json_path}: {error.message}") from error
+        try:
+            Draft202012Validator.check_schema(schema)
+        except SchemaError as error:
+            raise PluginError(f"{where} is not a JSON Schema: {error.json_path}: {error.message}") from error
         _check_references(where, schema)
         validator = Draft202012Validator(schema)
         for number, example in enumerate(schema.get("examples", ())):
