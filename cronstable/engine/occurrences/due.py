@@ -192,11 +192,12 @@ class DueQueue:
             self._view = MappingProxyType({name: e.next_at for name, e in self._entries.items()})
         return self._view
 
-    def take(self, wall: float) -> Batch:
+    def take(self, wall: float, busy: Seconds = 0.0) -> Batch:
         """Remove and return the occurrences that are due at ``wall``, and count them as handled.
 
         A job that is at most ``REPLAY_LIMIT`` behind gets all its occurrences. A job that is further behind gets only
-        the newest, if that is within the limit. The others are reported as missed.
+        the newest, if that is within the limit. The others are reported as missed. ``busy`` is how long the last batch
+        took to start. It extends the limit for the newest, so that frequent jobs cannot crowd out a rare one.
         """
         queues: list[list[DueOccurrence]] = []
         missed: list[Missed] = []
@@ -205,7 +206,7 @@ class DueQueue:
             entry, self._view = self._entries[name], None
             if first != entry.next_at:
                 continue
-            times, lost = self._advance(entry, first, wall)
+            times, lost = self._advance(entry, first, wall, busy)
             if lost is not None:
                 missed.append(lost)
             if times:
@@ -216,7 +217,9 @@ class DueQueue:
         return Batch(_split_into_rounds(queues), tuple(missed))
 
     @staticmethod
-    def _advance(entry: _QueuedJob, first: EpochSeconds, wall: float) -> tuple[list[EpochSeconds], Missed | None]:
+    def _advance(
+        entry: _QueuedJob, first: EpochSeconds, wall: float, busy: Seconds
+    ) -> tuple[list[EpochSeconds], Missed | None]:
         schedule = entry.job.schedule
         if wall - first <= REPLAY_LIMIT:
             times: list[EpochSeconds] = []
@@ -228,8 +231,8 @@ class DueQueue:
             return times, None
         last = schedule.prev_before(int(wall) + 1) or first
         entry.next_at = entry.find_next(int(wall))
-        if wall - last <= REPLAY_LIMIT and last > first and entry.find_next(last - 1) == last:
-            return [last], Missed(entry.job, first, schedule.prev_before(last) or first)
+        if wall - last <= REPLAY_LIMIT + busy and entry.find_next(last - 1) == last:
+            return [last], None if last == first else Missed(entry.job, first, schedule.prev_before(last) or first)
         return [], Missed(entry.job, first, last)
 
 

@@ -29,6 +29,8 @@ from cronstable.model.job import Job
 
 LAUNCH_BATCH_SIZE = 16
 """The number of attempts after which the scheduler yields to the event loop."""
+MAX_BUSY_STEP: Seconds = 1.0
+"""The most that one batch of attempts counts as work. A longer time means that the daemon was suspended."""
 MAX_SLEEP: Seconds = 60.0
 CLOCK_STEP_THRESHOLD: Seconds = 1.0
 """A wall clock that moves this far against the boot clock is logged as stepped."""
@@ -56,6 +58,7 @@ class Scheduler:
     def __attrs_post_init__(self) -> None:
         self._sleep = anyio.CancelScope()
         self._before: Instant | None = None
+        self._busy: Seconds = 0.0  # the time that starts have taken since the last batch was due
 
     def load(self) -> None:
         """Follow the schedules of the gate's jobs."""
@@ -74,7 +77,7 @@ class Scheduler:
             while not self._current.stopping:
                 while self._follow_clock(now := self._clock.now()):
                     await self._early.follow_step_back()
-                batch = self._due.take(now.wall)
+                batch, self._busy = self._due.take(now.wall, self._busy), 0.0
                 for missed in batch.missed:
                     self._skip_missed(missed, now)
                 deferred: list[DueOccurrence] = []
@@ -93,7 +96,7 @@ class Scheduler:
 
     async def _start_all(self, due: Sequence[DueOccurrence]) -> list[DueOccurrence]:
         """Start simultaneous occurrences. Return those that a stale view of the election has deferred."""
-        deferred = []
+        deferred, since = [], self._clock.now().boot
         try:
             for i, occurrence in enumerate(due, start=1):
                 decision = self._start(occurrence.job, occurrence.scheduled_at, is_last_try=False)
@@ -103,6 +106,8 @@ class Scheduler:
                 if i % LAUNCH_BATCH_SIZE == 0 or i == len(due):
                     self._ends.hold(self)
                     await anyio.lowlevel.checkpoint()
+                    before, since = since, self._clock.now().boot
+                    self._busy += min(since - before, MAX_BUSY_STEP)
         finally:
             self._ends.release(self)
         return deferred

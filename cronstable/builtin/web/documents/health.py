@@ -8,13 +8,29 @@ from typing import Final, Literal, TypeAlias
 from msgspec import Struct
 from msgspec.structs import replace
 
-from cronstable.api import ClusterPolicy, HostSnapshot, Job, JobRuns, Json, Outcome, Reason, RunRecord, Trigger
+from cronstable.api import (
+    ClusterPolicy,
+    ConcurrencyPolicy,
+    HostSnapshot,
+    Job,
+    JobRuns,
+    Json,
+    Outcome,
+    Reason,
+    RunRecord,
+    Trigger,
+)
 from cronstable.builtin.web.documents.admission import find_retries, find_waiting
 from cronstable.builtin.web.documents.as_json import SPREAD, describe_run, format_time
 from cronstable.builtin.web.documents.cluster_runs import get_coverage, get_job_runs, list_members
 from cronstable.builtin.web.documents.removed_jobs import add_removed, is_on_other_node
 
 HealthName: TypeAlias = Literal["stuck", "retrying", "failing", "missed", "blocked", "running", "ok"]
+
+MIN_LATE_JOBS: Final = 20
+MAX_DELAY: Final = 3.0
+RECENT: Final = 30.0
+"""A node is behind if at least ``MIN_LATE_JOBS`` have run in these seconds, half of them ``MAX_DELAY`` late or more."""
 
 
 class JobHealth(Struct, frozen=True):
@@ -121,6 +137,27 @@ def _list_stopped_policies(snapshot: HostSnapshot) -> tuple[ClusterPolicy, ...]:
         return ClusterPolicy.LEADER, ClusterPolicy.PREFER_LEADER
     is_blocked = snapshot.blocked is not None and leader == snapshot.node_name
     return (ClusterPolicy.LEADER,) if leader is None or is_blocked else ()
+
+
+def add_delay(summary: dict[str, Json], snapshot: HostSnapshot, wall: float) -> dict[str, Json]:
+    """Add the condition ``behind`` to a summary if many runs have started late with nothing to wait for."""
+    delays = []
+    for job in snapshot.jobs.values():
+        if job.name in snapshot.scopes or job.options.concurrency_policy is ConcurrencyPolicy.QUEUE:
+            continue
+        run = last.run if (last := get_job_runs(snapshot, job).last) is not None else None
+        if run is None or run.key.trigger is not Trigger.SCHEDULE or run.key.scheduled_at is None:
+            continue
+        if run.started_at is not None and run.started_at > wall - RECENT:
+            delays.append(run.started_at - run.key.scheduled_at)
+    if len(delays) < MIN_LATE_JOBS or (delay := sorted(delays)[len(delays) // 2]) < MAX_DELAY:
+        return summary
+    message = (
+        f"{'the leader' if snapshot.election_configured else 'this node'} is behind: runs start {delay:.0f} s late, "
+        "because more are due than it can start; spread the schedules, or run fewer jobs"
+    )
+    others = rows if isinstance(rows := summary.get("conditions"), list) else []
+    return summary | {"conditions": [*others, {"reason": "behind", "message": message}]}
 
 
 def list_problems(snapshot: HostSnapshot) -> list[Json]:

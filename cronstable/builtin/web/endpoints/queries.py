@@ -10,7 +10,7 @@ from cronstable.builtin.web.documents import admission, as_json, cluster_runs, f
 from cronstable.builtin.web.documents.activity import ActivityDocument
 from cronstable.builtin.web.documents.cached import JobsDocument, StatusDocument
 from cronstable.builtin.web.documents.handover import describe_handover
-from cronstable.builtin.web.documents.health import HealthJudge, count_nodes, list_problems
+from cronstable.builtin.web.documents.health import HealthJudge, add_delay, count_nodes, list_problems
 from cronstable.builtin.web.documents.node_load import NodeLoad
 from cronstable.builtin.web.documents.removed_jobs import add_removed
 from cronstable.builtin.web.documents.resources import describe_resources
@@ -76,6 +76,7 @@ class QueryEndpoints:
         snapshot, node = await self._context.read_cluster(request)
         summary = cluster_runs.summarize_cluster(snapshot, self._context.wall, node)
         summary |= {"health": HealthJudge(snapshot, node).count(), **count_nodes(snapshot)}
+        summary = add_delay(summary, snapshot, self._context.wall)
         return respond_json(admission.add_admission(summary, snapshot, node))
 
     @get("/jobs", "List all jobs", "Jobs", 304, 400, 404, query=(_WORDS, NODE))

@@ -44,6 +44,7 @@ LAUNCH_TIMEOUT: Final[Seconds] = 1.0
 """Seconds that a slow launch may delay the next batch of claims."""
 
 UNCLAIMED_RANGES_KEPT: Final = 32
+FORGET_INTERVAL: Final[Seconds] = 10.0
 
 PERMANENT_REFUSALS: Final = frozenset(
     {Reason.DISABLED, Reason.PAUSED, Reason.LAST_NOT_SUCCEEDED, Reason.STORE_UNAVAILABLE}
@@ -86,7 +87,7 @@ class PendingClaims:
         self._cancelled: set[ClaimKey] = set()  # retries whose append was unanswered when their sequence ended
         self._launching: dict[str, None] = {}
         self._unpaused: set[ClaimKey] = set()  # the starts that the last plan took from a sweep
-        self._forgotten_until = 0
+        self._forgotten_in = 0
         self.callers: dict[ClaimKey, str] = {}
         self.backlog_checks: list[Callable[[Job, EpochSeconds], bool]] = []
         """The functions that say whether a due occurrence belongs in its job's backlog."""
@@ -155,9 +156,9 @@ class PendingClaims:
         return [skip for skip in skips if skip.reason != Reason.STARTED_UNCLAIMED]
 
     def forget_old(self, since: float) -> None:
-        """Stop tracking occurrences scheduled at or before ``since``."""
-        if int(since) != self._forgotten_until:
-            self._forgotten_until = int(since)
+        """Stop tracking occurrences scheduled at or before ``since``. Looking once in a while is enough."""
+        if (period := int(since // FORGET_INTERVAL)) != self._forgotten_in:
+            self._forgotten_in = period
             self._due = {due: None for due in self._due if due[1] > since}
 
     # -- claiming -----------------------------------------------------------------------------------------------------
@@ -170,7 +171,9 @@ class PendingClaims:
         if claim_log.list_unspawned(session.state):
             return SweepResult()
         left, next_at = session.left, session.horizon.next_at
-        stale = now.boot >= session.swept_at + session.sweep_interval or (next_at is not None and next_at <= now.wall)
+        # A newly due occurrence overtakes late starts at once. Behind on-time starts, it waits for the next sweep.
+        is_due = next_at is not None and next_at <= now.wall and all(start.late for start in left.starts)
+        stale = is_due or now.boot >= session.swept_at + session.sweep_interval
         if not (left.starts or left.skips):
             # A sweep reads all due jobs. Sweeping again after every `limit` late starts would take quadratic time.
             left = structs.replace(left, starts=left.later[: session.limit], later=left.later[session.limit :])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Mapping
 from itertools import starmap
 from typing import Final
@@ -56,6 +57,8 @@ SWEEP_INTERVAL: Final[Seconds] = 1.0
 MAX_SWEEP_INTERVAL: Final[Seconds] = 5.0
 STARTS_PER_INTERVAL: Final = 2000
 """The number of waiting starts that adds one ``SWEEP_INTERVAL``, because a sweep takes time for each of them."""
+OVERLOAD_WINDOWS: Final = 1.5
+"""The age, in catch-up windows, at which an overloaded leader gives up all that has left the window."""
 STORE_RETRY_DELAY: Final[Seconds] = 0.2
 """Seconds between tries when the store does not answer or a claim record is missing."""
 SILENT_STORE_INTERVAL: Final[Seconds] = 2.0
@@ -336,10 +339,17 @@ class Session:
 
     def begin_sweep(self, now: Instant) -> None:
         """Open a gap for the occurrences that have left the window. An outdated sweep's unclaimed ones count too."""
-        if self.gaps.swept is not None and self._is_outdated(self.gaps.swept, now):
+        if self.gaps.swept is not None and (self._is_outdated(self.gaps.swept, now) or self._is_overloaded(now)):
             self._forget_sweep()
         self.gaps.begin_sweep(self.state, now.wall)
         self.waits.follow(self.state.ledger)
+
+    def _is_overloaded(self, now: Instant) -> bool:
+        """Return True if this leader has long been too busy to start an occurrence, and its job is due again."""
+        opened_at = math.inf if self.state.term is None else self.state.term.opened_at
+        limit = now.wall - OVERLOAD_WINDOWS * max(self.horizon.window, LATE_AFTER)
+        old = (start for start in self.left.later if opened_at <= start.at < limit)
+        return any(self.horizon.has_newer(start.job, start.at) for start in old)
 
     def is_settled(self, job: str, at: EpochSeconds) -> bool:
         """Return True if the first attempt of an occurrence is claimed or skipped, or never will be."""

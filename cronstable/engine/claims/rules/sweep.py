@@ -175,6 +175,10 @@ class DueOccurrences:
         """Return True if the last sweep has picked up the occurrence."""
         return (job, at) in self._kept
 
+    def has_newer(self, job: str, at: EpochSeconds) -> bool:
+        """Return True if a later occurrence of the job is due and undecided too."""
+        return self._due.get(job, (at,))[-1] > at
+
     def keep(self, occurrences: Iterable[tuple[str, EpochSeconds]]) -> None:
         """Protect exactly these occurrences from expiring while they wait for an append."""
         self._kept = set(occurrences)
@@ -212,6 +216,7 @@ def sweep(
 ) -> SweepResult:
     """Return the starts and skips to append. On-time starts come first, then late ones, oldest first.
 
+    In both groups, a job with one due occurrence comes before those with several, which cannot crowd it out then.
     ``opened_at`` is the wall time at which this term opened. Occurrences scheduled before it are late.
     """
     horizon.advance(wall)
@@ -221,6 +226,7 @@ def sweep(
     behind: list[Start] = []
     kept: list[tuple[str, EpochSeconds]] = []
     order: dict[str, int] = {}
+    several: set[str] = set()
     for job, due in horizon.find_undecided(ledger, known, wall):
         backlog = list_backlog(ledger, job.name)
         undecided = [at for at in due if not (at in backlog or local.is_waiting(job.name, at))]
@@ -240,10 +246,13 @@ def sweep(
                 starts += found[:count]
         skips += job_skips
         order[job.name] = job.order
+        if len(found) > 1:
+            several.add(job.name)
     horizon.keep(kept + [(each.job, each.at) for each in (*starts, *behind)] + [(skip.job, skip.at) for skip in skips])
-    held = {start for start in starts if local.waits(start.job)}
-    starts = [start for start in starts if start not in held]
-    starts.sort(key=lambda start: (start.late, start.at, order[start.job]))
+    waiting_jobs = set(filter(local.waits, order))
+    held = [start for start in starts if start.job in waiting_jobs]
+    starts = [start for start in starts if start.job not in waiting_jobs]
+    starts.sort(key=lambda start: (start.late, start.job in several, start.at, order[start.job]))
     count = sum(not start.late for start in starts) + rules.limit
     rest = [start.at for start in (*starts[count:], *held)]
     waiting = min([*rest, *(skip.at for skip in skips)], default=None)
