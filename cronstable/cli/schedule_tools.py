@@ -223,19 +223,16 @@ def parse_start(text: str, zone: tzinfo) -> int:
     return int((moment - datetime(1970, 1, 1, tzinfo=UTC)).total_seconds() // 1)
 
 
-class Length(click.ParamType[float]):
-    """An option that takes seconds or a length such as 1h30m, from ``least`` to ``most`` seconds."""
+class Length(click.FloatRange):
+    """An option that takes seconds or a length such as 1h30m, within a range."""
 
     name = "length"
-
-    def __init__(self, least: float, most: float = math.inf) -> None:
-        self._range = click.FloatRange(least, most)
 
     def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> float:
         """Return the seconds."""
         if (seconds := parse_seconds(str(value))) is None or not math.isfinite(seconds):
             self.fail(f"{value!r} is not a length; {LENGTH_HINT}", param, ctx)
-        return float(self._range.convert(seconds, param, ctx))
+        return float(super().convert(seconds, param, ctx))
 
 
 def read_clock(context: click.Context) -> float:

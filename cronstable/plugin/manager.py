@@ -324,7 +324,7 @@ def _call_hook(hook: str, function: Callable[..., object], loaded: _LoadedPlugin
         loaded.descriptors.append(descriptor)
         try:
             check(descriptor)
-            if not is_first_party(descriptor):
+            if not (loaded.plugin.builtin or is_first_party(descriptor)):
                 validate_schemas(descriptor)
         except PluginError as error:
             raise PluginError(f"{kind} {_identify(descriptor)[1]}: {error}") from error

@@ -106,3 +106,21 @@ def test_the_help_lists_each_command_once_and_the_daily_ones_first(capsys: pytes
     assert stop.value.code == 0
     listed = re.findall(r"(?m)^  ([a-z]+)  ", capsys.readouterr().out)
     assert (sorted(listed), listed[0]) == (sorted(COMMANDS), "status")
+
+
+@pytest.mark.parametrize(
+    ("arguments", "unused"),
+    [
+        ("-v -c {file}", "anyio asyncio click rich"),
+        ("status --socket {file}.sock", "anyio jsonschema yaml pluggy stevedore cronstable_fs"),
+        ("health --socket {file}.sock", "anyio jsonschema"),
+    ],
+)
+def test_a_command_loads_only_what_it_uses(tmp_path: Path, arguments: str, unused: str) -> None:
+    (file := tmp_path / "a.yaml").write_text(GOOD)
+    code = "import sys; from cronstable.cli import main; main(); print(*sys.modules)"
+    command = [sys.executable, "-c", code, *arguments.format(file=file).split()]
+    loaded = subprocess.run(command, capture_output=True, text=True, check=True, timeout=60).stdout.split()
+    libraries = "cronstable.engine aiohttp httpx jinja2 psycopg redis celery apprise holidays oncalendar kubernetes"
+    assert "cronstable.cli.main" in loaded
+    assert sorted(set(loaded).intersection([*unused.split(), *libraries.split()])) == []

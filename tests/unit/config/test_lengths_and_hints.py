@@ -142,5 +142,5 @@ def test_each_value_that_a_hint_offers_is_accepted(load_files, line):
 def test_one_command_installs_all_missing_plugins(load_files):
     text = format_findings(load_files(write("after: b", "pool: p", "celery: {task: t}")).findings)
     *lines, last = text.splitlines()
-    assert (len(lines), text.count("install"), all(" in job `a`" in line for line in lines)) == (3, 2, True)
+    assert [(" in job `a`" in line, "install it" in line) for line in lines] == [(True, False)] * 3
     assert re.fullmatch(r"install the missing plugins with: .*install \S+[-_]flow\S* \S+[-_]celery.*", last)

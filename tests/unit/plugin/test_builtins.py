@@ -6,7 +6,7 @@ import pytest
 
 from cronstable.plugin.builtins import BUILTIN_MODULES
 from cronstable.plugin.manager import Plugins, Provided, load_plugins
-from cronstable.plugin.validate import check, validate_schemas
+from cronstable.plugin.validate import check, is_first_party, validate_schemas
 
 
 @pytest.fixture(scope="module")
@@ -16,7 +16,7 @@ def plugins() -> Plugins:
 
 def provided(plugins: Plugins) -> list[Provided]:
     by_name = (plugins.election_backends, plugins.state_stores, plugins.notifiers, plugins.services)
-    more = (plugins.observers, plugins.cli_commands)
+    more = (plugins.observers, plugins.cli_commands, plugins.runners, plugins.calendar_sources)
     return [one for mapping in (*by_name, *more) for one in mapping.values()] + list(plugins.fragments)
 
 
@@ -26,8 +26,8 @@ def test_every_builtin_is_usable(plugins: Plugins) -> None:
     assert [(health.plugin.name, health.error) for health in builtins if not health.ok] == []
 
 
-def test_every_builtin_descriptor_is_sound_and_its_examples_are_valid(plugins: Plugins) -> None:
-    own = [one for one in provided(plugins) if one.plugin.builtin]
+def test_every_descriptor_that_is_not_checked_at_start_is_sound_and_has_valid_examples() -> None:
+    own = [one for one in provided(load_plugins({})) if one.plugin.builtin or is_first_party(one.descriptor)]
     assert own
     for one in own:
         check(one.descriptor)

@@ -67,3 +67,30 @@ async def test_a_long_burst_is_swept_less_often_unless_a_job_has_a_deadline(monk
         else:
             # The last chunk that is claimed in time takes 1.2 s to start.
             assert max(node.get_rows(start.job)[0].started_at for start in fleet.starts) < DUE + 4.5
+
+
+@pytest.mark.slow
+@virtual
+async def test_under_overload_each_occurrence_runs_or_is_missed_and_a_rare_job_is_not_crowded_out(monkeypatch):
+    sizes, original, seconds = [], sweep.sweep, 150
+    monkeypatch.setattr(sweep, "sweep", lambda *args: sizes.append(len((found := original(*args)).later)) or found)
+    frequent = [{"name": f"f{number}", "command": "true", "schedule": "* * * * * * *"} for number in range(32)]
+    async with make_fleet(1, *frequent, cluster={"catchUp": {"window": 20, "limit": 5}}).running() as fleet:
+        fleet.prepare = 0.95  # A batch of 16 starts takes that long, so twice as many are due as can start.
+        node = await fleet.start()
+        await fleet.wait_until(seconds + 60)
+        assert node.snapshot().cluster.is_leader
+        assert 0 < max(sizes) < 32 * 40
+        assert [start.at - DUE < 60 * number + 5 for number, start in enumerate(list_starts(fleet, "job0"))] == [
+            True
+        ] * 4
+        for job in frequent:
+            rows = fleet.read_stream(f"runs/{job['name']}")
+            spans = [(row["scheduledAt"], row.get("skippedUntil") or row["scheduledAt"]) for row in rows]
+            times = sorted(at - DUE for first, last in spans for at in range(first, last + 1))
+            assert [at for at in times if 0 <= at < seconds] == list(range(seconds))
+        assert any(row.skip_reason == "outside-window" for row in node.get_rows("f31"))
+
+
+def list_starts(fleet, name):
+    return [start for start in fleet.starts if start.job == name]

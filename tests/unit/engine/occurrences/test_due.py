@@ -115,3 +115,11 @@ def test_a_clock_that_was_wrong_by_a_year_does_not_silence_jobs_for_a_year() -> 
     queue = make_queue(NOON + 366 * 86_400, job("a"))
     queue.reseed(NOON)
     assert queue.next_at == NOON + MINUTE
+
+
+@pytest.mark.parametrize(("busy", "due"), [(0, ["tick"]), (20, ["rare", "tick"])])
+def test_a_rare_job_is_not_missed_because_the_scheduler_was_busy(busy: float, due: list[str]) -> None:
+    queue = make_queue(NOON - 1, job("tick", "* * * * * * *"), job("rare"))
+    batch = queue.take(NOON + 20, busy)
+    assert [name for name, _ in list_due(batch)[0]] == due
+    assert [each.job.name for each in batch.missed] == ["tick", "rare"][: 3 - len(due)]

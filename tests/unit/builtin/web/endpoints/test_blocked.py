@@ -4,7 +4,7 @@ import anyio
 import pytest
 from click.testing import CliRunner
 
-from cronstable.api import Blocked, ClusterView, LeaseView, Outcome, RunKey, RunRecord
+from cronstable.api import Blocked, ClusterView, LastRun, LeaseView, Outcome, RunKey, RunRecord
 from cronstable.cli.remote.list_status import runs_command, status_command
 
 pytestmark = pytest.mark.anyio
@@ -64,3 +64,15 @@ async def test_runs_shows_the_extent_of_a_gap(host, serve, make_job, port):
     async with serve():
         output = await invoke(runs_command, host, port, "a")
     assert "60 occurrences from 2027-01-15T07:00:00Z to 2027-01-15T07:59:00Z: it was older" in output
+
+
+@pytest.mark.parametrize(
+    ("count", "delay", "age", "is_behind"), [(20, 9, 1, True), (19, 9, 1, False), (20, 2, 1, False), (20, 9, 40, False)]
+)
+async def test_status_says_when_many_runs_start_late(host, serve, make_job, port, count, delay, age, is_behind):
+    at = int(host.clock.wall) - age
+    host.add(*(make_job(f"job{number}", "* * * * *") for number in range(count)))
+    runs = [RunRecord(RunKey("r", f"job{n}", at - delay), Outcome.SUCCESS, 0, at, at, 0.0) for n in range(count)]
+    elect(host, "node-a", last_runs={run.key.job: LastRun(run, run) for run in runs})
+    async with serve():
+        assert ("the leader is behind: runs start 9 s late" in await invoke(status_command, host, port)) is is_behind
