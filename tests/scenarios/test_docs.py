@@ -111,6 +111,8 @@ def test_each_reason_is_listed_with_its_kind() -> None:
     rule, _, section = read_page("operations/reasons.md").partition("## Reason codes")
     listed = {row[0].strip("`"): row[2] for row in parse_table_rows(section) if row[0].startswith("`")}
     assert listed == {code: kind.name.lower().replace("_", " ") for code, kind in REASON_KINDS.items()}
+    alerting = {row[0].strip("`") for row in parse_table_rows(section) if row[0].startswith("`") and row[1] != "no"}
+    assert alerting == {code for code, kind in listed.items() if kind in ("missed", "interrupted")}
     assert set(listed.values()) <= {row[0] for row in parse_table_rows(rule)}
 
 
