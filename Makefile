@@ -67,7 +67,7 @@ test: $(READY) ## run lint and the quick tests, which need no server (five minut
 test-slow: $(READY) ## run the other tests: real daemons, servers and browsers, long scenarios and more seeds
 	$(PYTEST) -n $(WORKERS) -m "$(SLOW)" $(PYTEST_ARGS)
 
-bench: $(READY) ## print the tables of docs/performance.md (20 minutes); select with BENCH_ARGS="idle --jobs 1000"
+bench: $(READY) ## print the figures of the docs (20 minutes); select with BENCH_ARGS="idle --jobs 1000"
 	@PATH="$$PATH:$(KUBERNETES)/bin" $(BIN)/python benchmarks/bench.py $(BENCH_ARGS)
 
 # How often `make endurance` repeats the live tests.

@@ -1,4 +1,4 @@
-"""Measures bursts, load, pools, validation, idle cost, failover and runners on Linux, for docs/performance.md."""
+"""Measures bursts, load, pools, validation, idle cost, failover and runners on Linux, for the docs."""
 
 from __future__ import annotations
 

@@ -86,7 +86,7 @@ class Reason(StrEnum):
     COALESCED = "coalesced", "several occurrences were late, and only the newest was started"
     FENCED = "fenced", "the term of this node ended before its claim was written"
     LOG_FULL = "log-full", "the claim log has no room"
-    OUTSIDE_WINDOW = "outside-window", "it was older than the catch-up window when a node could decide on it"
+    OUTSIDE_WINDOW = "outside-window", "no leader could start it in time, because of an outage or an overload"
     RETRY_SETTLED = "retry-settled", "a retry was claimed but is no longer needed"
     SLOT_HELD = "slot-held", "another node ran it, and its concurrencyScope is cluster"
     STARTED_UNCLAIMED = "started-unclaimed", "this node started it while the store did not answer"

@@ -64,4 +64,4 @@ def test_a_missed_run_is_marked_in_the_job_table_and_the_handover_list(restarted
     expect(page.locator('[data-job="lost"] .spark')).to_have_attribute("aria-label", "last 1: 1 missed")
     assert page.evaluate(CHECKS) == []
     page.goto(f"{restarted.url}#/cluster")
-    expect(page.locator(".transitions li", has_text="lost")).to_contain_text("2 occurrences missed: it was older")
+    expect(page.locator(".transitions li", has_text="lost")).to_contain_text("2 occurrences missed: no leader could")

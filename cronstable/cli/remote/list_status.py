@@ -266,7 +266,7 @@ def _format_last(entry: Row) -> Cell:
 def _format_run(row: Row) -> list[Cell]:
     outcome, code = str(row.get("outcome")), row.get("exit_code")
     by = name_attempt(row) or str(row.get("trigger") or "")
-    skipped, failed = row.get("skip_reason"), explain_failure(str(row.get("fail_reason") or ""))
+    skipped, failed = row.get("skip_reason"), _explain_end(row)
     reason = explain_skip(skipped, row.get("skip_detail")) if skipped else "" if failed == outcome else failed
     if starter := _get_label(row, "started_by"):
         by += f" ({starter})"
@@ -284,6 +284,15 @@ def _format_run(row: Row) -> list[Cell]:
         Cell(str(row.get("run_id") or ""), DIM),
         Cell(sanitize(reason)),
     ]
+
+
+def _explain_end(run: Row) -> str:
+    """Return why a run failed. The kernel ends a process that exhausts the memory with SIGKILL."""
+    text = explain_failure(str(run.get("fail_reason") or ""))
+    if not text.endswith("(SIGKILL)"):
+        return text
+    peak = next((used.get("max_rss_bytes") for used in to_rows([run.get("resources")])), None)
+    return f"{text}, perhaps out of memory{f'; its peak was {peak / 2**20:,.0f} MiB' if isinstance(peak, int) else ''}"
 
 
 def _get_state(entry: Row) -> str:
@@ -414,7 +423,7 @@ def _format_note(entry: Row, run: Row, now: float) -> str:
         several = f"{count} occurrences: " if isinstance(count, int) and count > 1 else ""
         notes.append(several + explain_skip(run["skip_reason"], None))
     elif run.get("outcome") == "failure" and run.get("fail_reason"):
-        notes.append(explain_failure(str(run["fail_reason"])))
+        notes.append(_explain_end(run))
     return "; ".join(notes)
 
 

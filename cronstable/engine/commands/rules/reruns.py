@@ -65,7 +65,8 @@ def explain_refusal(statuses: Sequence[tuple[str, EpochSeconds, OccurrenceStatus
         parent, child = (f"{job} for {format_scheduled_at(time)}" for job, time, _ in (statuses[0], left[0]))
         return f"{parent} has succeeded, but {child} has not; name that job, or force the rerun"
     fact = "has succeeded" if status is OccurrenceStatus.SUCCESS else "has no known result, so it may have succeeded"
-    return f"{name} for {format_scheduled_at(at)} {fact}; name a job and a time that failed, or force the rerun"
+    manual = "" if status is OccurrenceStatus.SUCCESS else "; if the run that failed was manual, use `cronstable run`"
+    return f"{name} for {format_scheduled_at(at)} {fact}; name a job and a time that failed, or force the rerun{manual}"
 
 
 def explain_pending(name: str, at: EpochSeconds) -> str:

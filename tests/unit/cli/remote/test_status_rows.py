@@ -37,8 +37,16 @@ def test_a_repeat_is_called_a_retry_or_a_rerun(keys, by):
 
 @pytest.mark.parametrize(
     ("code", "words"),
-    [(137, "exit 137, killed by signal 9 (SIGKILL)"), (-11, "killed by signal 11 (SIGSEGV)"), (3, "exit 3")],
+    [
+        (137, "exit 137, killed by signal 9 (SIGKILL), perhaps out of memory; its peak was 2,048 MiB"),
+        (-11, "killed by signal 11 (SIGSEGV)"),
+        (3, "exit 3"),
+    ],
 )
 def test_a_signal_is_named(code, words):
-    row = {"outcome": "failure", "fail_reason": f"failsWhen=nonzeroReturn and retcode={code}"}
+    row = {
+        "outcome": "failure",
+        "fail_reason": f"failsWhen=nonzeroReturn and retcode={code}",
+        "resources": {"max_rss_bytes": 2**31},
+    }
     assert _format_run(row)[-1].text == words

@@ -46,7 +46,7 @@ async def test_missed_runs_are_counted_and_alert_only_on_request(on_missed):
     if on_missed:
         assert sent[0]["subject"] == "Cron job 'job' missed 5 runs"
         due = "due from 2027-01-15T08:10:00+00:00 to 2027-01-15T08:50:00+00:00"
-        assert f"reason: missed 5 runs, {due}: it was older than the catch-up window" in sent[0]["message"]
+        assert f"reason: missed 5 runs, {due}: no leader could start it in time" in sent[0]["message"]
 
 
 def test_a_gap_that_another_leader_repeats_counts_only_its_new_occurrences():
