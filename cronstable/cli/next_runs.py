@@ -155,7 +155,7 @@ def _preview_from_node(node: NodeClient, name: str, query: OccurrenceQuery, pars
     after, rows = None, list[Json]()
     if query.after is not None:
         is_local = (moment := read_iso(query.after)) is not None and moment.tzinfo is None
-        after = parse_start(query.after, (_find_zone(fetch(1, None).get("timezone")) if is_local else None) or UTC)
+        after = parse_start(query.after, _find_zone(fetch(1, None).get("timezone")) if is_local else UTC)
     while True:
         count = min(PAGE_SIZE, query.count - len(rows))
         document = fetch(count, after)

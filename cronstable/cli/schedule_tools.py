@@ -215,12 +215,11 @@ def read_iso(text: str) -> datetime | None:
         return None
 
 
-def parse_start(text: str, zone: tzinfo) -> int:
-    """Convert the value of ``--from`` to Unix time in whole seconds. Without an offset, it is in ``zone``."""
+def parse_start(text: str, zone: tzinfo | None) -> int:
+    """Convert ``--from`` to Unix time in whole seconds. Without an offset, it is in ``zone``, or else in local time."""
     if (moment := read_iso(text)) is None:
         raise click.ClickException(f"--from: {text!r} is not a time (hint: 2026-01-01T00:00)")
-    moment = moment.replace(tzinfo=moment.tzinfo or zone)
-    return int((moment - datetime(1970, 1, 1, tzinfo=UTC)).total_seconds() // 1)
+    return math.floor(moment.replace(tzinfo=moment.tzinfo or zone).timestamp())
 
 
 class Length(click.FloatRange):

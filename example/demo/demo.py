@@ -30,6 +30,7 @@ POLL_INTERVAL = 0.2
 WAIT_TIMEOUT = 60.0
 """Seconds until a command such as ``wait leader`` fails."""
 SKIP_POLL_SECONDS = 1.0
+CATCH_UP_SECONDS = 5.0
 DECISION_LIMIT = 60
 """Number of decisions fetched per poll. It covers a node that was frozen or busy for as many seconds."""
 ROUTINE_SKIPS = ("not-leader", "not-owner", "fate-unknown")
@@ -89,6 +90,15 @@ class Run:
     job: str
 
 
+@dataclass(frozen=True, slots=True)
+class Gap:
+    """The scheduled times of a handover that have no run yet. ``deadline`` is when they count as missed."""
+
+    nodes: str
+    times: set[int]
+    deadline: float
+
+
 class Screen:
     """The demo's output. It uses colour on a terminal unless NO_COLOR is set."""
 
@@ -115,6 +125,7 @@ class Demo:
         self._leader: str | None = None
         self._last_signal: tuple[str, float, str] | None = None
         self._last_leader_run: Run | None = None
+        self._gap: Gap | None = None
         self._reasons: dict[str, str] = {}
         self._runs_seen: set[tuple[str, str]] = set()
         """The node and reason of each run of the Leader job since the latest fault or repair."""
@@ -168,6 +179,7 @@ class Demo:
             self._poll_peers(self._fleet.store)
         for run in runs:
             self._show_run(run)
+        self._report_gap()
         if time.monotonic() >= self._skips_due:
             self._skips_due = time.monotonic() + SKIP_POLL_SECONDS
             self._poll_skips()
@@ -248,12 +260,20 @@ class Demo:
             self._runs_seen.add((run.node, reason))
 
     def _note_gap(self, run: Run) -> None:
-        before = self._last_leader_run
-        if before is None or before.node == run.node:
-            return
-        gap = int((_parse_scheduled_at(run) - _parse_scheduled_at(before)).total_seconds()) - 1
-        outcome = f"{gap} of its runs were due in between" if gap > 0 else "no run was missed"
-        self._screen.announce(f"{LEADER_JOB} moved from {before.node} to {run.node}: {outcome}")
+        """Track the times that were due during a handover, until each has had its run."""
+        before, at = self._last_leader_run, int(_parse_scheduled_at(run).timestamp())
+        if before is not None and before.node != run.node:
+            times = range(int(_parse_scheduled_at(before).timestamp()) + 1, max(at + 1, int(time.time())))
+            self._gap = Gap(f"from {before.node} to {run.node}", set(times), time.monotonic() + CATCH_UP_SECONDS)
+        if self._gap is not None:
+            self._gap.times.discard(at)
+
+    def _report_gap(self) -> None:
+        gap = self._gap
+        if gap is not None and (not gap.times or time.monotonic() >= gap.deadline):
+            outcome = f"{len(gap.times)} of its runs were missed" if gap.times else "no run was missed"
+            self._screen.announce(f"{LEADER_JOB} moved {gap.nodes}: {outcome}")
+            self._gap = None
 
     def _fetch_decision(self, run: Run) -> dict[str, Any] | None:
         """Fetch the decision behind a run from the node that started it."""
@@ -275,7 +295,7 @@ class Demo:
                     self._decided[node.name, job] = max(map(_parse_decided_at, rows))
 
     def _note_skip(self, node: Node, job: str, row: dict[str, Any]) -> None:
-        if row["reason"] in ROUTINE_SKIPS:
+        if row["reason"] in ROUTINE_SKIPS or row.get("provisional"):  # Another node may still start it.
             return
         self._reasons = self._reasons or node.get("/ui/reasons.json") or {}
         due, words = row["scheduled_at"] or row["decided_at"], self._reasons.get(row["reason"], row["reason"])

@@ -73,7 +73,7 @@ def test_each_incident_says_what_to_do(follower, open_page):
     cards = {name: page.locator(f'[data-name="{name}"]') for name in HEALTH}
     expect(cards["backup"]).to_contain_text(re.compile("later occurrences cannot start.*copying.*Cancel the run"))
     expect(cards["export"]).to_contain_text(re.compile("missed.*startingDeadlineSeconds.*Due .*Rerun"))
-    expect(cards["payout"]).to_contain_text(re.compile("503.*attempt 1 of 2, .* on node-a"))
+    expect(cards["payout"]).to_contain_text(re.compile("503.*retry 1 of 2, .* on node-a"))
 
 
 def test_status_and_the_metrics_agree_with_the_page(follower, capsys):

@@ -29,8 +29,8 @@ TIMEOUT = 120.0
 ETCD = shutil.which("etcd", path=f"{os.environ.get('PATH', '')}:/usr/bin:/usr/local/bin")
 
 MOVED = re.compile(r"LEADERSHIP MOVED (node-[abc]) -> (node-[abc]), ([0-9.]+) s after (.+)")
-FIRST = re.compile(r"LEADER is (node-[abc])\n")
-RUN = re.compile(r"(node-[abc])  ran  leader-every-second\n")
+FIRST = re.compile(r"LEADER is (node-[abc])\b(?! \()")
+RUN = re.compile(r"(node-[abc])  ran  leader-every-second\r?\n")
 
 
 def build_env(**more: str) -> dict[str, str]:
@@ -214,7 +214,7 @@ def test_a_lease_backend_refuses_gossip_commands_and_omits_their_help() -> None:
     done = run_script("drift")
     assert done.returncode == 1
     assert "drift needs --backend gossip" in done.stderr
-    assert "lease's TTL" in done.stdout
+    assert "kill -9 the leader        another node takes over" in done.stdout
     assert "edit one node's jobs" not in done.stdout
 
 

@@ -12,6 +12,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -22,6 +23,8 @@ from cronstable.cli.main import run
 from cronstable.cli.remote import logs
 
 pytestmark = pytest.mark.integration
+
+NO_CHANGE = "no job would change; other sections, such as `web` and `cluster`, are not compared"
 
 DEADLINE = 60.0
 JOBS: list[dict[str, Any]] = [
@@ -209,7 +212,10 @@ def test_pause_sets_an_end_and_note_and_resume_clears_it(cronstable: Any) -> Non
     assert cronstable("resume", "good")[1] == "resumed good\n"
     assert json.loads(cronstable("status", "good", "--json")[1])["jobs"][0]["paused"] is None
     assert cronstable("pause", "good", "--until", "2000-01-01T00:00:00Z")[0] == 1
-    assert cronstable("pause", "good", "--until", "2099-01-01T00:00:00")[0] == 2
+    assert cronstable("pause", "good", "--until", "2099-02-30 00:00")[0] == 2
+    tomorrow = f"{datetime.now(UTC) + timedelta(days=1):%F}"
+    assert f"until {tomorrow}T09:30:00Z" in cronstable("pause", "good", "--until", f"{tomorrow} 9:30")[1]
+    assert cronstable("resume", "good")[0] == 0
     assert cronstable("pause", "good", "--for", "1h", "--until", "2099-01-01T00:00:00Z")[0] == 2
 
 
@@ -255,7 +261,7 @@ def test_run_ids_can_be_abbreviated(daemon: Daemon, cronstable: Any) -> None:
 def test_diff_shows_what_a_reload_would_change(
     daemon: Daemon, cronstable: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    assert cronstable("diff", str(daemon.config)) == (0, "nothing would change\n", "")
+    assert cronstable("diff", str(daemon.config)) == (0, f"{NO_CHANGE}\n", "")
     other = tmp_path / "other.yaml"
     mail: dict[str, Any] = {"from": "a@example.org", "to": "b@example.org", "smtpHost": "127.0.0.1"}
     mail |= {"smtpPort": 1, "password": {"value": "other"}}
@@ -303,7 +309,7 @@ def test_diff_shows_what_a_reload_would_change(
     untold = "not compared: hidden values of 2 job(s) under environment, onFailure"
     assert (code, out.splitlines()) == (3, [*common, "~ bad job/1", mailed, untold])
     code, out, _ = cronstable("diff", str(daemon.config))
-    assert (code, out.splitlines()) == (0, ["nothing would change", untold])
+    assert (code, out.splitlines()) == (0, [NO_CHANGE, untold])
     other.write_text("jobs: 3\n", encoding="utf-8")
     assert cronstable("diff", str(other))[0] == 1
 

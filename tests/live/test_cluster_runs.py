@@ -107,8 +107,9 @@ def test_any_node_answers_for_the_cluster(cluster, source, waiting):
     # A failure outlives its node.
     failed = call(a, f"{LEDGER}/start", b"")["run_id"]
     waiting(lambda: all(call(n, "/summary")["jobs"]["failing"] == 2 for n in nodes), 30, "the failure")
-    assert invoke(logs_command, b, "close/ledger") == f"cronstable: run {failed} on node-a\nORA-01653\n"
     last = call(a, LEDGER)["last_run"]
+    heading = f"cronstable: run {failed} on node-a, started {last['started_at'][:19]}Z: failure"
+    assert invoke(logs_command, b, "close/ledger") == f"{heading}\nORA-01653\n"
     if source == "store":
         waiting(lambda: call(b, "/state/records?prefix=logs/")["total"], 30, "the archive")
     a.send(signal.SIGKILL)
@@ -117,7 +118,9 @@ def test_any_node_answers_for_the_cluster(cluster, source, waiting):
     row = invoke(status_command, c, "close/*").splitlines()[-1]
     assert row.startswith("failed")
     assert "node-a" in row
-    assert ("ORA-01653" if source == "store" else "not archived") in invoke(logs_command, c, "close/ledger")
+    result = CliRunner().invoke(logs_command, ["close/ledger", "--url", f"http://127.0.0.1:{c.port}"])
+    code, text = (0, "ORA-01653") if source == "store" else (1, "not archived")
+    assert (result.exit_code, text in result.output) == (code, True)
     assert not [n.name for n in nodes if "Traceback" in n.log.read_text()]
 
 

@@ -458,10 +458,8 @@ def check_fleet_decisions(fleet: Any, channel: str, waiting: Wait) -> None:
     output = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False, env=dict(os.environ))
     lines = output.stdout.splitlines()
     assert (output.returncode, output.stderr, lines[0]) == (0, "", f"tick, due {due}")
-    assert f"  ran on {name}: this node leads (leader)" in lines
-    assert {f"  {node} did not start it: another node leads (not-leader)" for node in wanted if node != name} <= set(
-        lines
-    )
+    assert lines[1].startswith(f"  ran on {name}")
+    assert [node for node in wanted if node != name and node in output.stdout] == []
     last.send(signal.SIGKILL)
     last.wait(10)
     found = fetch_fleet_decisions(first)

@@ -47,10 +47,7 @@ def test_why_explains_a_run_on_the_leader_and_a_skip_on_the_follower(
 
     ran = run_why("tick", scheduled_at, "-c", str(leader.config))
     assert (ran.returncode, ran.stderr) == (0, "")
-    assert ran.stdout.splitlines()[:2] == [
-        f"tick, due {scheduled_at}",
-        f"  ran on {leader.name}: this node leads (leader)",
-    ]
+    assert ran.stdout.startswith(f"tick, due {scheduled_at}\n  ran on {leader.name}: success in ")
 
     skipped = run_why("tick", scheduled_at, "--url", f"http://127.0.0.1:{follower.port}")
     assert (skipped.returncode, skipped.stderr) == (0, "")

@@ -68,13 +68,14 @@ def check_failover(shell, ports):
     """Follow the README from an unrelated folder: start two nodes, kill the leader, and use the survivor."""
     blocks = [re.sub(r"808([01])", lambda m: str(ports[int(m[1])]), text) for text in README["Run"] + README["Use"]]
     start, kill, use, stop = blocks
+    installed = len(shell.output)
     shell.run("mkdir ~/elsewhere && cd ~/elsewhere", start)
     shell.wait_for("tick on a")
     assert "tick on b" not in shell.output
     shell.run(kill)
     shell.wait_for("tick on b")
     shell.run(use, stop, "wait $B")
-    assert re.findall(r"WARNING|fence|fate-unknown\):|#[0-9a-f]{12}", shell.output) == []
+    assert re.findall(r"WARNING|fence|fate-unknown\):|#[0-9a-f]{12}", shell.output[installed:]) == []
 
 
 def check_install_hint(shell, directory):

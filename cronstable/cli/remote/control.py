@@ -83,7 +83,7 @@ def pause_command(
     end = format_time(paused.get("until")) if isinstance(paused, dict) else ""
     _print(response, as_json, f"paused {_name_jobs(jobs, response)}{f' until {end}{local}' if end else ''}")
     if not (selection or as_json) and (children := _list_children(node, jobs[0])):
-        click.echo(f"cronstable: these jobs wait for it, so they will not run either: {', '.join(children)}", err=True)
+        click.echo(f"cronstable: the pause also affects the jobs that come after it: {', '.join(children)}", err=True)
     return int(strict and response.get("confirmed") is False)
 
 

@@ -42,7 +42,7 @@ def test_a_pause_names_the_children_that_it_stops(capsys):
         {"paused": None}, [{"name": "a"}, {"name": "b", "parents": ["a"]}, {"name": "c", "parents": []}]
     )
     call(control.pause_command, node, jobs=("a",), is_all=False, length=None, until=None, note=None, strict=False)
-    assert capsys.readouterr().err.endswith("will not run either: b\n")
+    assert capsys.readouterr().err.endswith("come after it: b\n")
 
 
 def test_drain_waits_for_the_drained_node_and_not_for_another(capsys, monkeypatch):

@@ -43,6 +43,13 @@ def test_next_prints_json_times_in_utc() -> None:
     assert result.stderr == ""
 
 
+def test_next_reads_a_time_without_an_offset_in_the_zone_of_the_schedule() -> None:
+    result = run(
+        next_command, "0 * * * *", "--tz", "America/New_York", "-n", "1", "--from", "2026-01-01 3:00", "--json"
+    )
+    assert json.loads(result.stdout) == ["2026-01-01T09:00:00Z"]
+
+
 def test_next_reads_from_in_any_offset_and_is_strictly_after_it() -> None:
     result = run(next_command, "0 * * * *", "-n", "1", "--from", "2026-01-01T03:00:00.5+02:00", "--json")
     assert json.loads(result.stdout) == ["2026-01-01T02:00:00Z"]

@@ -220,6 +220,7 @@ def check_links(fs: FileSystem, path: str, directory: str) -> str | None:
 
 
 def _check_topology(topology: Topology, mount: Mount | None, has_table: bool, platform: str) -> Iterator[str]:
+    is_network = mount is not None and mount.is_network
     if topology is Topology.SHARED:
         if not has_table:
             lock_kind = "byte-range locks" if platform == "win32" else "file locks"
@@ -229,8 +230,7 @@ def _check_topology(topology: Topology, mount: Mount | None, has_table: bool, pl
             )
         elif mount is not None and is_local(mount):
             yield f"topology says shared, but {mount.point} is a local {mount.kind} file system: is the share mounted?"
-    elif (topology is Topology.SINGLE_NODE) == (mount is not None and mount.is_network):
-        # Either the mount is shared although the setting says otherwise, or only a guess says that it is local.
+    elif is_network if topology is Topology.SINGLE_NODE else not is_network:
         kind = f" ({mount.kind} at {mount.point})" if mount is not None else ""
         yield (
             f"the directory counts as single-node{kind}: its locks only exclude processes on THIS host; set "
