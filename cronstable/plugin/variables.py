@@ -45,8 +45,8 @@ def template_variables(message: Message, environ: Mapping[str, str] = _EMPTY_ENV
             why = f" ({detail})" if detail else ""
             facts = {
                 "event": "quorum_loss",
-                "subject": f"node {node} is not quorate",
-                "message": f"Node {node} is not quorate any more{why}. Its Leader jobs do not run until it is.",
+                "subject": f"node {node} has lost contact with the cluster",
+                "message": f"Node {node} has no quorum{why}. It starts no Leader job until contact is back.",
                 "quorate": message.quorate,
             }
             if message.quorate:
@@ -212,14 +212,14 @@ def _format_details(report: Report, reason: str) -> str:
     if (alert is not None or record.interrupted) and record.node != report.host:
         lines += [("node", record.node or "")]
     if alert is not None:
-        lines += [("failures in a row", str(alert.streak)), ("first failure", _format_time(alert.since) or "")]
+        lines += [("failures in a row", str(alert.streak)), ("first failure", _format_second(alert.since))]
         label = "previous success" if alert.kind == "recovered" else "last success"
-        lines += [(label, _format_time(alert.last_success_at) or "none known")]
+        lines += [(label, _format_second(alert.last_success_at) or "none known")]
     if record.outcome is not Outcome.SKIPPED:
         code = "" if record.exit_code is None else str(record.exit_code)
         took = "" if record.duration is None else f"{record.duration:.1f} s"
         retry = str(record.key.attempt) if record.key.trigger is Trigger.RETRY else ""
-        lines += [("exit code", code), ("started", _format_time(record.started_at) or ""), ("took", took)]
+        lines += [("exit code", code), ("started", _format_second(record.started_at)), ("took", took)]
         lines += [("retry", retry), ("run", record.key.run_id)]
     more = f" and {len(report.blocked) - NAMED_JOBS} more" if len(report.blocked) > NAMED_JOBS else ""
     lines += [("blocks", ", ".join(report.blocked[:NAMED_JOBS]) + more)]
@@ -230,6 +230,10 @@ def _format_details(report: Report, reason: str) -> str:
         lines += [("to repair", f"cronstable rerun {name} --scheduled-at {scheduled}")]
     lines += [("details", report.url or "")]
     return "\n".join(f"{name}: {text}" for name, text in lines if text)
+
+
+def _format_second(at: float | None) -> str:
+    return "" if at is None else datetime.fromtimestamp(at, UTC).isoformat(timespec="seconds")
 
 
 def _format_time(at: float | None) -> str | None:

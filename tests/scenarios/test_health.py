@@ -182,7 +182,9 @@ async def test_a_node_that_sees_no_leader_says_so_once(trouble):
         await anyio.sleep(120)
         (message,) = site.messages
         assert isinstance(message, QuorumLoss)
-        assert site.subjects == ["no node leads" if trouble == "drained" else "node a is not quorate"]
+        assert site.subjects == [
+            "no node leads" if trouble == "drained" else "node a has lost contact with the cluster"
+        ]
         assert await site.judge("pay") == "blocked"
         problem = "no node leads" if trouble == "drained" else "no contact with the cluster's store (filesystem)"
         assert list_problems(a.snapshot()) == [problem]

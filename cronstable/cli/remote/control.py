@@ -82,7 +82,7 @@ def pause_command(
     paused = response.get("paused")
     end = format_time(paused.get("until")) if isinstance(paused, dict) else ""
     _print(response, as_json, f"paused {_name_jobs(jobs, response)}{f' until {end}{local}' if end else ''}")
-    if not (selection or as_json) and (children := _list_children(node, jobs[0])):
+    if not (selection or as_json) and (children := _list_descendants(node, jobs[0])):
         click.echo(f"cronstable: the pause also affects the jobs that come after it: {', '.join(children)}", err=True)
     return int(strict and response.get("confirmed") is False)
 
@@ -120,15 +120,20 @@ def _select(node: NodeClient, jobs: Sequence[str], is_all: bool) -> dict[str, Js
     return {"jobs": [job for job in jobs if job not in patterns], "patterns": [*patterns]}
 
 
-def _list_children(node: NodeClient, job: str) -> list[str]:
-    """Return the jobs that have ``job`` as a parent, or nothing if the token may not view them."""
+def _list_descendants(node: NodeClient, job: str) -> list[str]:
+    """Return the jobs that come after ``job``, or nothing if the token may not view them."""
     try:
         entries = node.get_rows("/jobs")
     except NodeError:
         return []
-    return [
-        sanitize(row.get("name")) for row in entries if isinstance(names := row.get("parents"), list) and job in names
-    ]
+    children: dict[str, list[str]] = {}
+    for row in entries:
+        for parent in parents if isinstance(parents := row.get("parents"), list) else ():
+            children.setdefault(str(parent), []).append(str(row.get("name")))
+    found = [job]
+    for name in found:
+        found += children.pop(name, [])
+    return [sanitize(name) for name in dict.fromkeys(found[1:])]
 
 
 def _is_pattern(node: NodeClient, text: str) -> bool:

@@ -34,7 +34,9 @@ def test_the_default_request_posts_slack_style_json(send: Send, network: Network
     assert url.startswith("https://user:sesame@hooks.example.org/")
     assert headers["Content-Type"] == "application/json"
     text = json.loads(content)["text"]
-    assert text.startswith("node node-a is not quorate\n\nNode node-a is not quorate any more (the view changed).")
+    assert text.startswith(
+        "node node-a has lost contact with the cluster\n\nNode node-a has no quorum (the view changed)."
+    )
 
 
 def test_the_request_uses_the_configured_settings(
@@ -132,7 +134,7 @@ def test_a_failing_template_is_logged_and_the_default_body_is_sent(
     for body in ('{"a": {{ name }} }', "{{ 1 // 0 }}"):
         assert send(body=body) is None
     assert [json.loads(content)["text"].split("\n")[0] for _, _, _, content, _ in network.requests] == [
-        "node node-a is not quorate"
+        "node node-a has lost contact with the cluster"
     ] * 2
     assert len(fake_host.logged("node node-a: the template `body` of webhook failed")) == 2
 

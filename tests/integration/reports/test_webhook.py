@@ -200,6 +200,6 @@ def test_a_reload_that_ends_the_election_is_reported(daemon: StartDaemon, endpoi
     assert running.stop() == 0
     assert subjects(endpoint) == [
         "node node-a became the leader",
-        "node node-a is not quorate",
+        "node node-a has lost contact with the cluster",
         "node node-a is no longer the leader",
     ]

@@ -39,10 +39,11 @@ def test_an_unconfirmed_pause_says_so(capsys, strict, code):
 
 def test_a_pause_names_the_children_that_it_stops(capsys):
     node = ScriptedNode(
-        {"paused": None}, [{"name": "a"}, {"name": "b", "parents": ["a"]}, {"name": "c", "parents": []}]
+        {"paused": None},
+        [{"name": "a"}, {"name": "b", "parents": ["a"]}, {"name": "c"}, {"name": "d", "parents": ["b", "c"]}],
     )
     call(control.pause_command, node, jobs=("a",), is_all=False, length=None, until=None, note=None, strict=False)
-    assert capsys.readouterr().err.endswith("come after it: b\n")
+    assert capsys.readouterr().err.endswith("come after it: b, d\n")
 
 
 def test_drain_waits_for_the_drained_node_and_not_for_another(capsys, monkeypatch):
