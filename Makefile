@@ -59,7 +59,7 @@ pytest: $(READY) ## run tests only; select with PYTEST_ARGS="tests/unit -x"
 
 # The tests run even if lint fails, so the last line is always pytest's summary.
 # A collection beside lint compiles the tests once. Otherwise each worker would compile them.
-test: $(READY) ## run lint and the quick tests, which need no server (five minutes)
+test: $(READY) ## run lint and the quick tests, which need no server (seven minutes)
 	@$(BIN)/python -m pytest --collect-only >/dev/null 2>&1 & \
 	status=0; $(MAKE) lint || status=$$?; wait; \
 	$(PYTEST) -n $(QUICK_WORKERS) -m "not ($(SLOW))" $(PYTEST_ARGS) || status=$$?; exit $$status

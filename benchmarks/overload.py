@@ -1,6 +1,6 @@
 """Gives a leader more runs than it can start, and shows what becomes of each occurrence.
 
-Usage: python benchmarks/overload.py [JOBS] [SECONDS] [postgres|directory|none]
+Usage: python benchmarks/overload.py [JOBS] [SECONDS] [postgres|directory|single]
 
 JOBS are due every second. One more job, like a nightly one, is due once a minute.
 """
@@ -53,7 +53,7 @@ def main(count: int, seconds: int, store: str) -> None:
     jobs = [format_job(f"due-{i}", [true], "").replace('""', times) for i in range(count)]
     jobs.append(format_job("rare", [true], "0 * * * * * *"))
     case = Case(str(Path(sys.executable).with_name("cronstable")), count + 1, 60)
-    with run_setup(case, jobs, None if store == "none" else store) as setup:
+    with run_setup(case, jobs, None if store == "single" else store, state={"backend": "memory"}) as setup:
         leader, last = setup.nodes[0], setup.nodes[-1]
         print("second  MiB  API ms  leads  conditions on the last node")
         for at in range(start + SAMPLE_INTERVAL, end + 1, SAMPLE_INTERVAL):
