@@ -46,7 +46,7 @@ def template_variables(message: Message, environ: Mapping[str, str] = _EMPTY_ENV
             facts = {
                 "event": "quorum_loss",
                 "subject": f"node {node} has lost contact with the cluster",
-                "message": f"Node {node} has no quorum{why}. It starts no Leader job until contact is back.",
+                "message": f"Node {node} has no quorum{why}. Its Leader jobs do not run until contact is back.",
                 "quorate": message.quorate,
             }
             if message.quorate:

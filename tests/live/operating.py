@@ -111,6 +111,8 @@ class Operator:
         assert "drained" in self.send(node, "status")
         self.send(node, "undrain")
         assert "drained" not in self.send(node, "status")
+        # The next step asks another node, which hears of the undrain a moment later.
+        self.waiting(lambda: all("drained" not in self.send(n, "status") for n in self.nodes), 30, "the undrain")
 
     # -- commands and observations
 
