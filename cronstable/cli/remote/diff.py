@@ -113,7 +113,7 @@ def _list_losses(difference: Difference, entries: Iterable[Mapping[str, Json]]) 
 
 
 def _list_unreported(added: Sequence[Job], jobs: Sequence[Job]) -> Iterator[str]:
-    """Yield the added jobs whose failures nobody would hear of, if that is unusual in this configuration."""
+    """Yield a warning for each added job without a reporter for failures, if most other jobs have one."""
     new = {job.name for job in added}
     others = [_is_reported(job) for job in jobs if job.name not in new]
     if sum(others) > len(others) / 2:

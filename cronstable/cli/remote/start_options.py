@@ -95,7 +95,7 @@ def resolve_moment(
 ) -> tuple[int, bool]:
     """Return the Unix time that ``moment`` stands for, and whether the job is due then.
 
-    A time of day means the latest past occurrence within it. A date means the only occurrence on that day.
+    A time of day means the latest past occurrence within it. A date is refused if it has several occurrences.
     """
     zone = get_job_zone(entry)
     if moment.instant is None and moment.is_in_dst_gap(now, zone):

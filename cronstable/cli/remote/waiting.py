@@ -27,7 +27,7 @@ def explain_skip(reason: Json, detail: Json) -> str:
 
 
 def name_attempt(run: Row) -> str:
-    """Return ``retry 2`` or ``rerun`` for a run that repeats an earlier one, and else nothing."""
+    """Return ``retry 2`` or ``rerun`` for a run that repeats an earlier one, and "" for a first attempt."""
     if not (number := run.get("attempt")):
         return ""
     return "rerun" if run.get("trigger") in ("catchup", "manual") else f"retry {number}"

@@ -156,7 +156,7 @@ class PendingClaims:
         return [skip for skip in skips if skip.reason != Reason.STARTED_UNCLAIMED]
 
     def forget_old(self, since: float) -> None:
-        """Stop tracking occurrences scheduled at or before ``since``. Looking once in a while is enough."""
+        """Stop tracking occurrences scheduled at or before ``since``, at most once per ``FORGET_INTERVAL``."""
         if (period := int(since // FORGET_INTERVAL)) != self._forgotten_in:
             self._forgotten_in = period
             self._due = {due: None for due in self._due if due[1] > since}

@@ -58,7 +58,7 @@ MAX_SWEEP_INTERVAL: Final[Seconds] = 5.0
 STARTS_PER_INTERVAL: Final = 2000
 """The number of waiting starts that adds one ``SWEEP_INTERVAL``, because a sweep takes time for each of them."""
 OVERLOAD_WINDOWS: Final = 1.5
-"""The age, in catch-up windows, at which an overloaded leader gives up all that has left the window."""
+"""How many catch-up windows a late start may wait. After that, all starts older than one window become a gap."""
 STORE_RETRY_DELAY: Final[Seconds] = 0.2
 """Seconds between tries when the store does not answer or a claim record is missing."""
 SILENT_STORE_INTERVAL: Final[Seconds] = 2.0
@@ -345,7 +345,7 @@ class Session:
         self.waits.follow(self.state.ledger)
 
     def _is_overloaded(self, now: Instant) -> bool:
-        """Return True if this leader has long been too busy to start an occurrence, and its job is due again."""
+        """Return True if an occurrence of this term has waited ``OVERLOAD_WINDOWS``, and its job has a newer one."""
         opened_at = math.inf if self.state.term is None else self.state.term.opened_at
         limit = now.wall - OVERLOAD_WINDOWS * max(self.horizon.window, LATE_AFTER)
         old = (start for start in self.left.later if opened_at <= start.at < limit)
