@@ -1,11 +1,15 @@
 """Runs the commands of the README and the install pages as a new user would."""
 
+import contextlib
 import os
 import re
 import shutil
 import subprocess
 import sys
+import threading
+import time
 
+import httpx
 import pytest
 
 from cronstable import __version__
@@ -64,6 +68,21 @@ def installers(tmp_path_factory):
     return path / "bin"
 
 
+def wait_until_a_run_is_stored(port):
+    """Return just after the follower has seen a run end, since a kill during a run rightly causes a warning."""
+
+    def count_successes():
+        with contextlib.suppress(httpx.TransportError):
+            runs = httpx.get(f"http://127.0.0.1:{port}/jobs/tick/runs", trust_env=False).json()["runs"]
+            return sum(run["outcome"] == "success" for run in runs)
+
+    deadline, counts = time.monotonic() + 60, set()
+    while len(counts - {None}) < 2:
+        assert time.monotonic() < deadline, "the follower saw no run end"
+        counts.add(count_successes())
+        threading.Event().wait(0.05)
+
+
 def check_failover(shell, ports):
     """Follow the README from an unrelated folder: start two nodes, kill the leader, and use the survivor."""
     blocks = [re.sub(r"808([01])", lambda m: str(ports[int(m[1])]), text) for text in README["Run"] + README["Use"]]
@@ -71,6 +90,7 @@ def check_failover(shell, ports):
     installed = len(shell.output)
     shell.run("mkdir ~/elsewhere && cd ~/elsewhere", start)
     shell.wait_for("tick on a")
+    wait_until_a_run_is_stored(ports[1])
     assert "tick on b" not in shell.output
     shell.run(kill)
     shell.wait_for("tick on b")
