@@ -195,6 +195,7 @@ class LocalChecks(Struct, frozen=True):
     is_waiting: Callable[[str, EpochSeconds], bool] = lambda job, at: False  # already left to those rules
     is_behind: Callable[[str, EpochSeconds], bool] = lambda job, at: False  # it belongs behind a catch-up
     has_gap: Callable[[str], bool] = lambda job: False  # older occurrences are on their way to the backlog
+    is_overloaded: bool = False  # on-time starts of the last sweep are still waiting
 
 
 class CatchUpRules(Struct, frozen=True):
@@ -217,6 +218,7 @@ def sweep(
     """Return the starts and skips to append. On-time starts come first, then late ones, oldest first.
 
     In both groups, a job with one due occurrence comes before those with several, which cannot crowd it out then.
+    Under overload the on-time starts never end, so ``limit`` late starts of such jobs come first.
     ``opened_at`` is the wall time at which this term opened. Occurrences scheduled before it are late.
     """
     horizon.advance(wall)
@@ -256,8 +258,10 @@ def sweep(
     count = sum(not start.late for start in starts) + rules.limit
     rest = [start.at for start in (*starts[count:], *held)]
     waiting = min([*rest, *(skip.at for skip in skips)], default=None)
-    later = tuple(starts[count:])
-    result = SweepResult(tuple(starts[:count]), tuple(skips), waiting, rules.rerun, later=later)
+    first, later = starts[:count], tuple(starts[count:])
+    if local.is_overloaded:
+        first.sort(key=lambda start: not start.late or start.job in several)
+    result = SweepResult(tuple(first), tuple(skips), waiting, rules.rerun, later=later)
     return replace(result, ruled=tuple(ruled), behind=tuple(behind))
 
 

@@ -92,5 +92,24 @@ async def test_under_overload_each_occurrence_runs_or_is_missed_and_a_rare_job_i
         assert any(row.skip_reason == "outside-window" for row in node.get_rows("f31"))
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("keys", [{}, {"concurrencyPolicy": "Forbid"}], ids=["overlapping", "coalescing"])
+@virtual
+async def test_overload_crowds_out_neither_a_run_that_is_due_in_a_handover_nor_one_that_waits(keys):
+    frequent = [{"name": f"f{n}", "command": "true", "schedule": "* * * * * * *", **keys} for n in range(200)]
+    rare = [
+        {"name": "pooled", "command": "true", "schedule": "20 * * * * * *", "pool": "db"},
+        {"name": "child", "command": "true", "after": ["pooled"]},
+    ]
+    async with make_fleet(1, *frequent, *rare, pools={"db": {"limit": 1}}).running() as fleet:
+        fleet.prepare = 0.16  # 100 runs can start in a second.
+        first = await fleet.start()
+        await fleet.wait_until(-2)
+        first.kill()
+        await fleet.start("b")
+        await fleet.wait_until(40)
+        assert [len(list_starts(fleet, name)) for name in ("job0", "pooled", "child")] == [1, 1, 1]
+
+
 def list_starts(fleet, name):
     return [start for start in fleet.starts if start.job == name]
