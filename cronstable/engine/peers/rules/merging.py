@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
+from itertools import compress
 from typing import Final
 
 from msgspec import Struct
@@ -41,13 +42,12 @@ def add_rows(
     duration, because the skips during a slow run would push them out.
     """
     if len(rows) == 1 and not failures and _is_next_success(before, rows[0], now):
-        return NodeRuns((*before.rows, *rows)[-ROWS_KEPT:], (*before.versions, version)[-ROWS_KEPT:])
+        merged, versions = (*before.rows, *rows), (*before.versions, version)
+        is_kept = _choose_kept(merged, None)
+        return NodeRuns(tuple(compress(merged, is_kept)), tuple(compress(versions, is_kept)))
     merged = merge_rows(len(before.rows) + len(rows), before.rows, order_stored(rows, now))
-    latest = {(row.outcome, row.missed): row for row in merged}
-    successes = [row for row in merged if row.outcome is Outcome.SUCCESS][-MIN_SUCCESSES:]
     last = update_last_run(None, merged)
-    pinned = {*map(id, latest.values()), *map(id, successes), id(last and last.judged)}
-    kept = (*(row for row in merged[:-ROWS_KEPT] if id(row) in pinned), *merged[-ROWS_KEPT:])
+    kept = tuple(compress(merged, _choose_kept(merged, last and last.judged)))
     times = {*before.failures, *failures, *(row.finished_at for row in rows if row.outcome is Outcome.FAILURE)}
     arrived = dict(zip(map(_name_content, before.rows), before.versions, strict=True))
     return NodeRuns(
@@ -57,13 +57,22 @@ def add_rows(
     )
 
 
+def _choose_kept(rows: Sequence[RunRecord], judged: RunRecord | None) -> list[bool]:
+    """Return for each row whether it is kept."""
+    if len(rows) <= ROWS_KEPT:
+        return [True] * len(rows)
+    successes = [row for row in rows if row.outcome is Outcome.SUCCESS][-MIN_SUCCESSES:]
+    latest = {(row.outcome, row.missed): row for row in rows if row.outcome is not Outcome.SUCCESS}
+    pinned = {*map(id, latest.values()), *map(id, successes), id(judged)}
+    return [id(row) in pinned for row in rows[:-ROWS_KEPT]] + [True] * ROWS_KEPT
+
+
 def _is_next_success(before: NodeRuns, row: RunRecord, now: float) -> bool:
-    """Return True for the usual case, which needs no merge: a new success follows nothing but successes."""
+    """Return True for the usual case, which needs no merge: a job that is not failing has a new, latest success."""
     latest = before.rows[-1].order if before.rows else -math.inf
     if before.failures or row.outcome is not Outcome.SUCCESS or not latest < row.order <= now or not row.key.run_id:
         return False
-    run_id = row.key.run_id
-    return all(old.outcome is Outcome.SUCCESS and old.key.run_id != run_id for old in before.rows)
+    return row.key.run_id not in [old.key.run_id for old in before.rows]
 
 
 def _name_content(row: RunRecord) -> object:

@@ -73,14 +73,15 @@ def test_a_malformed_request_is_refused(raw):
         decode(raw, Request)
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", range(60))
 def test_a_single_row_is_added_as_if_it_came_twice(seed):
     """One new success takes a short cut, and two copies take the full merge."""
     rng, part = random.Random(seed), NodeRuns()
-    outcomes = [Outcome.SUCCESS] * rng.choice([3, 60]) + [Outcome.FAILURE, Outcome.SKIPPED]
+    outcomes = [Outcome.SUCCESS] * rng.choice([3, 60]) + [Outcome.FAILURE, Outcome.UNKNOWN]
+    outcomes += [Outcome.SKIPPED] * rng.choice([1, 60])
     for step in range(80):
         number = step - rng.choice([0] * 8 + [1, 3])
-        key = RunKey(f"run{number}", "job", number)
+        key = RunKey(f"run{number}", "job", number, params=rng.choice([()] * 5 + [(("customer", "x"),)]))
         new = RunRecord(key, rng.choice(outcomes), 0, number, number + 1.0, 1.0, node="a")
         merged = add_rows(part, [new, new], (), step, 100.0)
         assert add_rows(part, [new], (), step, 100.0) == merged
