@@ -49,7 +49,7 @@ def test_checking_a_file_loads_no_network_no_terminal_and_no_event_loop(
 ) -> None:
     loaded = imported_by("-m", "cronstable", flag, "-c", one_job)
     assert "cronstable.config" in loaded
-    assert not top_level(loaded) & (HEAVY | {"asyncio", "anyio"})
+    assert not top_level(loaded) & (HEAVY | {"asyncio", "anyio", "ssl"})
     # The runtime contracts define some fifty dataclasses, which would add a quarter to the CPU time.
     assert not loaded & {"cronstable.plugin.contract", "cronstable.model.runs"}
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import ssl
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 from urllib.parse import parse_qsl, unquote, urlsplit
@@ -37,15 +36,21 @@ def _match(pattern: str, text: str) -> str:
 
 
 def _parse_flags(text: str) -> int:
+    import ssl  # Imported late, because every validation loads this module.
+
     return sum({ssl.VerifyFlags[name] for name in re.findall(r"\w+", text)})
 
 
 def _check_ciphers(text: str) -> str:
+    import ssl
+
     ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).set_ciphers(text)
     return text
 
 
 def _check_certificates(text: str) -> str:
+    import ssl
+
     ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=text)
     return text
 
@@ -135,7 +140,7 @@ def _parse_options(query: str, scheme: str) -> dict[str, object]:
         convert, expected = _OPTIONS[name]
         try:
             options.setdefault(name, convert(value))
-        except (KeyError, ValueError, TypeError, ssl.SSLError):
+        except (KeyError, ValueError, TypeError, OSError):
             raise _refuse(f"has a wrong value for {name}", f"write {expected}") from None
     return options
 
