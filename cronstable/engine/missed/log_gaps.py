@@ -143,7 +143,8 @@ class LogGaps(RunObserver):
             self._term, self._led = _Term(log, decode_as(Schedules, log.schedules) or Schedules()), log
             self._last_leader.begin_term()
             if log.may_lack_records and (wait := log.floor + 1 - self._clock.now().wall) > 0:
-                self._log.info("cluster: new cluster: Leader jobs start in %d s", math.ceil(wait))
+                text = "cluster: no earlier runs are on record, as in a new cluster; Leader jobs start in %d s"
+                self._log.info(text, math.ceil(wait))
         term = self._term
         is_done = await self._last_leader.announce()
         is_done &= await self._adopt_checkpoints(term)
