@@ -47,7 +47,7 @@ def add_rows(
         return NodeRuns(tuple(compress(merged, is_kept)), tuple(compress(versions, is_kept)))
     merged = merge_rows(len(before.rows) + len(rows), before.rows, order_stored(rows, now))
     last = update_last_run(None, merged)
-    kept = tuple(compress(merged, _choose_kept(merged, last and last.judged)))
+    kept = tuple(compress(merged, _choose_kept(merged, last.judged if last else None)))
     times = {*before.failures, *failures, *(row.finished_at for row in rows if row.outcome is Outcome.FAILURE)}
     arrived = dict(zip(map(_name_content, before.rows), before.versions, strict=True))
     return NodeRuns(
