@@ -95,7 +95,8 @@ def resolve_moment(
 ) -> tuple[int, bool]:
     """Return the Unix time that ``moment`` stands for, and whether the job is due then.
 
-    A time of day means the latest past occurrence within it. A date is refused if it has several occurrences.
+    A time of day, such as 02:30, selects the latest past occurrence at that time. A date selects the occurrence of
+    that day, and is refused if there are several.
     """
     zone = get_job_zone(entry)
     if moment.instant is None and moment.is_in_dst_gap(now, zone):

@@ -231,7 +231,7 @@ class PendingClaims:
             is_waiting=session.waits.has,
             is_behind=lambda name, at: any(check(jobs[name], at) for check in self.backlog_checks),
             has_gap=lambda name: session.gaps.holds(jobs[name], session.state),
-            is_overloaded=not all(start.late for start in session.left.starts),
+            has_starts_left=not all(start.late for start in session.left.starts),
         )
         rules = CatchUpRules(session.mode, session.limit, session.rerun)
         state, horizon = session.state, session.horizon
@@ -245,7 +245,7 @@ class PendingClaims:
             session.waits.add(start)
         facts.admissions.update()
         if admitted := _list_admitted(session, local):
-            ahead = session.limit if local.is_overloaded else 0
+            ahead = session.limit if local.has_starts_left else 0
             wants = structs.replace(wants, starts=(*admitted[:ahead], *wants.starts, *admitted[ahead:]))
         if not self._requested:
             return wants

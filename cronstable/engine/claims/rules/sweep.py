@@ -185,7 +185,7 @@ class DueOccurrences:
 
 
 class LocalChecks(Struct, frozen=True):
-    """Callbacks that give the sweep this process's knowledge of a job or occurrence."""
+    """What this process knows beyond the log. The callbacks take a job's name, and some a scheduled time."""
 
     paused: Callable[[str, EpochSeconds], bool] = lambda job, at: False  # the scheduled time is in a pause
     blocked: Callable[[str], bool] = lambda job: False  # an active run forbids another
@@ -195,7 +195,7 @@ class LocalChecks(Struct, frozen=True):
     is_waiting: Callable[[str, EpochSeconds], bool] = lambda job, at: False  # already left to those rules
     is_behind: Callable[[str, EpochSeconds], bool] = lambda job, at: False  # it belongs behind a catch-up
     has_gap: Callable[[str], bool] = lambda job: False  # older occurrences are on their way to the backlog
-    is_overloaded: bool = False  # on-time starts of the last sweep are still waiting
+    has_starts_left: bool = False  # the last sweep's on-time starts are not all claimed yet
 
 
 class CatchUpRules(Struct, frozen=True):
@@ -217,8 +217,9 @@ def sweep(
 ) -> SweepResult:
     """Return the starts and skips to append. On-time starts come first, then late ones, oldest first.
 
-    In both groups, a job with one due occurrence comes before those with several, which cannot crowd it out then.
-    Under overload the on-time starts never end, so ``limit`` late starts of such jobs come first.
+    In both groups, jobs with one due occurrence come before jobs with several, so frequent jobs cannot crowd them out.
+    With ``local.has_starts_left``, up to ``rules.limit`` late starts of jobs with one due occurrence move to the front.
+    An overloaded leader would otherwise never reach them.
     ``opened_at`` is the wall time at which this term opened. Occurrences scheduled before it are late.
     """
     horizon.advance(wall)
@@ -259,7 +260,7 @@ def sweep(
     rest = [start.at for start in (*starts[count:], *held)]
     waiting = min([*rest, *(skip.at for skip in skips)], default=None)
     first, later = starts[:count], tuple(starts[count:])
-    if local.is_overloaded:
+    if local.has_starts_left:
         first.sort(key=lambda start: not start.late or start.job in several)
     result = SweepResult(tuple(first), tuple(skips), waiting, rules.rerun, later=later)
     return replace(result, ruled=tuple(ruled), behind=tuple(behind))

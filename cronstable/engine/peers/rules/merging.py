@@ -58,7 +58,7 @@ def add_rows(
 
 
 def _choose_kept(rows: Sequence[RunRecord], judged: RunRecord | None) -> list[bool]:
-    """Return for each row whether it is kept."""
+    """Return for each row whether it is kept. ``judged`` is the row that decides whether the job is failing."""
     if len(rows) <= ROWS_KEPT:
         return [True] * len(rows)
     successes = [row for row in rows if row.outcome is Outcome.SUCCESS][-MIN_SUCCESSES:]
@@ -68,7 +68,7 @@ def _choose_kept(rows: Sequence[RunRecord], judged: RunRecord | None) -> list[bo
 
 
 def _is_next_success(before: NodeRuns, row: RunRecord, now: float) -> bool:
-    """Return True for the usual case, which needs no merge: a job that is not failing has a new, latest success."""
+    """Return True if ``row`` can be appended without a merge: it is the newest, a success, and ends no failures."""
     latest = before.rows[-1].order if before.rows else -math.inf
     if before.failures or row.outcome is not Outcome.SUCCESS or not latest < row.order <= now or not row.key.run_id:
         return False

@@ -117,6 +117,16 @@ def test_window_rule_limits_only_late_starts() -> None:
     assert wants.waiting == HOUR + 30
 
 
+def test_window_rule_moves_a_rare_late_start_ahead_only_while_on_time_starts_are_left() -> None:
+    def list_order(local: LocalChecks) -> list[tuple[str, int]]:
+        horizon = make_horizon(make_job("frequent"), make_job("rare", every=30), at=HOUR + 75, window=40)
+        wants = run_sweep(horizon, HOUR + 75, rules=CatchUpRules(limit=2), local=local)
+        return [(start.job, start.at - HOUR) for start in wants.starts]
+
+    assert list_order(LocalChecks()) == [("frequent", 70), ("rare", 60), ("frequent", 40)]
+    assert list_order(LocalChecks(has_starts_left=True)) == [("rare", 60), ("frequent", 70), ("frequent", 40)]
+
+
 def test_window_rule_treats_occurrences_before_the_term_as_late() -> None:
     wants = run_sweep(make_horizon(make_job()), HOUR + 2, opened_at=HOUR + 1.5)
     assert wants.starts[-1] == Start("job", HOUR, late=True)
