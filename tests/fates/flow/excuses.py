@@ -3,7 +3,7 @@
 import re
 
 from tests.fates.evidence import is_due
-from tests.fates.excuses import _ended_without_state
+from tests.fates.excuses import ended_without_state
 from tests.fates.flow.plan import get_parents, get_pool
 
 
@@ -49,7 +49,7 @@ def row_died_with_its_node(evidence, text):
     """A daemon skipped an occurrence, and ended before it could store the row. The next one had another schedule."""
     track, at = _find_occurrence(evidence, text)
     rows = (row for row in evidence.list_shown(track) if row.at == at and row.reason)
-    is_lost = evidence.has_state and any(_ended_without_state(evidence, row.life, row.made) for row in rows)
+    is_lost = evidence.has_state and any(ended_without_state(evidence, row.life, row.made) for row in rows)
     return is_lost and not track.is_deployed(at, evidence.end)
 
 

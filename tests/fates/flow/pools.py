@@ -156,7 +156,7 @@ def _judge_overrun(evidence, track, run, queued):
     silences = [(each.start, each.end + 2) for each in evidence.find_episodes(SILENCE, 0, run.start, run.life.node)]
     lives = {first.life, run.life, *(each.life for each in queued)}
     clocks = [each for life in lives for each in evidence.find_episodes({"clock"}, first.at - 60, run.start, life.node)]
-    if excuses._is_covered(deadline, run.start, silences):
+    if excuses.is_covered(deadline, run.start, silences):
         excuse = "admitted_in_time"
     elif evidence.find_episodes(SILENCE, first.at - 1, first.at + 1, first.life.node):
         excuse = "never_logged"

@@ -155,11 +155,11 @@ def _excuse_loss(evidence, track, at, seen):
     if not track.claimed:
         if not evidence.has_state and last.life.end < evidence.end:
             return "no_store_for_the_wait"
-        if excuses._ended_without_state(evidence, last.life, first.at - 1):
+        if excuses.ended_without_state(evidence, last.life, first.at - 1):
             return "no_store_for_the_wait"
         return None
     # Without a row, the wait was lost by the time at which the next leader would have shown it.
     if evidence.has_forgotten(first.at - 1, rows[0].made if rows else _find_next_lead(track, last.at)):
         return "the_log_forgot_it"
     spells = [(each.start - 1, each.end + 2) for each in evidence.find_episodes(SILENCE, first.at - 1, last.at)]
-    return "never_logged" if spells and excuses._is_covered(first.at, last.at, spells) else None
+    return "never_logged" if spells and excuses.is_covered(first.at, last.at, spells) else None

@@ -1,0 +1,119 @@
+"""Excuses for a retry sequence that ends in silence, or too early."""
+
+from cronstable.engine.retry.rules.decisions import TAKEOVER_GRACE
+from tests.fates.excuses.reports import died_with_the_only_copy, for_lost_report
+from tests.fates.excuses.spells import (
+    NO_LOG,
+    REOPEN_TIME,
+    SCAN_TIME,
+    any_of,
+    ended_without_state,
+    is_covered,
+    list_spells,
+    list_spells_without_state,
+)
+
+
+def newer_late_start_follows(track, run, report):
+    """Only the newest late start of a job is retried. A newer one was due when this one failed, and is next."""
+    newer = (each for each in track.runs if each.catch_up and run.at < each.at <= run.end)
+    return run.catch_up and any(newer)
+
+
+def job_was_edited(track, run, report):
+    """A sequence ends when its job is changed, removed or disabled."""
+    configs = (jobs for life in track.lives for jobs in life.get_configs(run.start, report.at))
+    return any(jobs.get(run.job.name) != run.job for jobs in configs)
+
+
+def handover_without_state(track, run, report):
+    """Promise 5: without a shared state store, a handover or a stop abandons the retry."""
+    evidence, life, until = track.evidence, run.life, report.at
+    if evidence.has_shared_state or not track.claimed:
+        return not evidence.has_state and min(life.end, life.stopping) <= until
+    return not life.led(run.start, until) or bool(evidence.find_episodes(NO_LOG, run.start, until, life.node))
+
+
+def stopped_without_state(track, run, report):
+    """A daemon that stops while its state store is away cannot leave the retry there, so it reports the failure."""
+    evidence, life = track.evidence, run.life
+    is_away = any(start <= life.end <= end for start, end in list_spells_without_state(evidence, life))
+    return life.stopping <= report.at and is_away and ended_without_state(evidence, life, max(life.stopping, run.end))
+
+
+def attempt_was_interrupted(track, run, report):
+    """An attempt whose outcome is unknown ends its sequence. The row of that attempt is judged by promise 4."""
+    return report.record.interrupted
+
+
+def killed_while_retry_awaited_claim(track, run, report):
+    """The state store had the retry as launched, and the log took no claim until its leader was killed.
+
+    A log that is trimmed or has a hole cannot prove that, so the retry is not started. It gets a row and a report.
+    """
+    evidence, due = track.evidence, run.end + run.job.delay
+    has_row = any(
+        (row.at, row.attempt, row.record.outcome) == (run.at, run.attempt + 1, "cancelled") for row in track.rows
+    )
+    killed = (life for life in track.lives if life.killed and due <= life.end <= report.at)
+    is_held_up = any(is_covered(due, life.end, list_spells(evidence, life, NO_LOG)) for life in killed)
+    return track.claimed and evidence.has_state and has_row and is_held_up
+
+
+def overtaken_before_takeover(track, run, report):
+    """Without claims, a new owner finds a retry within a minute. The next occurrence started before that."""
+    due = run.end + run.job.delay
+    newer = next((each for each in track.runs if each.at != run.at and run.start < each.start <= report.at), None)
+    has_moved = track.is_best_effort and newer is not None and not run.life.led(run.start, due + 1)
+    return has_moved and not track.find_able(due, newer.start, seconds=SCAN_TIME)
+
+
+def given_up_under_new_name(track, run, report):
+    """A single daemon may report the retry of a former host name instead of making it, once that is overdue."""
+    is_renamed = not track.elected and report.life.hostname != run.life.hostname
+    refusals = track.evidence.find_episodes({"receiver"}, run.end, report.at)
+    is_late = track.find_able(run.end + run.job.delay, report.at, seconds=int(TAKEOVER_GRACE) + REOPEN_TIME)
+    return is_renamed and (bool(refusals) or not is_late)
+
+
+def node_left_the_cluster(track, run):
+    """Only its own node retries an ``EveryNode`` job. No daemon of that name could, and the name never returned."""
+    is_replaced = track.node is not None and any(
+        life.node == track.node and life.start > track.lives[-1].start for life in track.evidence.lives
+    )
+    is_waiting = run.attempt < run.job.retries and not track.find_able(run.end + run.job.delay, track.evidence.end)
+    return is_replaced and is_waiting
+
+
+def retry_died_with_its_node(track, run):
+    """A daemon ended while a retry waited. No store had heard of the run before the kill, or the log forgot it."""
+    return (
+        (run.life.killed or (run.claimed and track.evidence.has_forgotten(run.end)))
+        and run.attempt < run.job.retries
+        and died_with_the_only_copy(track.evidence, run)
+        and is_covered(run.end + run.job.delay, run.life.end, list_spells(track.evidence, run.life, {"freeze"}))
+    )
+
+
+def job_was_removed(track, run):
+    """A job that is removed by a restart has no reporter left. Its sequence ends in a cancellation."""
+    configs = (jobs for life in track.lives for jobs in life.get_configs(run.end, track.evidence.end))
+    is_cancelled = any(row.at == run.at and row.record.outcome == "cancelled" for row in track.rows)
+    return is_cancelled and any(run.job.name not in jobs for jobs in configs)
+
+
+def for_open_sequence(track, run):
+    own = any_of(retry_died_with_its_node, job_was_removed, node_left_the_cluster)
+    return for_lost_report(track.evidence, run) or own(track, run)
+
+
+for_short_sequence = any_of(
+    newer_late_start_follows,
+    job_was_edited,
+    handover_without_state,
+    stopped_without_state,
+    attempt_was_interrupted,
+    killed_while_retry_awaited_claim,
+    overtaken_before_takeover,
+    given_up_under_new_name,
+)

@@ -1,0 +1,73 @@
+"""Excuses for a second start."""
+
+from tests.fates.excuses.spells import NO_LOG, any_of, ended_without_state, is_covered, list_spells_without_state
+from tests.fates.plan import TTL
+
+
+def prefer_leader_without_store(evidence, first, second):
+    """A ``PreferLeader`` job starts without a claim on each node that cannot reach the store."""
+    unclaimed = (run for run in (first, second) if not run.claimed)
+    cut_off = any(evidence.find_episodes(NO_LOG, run.start - TTL, run.start, run.life.node) for run in unclaimed)
+    return (
+        evidence.is_elected(first.job)
+        and first.job.policy == "PreferLeader"
+        and first.life is not second.life
+        and cut_off
+    )
+
+
+def rollback_forgot_the_claim(evidence, first, second):
+    """Promise 8: a store that went back in time can repeat what it forgot."""
+    rollbacks = evidence.find_episodes({"rollback"}, first.start - 1, second.start)
+    return first.claimed and any(each.end - each.amount <= first.start for each in rollbacks)
+
+
+def early_start_on_lost_log(evidence, first, second):
+    """A new log cannot know that a fast clock had started an occurrence that was still to come."""
+    losses = evidence.find_episodes({"new-store"}, first.start, second.start)
+    return first.claimed and first.life is not second.life and any(each.end < first.at for each in losses)
+
+
+def start_was_never_stored(evidence, first, second):
+    """Without a claim, only the state store remembers a start. The daemon ended before it could write there.
+
+    A start on time does not wait for the store, and nor does a retry by default. A catch-up does, so it has no excuse.
+    """
+    is_local = not evidence.is_claimed(first.job) and first.life is not second.life
+    is_repeat = (
+        (second.catch_up and not first.catch_up)
+        or second.attempt > 0
+        or bool(evidence.find_episodes({"clock"}, first.start, second.start, first.life.node))
+    )
+    return is_local and is_repeat and ended_without_state(evidence, first.life, first.start)
+
+
+def both_stores_lack_the_start(evidence, first, second):
+    """The log was lost, and the leader before it could store the start. Both stores look as if it had died earlier."""
+    is_lost = first.claimed and bool(evidence.find_episodes({"new-store"}, first.start, second.start))
+    is_repeat = first.life is not second.life and (second.catch_up or second.attempt > 0) and evidence.has_state
+    return is_lost and is_repeat and ended_without_state(evidence, first.life, first.start)
+
+
+def early_start_was_unreadable(evidence, first, second):
+    """Only the state store knows that a fast clock has started an occurrence. The next daemon could not read it."""
+    is_early = not evidence.is_claimed(first.job) and first.life is not second.life and first.start < first.at
+    return is_early and is_covered(second.life.start, second.start, list_spells_without_state(evidence, second.life))
+
+
+def early_start_by_former_leader(evidence, first, second):
+    """Without claims, a leader does not ask what its predecessor started. Their clocks differed."""
+    is_best_effort = evidence.is_elected(first.job) and not evidence.is_claimed(first.job)
+    is_on_time = not (second.catch_up or second.attempt) and first.clock_error > second.clock_error
+    return is_best_effort and is_on_time and first.life.node != second.life.node
+
+
+for_second_start = any_of(
+    prefer_leader_without_store,
+    rollback_forgot_the_claim,
+    early_start_on_lost_log,
+    start_was_never_stored,
+    both_stores_lack_the_start,
+    early_start_was_unreadable,
+    early_start_by_former_leader,
+)
