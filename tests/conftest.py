@@ -15,7 +15,7 @@ import pytest
 from cronstable import __version__
 from cronstable.testing.clock import VirtualLoop
 
-RELEASES = {"2.0.0": "e49558c", "2.1.0": "408771c", "2.2.0": "bef17a9"}
+RELEASES = {"2.0.0": "e49558c", "2.1.0": "408771c", "2.2.0": "bef17a9", "2.3.0": "88031acc"}
 """The commit of each release, oldest first."""
 
 

@@ -1,4 +1,4 @@
-"""A rolling upgrade from release 2.2.0 and back on each backend, and runs that one build leaves to the other."""
+"""A rolling upgrade from the last release and back on each backend, and runs that one build leaves to the other."""
 
 import json
 import os
@@ -19,7 +19,7 @@ from tests.live.test_postgres import Server as Postgres
 
 pytestmark = pytest.mark.integration
 
-RELEASE = "2.2.0"
+RELEASE = "2.3.0"
 MARKED_RELEASE = f"{RELEASE}+released"
 """The version that the release reports here, because the work tree may have the same number."""
 JOBS = """\
@@ -35,7 +35,7 @@ JOBS = """\
     onFailure:
       retry: {maximumRetries: 1, initialDelay: 0.2, maximumDelay: 0.2, backoffMultiplier: 1}
 """
-PLUGINS_SINCE_2_1 = ("plugins-2.2.0", "plugins-2.1.0")
+PLUGINS_SINCE_2_1 = ("plugins-2.3.0", "plugins-2.2.0", "plugins-2.1.0")
 PLUGINS_SINCE_2_0 = (*PLUGINS_SINCE_2_1, "plugins-2.0.0")
 HANG = """
 if rm $CRONSTABLE_JOB_NAME.$NODE 2>/dev/null; then
