@@ -68,7 +68,7 @@ class AbandonedClaims:
             for number in range(span.first, span.last + 1) if span is not None else ():
                 (data,) = await claims.read(number) or (None,)
                 found = {} if data is None else open_claims.apply_record(found, number, records.decode(data))
-            for run_id in found.keys() & orphans:
+            for run_id in sorted(found.keys() & orphans):
                 await self._resolver.resolve_claim(describe_claim(run_id, found[run_id], started=True))
 
     def check(self, session: Session) -> None:
@@ -85,7 +85,7 @@ class AbandonedClaims:
                 session.runs.record_fate(run.key.run_id, Fate.FOLLOWED)
         if self._expects_reviews or presumed or session.find_abandoned():
             self._found.set()
-        for run_id in self._interrupted.keys() & session.handover.results.keys():
+        for run_id in sorted(self._interrupted.keys() & session.handover.results.keys()):
             run = self._interrupted.pop(run_id)
             record = replace(session.handover.results[run_id].make_record(run.key), node=run.node)
             self._journal.correct_row(record)

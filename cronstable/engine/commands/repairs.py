@@ -234,7 +234,7 @@ class Repairs(RunObserver):
     def _follow_rows(self) -> None:
         """Look for successes that no call has reported, among the shared rows of the jobs with a pending retry."""
         pending, seen, self._seen_version = self._retries.pending, self._seen_version, self._runs.version
-        for name in {name for name, _ in self._runs.list_changed(seen) if name in pending} if pending else ():
+        for name in sorted({name for name, _ in self._runs.list_changed(seen) if name in pending}) if pending else ():
             self._end_if_done(name)
 
     def _end_if_done(self, name: str) -> None:

@@ -181,7 +181,7 @@ class Pauses:
         # The jobs that only patterns apply to share their result.
         results: dict[tuple[str | None, tuple[str, ...]], tuple[tuple[PauseInterval, ...], PauseInterval | None]] = {}
         active = dict(self.active)
-        for job in jobs:
+        for job in sorted(jobs):
             key = (job if job in by_name or job in self._stored else None, patterns.get(job, ()))
             if key not in results:
                 shared = chain(by_name.get(job, ()), *(by_pattern[pattern] for pattern in key[1]))

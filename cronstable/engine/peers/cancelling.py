@@ -108,7 +108,7 @@ class Cancelling:
                     if (update := self._replica.get_update(node)) is not None and update.busy:
                         asked.add(node)
                         tasks.start_soon(self._cancel_on, node, job, by, found, may_spare)
-        found.doubts += (self._doubt_unasked(node) for node in self._replica.list_last_running(job) - asked)
+        found.doubts += map(self._doubt_unasked, sorted(self._replica.list_last_running(job) - asked))
         coverage = self._runs.get_coverage()
         found.gap = NOT_CONNECTED if coverage.source == "none" else coverage.note
 

@@ -144,7 +144,7 @@ class Replica:
         if node not in self._waits or self._waits[node].instance != instance:
             self._waits[node] = WaitCopy(instance)
         if update.waits is not None:
-            for job in self._waits[node].apply(update.waits):
+            for job in sorted(self._waits[node].apply(update.waits)):
                 self.table.mark_changed(job, node)
 
     def add_waits(self, member: Member) -> Member:

@@ -72,7 +72,7 @@ class StoreFeed:
         self._unconfirmed = False
         self._saw_activity = False
         self._ran: set[str] = set()  # The rows of all other jobs came from the store.
-        self._outdated: set[str] = set()
+        self._outdated: dict[str, None] = {}
         self._searched: set[str] = set()
         self._expected: dict[str, _Expected] = {}
 
@@ -155,7 +155,7 @@ class StoreFeed:
         if found is None:
             return
         if self._after and len(found) >= KEPT:
-            self._outdated.update(self._current.jobs)  # Unread updates may have been trimmed.
+            self._outdated |= dict.fromkeys(self._current.jobs)  # Unread updates may have been trimmed.
             self._searched.clear()
         self._saw_activity = False
         senders: set[str] = set()
@@ -195,7 +195,7 @@ class StoreFeed:
         table, now = self._replica.table, self._clock.now().boot
         version = table.version
         self._replica.expire_members()
-        self._outdated.update(job for job, _ in table.list_changed(version))
+        self._outdated |= {job: None for job, _ in table.list_changed(version)}
         self._expected = {
             job: expected
             for job, expected in self._expected.items()
@@ -204,7 +204,7 @@ class StoreFeed:
         overdue = (pair for pair in self._expected.items() if pair[1].due <= now)
         for job, expected in islice(overdue, LOOKUPS_PER_READ):
             expected.due, expected.delay = now + expected.delay, 1.5 * expected.delay
-            self._outdated.add(job)
+            self._outdated[job] = None
         if self._outdated:
             self._loader.request()
 
@@ -215,7 +215,7 @@ class StoreFeed:
     def search_streak(self, job: str) -> None:
         """Read further back once, if the loaded history of a failing job does not reach its last success."""
         if self._has_open_streak(job):
-            self._outdated.add(job)
+            self._outdated[job] = None
             self._loader.request()
 
     def _has_open_streak(self, job: str) -> bool:
@@ -223,7 +223,7 @@ class StoreFeed:
 
     async def _load_outdated(self) -> None:
         while self._outdated and self._state.is_open:
-            job = self._outdated.pop()
+            job, _ = self._outdated.popitem()
             search = self._has_open_streak(job)
             if await self.load(job, MAX_STREAK if search else ROWS_KEPT) and search:
                 self._searched.add(job)

@@ -73,7 +73,7 @@ class ListedRuns(RunObserver):
         self._decided &= set(map(_make_key, orphans))
         # Of the entries of one run, the last has the most takeovers. A live daemon wins a tie.
         newest = {run.key.run_id: run for run in sorted((*orphans, *followed), key=lambda run: run.takeovers)}
-        for run_id in newest.keys() & self._runs.active.keys():
+        for run_id in sorted(newest.keys() & self._runs.active.keys()):
             if (own := self._runs.active.get(run_id)) is not None and not self.has_moved(newest[run_id]):
                 await self._check_still_own(own)
         done: dict[str, bool] = {}

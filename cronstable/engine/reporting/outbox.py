@@ -232,7 +232,7 @@ class Outbox(RunObserver):
         if result.awaits_row and (has_log or wanted or ROW + result.name in result.entries):
             wanted[ROW + result.name] = ()
         had_reports = any(key.startswith(REPORT) for key in result.entries)
-        for key in result.entries - wanted.keys():
+        for key in sorted(result.entries - wanted.keys()):
             result.entries.remove(key)
             self._store.remove(key)
         for key in [key for key in wanted if key not in result.entries]:

@@ -208,17 +208,17 @@ class Outcomes(RunObserver):
     async def _mark_later(self) -> None:
         while reported := set(self._reported):
             await self._clock.sleep(LOG_TIMEOUT)
-            await self._mark_unlogged(reported & self._reported)
+            await self._mark_unlogged(sorted(reported & self._reported))
         self._is_marking = False
 
-    async def _mark_unlogged(self, reported: set[tuple[str, str]]) -> None:
+    async def _mark_unlogged(self, reported: list[tuple[str, str]]) -> None:
         """Note in the state store the deliveries that the claim log has not taken, so that no leader repeats them."""
         whole = (run for run, _ in reported if run in self._taken or GIVEN_UP + run not in self._taken)
         keys = [mark_reported(run_id) for run_id in whole if self._claims.is_open(run_id)]
         keys += self._outbox.list_unlogged_deliveries(name for _, name in reported)
         if keys:
             await self._once.win_all(keys)
-        self._reported -= reported
+        self._reported.difference_update(reported)
 
     def _follow_alert(self, job: Job, record: RunRecord) -> None:
         """Keep a failure in the outbox until the job's alert would survive the loss of this daemon."""
@@ -309,4 +309,4 @@ class Outcomes(RunObserver):
             for name in tuple(self._uncounted):
                 if (job := self._current.jobs.get(name)) is not None:
                     await self._check_alert(job)
-            await self._mark_unlogged(set(self._reported))
+            await self._mark_unlogged(sorted(self._reported))

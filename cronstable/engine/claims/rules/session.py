@@ -274,7 +274,7 @@ class Session:
     def find_expired(self, wall: float) -> dict[str, str]:
         """Return why the returned claims that have waited too long are skipped, by run id."""
         ledger, expired = self.state.ledger, dict[str, str]()
-        for run_id in ledger.unstarted.keys() & claim_log.collect_returned(self.state):
+        for run_id in sorted(ledger.unstarted.keys() & claim_log.collect_returned(self.state)):
             name, at = ledger.unstarted[run_id]
             job = self.jobs.get(name) if ledger.get_last_attempt(name, at) == 0 else None
             # An occurrence that has waited for admission is late only from its claim on.

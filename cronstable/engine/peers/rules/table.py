@@ -68,7 +68,7 @@ class RunTable:
         if runs:
             self._running[node] = runs
         if runs is not before:
-            for job in {*before, *runs}:
+            for job in sorted({*before, *runs}):
                 if before.get(job) != runs.get(job):
                     self.mark_changed(job, node)
 

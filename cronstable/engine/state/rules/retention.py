@@ -120,10 +120,10 @@ def group_by_former_node(names: Iterable[str], former: set[str], manifests: Iter
         jobs.setdefault(manifest.host, set()).update(manifest.names)
     # A name can be a hash, or ambiguous because of slashes. So the names are built, and those of present nodes win.
     owners = {name: node for node in sorted(former) for name in _list_names(node, jobs[node])}
-    for node in jobs.keys() - former:
+    for node in sorted(jobs.keys() - former):
         common = [make_stream_name("catchup", job) for job in jobs[node]]
         owners |= dict.fromkeys(common + _list_names(node, jobs[node]), node)
-    groups: dict[str, list[str]] = {node: [] for node in former}
+    groups: dict[str, list[str]] = {node: [] for node in sorted(former)}
     for name in names:
         if found := former.intersection([owners[name]] if name in owners else _parse_nodes(name)):
             groups[min(found)].append(name)
