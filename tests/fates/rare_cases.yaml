@@ -543,3 +543,30 @@ a rollback forgets that a job was removed:
   faults:
     - {kind: redeploy, at: 17.15, length: 7.09, variant: true, job: prefer, edit: remove}
     - {kind: rollback, at: 21.48, length: 13.16}
+
+a restart of all nodes enables a parent after one of its times:
+  setup: both
+  seed: 23
+  machines: abc
+  jobs:
+    - {name: orders, period: 20, offset: 15, lasts: 0.58, fails: first, retries: 2, delay: 1.0, on_missed: run-once, alert: true, pool: {name: db, limit: 1, max_wait: 40}, rerun: true, flow: true}
+    - {name: users, period: 20, offset: 15, lasts: 1.55, fails: waves, retries: 2, alert: true, pool: {name: db, limit: 1, max_wait: 40}, queue: true, rerun: true, flow: true}
+    - {name: stock, period: 20, offset: 15, lasts: 4.0, delay: 4.0, on_missed: run-once, alert: true, pool: {name: net, limit: 1, max_wait: 40}, queue: true, flow: true}
+    - {name: report, period: 20, offset: 15, lasts: 2.52, fails: first, retries: 1, delay: 1.0, forbid: true, on_missed: run-once, alert: true, alert_on_missed: true, pool: {name: db, limit: 1, max_wait: 40}, after: [[orders, success]], inherits: true, flow: true}
+    - {name: cleanup, period: 10, offset: 4, delay: 1.0, on_missed: run-once, alert: true, alert_on_missed: true, pool: {name: db, limit: 1, max_wait: 40}, after: [[users, failure], [stock, success], [report, success]], flow: true}
+    - {name: digest, period: 10, offset: 6, lasts: 6.5, on_missed: run-once, alert: true, alert_on_missed: true, after: [[users, always], [stock, always]], flow: true}
+  faults:
+    - {kind: redeploy, at: 22.51, length: 3.31, job: stock, edit: add}
+    - {kind: redeploy, at: 25.27, length: 8.87, variant: true, job: users, edit: disable}
+
+a child catches up in order although its parent does not:
+  setup: single
+  seed: 26
+  machines: a
+  jobs:
+    - {name: orders, period: 10, offset: 9, lasts: 6.5, fails: waves, delay: 4.0, on_missed: run-all, alert: true, alert_on_missed: true, pool: {name: db, limit: 3}, flow: true}
+    - {name: users, period: 10, offset: 9, lasts: 1.5, delay: 4.0, on_missed: run-all, alert: true, alert_on_missed: true, pool: {name: db, limit: 3}, flow: true}
+    - {name: report, period: 10, offset: 9, lasts: 0.7, delay: 1.0, on_missed: run-all, alert: true, alert_on_missed: true, pool: {name: db, limit: 3}, after: [[users, success], [orders, success]], inherits: true, flow: true}
+    - {name: digest, period: 10, offset: 9, lasts: 2.5, delay: 1.0, forbid: true, on_missed: run-all, alert: true, alert_on_missed: true, pool: {name: db, limit: 3}, after: [[report, success]], inherits: true, flow: true}
+  faults:
+    - {kind: freeze, at: 66.88, length: 56.23, cue: failing, edit: pool}

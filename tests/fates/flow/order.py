@@ -36,7 +36,10 @@ def _list_parents(evidence, jobs, name, at, life):
 
 def _was_off(track, at):
     """Return True if a time of the present schedule was no occurrence, because the job had another definition."""
-    return not (track.was_attempted(at) or track.get_skips(at) or track.is_deployed(at - 1, track.evidence.end))
+    # Nobody can tell when an edit was made that the first daemon after a downtime has found.
+    is_in_doubt = at in track.possible and at not in track.owed
+    is_edited = is_in_doubt or not track.is_deployed(at - 1, track.evidence.end)
+    return is_edited and not (track.was_attempted(at) or track.get_skips(at))
 
 
 def judge_order(evidence):

@@ -60,6 +60,12 @@ def _find_fate(track, at):
     return min((row.made for row in track.rows if row.at and row.at <= at <= row.until), default=0)
 
 
+def _is_behind_backlog(track, at, now):
+    """Return True if ``run-all`` has yet to catch up an older occurrence. That one is judged instead."""
+    older = (run for time, run in track.started.items() if time < at and run.catch_up)
+    return track.job.on_missed == "run-all" and any(run.start > now for run in older)
+
+
 def _is_free(evidence, track, at, attempt, now):
     """Return True if nothing held an attempt back for ``PROMPT`` seconds from ``now``."""
     end, name = now + PROMPT, track.job.name
@@ -72,6 +78,8 @@ def _is_free(evidence, track, at, attempt, now):
     if newer or job is None or not track.is_deployed(min(at or now, now) - 1, end):
         return False
     if any(track.may_be_paused(each) for each in (at or now, now)):
+        return False
+    if at and not attempt and _is_behind_backlog(track, at, now):
         return False
     for parent, _ in get_parents(job) if evidence.follows_parents(track, at, attempt) else ():
         if find_end(evidence.get_track(parent, life), job.find_awaited(jobs[parent], at)) > now - 0.1:
