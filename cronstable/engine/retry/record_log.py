@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Generator, Sequence
+from functools import partial
 from typing import Final, TypeVar, assert_never
 
 import anyio
@@ -14,6 +15,7 @@ from cronstable.election.manager import ClusterManager
 from cronstable.engine.retry.rules.ownership import (
     LOCK_TTL,
     REQUEST_TIMEOUT,
+    ChangeResult,
     LockRequest,
     LockResult,
     ReadTail,
@@ -23,8 +25,10 @@ from cronstable.engine.retry.rules.ownership import (
     UnlockRequest,
     WriteRequest,
     WriteResult,
+    copy_for_trim,
 )
 from cronstable.engine.retry.rules.records import (
+    OpenRecord,
     Pending,
     PlannedAttempt,
     RetryRecord,
@@ -35,6 +39,7 @@ from cronstable.engine.retry.rules.records import (
     get_writer,
     round_to_microseconds,
 )
+from cronstable.engine.retry.rules.trimming import plan_trim
 from cronstable.engine.scope import JobScopes, OtherRetry
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.locks import Busy, Lock, StoreLeases
@@ -46,7 +51,7 @@ from cronstable.plugin.contract.system import Ids
 SHARED_RECORDS_KEPT: Final = 64
 """The number of records kept for a job that runs on every node. All nodes write to the same stream."""
 MOVABLE_RECORDS_KEPT: Final = 32
-"""The number of records kept for a job whose retries can move. Late writes must not push out a waiting attempt."""
+"""The number of records kept for a job whose retries can move. A late write must still find its attempt's end."""
 
 T = TypeVar("T")
 
@@ -94,8 +99,8 @@ class RetryLog:
     # -- records ------------------------------------------------------------------------------------------------------
 
     async def read_tail(self, name: str) -> Tail | None:
-        """Return the latest records of a job, or None if the store did not answer."""
-        rows = await self.state.read(get_retry_stream(name), limit=self._get_retention(name))
+        """Return the records of a job, or None if the store did not answer."""
+        rows = await self.state.read(get_retry_stream(name))
         return None if rows is None else Tail(tuple(r for row in rows if (r := decode(row)) is not None))
 
     def select_own(self, job: Job | None, records: Sequence[RetryRecord]) -> list[RetryRecord]:
@@ -110,12 +115,35 @@ class RetryLog:
 
     async def append(self, name: str, record: RetryRecord) -> bool:
         """Append a record, and return True if the store confirmed it."""
-        stream_name = get_retry_stream(name)
-        return await self.state.append(WriteKind.RETRY, stream_name, encode(record), keep=self._get_retention(name))
+        stream, keep, prepare = get_retry_stream(name), self._get_retention(name), partial(self._prepare_trim, name)
+        return await self.state.append(WriteKind.RETRY, stream, encode(record), keep=keep, before_trim=prepare)
 
     def write(self, name: str, record: RetryRecord) -> None:
         """Queue a record without waiting for the store."""
-        self.state.write(WriteKind.RETRY, get_retry_stream(name), encode(record), keep=self._get_retention(name))
+        stream, keep = get_retry_stream(name), self._get_retention(name)
+        if write := self.state.write(WriteKind.RETRY, stream, encode(record), keep=keep):
+            write.before_trim = partial(self._prepare_trim, name)
+
+    async def _prepare_trim(self, name: str) -> int | None:
+        """Copy the records that a trim must not drop. Return how many records to keep, or None for no trim now."""
+        if (tail := await self.read_tail(name)) is None:
+            return None
+        retention = self._get_retention(name)
+        plan = plan_trim(tail.records, retention)
+        for record in plan.copies:
+            async with self.get_lock(name):
+                result = await self.execute(name, copy_for_trim(record, retention), lambda _: None)
+            if result not in (ChangeResult.DONE, ChangeResult.GONE):
+                return None
+        return plan.keep if len(tail.records) > plan.keep else None
+
+    async def is_of_former_node(self, record: OpenRecord) -> bool:
+        """Return True if an attempt is overdue by ``gcGraceSeconds``, and its node's own records are deleted."""
+        grace = None if self.state.policy is None else self.state.policy.gc_grace
+        if grace is None or self.read_time() < record.planned.not_before + grace:
+            return False
+        found = await self.state.newest(make_stream_name("manifests", get_writer(record)))
+        return found is not None and found.record is None
 
     def _get_retention(self, name: str) -> int:
         job = self._current.jobs.get(name)

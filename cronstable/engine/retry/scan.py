@@ -19,7 +19,7 @@ from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.retry.earlier_starts import EarlierStarts
-from cronstable.engine.retry.ends import END_MESSAGES, NOT_LEFT, NOT_STARTED, RetryEnds
+from cronstable.engine.retry.ends import END_MESSAGES, NODE_GONE, NOT_LEFT, NOT_STARTED, RetryEnds
 from cronstable.engine.retry.persistence import SavedRetries
 from cronstable.engine.retry.record_log import RetryLog, get_retry_stream
 from cronstable.engine.retry.retries import Retries
@@ -281,13 +281,11 @@ class RetryScan(RunObserver):
 
     async def _check_other_names(self, name: str) -> Seconds | None:
         """Apply ``OtherRetry.INHERIT`` or ``LEAVE`` to the job's attempts. Return the delay until the next check."""
-        job, node = self._gate.jobs.get(name), self._retry_log.node
-        # With a claim log, the leader has inherited such an attempt and reports it.
-        if name not in self._has_other_names or (job is not None and self._claims.covers(job)):
+        if name not in self._has_other_names:
             return None
         if (tail := await self._retry_log.read_tail(name)) is None:
             return RETRY_DELAY
-        found = [each for each in list_open(tail.records) if get_writer(each) != node]
+        found = [each for each in list_open(tail.records) if get_writer(each) != self._retry_log.node]
         if name in self._unconfirmed and not any(isinstance(each, Handoff) for each in found):
             # The store may have written the takeover without an answer. The attempt then has this node's name.
             del self._unconfirmed[name]
@@ -300,11 +298,7 @@ class RetryScan(RunObserver):
         # Until then the other daemon may be alive. It makes the attempt, or leaves it when it stops.
         left = planned.not_before + TAKEOVER_GRACE - now
         if self._scopes.get_retry_rule(job) is not OtherRetry.INHERIT:
-            if left <= 0 and job is not None and record.token not in self._warned:
-                self._warned.add(record.token)
-                text = "job %s: retry %d is overdue, and only a daemon with the node name %s can make it"
-                self._log.warning(text, name, planned.attempt, get_writer(record))
-            return min(left, SCAN_INTERVAL) if left > 0 else None
+            return min(left, SCAN_INTERVAL) if left > 0 else await self._check_overdue(name, record)
         if job is not None and isinstance(record, Handoff):
             return await self._decide(name, record, (), has_store=True)
         if anyio.current_time() < self._lists_read_by or (runs := await self._history.read_latest(name)) is None:
@@ -317,6 +311,27 @@ class RetryScan(RunObserver):
             self._left_alone.add(name)
             return min(left, RETRY_DELAY if left < 2 * SCAN_INTERVAL else SCAN_INTERVAL)
         return None if await self._settle(name, planned, reason, runs, check=True) else RETRY_DELAY
+
+    async def _check_overdue(self, name: str, record: OpenRecord) -> Seconds | None:
+        """Warn of an attempt that only another node can make, or end it if that node is gone for good."""
+        job, planned = self._gate.jobs.get(name), record.planned
+        # With a claim log, the leader has inherited such an attempt and reports it.
+        is_told = job is not None and self._claims.covers(job)
+
+        def report() -> None:
+            self._ends.abandon(name, planned.scheduled_at, planned.attempt, NODE_GONE)
+            if job is not None:
+                self._ends.give_up(job, find_failed_run(name, planned, ()))
+
+        if await self._retry_log.is_of_former_node(record):
+            closing = self._retry_log.make_closing_record(SettleReason.OWNER_MOVED, planned)
+            result = await self._saved.settle(name, planned, closing, None if is_told else report, (), ())
+            return None if result in (ChangeResult.DONE, ChangeResult.GONE) else RETRY_DELAY
+        if job is not None and not is_told and record.token not in self._warned:
+            self._warned.add(record.token)
+            text = "job %s: retry %d is overdue, and only a daemon with the node name %s can make it"
+            self._log.warning(text, name, planned.attempt, get_writer(record))
+        return None
 
     def _abandon_inherited(self, name: str) -> Seconds | None:
         """End the inherited attempts that this node cannot continue. Return a delay if that is not known yet."""

@@ -21,7 +21,7 @@ from cronstable.config.model import StateConfig
 from cronstable.engine.state.queue_writer import WORKERS, WRITE_TRIES, NoAnswer, QueueWriter
 from cronstable.engine.state.rate_limit import Operations, Throttle
 from cronstable.engine.state.rules.records import MAX_RECORD_BYTES, WriteKind, decode, encode
-from cronstable.engine.state.write_queue import Write, WriteQueue
+from cronstable.engine.state.write_queue import BeforeTrim, Write, WriteQueue
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Json
 from cronstable.model.lease import StoreUnavailable
@@ -167,13 +167,22 @@ class StateClient:
         """Queue a record, or return None if it is dropped. The records of one stream are written in order."""
         return None if self.policy is None else self._enqueue(kind, stream, data, keep, urgent=False)
 
-    async def append(self, kind: WriteKind, stream: str, data: Mapping[str, Json], *, keep: int | None = None) -> bool:
+    async def append(
+        self,
+        kind: WriteKind,
+        stream: str,
+        data: Mapping[str, Json],
+        *,
+        keep: int | None = None,
+        before_trim: BeforeTrim | None = None,
+    ) -> bool:
         """Append a record. Return True once it is durable. After False, it is up to the caller to try again."""
         # Behind a write that the store keeps refusing, the caller's tries would pile up.
         if self._store is None or self._queue.count_tries(stream) >= WRITE_TRIES:
             return False
         if (write := self._enqueue(kind, stream, data, keep, urgent=True)) is None:
             return False
+        write.before_trim = before_trim
         with anyio.move_on_after(CALL_TIMEOUT):
             await write.over.wait()
         return write.is_stored

@@ -90,19 +90,20 @@ class RunHistory:
                 write.before_trim = partial(self._keep_results, job, keep)
         return write
 
-    async def _keep_results(self, job: str, keep: int | None) -> bool:
-        """Copy the rows that decisions need to ``results/<job>``. Return False if the store did not answer."""
+    async def _keep_results(self, job: str, keep: int | None) -> int | None:
+        """Copy the rows that decisions need to ``results/<job>``. Return ``keep``, or None without an answer."""
         if (newest := await self._read(job, HISTORY_LENGTH, gaps=True)) is None:
-            return False
+            return None
         if (keep is None or keep > 2 * HISTORY_LENGTH) and (len(newest) < HISTORY_LENGTH or _has_success(newest)):
-            return True
+            return keep
         if (rows := await self._read(job, MAX_SEARCHED_ROWS, gaps=True, with_results=True)) is None:
-            return False
+            return None
         if not (results := select_results(merge_rows(len(rows), rows))):
-            return True
+            return keep
         copies: list[Json] = [{**encode_run(row, self._current.node), IN_ORDER: True} for row in results]
         data: dict[str, Json] = {"rows": copies, "at": self._clock.now().wall}
-        return await self._state.append(WriteKind.RUN_RECORD, make_stream_name("results", job), data, keep=1)
+        is_copied = await self._state.append(WriteKind.RUN_RECORD, make_stream_name("results", job), data, keep=1)
+        return keep if is_copied else None
 
     async def wait_stored(self, timeout: Seconds) -> bool:
         """Wait for the rows that are queued now. Return False if one is dropped or not stored within ``timeout``."""

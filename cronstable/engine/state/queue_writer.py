@@ -171,8 +171,8 @@ class QueueWriter:
                 await self._connection.wait_writable(is_probe=False)
                 keep = {}
                 for write in map(self._to_trim.pop, tuple(islice(self._to_trim, BATCH_STREAMS))):
-                    if (write.before_trim is None or await write.before_trim()) and write.keep is not None:
-                        keep[write.stream] = write.keep
+                    if (count := write.keep if write.before_trim is None else await write.before_trim()) is not None:
+                        keep[write.stream] = count
                 done = set(await self._trim_many(keep))
                 for stream in (stream for stream in keep if stream not in done):
                     await self._connection.trim(stream, keep[stream])

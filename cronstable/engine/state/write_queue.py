@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import OrderedDict, deque
 from collections.abc import Awaitable, Callable
-from typing import Final
+from typing import Final, TypeAlias
 
 import anyio
 from msgspec import Struct, field
@@ -16,12 +16,14 @@ LIMIT: Final = 32_768
 MAX_BYTES_FOR_OUTPUT: Final = 64 << 20
 """Archived output is refused while this many bytes are queued. Other records are small, and still accepted."""
 
+BeforeTrim: TypeAlias = Callable[[], Awaitable[int | None]]
+
 
 class Write(Struct, eq=False):
     """A queued record. ``keep`` is its stream's retention in records. A caller waits for an urgent one.
 
     When it is written or dropped, ``over`` is set and ``on_over`` is called with ``is_stored``.
-    ``before_trim`` is called when the stream has grown, and returns False to postpone the trim.
+    ``before_trim`` is called when the stream has grown, and returns the records to keep, or None for no trim now.
     """
 
     kind: WriteKind
@@ -33,7 +35,7 @@ class Write(Struct, eq=False):
     is_stored: bool = False
     over: anyio.Event = field(default_factory=anyio.Event)
     on_over: Callable[[bool], None] | None = None
-    before_trim: Callable[[], Awaitable[bool]] | None = None
+    before_trim: BeforeTrim | None = None
 
 
 class WriteQueue:

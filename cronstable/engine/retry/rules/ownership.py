@@ -22,6 +22,7 @@ from cronstable.engine.retry.rules.records import (
     find_latest,
     is_closed,
 )
+from cronstable.engine.retry.rules.trimming import plan_trim
 from cronstable.model.clock import Seconds
 
 LOCK_TTL: Final[Seconds] = 30.0
@@ -53,11 +54,11 @@ class LockRequest(Struct, frozen=True):
 
 
 class ReadTail(Struct, frozen=True):
-    """A request to read the latest records, answered with ``Tail``, or None if the store did not answer."""
+    """A request to read the stream, answered with ``Tail``, or None if the store did not answer."""
 
 
 class Tail(Struct, frozen=True):
-    """The last records of a job's stream, oldest first."""
+    """The records that are left in a job's stream, oldest first."""
 
     records: tuple[RetryRecord, ...] = ()
 
@@ -173,6 +174,11 @@ def close(
 ) -> Generator[StoreRequest, StoreAnswer, ChangeResult]:
     """End an attempt, whoever owns it, unless it was launched or has ended. The one who ends it reports that."""
     return _append_if(record, lambda tail: not is_closed((*inherited, *tail.records), planned, tries))
+
+
+def copy_for_trim(record: RetryRecord, retention: int) -> Generator[StoreRequest, StoreAnswer, ChangeResult]:
+    """Append a stored record again, if a trim still needs that. The lock keeps the copy from undoing a takeover."""
+    return _append_if(record, lambda tail: record in plan_trim(tail.records, retention).copies)
 
 
 def _append_if(

@@ -35,6 +35,7 @@ from cronstable.engine.retry.rules.records import (
     list_open,
     round_to_microseconds,
 )
+from cronstable.engine.retry.rules.trimming import plan_trim
 from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
 
 NOW = 1_800_000_000.0
@@ -265,3 +266,21 @@ def test_an_attempt_of_version_2_1_is_open_only_at_the_end_of_the_stream() -> No
     assert list_open([OTHER, MINE]) == [MINE, OTHER]
     assert list_open([MINE, OTHER]) == [OTHER]
     assert list_open([OTHER, MINE, LAUNCHED]) == [OTHER]
+
+
+WAITS = replace(MINE, planned=replace(PLACE, failed=FAILED))
+ENDED = Settled(SettleReason.LAUNCHED, "node-a", "end", NOW, PLACE.attempt, PLACE.first_run_id)
+TAKEN = replace(WAITS, host="node-b", token="taken", claimed_from="node-a")
+
+
+@pytest.mark.parametrize(
+    ("old", "copies"),
+    [([WAITS], [WAITS]), ([WAITS, ENDED], []), ([WAITS, ENDED, WAITS], [ENDED]), ([WAITS, TAKEN, WAITS], [TAKEN])],
+    ids=["waiting", "ended", "late-write", "taken-over"],
+)
+def test_no_trim_ends_or_reopens_an_attempt(old, copies):
+    others = [Settled(SettleReason.LAUNCHED, "node-c", f"{n}", NOW, 1, f"other{n}") for n in range(4)]
+    assert plan_trim([*old, *others], 8).copies == copies
+    stream = [*old, *others, *copies]
+    assert plan_trim(stream, 8).copies == []
+    assert all(list_open(stream[cut:]) == list_open(old) for cut in range(len(old) + 1))
