@@ -60,17 +60,16 @@ async def test_more_retries_may_wait_than_the_stream_usually_keeps():
     assert fleet.list_attempts("a") == [0, 1]
 
 
-@pytest.mark.parametrize(("is_collected", "grace", "is_ended"), [(True, 60, 1), (False, 60, 0), (True, 600, 0)])
+@pytest.mark.parametrize(("is_collected", "days", "is_ended"), [(True, 8, 1), (False, 8, 0), (True, 6, 0)])
 @virtual
-async def test_the_retry_of_a_former_node_ends_with_a_report(is_collected, grace, is_ended):
+async def test_the_retry_of_a_former_node_ends_with_a_report(is_collected, days, is_ended):
     async with Busy(state="shared", election="lease").running() as fleet:
-        fleet.state_keys = {"gcGraceSeconds": grace}
         absent = await fleet.start("a")
         await fleet.wait_until(0.5)
         await absent.stop()
         if is_collected:
             del fleet.get_contents().streams["manifests/a"]
-        await fleet.wait_until(100)
+        await fleet.wait_until(days * 86400 + 60)
         node, _ = await fleet.start("b", wait=0), await fleet.start("c", wait=10)
         rows = await node.read_rows()
     assert [message.record.key.run_id for message in fleet.messages] == [fleet.starts[0].run_id] * is_ended
