@@ -570,3 +570,14 @@ a child catches up in order although its parent does not:
     - {name: digest, period: 10, offset: 9, lasts: 2.5, delay: 1.0, forbid: true, on_missed: run-all, alert: true, alert_on_missed: true, pool: {name: db, limit: 3}, after: [[report, success]], inherits: true, flow: true}
   faults:
     - {kind: freeze, at: 66.88, length: 56.23, cue: failing, edit: pool}
+
+a parent is skipped while the log is away:
+  setup: both
+  seed: 32
+  machines: a
+  jobs:
+    - {name: orders, period: 60, offset: 13, lasts: 3.0, fails: always, flow: true}
+    - {name: report, period: 60, offset: 13, after: [[orders, success]], inherits: true, flow: true}
+    - {name: cleanup, period: 60, offset: 13, after: [[report, failure]], inherits: true, flow: true}
+  faults:
+    - {kind: log-outage, at: 15.5, length: 8}

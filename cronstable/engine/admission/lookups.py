@@ -14,6 +14,7 @@ from msgspec import Struct
 from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.admission.rules.statuses import STATUSES, read_result
 from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.values import should_start_unclaimed
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.journal import Journal
@@ -125,8 +126,8 @@ class StatusLookups:
 
     def _is_open(self, job: Job, at: EpochSeconds) -> bool:
         """Return True if this node knows that the occurrence may still start or be retried."""
-        needs_log = self._claims.needs_claim(job) and not self._claims.has_lost_store
-        if needs_log and not self._claims.is_settled(job.name, at):
+        is_unclaimed = should_start_unclaimed(job, quorate=not self._claims.has_lost_store)
+        if self._claims.needs_claim(job) and not is_unclaimed and not self._claims.is_settled(job.name, at):
             return True
         if self._queue.has_attempt(job.name, at) or self._retries.is_planned(job, at):
             return True
