@@ -23,6 +23,7 @@ from cronstable.engine.runs.command import RunTools, run_command
 from cronstable.engine.runs.masking import Secrets
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import Outcome, RunKey, RunRecord
+from cronstable.process.process_scan import create_scanner
 from cronstable.process.spawn import PosixSpawner
 from cronstable.system.clock import SystemClock
 from cronstable.system.threads import ThreadLanes
@@ -50,7 +51,8 @@ def _build_tools(sink: LineCounter) -> RunTools:
     log = logging.getLogger("benchmark")
     clock, threads = SystemClock(), ThreadLanes()
     secrets = Secrets(list_sources=tuple, environ=os.environ, threads=threads, start=lambda work: None, clock=clock)
-    return RunTools(PosixSpawner(), clock, threads, sink, secrets, log, dict(os.environ))
+    spawner = PosixSpawner(create_scanner(threads, clock))
+    return RunTools(spawner, clock, threads, sink, secrets, log, dict(os.environ))
 
 
 async def _run(command: str | tuple[str, ...], tools: RunTools, **options: bool) -> RunRecord:

@@ -137,10 +137,30 @@ class Process:
             if number == signal.SIGKILL or (number == signal.SIGTERM and not self.ignores_sigterm):
                 self.end(number)
 
-    def is_group_alive(self):
-        return self.ended_at is None
+    def open_tree(self, run_id):
+        return GroupTree(self.pid, self.signal_group, lambda: self.ended_at is None)
 
     end_output = release = renice = staticmethod(lambda *_: None)
+
+
+class GroupTree:
+    """The ``ProcessTree`` of a fake command that has one process group."""
+
+    def __init__(self, pid, signal_group, is_alive):
+        self._pid, self._signal_group, self._is_alive = pid, signal_group, is_alive
+        self._is_killed = False
+
+    async def search(self):
+        return [self._pid] if self._is_alive() else []
+
+    def send(self, *signals):
+        # The daemon repeats SIGKILL for processes that it finds later. This group has none, so tests see it once.
+        for number in () if self._is_killed else signals:
+            self._is_killed = number == signal.SIGKILL
+            self._signal_group(number)
+
+    def freeze(self):
+        """A search takes no time here, so there is nothing to stop."""
 
 
 class ScriptedElection:
@@ -418,6 +438,15 @@ class Node:
 
     def is_group_alive(self, pid):
         return self._find_process(pid) is not None
+
+    def open_tree(self, process, run_id):
+        pid = process[0]
+
+        def send(number):
+            if self.is_group_alive(pid):
+                self.signal_group(pid, number)
+
+        return GroupTree(pid, send, lambda: self.is_group_alive(pid))
 
     def find_orphans(self, node):
         found = (process for process in self.fleet.processes.values() if process.machine.name == self.name)

@@ -30,6 +30,7 @@ from cronstable.plugin.descriptors import NotifierBackend, ServiceProvider
 from cronstable.plugin.manager import Plugins, Provided, load_factory
 from cronstable.process.plugin_processes import HostProcesses
 from cronstable.process.posix_spawn import keep_descriptors_from_children, probe_process_start
+from cronstable.process.process_scan import create_scanner
 from cronstable.process.process_table import ProcTable
 from cronstable.process.reaper import Reaper
 from cronstable.process.spawn import PosixSpawner, clean_signal_state
@@ -80,9 +81,10 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console) -> int:
     if not _check_process_start(first.config, log):
         return 1
     configure = _LoggingConfigurator()
-    spawner = PosixSpawner()
     configure(first.config.logging)
-    clock = SystemClock()
+    clock, threads = SystemClock(), ThreadLanes()
+    scanner = create_scanner(threads, clock)
+    spawner = PosixSpawner(scanner)
     render = format_json_lines if options.log_format == "json" else LineBatch.format_text
     deps = Dependencies(
         seams=Seams(
@@ -91,7 +93,7 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console) -> int:
             ids=SystemIds(),
             fs=SystemFiles(),
             http=HttpxClient(),
-            threads=ThreadLanes(),
+            threads=threads,
             processes=HostProcesses(spawner, clock, os.environ),
         ),
         plugins=plugins,
@@ -100,7 +102,7 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console) -> int:
         make_notifier=_PluginFactories(plugins).notifier,
         make_store=_PluginFactories(plugins).store,
         spawner=spawner,
-        table=ProcTable(),
+        table=ProcTable(scanner),
         stdout=output,
         render_output=render,
         load=load,

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import signal
 from collections.abc import Mapping, Sequence
 from types import MappingProxyType
 
@@ -11,6 +10,7 @@ import anyio
 from cronstable.model.clock import Clock, Seconds
 from cronstable.plugin.contract.system import ProcessEnd
 from cronstable.process.os_text import to_os_variables
+from cronstable.process.process_tree import kill, terminate, wait_until_gone
 from cronstable.process.spawn import Process, Spawner, SpawnFailed, SpawnSpec, Stream
 
 OUTPUT_TAIL_BYTES = 4096
@@ -20,7 +20,6 @@ OUTPUT_GRACE: Seconds = 1.0
 KILL_TIMEOUT: Seconds = 2.0
 """Seconds between SIGTERM and SIGKILL."""
 EXIT_TIMEOUT: Seconds = 5.0
-POLL_INTERVAL: Seconds = 0.02
 
 _STREAMS: tuple[Stream, ...] = ("stdout", "stderr")
 
@@ -46,9 +45,9 @@ class HostProcesses:
         try:
             return await self._supervise(process, timeout)
         except BaseException:
-            # The shield cannot hang, because _end_group has timeouts.
+            # The shield cannot hang, because _end_all has timeouts.
             with anyio.CancelScope(shield=True):
-                await self._end_group(process)
+                await self._end_all(process)
             raise
         finally:
             process.release()
@@ -62,7 +61,7 @@ class HostProcesses:
             with anyio.move_on_after(timeout) as limit:
                 code = await process.wait()
             if limit.cancelled_caught:
-                await self._end_group(process)
+                await self._end_all(process)
                 # This returns at once, unless the process is stuck in the kernel.
                 with anyio.move_on_after(EXIT_TIMEOUT):
                     code = await process.wait()
@@ -71,13 +70,14 @@ class HostProcesses:
             process.end_output()
         return ProcessEnd(code, timed_out=limit.cancelled_caught, output=bytes(output.tail))
 
-    async def _end_group(self, process: Process) -> None:
-        """Send SIGTERM and then SIGKILL to the process group, waiting a limited time after each."""
-        for signum, timeout in ((signal.SIGTERM, KILL_TIMEOUT), (signal.SIGKILL, EXIT_TIMEOUT)):
-            process.signal_group(signum)
+    async def _end_all(self, process: Process) -> None:
+        """Send SIGTERM and then SIGKILL to the program's processes, waiting a limited time after each."""
+        tree = process.open_tree(None)
+        for send, timeout in ((terminate, KILL_TIMEOUT), (kill, EXIT_TIMEOUT)):
+            await send(tree)
             with anyio.move_on_after(timeout):
-                while process.is_group_alive():
-                    await self._clock.sleep(POLL_INTERVAL)
+                await wait_until_gone(tree, self._clock, is_killed=send is kill)
+                await process.wait()
 
 
 class _OutputTail:

@@ -9,6 +9,9 @@ from typing import Protocol
 
 from msgspec import Struct
 
+from cronstable.process.process_scan import ProcessScanner, make_run_mark
+from cronstable.process.process_tree import ProcessTree, SessionTree
+
 
 class Orphan(Struct, frozen=True):
     """The first process of a run whose daemon is gone. ``process`` is its pid and start token."""
@@ -23,11 +26,8 @@ class ProcessTable(Protocol):
     def identify(self, pid: int) -> str | None:
         """Return a token that distinguishes this process from later ones with the same pid, or None if it exited."""
 
-    def signal_group(self, pid: int, number: int) -> None:
-        """Send a signal to the process group ``pid``. Do nothing if the group does not exist."""
-
-    def is_group_alive(self, pid: int) -> bool:
-        """Return True if the process group ``pid`` still has a member."""
+    def open_tree(self, process: tuple[int, str], run_id: str) -> ProcessTree:
+        """Return the processes of a run, to end them. ``process`` is its first one, which must just have been alive."""
 
     def find_orphans(self, node: str) -> dict[str, Orphan]:
         """Return the runs of ``node`` whose parent is no longer a daemon, by run id. Blocks."""
@@ -42,7 +42,8 @@ def is_alive(table: ProcessTable, process: tuple[int, str]) -> bool:
 class ProcTable:
     """A ``ProcessTable`` for Linux. It identifies a process by the machine's boot id and the process's start tick."""
 
-    def __init__(self, root: str = "/proc") -> None:
+    def __init__(self, scanner: ProcessScanner, root: str = "/proc") -> None:
+        self._scanner = scanner
         self._root = root
         self._boot_id: str | None = None
 
@@ -57,17 +58,9 @@ class ProcTable:
                 return None
         return f"{self._boot_id}:{fields[19].decode('ascii', 'replace')}"
 
-    def signal_group(self, pid: int, number: int) -> None:
-        with suppress(ProcessLookupError, PermissionError):
-            os.killpg(pid, number)
-
-    def is_group_alive(self, pid: int) -> bool:
-        try:
-            with suppress(PermissionError):
-                os.killpg(pid, 0)
-        except ProcessLookupError:
-            return False
-        return True
+    def open_tree(self, process: tuple[int, str], run_id: str) -> ProcessTree:
+        pid, token = process
+        return SessionTree(self._scanner, pid, int(token.rpartition(":")[2]), [make_run_mark(run_id)])
 
     def find_orphans(self, node: str) -> dict[str, Orphan]:
         orphans: dict[str, Orphan] = {}

@@ -23,7 +23,8 @@ from msgspec import Struct
 
 from cronstable.process.os_text import from_os_text, to_os_text
 from cronstable.process.posix_spawn import start_process
-from cronstable.process.process_table import list_pids, read_stat
+from cronstable.process.process_scan import ProcessScanner, make_pipe_mark, make_run_mark
+from cronstable.process.process_tree import ProcessTree, SessionTree
 from cronstable.process.user import ProcessUser
 
 Stream: TypeAlias = Literal["stdout", "stderr"]
@@ -36,7 +37,6 @@ POLL_INTERVAL = 0.05
 """Seconds between checks for the exit of a process that has neither a pidfd nor a thread."""
 
 PIDFD_OPEN: Callable[[int], int] | None = getattr(os, "pidfd_open", None)
-HAS_PROC = sys.platform == "linux"
 
 _HELPER = str(Path(__file__).with_name("exec_helper.py"))
 
@@ -82,17 +82,14 @@ class Process(Protocol):
     def end_output(self) -> None:
         """End the streams once their buffered output is read, even if other processes keep them open."""
 
-    def signal_group(self, signum: int) -> None:
-        """Send a signal to the process group. Do nothing if the group is empty."""
-
-    def is_group_alive(self) -> bool:
-        """Return True if any process of the group is still running. Zombies do not count."""
+    def open_tree(self, run_id: str | None) -> ProcessTree:
+        """Return the command's processes, to end them. ``run_id`` is that in their environment, if they are a run."""
 
     def renice(self, nice: int) -> None:
         """Set the nice value of the process group. Raise OSError if that is not permitted."""
 
     def release(self) -> None:
-        """Close the pipes and reap the process once it has exited. This must be the last call."""
+        """Close the pipes and reap the process once it has exited. This must be the last call, also to its tree."""
 
 
 class Spawner(Protocol):
@@ -105,7 +102,8 @@ class Spawner(Protocol):
 class PosixSpawner:
     """Starts real processes. If ``pidfd_open`` is None, one thread per process waits for its exit."""
 
-    def __init__(self, pidfd_open: Callable[[int], int] | None = PIDFD_OPEN) -> None:
+    def __init__(self, scanner: ProcessScanner, pidfd_open: Callable[[int], int] | None = PIDFD_OPEN) -> None:
+        self._scanner = scanner
         self._pidfd_open = pidfd_open
         self._unreaped: dict[int, PosixProcess] = {}
 
@@ -149,7 +147,8 @@ class PosixSpawner:
             if plan is not None:
                 os.close(plan)
         ends = {stream: reading for stream, (reading, _) in pipes.items()}
-        process = self._unreaped[pid] = PosixProcess(pid, ends, status[0] if status else None, self._unreaped)
+        process = PosixProcess(pid, ends, status[0] if status else None, self._unreaped, self._scanner)
+        self._unreaped[pid] = process
         process.watch(self._pidfd_open)
         return process
 
@@ -196,9 +195,15 @@ class PosixProcess:
     """A real ``Process``. Create and use it on the event loop's thread."""
 
     def __init__(
-        self, pid: int, ends: Mapping[Stream, int], status: int | None, unreaped: dict[int, PosixProcess]
+        self,
+        pid: int,
+        ends: Mapping[Stream, int],
+        status: int | None,
+        unreaped: dict[int, PosixProcess],
+        scanner: ProcessScanner,
     ) -> None:
         self.pid = pid
+        self._scanner = scanner
         self._loop = asyncio.get_running_loop()
         self._pipes = {stream: _Pipe(self._loop, fd) for stream, fd in ends.items()}
         self._status = _Pipe(self._loop, status) if status is not None else None
@@ -294,16 +299,11 @@ class PosixProcess:
         for pipe in self._pipes.values():
             pipe.end()
 
-    def signal_group(self, signum: int) -> None:
-        if not self._released:
-            # macOS reports EPERM for a group of zombies.
-            with contextlib.suppress(ProcessLookupError, PermissionError):
-                os.killpg(self.pid, signum)
-
-    def is_group_alive(self) -> bool:
-        return not self._exited.is_set() or any(
-            pid != self.pid and _is_running_in(self.pid, pid) for pid in _list_pids()
-        )
+    def open_tree(self, run_id: str | None) -> ProcessTree:
+        if self._released:
+            raise RuntimeError("the process was released, so its pid may have been reused")
+        marks = [make_pipe_mark(pipe.fd) for pipe in self._pipes.values() if pipe.fd is not None]
+        return SessionTree(self._scanner, self.pid, None, marks if run_id is None else [*marks, make_run_mark(run_id)])
 
     def renice(self, nice: int) -> None:
         os.setpriority(os.PRIO_PGRP, self.pid, nice)
@@ -323,52 +323,26 @@ def _peek_exit_code(pid: int, flags: int) -> tuple[int | None, bool]:
     return result.si_status if result.si_code == os.CLD_EXITED else -result.si_status, False
 
 
-def _is_running_in(group: int, pid: int) -> bool:
-    try:
-        return os.getpgid(pid) == group and not _is_zombie(pid)
-    except (ProcessLookupError, PermissionError):
-        return False
-
-
-def _list_pids() -> list[int]:
-    if HAS_PROC:
-        return list_pids()
-    import psutil
-
-    return psutil.pids()
-
-
-def _is_zombie(pid: int) -> bool:
-    if HAS_PROC:
-        return read_stat(pid)[:1] in ([], [b"Z"], [b"X"])
-    import psutil
-
-    try:
-        return psutil.Process(pid).status() == psutil.STATUS_ZOMBIE
-    except psutil.NoSuchProcess:
-        return True
-
-
 class _Pipe:
     """The reading end of a pipe, owned by the event loop. One reader at a time."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, fd: int) -> None:
         os.set_blocking(fd, False)
         self._loop = loop
-        self._fd: int | None = fd
+        self.fd: int | None = fd
         self._waiter: asyncio.Future[None] | None = None
         self._armed = False
         self._bytes_left: int | None = None
 
     async def read(self) -> bytes:
         """Wait for the next bytes. Return empty bytes once the stream has ended or is closed."""
-        while self._fd is not None and (self._bytes_left is None or self._bytes_left > 0):
+        while self.fd is not None and (self._bytes_left is None or self._bytes_left > 0):
             try:
-                data = os.read(self._fd, READ_BYTES)
+                data = os.read(self.fd, READ_BYTES)
             except BlockingIOError:
                 if self._bytes_left is not None:
                     break
-                await self._wait_readable(self._fd)
+                await self._wait_readable(self.fd)
                 continue
             except OSError:
                 break
@@ -393,9 +367,9 @@ class _Pipe:
     def _on_readable(self) -> None:
         if self._waiter is not None:
             self._wake()
-        elif self._fd is not None and self._armed:
+        elif self.fd is not None and self._armed:
             # No reader is waiting. Stop watching until there is one, or the loop would spin.
-            self._loop.remove_reader(self._fd)
+            self._loop.remove_reader(self.fd)
             self._armed = False
 
     def _wake(self) -> None:
@@ -410,11 +384,11 @@ class _Pipe:
 
     def close(self) -> None:
         """Close the descriptor; a waiting reader sees the end."""
-        if self._fd is None:
+        if self.fd is None:
             return
         if self._armed:
-            self._loop.remove_reader(self._fd)
+            self._loop.remove_reader(self.fd)
             self._armed = False
-        os.close(self._fd)
-        self._fd = None
+        os.close(self.fd)
+        self.fd = None
         self._wake()

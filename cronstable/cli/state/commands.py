@@ -32,6 +32,7 @@ from cronstable.plugin.contract.state_store import StateStore, StoreInfo, Topolo
 from cronstable.plugin.descriptors import StateStoreBackend
 from cronstable.plugin.manager import Provided, load_factory
 from cronstable.process.plugin_processes import HostProcesses
+from cronstable.process.process_scan import create_scanner
 from cronstable.process.spawn import PosixSpawner
 from cronstable.system.clock import SystemClock, SystemIds, SystemRng
 from cronstable.system.event_bus import EventBus
@@ -328,15 +329,15 @@ async def open_store(spec: StoreSpec) -> AsyncIterator[tuple[StateStore, StoreIn
 
 def _create_host() -> DaemonHost:
     log = logging.getLogger("cronstable")
-    clock = SystemClock()
+    clock, threads = SystemClock(), ThreadLanes()
     seams = Seams(
         clock=clock,
         rng=SystemRng(),
         ids=SystemIds(),
         fs=SystemFiles(),
         http=HttpxClient(),
-        threads=ThreadLanes(),
-        processes=HostProcesses(PosixSpawner(), clock, os.environ),
+        threads=threads,
+        processes=HostProcesses(PosixSpawner(create_scanner(threads, clock)), clock, os.environ),
     )
     return DaemonHost(seams=seams, log=log, bus=EventBus(log), hub=RecentOutput())
 

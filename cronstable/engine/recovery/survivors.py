@@ -29,6 +29,7 @@ from cronstable.model.runs import EXECUTION_TIMEOUT, LiveRun, Outcome, RunRecord
 from cronstable.plugin.contract.runner import RunEnd, StartRefused, StartRequest, WriteOutput
 from cronstable.plugin.contract.system import Threads
 from cronstable.process.process_table import Orphan, ProcessTable, is_alive
+from cronstable.process.process_tree import ProcessTree
 
 POLL_INTERVAL: Final[Seconds] = 1.0
 """How often an adopted process, which is not our child, is polled."""
@@ -41,34 +42,27 @@ class _PolledGroup:
     """A process group that is known only through the process table. ``process`` is the pid and start token."""
 
     def __init__(self, table: ProcessTable, process: tuple[int, str], clock: Clock) -> None:
-        self.pid = process[0]
         self._table = table
         self._process = process
         self._clock = clock
         self._is_ending = False
-        self.was_signalled = False
 
     async def wait(self) -> int | None:
         while is_alive(self._table, self._process):
             await self._clock.sleep(KILL_POLL_INTERVAL if self._is_ending else POLL_INTERVAL)
         return None
 
-    def signal_group(self, signum: int) -> None:
-        if self.is_group_alive():
-            self._is_ending = self.was_signalled = True
-            self._table.signal_group(self.pid, signum)
-
-    def is_group_alive(self) -> bool:
-        # Without its leader, the group is ours only if it was polled often and never seen empty. Its id may be reused.
-        self._is_ending = self._is_ending and self._table.is_group_alive(self.pid)
-        return self._is_ending or is_alive(self._table, self._process)
+    def open_tree(self, run_id: str) -> ProcessTree | None:
+        # Once the first process has exited, the id of its session may be reused.
+        self._is_ending = is_alive(self._table, self._process)
+        return self._table.open_tree(self._process, run_id) if self._is_ending else None
 
 
 class _SurvivorRunner(GroupRunner):
     """A ``Runner`` for a process that has already started. Cancelling ``follow`` leaves the process running."""
 
-    def __init__(self, job: Job, group: _PolledGroup, clock: Clock, log: logging.Logger) -> None:
-        super().__init__(job, clock, log)
+    def __init__(self, request: RunRequest, group: _PolledGroup, clock: Clock, log: logging.Logger) -> None:
+        super().__init__(request.job, request.key.run_id, clock, log)
         self._group = group
 
     async def start(self, request: StartRequest) -> str:
@@ -134,7 +128,7 @@ class Survivors:
     ) -> RunRecord:
         clock, run_id, limit = self._clock, request.key.run_id, request.job.options.execution_timeout
         group = _PolledGroup(self._table, process, clock)
-        runner = _SurvivorRunner(request.job, group, clock, self._log)
+        runner = _SurvivorRunner(request, group, clock, self._log)
         supervisor = RunSupervisor(runner, request, clock, self._sink, self._secrets, self._log)
         with self._following[run_id] as scope:
             await supervisor.follow("", None if limit is None else started_at + limit - clock.now().wall)
@@ -142,8 +136,8 @@ class Survivors:
         if scope.cancelled_caught:
             raise RunLeft
         outcome, code, reason = Outcome.UNKNOWN, None, LOST
-        if group.was_signalled and supervisor.timed_out:
+        if runner.was_signalled and supervisor.timed_out:
             outcome, code, reason = Outcome.FAILURE, EXECUTION_TIMEOUT, describe_timeout(limit or 0)
-        elif group.was_signalled:
+        elif runner.was_signalled:
             outcome, reason = Outcome.CANCELLED, request.cancellation.reason
         return RunRecord(request.key, outcome, code, started_at, clock.now().wall, None, reason, node=node)

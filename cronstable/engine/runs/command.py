@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import signal
 from collections.abc import Callable, Mapping
 from types import MappingProxyType
 from typing import Final
@@ -19,10 +18,10 @@ from cronstable.engine.runs.process_group import SIGKILL_TIMEOUT, GroupRunner
 from cronstable.engine.runs.rules.outcome import describe_timeout
 from cronstable.engine.runs.supervisor import RunSupervisor, RunVerdict
 from cronstable.model.clock import Clock, Instant, Seconds
-from cronstable.model.job import Job
 from cronstable.model.runs import EXECUTION_TIMEOUT, LAUNCH_FAILED, LiveRun, Outcome, RunRecord
 from cronstable.plugin.contract.runner import RunEnd, StartRefused, StartRequest, WriteOutput
 from cronstable.plugin.contract.system import Threads
+from cronstable.process.process_tree import kill, terminate
 from cronstable.process.spawn import Process, Spawner, SpawnFailed, Stream
 
 OUTPUT_GRACE: Final[Seconds] = 1.0
@@ -56,7 +55,7 @@ async def run_command(
     """Run a job's command once and return the record. Failures of the command are recorded, not raised.
 
     ``on_started`` is called when the process runs. An exception from ``permit`` prevents the spawn and propagates.
-    Cancelling this coroutine kills the whole process group.
+    Cancelling this coroutine kills all processes of the run.
     """
     job, cancellation, timeout = request.job, request.cancellation, request.job.options.execution_timeout
 
@@ -65,7 +64,7 @@ async def run_command(
             raise _CancelledBeforeSpawn
         permit()
 
-    runner = CommandRunner(job, tools, before_spawn, lambda pid, at: on_started(LiveRun(request.key, pid, at)))
+    runner = CommandRunner(request, tools, before_spawn, lambda pid, at: on_started(LiveRun(request.key, pid, at)))
     supervisor = RunSupervisor(
         runner, request, tools.clock, tools.sink, tools.secrets, tools.log, cancel_nowait=runner.cancel_nowait
     )
@@ -90,16 +89,20 @@ async def run_command(
 
 
 class CommandRunner(GroupRunner):
-    """A ``Runner`` for one process group. It is not durable: cancelling ``follow`` kills the group.
+    """A ``Runner`` for one command. It is not durable: cancelling ``follow`` kills its processes.
 
     ``before_spawn`` is called with no await between it and the spawn, so its check of the lease cannot go stale.
     ``on_started`` receives the pid and the wall time of the spawn.
     """
 
     def __init__(
-        self, job: Job, tools: RunTools, before_spawn: Callable[[], None], on_started: Callable[[int, float], None]
+        self,
+        request: RunRequest,
+        tools: RunTools,
+        before_spawn: Callable[[], None],
+        on_started: Callable[[int, float], None],
     ) -> None:
-        super().__init__(job, tools.clock, tools.log)
+        super().__init__(request.job, request.key.run_id, tools.clock, tools.log)
         self._tools = tools
         self._before_spawn = before_spawn
         self._on_started = on_started
@@ -162,15 +165,16 @@ class CommandRunner(GroupRunner):
         return code
 
     async def _clean_up(self, process: Process) -> None:
-        """Release the process. If it is still running, kill its group first."""
+        """Release the process. If it is still running, kill its processes first."""
         try:
             if self.ended is None:
                 with anyio.move_on_after(FORCED_KILL_GRACE + SIGKILL_TIMEOUT, shield=True):
-                    process.signal_group(signal.SIGTERM)
+                    tree = self._tree or process.open_tree(self._run_id)
+                    await terminate(tree)
                     with anyio.move_on_after(min(FORCED_KILL_GRACE, self._job.options.kill_timeout)):
                         await process.wait()
-                    process.signal_group(signal.SIGKILL)
-                    await self._wait_for_group(process)
+                    await kill(tree)
+                    await self._wait_for_killed(process, tree)
         finally:
             process.release()
 

@@ -1,4 +1,4 @@
-"""Waits for a local process group, and ends it with SIGTERM and SIGKILL."""
+"""Waits for a local command, and ends all its processes with SIGTERM and SIGKILL."""
 
 from __future__ import annotations
 
@@ -12,41 +12,47 @@ from cronstable.engine.runs.supervisor import MAX_SLEEP
 from cronstable.model.clock import Clock, Instant, Seconds
 from cronstable.model.job import Job
 from cronstable.plugin.contract.runner import Occurrence
+from cronstable.process.process_tree import ProcessTree, kill, terminate, wait_until_gone
 
 SIGKILL_TIMEOUT: Final[Seconds] = 5.0
-"""How long a process group may survive SIGKILL before a warning is logged."""
-
-_CONTINUE: Final = getattr(signal, "SIGCONT", None)
+"""How long processes may survive SIGKILL before a warning is logged."""
+STUCK_INTERVAL: Final[Seconds] = 1.0
+"""How often such processes are looked for after the warning."""
+MAX_SHOWN_PIDS: Final = 10
 
 
 class Group(Protocol):
     """The part of ``process.spawn.Process`` that also works for a process that is not our child."""
 
-    @property
-    def pid(self) -> int: ...
     async def wait(self) -> int | None: ...
-    def signal_group(self, signum: int) -> None: ...
-    def is_group_alive(self) -> bool: ...
+    def open_tree(self, run_id: str) -> ProcessTree | None:
+        """Return the run's processes, or None if it is too late to tell which they are."""
 
 
 class GroupRunner:
     """The part of a ``Runner`` that commands share with the processes that are adopted from an earlier daemon."""
 
-    def __init__(self, job: Job, clock: Clock, log: logging.Logger) -> None:
+    def __init__(self, job: Job, run_id: str, clock: Clock, log: logging.Logger) -> None:
         self._job = job
+        self._run_id = run_id
         self._clock = clock
         self._log = log
         self._kill_at: float | None = None
         self._waiting: anyio.CancelScope | None = None
+        self._tree: ProcessTree | None = None
         self.ended: Instant | None = None
-        self.was_signalled = False
+
+    @property
+    def was_signalled(self) -> bool:
+        """True if the run did not end by itself."""
+        return self._tree is not None
 
     async def cancel(self, handle: str, grace: Seconds) -> None:
         """See ``cancel_nowait``."""
         self.cancel_nowait(grace)
 
     def cancel_nowait(self, grace: Seconds) -> None:
-        """Make ``follow`` send SIGTERM to the group, and SIGKILL after ``grace`` seconds."""
+        """Make ``follow`` send SIGTERM to the run's processes, and SIGKILL after ``grace`` seconds."""
         kill_at = self._clock.now().boot + grace
         self._kill_at = kill_at if self._kill_at is None else min(self._kill_at, kill_at)
         if self._waiting is not None:
@@ -57,42 +63,52 @@ class GroupRunner:
         return None
 
     async def _wait(self, process: Group) -> int | None:
-        """Return the exit code. After ``cancel``, wait for the whole group."""
+        """Return the exit code. After ``cancel``, wait for all processes of the run."""
         with anyio.CancelScope() as self._waiting:
             if self._kill_at is not None:
                 self._waiting.cancel()
             await process.wait()
-        if self._waiting.cancelled_caught:
-            await self._end_group(process)
+        if self._waiting.cancelled_caught and (tree := process.open_tree(self._run_id)) is not None:
+            self._tree = tree
+            await self._end_all(process, tree)
         code = await process.wait()
         self.ended = self._clock.now()
         return code
 
-    async def _end_group(self, process: Group) -> None:
-        """Send SIGTERM, wait until the group exits or its grace period ends, and then always send SIGKILL."""
-        self.was_signalled = True
-        process.signal_group(signal.SIGTERM)
-        if _CONTINUE is not None:
-            # A stopped process handles SIGTERM only after it continues.
-            process.signal_group(_CONTINUE)
-        while self._kill_at is not None and (left := self._kill_at - self._clock.now().boot) > 0:
+    async def _end_all(self, process: Group, tree: ProcessTree) -> None:
+        """Send SIGTERM, send SIGKILL after the grace period, and wait until the processes are gone."""
+        if self._find_grace() > 0:
+            await terminate(tree)
+        else:
+            tree.freeze()
+            await terminate(tree)
+            tree.send(signal.SIGKILL)
+        while (left := self._find_grace()) > 0:
             with anyio.move_on_after(min(left, MAX_SLEEP)) as self._waiting:
-                await self._wait_for_group(process)
-                break
-        process.signal_group(signal.SIGKILL)
-        with anyio.move_on_after(SIGKILL_TIMEOUT) as limit:
-            await self._wait_for_group(process)
-        if limit.cancelled_caught:
-            self._log.warning(
-                "job %s: processes of group %d are still there %g s after SIGKILL: stuck in the kernel, or not ours",
-                self._job.name,
-                process.pid,
-                SIGKILL_TIMEOUT,
-            )
+                await wait_until_gone(tree, self._clock, is_killed=False)
+                await process.wait()
+                # Without /proc, the first group can have members that no search finds.
+                tree.send(signal.SIGKILL)
+                return
+        await kill(tree)
+        with anyio.move_on_after(SIGKILL_TIMEOUT):
+            await self._wait_for_killed(process, tree)
+            return
+        self._log.warning(
+            "job %s: processes are still there %g s after SIGKILL, and the run waits for them: "
+            "stuck in the kernel, or of another user (pids: %s)",
+            self._job.name,
+            SIGKILL_TIMEOUT,
+            ", ".join(map(str, (await tree.search() or [])[:MAX_SHOWN_PIDS])) or "unknown",
+        )
+        while await tree.search() != []:
+            tree.send(signal.SIGKILL)
+            await self._clock.sleep(STUCK_INTERVAL)
 
-    async def _wait_for_group(self, process: Group) -> None:
+    def _find_grace(self) -> Seconds:
+        """Return the seconds until SIGKILL."""
+        return 0.0 if self._kill_at is None else self._kill_at - self._clock.now().boot
+
+    async def _wait_for_killed(self, process: Group, tree: ProcessTree) -> None:
         await process.wait()
-        pause = 0.01
-        while process.is_group_alive():
-            await self._clock.sleep(pause)
-            pause = min(2 * pause, 0.2)
+        await wait_until_gone(tree, self._clock, is_killed=True)

@@ -18,6 +18,7 @@ from cronstable.engine.journal.request import RunRequest
 from cronstable.engine.runs.command import RunTools
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import RunKey, RunRecord
+from cronstable.process.process_scan import ProcessScanner, create_scanner
 from cronstable.process.spawn import PosixSpawner
 from cronstable.system.clock import SystemClock
 from cronstable.system.threads import ThreadLanes
@@ -54,8 +55,13 @@ def sink() -> RecordingSink:
 
 
 @pytest.fixture
-def spawner() -> PosixSpawner:
-    return PosixSpawner()
+def scanner() -> ProcessScanner:
+    return create_scanner(ThreadLanes(), SystemClock())
+
+
+@pytest.fixture
+def spawner(scanner: ProcessScanner) -> PosixSpawner:
+    return PosixSpawner(scanner)
 
 
 @pytest.fixture

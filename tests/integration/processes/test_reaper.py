@@ -31,6 +31,7 @@ from cronstable.process.reaper import Reaper, must_reap
 from cronstable.engine.runs.command import RunTools
 from tests.commands import run_command
 from cronstable.engine.journal.request import RunRequest
+from cronstable.process.process_scan import create_scanner
 from cronstable.process.spawn import PosixSpawner
 from cronstable.system.clock import SystemClock
 from cronstable.system.threads import ThreadLanes
@@ -61,7 +62,8 @@ async def main():
         ctypes.CDLL(None).prctl(36, 1, 0, 0, 0)
     else:
         before = None
-    spawner, clock = PosixSpawner(), SystemClock()
+    clock = SystemClock()
+    spawner = PosixSpawner(create_scanner(ThreadLanes(), clock))
     threads = ThreadLanes()
     secrets = make_secrets(clock, threads)
     tools = RunTools(spawner, clock, threads, Sink(), secrets, logging.getLogger(), dict(os.environ))

@@ -3,7 +3,9 @@
 import pytest
 
 from cronstable.api import RunnerBackend
+from cronstable.engine.journal.request import RunRequest
 from cronstable.engine.runs.command import CommandRunner
+from cronstable.model.runs import RunKey
 from cronstable.testing.runner_contract import RunnerContract
 
 pytestmark = pytest.mark.integration
@@ -19,7 +21,9 @@ class Processes:
         self.job, self.tools, self.directory = job, tools, directory
 
     def runner(self):
-        return CommandRunner(self.job, self.tools, lambda: None, lambda pid, at: None)
+        return CommandRunner(
+            RunRequest(RunKey("run", self.job.name, 60), self.job), self.tools, lambda: None, lambda pid, at: None
+        )
 
     async def finish(self, handle, exit_code, output):
         (self.directory / f"{handle}.out").write_bytes(output)

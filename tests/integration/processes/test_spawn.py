@@ -73,7 +73,7 @@ async def test_buffered_output_is_read_after_end_output(spawner: PosixSpawner) -
         process.end_output()
         assert await process.read("stdout") == b"there\n"
         assert await process.read("stdout") == b""
-    process.signal_group(signal.SIGKILL)
+    process.open_tree(None).send(signal.SIGKILL)
     process.release()
 
 
@@ -92,17 +92,13 @@ async def test_endless_writer_is_cut_off_after_end_output(
     assert chunks * READ_BYTES == MAX_DRAIN_BYTES
 
 
-async def test_process_released_while_running_is_reaped_later(
-    spawner: PosixSpawner, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_process_released_while_running_is_reaped_later(spawner: PosixSpawner) -> None:
     process = spawner.spawn(SpawnSpec(("sleep", "600"), ENV, capture_stdout=True))
     process.release()
     process.release()
     assert spawner.get_owned_pids() == {process.pid}
-    with monkeypatch.context() as patch:
-        # After the release, the pid can be reused at any time.
-        patch.setattr(os, "killpg", lambda group, signum: pytest.fail("a signal after the release"))
-        process.signal_group(signal.SIGKILL)
+    with pytest.raises(RuntimeError, match="may have been reused"):
+        process.open_tree(None)
     os.kill(process.pid, signal.SIGKILL)
     await until(lambda: not spawner.get_owned_pids(), within=10)
 
@@ -120,7 +116,7 @@ async def test_a_reader_is_woken_when_the_output_is_ended(spawner: PosixSpawner)
             await anyio.wait_all_tasks_blocked()
             process.end_output()
     assert chunks == [b""]
-    process.signal_group(signal.SIGKILL)
+    process.open_tree(None).send(signal.SIGKILL)
     with anyio.fail_after(10):
         assert await process.wait() == -signal.SIGKILL
     process.release()

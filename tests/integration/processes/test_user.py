@@ -189,6 +189,7 @@ from cronstable.model.runs import RunKey
 from cronstable.engine.runs.command import RunTools
 from tests.commands import run_command
 from cronstable.engine.journal.request import RunRequest
+from cronstable.process.process_scan import create_scanner
 from cronstable.process.spawn import PosixSpawner
 from cronstable.system.clock import SystemClock
 from cronstable.system.threads import ThreadLanes
@@ -207,7 +208,8 @@ async def main():
     job = Job("j", "id -un; id -G", None, JobOptions(user="nobody", capture_stdout=True))
     environ = {"PATH": "/bin:/usr/bin"}
     clock, threads = SystemClock(), ThreadLanes()
-    tools = RunTools(PosixSpawner(), clock, threads, Sink(), make_secrets(clock, threads), logging.getLogger(), environ)
+    spawner = PosixSpawner(create_scanner(threads, clock))
+    tools = RunTools(spawner, clock, threads, Sink(), make_secrets(clock, threads), logging.getLogger(), environ)
     record = await run_command(RunRequest(RunKey("r", "j", 60), job), tools)
     print(json.dumps([record.outcome, record.exit_code, record.fail_reason, record.stdout]))
 

@@ -18,6 +18,7 @@ from cronstable.engine.runs.command import RunTools
 from cronstable.model.job import Job
 from cronstable.model.runs import RunKey
 from cronstable.process import spawn
+from cronstable.process.process_scan import ProcessScanner, PsutilSource
 from cronstable.process.spawn import PosixSpawner, SpawnSpec
 from tests.commands import run_command
 
@@ -35,13 +36,13 @@ def refuse(_: int) -> int:
 @pytest.fixture(
     params=["no pidfd at all", "no descriptor left for one", "the loop cannot watch it", "no thread either"]
 )
-def threaded(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> PosixSpawner:
+def threaded(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch, scanner: ProcessScanner) -> PosixSpawner:
     if request.param == "no thread either":
         monkeypatch.setattr(threading.Thread, "start", Mock(side_effect=RuntimeError("can't start new thread")))
     if request.param == "the loop cannot watch it":
         # epoll rejects regular files.
-        return PosixSpawner(pidfd_open=lambda _: os.open(__file__, os.O_RDONLY))
-    return PosixSpawner(pidfd_open=None if request.param == "no pidfd at all" else refuse)
+        return PosixSpawner(scanner, pidfd_open=lambda _: os.open(__file__, os.O_RDONLY))
+    return PosixSpawner(scanner, pidfd_open=None if request.param == "no pidfd at all" else refuse)
 
 
 @pytest.mark.parametrize(("command", "code"), [("exit 7", 7), ("kill -TERM $$", -signal.SIGTERM)])
@@ -76,9 +77,9 @@ async def test_without_waitid_the_thread_collects_the_child(
 
 
 async def test_without_proc_the_group_is_found_through_the_process_table(
-    monkeypatch: pytest.MonkeyPatch, threaded: PosixSpawner, tools: RunTools, job_of: Callable[..., Job]
+    scanner: ProcessScanner, threaded: PosixSpawner, tools: RunTools, job_of: Callable[..., Job]
 ) -> None:
-    monkeypatch.setattr(spawn, "HAS_PROC", False)
+    scanner.source = PsutilSource()
     job = job_of(f"trap 'sleep 0.2; exit' TERM; sleep {SLEEP_PREFIX}3 & wait", execution_timeout=0.2)
     with anyio.fail_after(10):
         record = await run_command(RunRequest(KEY, job), replace(tools, spawner=threaded))

@@ -24,4 +24,5 @@ def test_an_orphan_leads_its_group_and_has_no_daemon(tmp_path, parent, group, no
     for name, text in files.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text)
-    assert ProcTable(str(tmp_path)).find_orphans("a") == ({"run": Orphan("a=b", (7, "boot:99"))} if is_found else {})
+    orphans = ProcTable(None, str(tmp_path)).find_orphans("a")
+    assert orphans == ({"run": Orphan("a=b", (7, "boot:99"))} if is_found else {})

@@ -530,7 +530,7 @@ def test_a_slot_takeover_closes_only_the_previous_holders_run(host, survives, is
 
 
 def test_a_process_is_known_by_its_start_and_a_zombie_is_gone():
-    table = ProcTable()
+    table = ProcTable(None)
     own = table.identify(os.getpid())
     assert own is not None
     assert own == table.identify(os.getpid())
@@ -538,18 +538,15 @@ def test_a_process_is_known_by_its_start_and_a_zombie_is_gone():
     mark = table.identify(child.pid)
     assert mark is not None
     assert mark != own
-    assert table.is_group_alive(child.pid)
-    table.signal_group(child.pid, 9)
+    child.kill()
     os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)
     assert table.identify(child.pid) is None
     child.wait()
     assert table.identify(child.pid) is None
-    assert not table.is_group_alive(child.pid)
-    table.signal_group(child.pid, 9)
 
 
 def test_a_machine_without_proc_knows_no_processes(tmp_path):
-    assert ProcTable(str(tmp_path)).identify(os.getpid()) is None
+    assert ProcTable(None, str(tmp_path)).identify(os.getpid()) is None
 
 
 def test_a_stopped_survivor_is_continued_so_that_it_can_handle_sigterm():

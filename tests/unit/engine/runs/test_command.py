@@ -21,6 +21,7 @@ from cronstable.model.runs import EXECUTION_TIMEOUT, LAUNCH_FAILED, LiveRun, Out
 from cronstable.process.spawn import SpawnFailed, SpawnSpec, Stream
 from cronstable.testing.clock import VirtualClock, run_virtual
 from tests.commands import run_command
+from tests.daemons import GroupTree
 from tests.masks import make_secrets
 
 T = TypeVar("T")
@@ -113,6 +114,9 @@ class FakeProcess:
 
     def is_group_alive(self) -> bool:
         return not self._ended.is_set() or self.clock.now().boot - self.began < self.survivors_until
+
+    def open_tree(self, run_id: str) -> GroupTree:
+        return GroupTree(self.pid, self.signal_group, self.is_group_alive)
 
     def renice(self, nice: int) -> None:
         if self.denies_priority:
@@ -438,5 +442,5 @@ def test_a_run_whose_task_is_cancelled_kills_its_group_first() -> None:
         return stage.process.signals, stage.process.released
 
     signals, released = run_scenario(play)
-    assert signals == [(2.0, signal.SIGTERM), (3.0, signal.SIGKILL)]
+    assert signals == [(2.0, signal.SIGTERM), (2.0, signal.SIGCONT), (3.0, signal.SIGKILL)]
     assert released
