@@ -5,10 +5,9 @@ from __future__ import annotations
 import os
 import re
 import signal
-from collections.abc import AsyncIterator, Collection, Mapping
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from functools import partial
-from pathlib import Path
 from typing import Final
 
 import anyio
@@ -17,8 +16,13 @@ from msgspec import Struct
 
 from cronstable.api import Job, LiveRun, Observer, ObserverContext, RunKey, RunRecord, Seconds
 from cronstable.builtin.resources import SIZE_PATTERN
+from cronstable.builtin.resources.memory_use import RunProcesses, exceeds
 
 CHECK_INTERVAL: Final[Seconds] = 0.2
+SAMPLES: Final = 3
+"""How many samples in a row must exceed the limit. One can be wrong, because processes change while they are read."""
+CONFIRM_INTERVAL: Final[Seconds] = 0.02
+"""The time between those samples."""
 SCAN_TIMEOUT: Final[Seconds] = 5.0
 
 
@@ -41,61 +45,19 @@ def parse_limit(job: Job) -> MemoryLimit | None:
     return MemoryLimit(int(float(number) * (1000 if is_decimal else 1024) ** power), f"{number} {name}")
 
 
-class ProcessScan:
-    """Measures each command's processes: those in its session, and their descendants. Call it from a thread."""
+class _LimitedRun(Struct):
+    """A run with a limit. ``samples_over`` counts its latest samples that exceeded the limit."""
 
-    def __init__(self) -> None:
-        self._parents: dict[int, int] = {}  # as first seen
-        self._roots: dict[int, int] = {}
-
-    def find_exceeding(self, limits: Mapping[int, int]) -> dict[int, list[int]]:
-        """Return the processes of each command that uses more than its limit. Both are by the command's pid."""
-        # Imported late, because most daemons never measure a job.
-        import psutil
-
-        parents = {}
-        for pid in psutil.pids():
-            with suppress(psutil.Error):
-                parents[pid] = self._parents[pid] if pid in self._parents else psutil.Process(pid).ppid()
-        self._parents = parents
-        self._roots = {pid: root for pid in parents if (root := self._find_root(pid, limits)) is not None}
-        resident: dict[int, dict[int, int]] = {root: {} for root in limits}
-        for pid, root in self._roots.items():
-            with suppress(psutil.Error):
-                resident[root][pid] = psutil.Process(pid).memory_info().rss
-        # The resident size is quick to read, but counts a page once for each process that shares it.
-        return {
-            root: [*sizes]
-            for root, sizes in resident.items()
-            if sum(sizes.values()) > limits[root] and sum(map(_read_share, sizes, sizes.values())) > limits[root]
-        }
-
-    def _find_root(self, pid: int, roots: Collection[int]) -> int | None:
-        seen = set[int]()
-        while pid > 1 and pid not in seen:
-            seen.add(pid)
-            if self._roots.get(pid, 0) in roots:
-                return self._roots[pid]
-            with suppress(OSError):
-                if (session := os.getsid(pid)) in roots:
-                    return session
-            pid = self._parents.get(pid, 0)
-        return None
+    run: LiveRun
+    limit: MemoryLimit
+    samples_over: int = 0
 
 
-def _read_share(pid: int, resident: int) -> int:
-    """Return the bytes of a process's proportional set size, without mapped files.
-
-    Return ``resident`` if that cannot be read, as outside Linux.
-    """
-    try:
-        sizes = dict(re.findall(r"(?m)^(Pss\w*):\s+(\d+) kB", Path(f"/proc/{pid}/smaps_rollup").read_text("ascii")))
-    except ProcessLookupError:
-        return 0
-    except OSError:
-        return resident
-    names = ("Pss_Anon", "Pss_Shmem") if "Pss_Anon" in sizes else ("Pss",)
-    return 1024 * sum(int(sizes.get(name, 0)) for name in names)
+def _find_exceeding(processes: RunProcesses, runs: list[_LimitedRun]) -> dict[str, list[int]]:
+    """Return the pids of each run that uses more than its limit, by run id. Blocks."""
+    limits = {limited.run.key.run_id: limited.limit.size for limited in runs}
+    found = processes.find({limited.run.pid: limited.run.key.run_id for limited in runs})
+    return {run_id: pids for run_id, pids in found.items() if exceeds(pids, limits[run_id])}
 
 
 @asynccontextmanager
@@ -112,12 +74,12 @@ class MemoryLimits(Observer):
     def __init__(self, tasks: TaskGroup, context: ObserverContext) -> None:
         self._tasks = tasks
         self._context = context
-        self._runs: dict[str, tuple[LiveRun, MemoryLimit]] = {}
+        self._runs: dict[str, _LimitedRun] = {}
         self._is_checking = False
 
     def on_started(self, job: Job, run: LiveRun) -> None:
         if (limit := parse_limit(job)) is not None:
-            self._runs[run.key.run_id] = run, limit
+            self._runs[run.key.run_id] = _LimitedRun(run, limit)
             if not self._is_checking:
                 self._is_checking = True
                 self._tasks.start_soon(self._check_all)
@@ -126,22 +88,31 @@ class MemoryLimits(Observer):
         self._runs.pop(key.run_id, None)
 
     async def _check_all(self) -> None:
-        host, scan, has_warned = self._context.host, ProcessScan(), False
+        host, processes, has_warned = self._context.host, RunProcesses(), False
         while runs := [*self._runs.values()]:
-            find = partial(scan.find_exceeding, {run.pid: limit.size for run, limit in runs})
+            find = partial(_find_exceeding, processes, runs)
             try:
                 found = await host.threads.run(find, timeout=SCAN_TIMEOUT, lane="memory")
             except Exception as error:  # noqa: BLE001 - unexpected content in /proc must not stop the daemon
                 if not has_warned:
                     host.log.warning("memoryLimit cannot be checked: %s", type(error).__name__)
                 found, has_warned = {}, True
-            for run, limit in runs:
-                if run.pid in found and self._runs.pop(run.key.run_id, None) is not None:
-                    self._context.fail_run(run.key, f"used more than {limit.text} of memory")
-                    # The daemon ends the process group. Some descendants may have left it.
-                    for pid in found[run.pid]:
-                        with suppress(OSError):
-                            if os.getpgid(pid) != run.pid:
-                                os.kill(pid, signal.SIGKILL)
-            await host.clock.sleep(CHECK_INTERVAL)
+            for limited in runs:
+                pids = found.get(limited.run.key.run_id, [])
+                limited.samples_over = limited.samples_over + 1 if pids else 0
+                if limited.samples_over == SAMPLES:
+                    self._end(limited, pids)
+            is_confirming = any(limited.samples_over for limited in self._runs.values())
+            await host.clock.sleep(CONFIRM_INTERVAL if is_confirming else CHECK_INTERVAL)
         self._is_checking = False
+
+    def _end(self, limited: _LimitedRun, pids: list[int]) -> None:
+        run = limited.run
+        if self._runs.pop(run.key.run_id, None) is None:
+            return
+        self._context.fail_run(run.key, f"used more than {limited.limit.text} of memory")
+        # The daemon ends the processes that it can trace. Some have lost every sign of their run since they were seen.
+        for pid in pids:
+            with suppress(OSError):
+                if os.getsid(pid) != run.pid:
+                    os.kill(pid, signal.SIGKILL)

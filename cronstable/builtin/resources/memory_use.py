@@ -1,0 +1,163 @@
+"""Finds the processes of runs, and measures their memory so that a shared page counts once. All calls block.
+
+psutil is imported late, because most daemons never measure a job.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from msgspec import Struct
+
+_FORKED_WITHOUT_EXEC: Final = 0x40
+"""Linux's ``PF_FORKNOEXEC``, in the flags of /proc/PID/stat."""
+
+
+class RunProcesses:
+    """Tells which processes belong to which run. A process stays with its run when its parent exits."""
+
+    def __init__(self) -> None:
+        self._parents: dict[int, int] = {}  # as first seen; 0 once the parent has exited
+        self._owners: dict[int, str] = {}  # the run id, by pid
+        self._sessions: dict[int, str] = {}  # the run id, by session
+
+    def find(self, runs: Mapping[int, str]) -> dict[str, list[int]]:
+        """Return the pids of each run, by run id. ``runs`` has the run id for the pid of each command."""
+        sessions, run_ids = self._list_sessions(), set(runs.values())
+        self._add_new(sessions, runs)
+        in_use = set(sessions.values())
+        self._sessions = {key: run for key, run in self._sessions.items() if key in in_use and run in run_ids}
+        self._sessions.update(runs)
+        self._owners = {pid: run for pid, run in self._owners.items() if pid in sessions and run in run_ids}
+        found: dict[str, list[int]] = {}
+        for pid, session in sessions.items():
+            if (run_id := self._find_owner(pid, sessions)) is not None:
+                self._owners[pid] = self._sessions[session] = run_id
+                found.setdefault(run_id, []).append(pid)
+        return found
+
+    def _list_sessions(self) -> dict[int, int]:
+        """Return the session of each process, by pid. The daemon's own session is left out."""
+        import psutil
+
+        sessions, own = {}, os.getsid(0)
+        for pid in psutil.pids():
+            with suppress(OSError):
+                if (session := os.getsid(pid)) not in (0, own):
+                    sessions[pid] = session
+        return sessions
+
+    def _add_new(self, sessions: Mapping[int, int], runs: Mapping[int, str]) -> None:
+        """Note the parent of each new process, and the run of each new process that has lost its parent."""
+        import psutil
+
+        self._parents = {pid: up if up in sessions else 0 for pid, up in self._parents.items() if pid in sessions}
+        if not (new := sessions.keys() - self._parents.keys()):
+            return
+        reapers, commands = {1, os.getpid()}, {run_id: pid for pid, run_id in runs.items()}
+        with suppress(psutil.Error):
+            reapers.update(process.pid for process in psutil.Process().parents())
+        for pid in new:
+            with suppress(psutil.Error):
+                parent = self._parents[pid] = psutil.Process(pid).ppid()
+                if parent in reapers and pid not in runs and (run_id := _trace_orphan(pid, sessions, commands)):
+                    self._owners[pid] = run_id
+
+    def _find_owner(self, pid: int, sessions: Mapping[int, int]) -> str | None:
+        seen = set[int]()
+        while pid in sessions and pid not in seen:
+            seen.add(pid)
+            if (run_id := self._owners.get(pid) or self._sessions.get(sessions[pid])) is not None:
+                return run_id
+            pid = self._parents.get(pid, 0)
+        return None
+
+
+def _trace_orphan(pid: int, sessions: Mapping[int, int], commands: Mapping[str, int]) -> str | None:
+    """Return the run that a process names in its environment, if that run can have made the process's session."""
+    import psutil
+
+    session = sessions[pid]
+    if session != pid and session in sessions:
+        return None  # The session's leader decides whose it is.
+    variables = psutil.Process(pid).environ()
+    # A shell reporter gets the id of the run, but not that of the occurrence.
+    run_id = variables.get("CRONSTABLE_RUN_ID", "")
+    if run_id not in commands or "CRONSTABLE_OCCURRENCE_ID" not in variables:
+        return None
+    began = psutil.Process(commands[run_id]).create_time()
+    for other in (other for other in sessions if sessions[other] == session):
+        with suppress(psutil.NoSuchProcess):
+            if psutil.Process(other).create_time() < began:
+                return None
+    return run_id
+
+
+class _Sizes(Struct, frozen=True):
+    """The bytes of one process. ``anonymous`` is the resident size without files and shared mappings."""
+
+    virtual: int
+    resident: int
+    anonymous: int
+
+
+def exceeds(pids: Sequence[int], limit: int) -> bool:
+    """Return True if the processes together use more than ``limit`` bytes."""
+    sizes = [size for pid in pids if (size := _read_sizes(pid)) is not None]
+    # The resident size is quick to read, but counts a page once for each process that shares it.
+    if sum(size.resident for size in sizes) <= limit:
+        return False
+    if sys.platform != "linux" or any(size.anonymous > limit for size in sizes):
+        return True
+    first = [_read_share(pid, pids) for pid in pids]
+    if sum(first) <= limit:
+        return False
+    # When a process exits, its share passes to the others. One pass can count it both before and after that.
+    return sum(map(min, first, (_read_share(pid, pids) for pid in pids))) > limit
+
+
+def _read_sizes(pid: int) -> _Sizes | None:
+    import psutil
+
+    with suppress(psutil.Error):
+        info = psutil.Process(pid).memory_info()
+        return _Sizes(info.vms, info.rss, info.rss - getattr(info, "shared", 0))
+    return None
+
+
+def _read_share(pid: int, pids: Sequence[int]) -> int:
+    """Return the bytes that a Linux process adds to the memory of the processes ``pids``, without mapped files."""
+    try:
+        fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+    except (FileNotFoundError, ProcessLookupError, PermissionError):
+        return 0
+    if (own := _read_sizes(pid)) is None:
+        return 0
+    is_forked, parent_pid = int(fields[6]) & _FORKED_WITHOUT_EXEC, int(fields[1])
+    parent = _read_sizes(parent_pid) if is_forked else None
+    if own == parent:
+        # A child of vfork uses its parent's address space. A child of fork differs at least in its resident files.
+        return 0
+    if (share := _read_proportional_size(pid)) is not None:
+        return share
+    if not is_forked:
+        return own.anonymous
+    return max(0, own.anonymous - parent.anonymous) if parent is not None and parent_pid in pids else 0
+
+
+def _read_proportional_size(pid: int) -> int | None:
+    """Return the proportional set size, or None if it is not shown, as for another user or before Linux 4.14."""
+    try:
+        sizes = dict(re.findall(r"(?m)^(Pss\w*):\s+(\d+) kB", Path(f"/proc/{pid}/smaps_rollup").read_text("ascii")))
+    except ProcessLookupError:
+        return 0
+    except (FileNotFoundError, PermissionError):
+        return None
+    names = ("Pss_Anon", "Pss_Shmem") if "Pss_Anon" in sizes else ("Pss",)
+    return 1024 * sum(int(sizes.get(name, 0)) for name in names)
