@@ -148,6 +148,7 @@ class Storage:
             current=current,
             state=state,
             leases=StoreLeases(find=state.lease, current=current, clock=clock, ids=base.ids, log=log),
+            lists=self.lists,
             runs=base.active,
             observers=base.observers,
             background=base.background,

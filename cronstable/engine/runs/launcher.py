@@ -276,7 +276,7 @@ class Launcher:
 
     def _remove(self, active: ActiveRun) -> None:
         self._output.close(active.key.run_id)
-        self._slots.leave(active.key.run_id)
+        self._slots.leave(active.key.run_id, has_run=active.run is not None)
         self._active.remove(active)
 
     def _make_error_record(self, active: ActiveRun, error: Exception) -> RunRecord:

@@ -6,7 +6,7 @@ The leader's lease has its own state machine in ``election.rules.lease``.
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
 from typing import Final, TypeVar
@@ -16,9 +16,8 @@ from attrs import define
 from msgspec import Struct
 
 from cronstable.config.current import Current
-from cronstable.election.rules.lease import clamp_ttl, compute_dead_time
 from cronstable.election.rules.lease_state import ObservedRecord
-from cronstable.engine.state.rules.slots import MIN_SLOT_TTL, make_grant
+from cronstable.engine.state.rules.slots import is_dead, make_grant, note_record
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.lease import Grant, Held, Holder, Observation, Seen, StoreUnavailable, Vacant
 from cronstable.plugin.contract.lease_store import LeaseStore
@@ -77,14 +76,23 @@ class StoreLeases:
         """Return ``grant`` with the nonces of all writes that may have taken effect."""
         return replace(grant, tried=self._nonces.get(name, ()))
 
-    async def release(self, name: str, grant: Grant) -> None:
-        """Release the lease, ignoring failures."""
+    async def observe(self, name: str) -> Observation | None:
+        """Read the lease. Return None if the store did not answer."""
+        return await self._call(name, lambda lease: lease.observe())
+
+    async def release(self, name: str, grant: Grant, run_ids: Sequence[str] = ()) -> bool:
+        """Release the lease, and leave ``run_ids`` in its record. Return False if the store did not answer."""
         known = self.add_nonces(name, grant)
-        await self._call(name, lambda lease: lease.release(known, ()))
+
+        async def release(lease: LeaseStore) -> bool:
+            await lease.release(known, run_ids)
+            return True
+
+        return bool(await self._call(name, release))
 
     async def release_own(self, name: str) -> None:
         """Release the lease if an unanswered call acquired it, ignoring failures."""
-        found = await self._call(name, lambda lease: lease.observe())
+        found = await self.observe(name)
         if isinstance(found, Seen) and found.record.nonce in self.get_nonces(name):
             await self.release(name, make_grant(found.record))
 
@@ -114,10 +122,8 @@ class StoreLeases:
 
     def _is_dead(self, name: str, found: Seen, ttl: Seconds) -> bool:
         now = self._clock.now()
-        observed = self._observed.get(name)
-        if observed is None or observed.record != found.record:
-            observed = self._observed[name] = ObservedRecord(found.record, now.boot)
-        return now.boot >= compute_dead_time(observed, clamp_ttl(found.record, ttl, MIN_SLOT_TTL), now)
+        self._observed[name] = note_record(self._observed.get(name), found.record, now.boot)
+        return is_dead(self._observed[name], ttl, now)
 
     def _make_nonce(self, name: str) -> str:
         nonce = self._ids.token(8)

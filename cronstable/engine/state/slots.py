@@ -6,7 +6,7 @@ A slot is acquired before a run is spawned, renewed while runs are active, and r
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import partial
 from types import MappingProxyType
 from typing import Final, assert_never
@@ -20,7 +20,7 @@ from cronstable.config.current import Current
 from cronstable.election.rules.lease_state import ObservedRecord
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import Observers, RunObserver
-from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.client import FIRST_RETRY_DELAY, MAX_RETRY_DELAY, StateClient
 from cronstable.engine.state.locks import StoreLeases
 from cronstable.engine.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
 from cronstable.engine.state.rules.slots import (
@@ -29,6 +29,8 @@ from cronstable.engine.state.rules.slots import (
     AcquireResult,
     AcquireSlot,
     Adopt,
+    HolderUnknown,
+    ObserveSlot,
     Occupied,
     Regained,
     Renewal,
@@ -45,18 +47,22 @@ from cronstable.engine.state.rules.slots import (
     apply_renewal,
     encode_cancel,
     find_canceller,
+    note_record,
     remove_run,
 )
+from cronstable.engine.state.run_lists import RunLists, StoredList
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import ConcurrencyPolicy, Job
-from cronstable.model.lease import Grant, Observation
-from cronstable.model.runs import RunKey, Trigger
+from cronstable.model.lease import Grant, Observation, Seen
+from cronstable.model.runs import RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.host import SlotView
 from cronstable.system.background_tasks import BackgroundTasks
+from cronstable.system.shared_read import SharedRead
 
 DEFAULT_TTL: Final[Seconds] = 30.0
 _POLICIES: Final = frozenset({ConcurrencyPolicy.FORBID, ConcurrencyPolicy.REPLACE})
+_STORE_UNAVAILABLE: Final = Decision(Verdict.SKIP, Reason.STORE_UNAVAILABLE, MappingProxyType({"what": "slot"}))
 
 
 def is_shared(job: Job) -> bool:
@@ -73,13 +79,14 @@ def _choose_wait_policy(job: Job, key: RunKey) -> WhenOccupied:
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class Slots:
+class Slots(RunObserver):
     """Holds this node's slots."""
 
     _tasks: TaskGroup
     _current: Current
     _state: StateClient
     _leases: StoreLeases
+    _lists: RunLists
     _runs: ActiveRuns
     _observers: Observers
     _background: BackgroundTasks
@@ -94,6 +101,8 @@ class Slots:
         self._adopted: set[str] = set()
         self._cancelled_fences: dict[str, int] = {}
         self._seen: dict[str, tuple[str, float]] = {}
+        self._entering: dict[str, anyio.CancelScope] = {}  # by run id
+        self._other_lists = SharedRead(self._lists.read_others)
         self._outage_logged = False
 
     def view(self) -> Mapping[str, SlotView]:
@@ -120,26 +129,42 @@ class Slots:
         return is_shared(job) and self._state.policy is not None
 
     async def enter(self, job: Job, key: RunKey) -> Decision | None:
-        """Acquire the slot for a run. Return None on success, or the decision that refuses the run.
+        """Acquire the slot for a run. Return the decision that refuses the run, or None to go on to its last check.
 
-        The call may wait for a holder that is being replaced or seems dead. If cancelled, it leaves no slot held.
+        The call may wait for a holder that is being replaced or may be dead. A stop ends the wait, and the last check
+        then refuses the run. If cancelled, the call leaves no slot held.
         """
-        try:
-            async with self._get_lock(job.name):
-                entry = await self._acquire(job, _choose_wait_policy(job, key))
-                if isinstance(entry, Occupied):
-                    return self._refuse(job, entry)
-                if isinstance(entry, SlotUnknown):
-                    return self._decide_without_store(job)
-                self._outage_logged = False
-                self._job_by_run[key.run_id] = job.name
-                return None
-        except anyio.get_cancelled_exc_class():
-            self._background.start(partial(self._clean_up, job.name))
-            raise
+        with self._entering.setdefault(key.run_id, anyio.CancelScope()):
+            try:
+                return None if self._current.stopping else await self._enter(job, key)
+            except anyio.get_cancelled_exc_class():
+                self._background.start(partial(self._clean_up, job.name))
+                raise
+            finally:
+                del self._entering[key.run_id]
+        return None
 
-    def leave(self, run_id: str) -> None:
-        """Remove a run from its slot, and release the slot if no run remains."""
+    async def _enter(self, job: Job, key: RunKey) -> Decision | None:
+        async with self._get_lock(job.name):
+            entry = await self._acquire(job, _choose_wait_policy(job, key))
+            if isinstance(entry, Occupied):
+                return self._refuse(job, entry)
+            if isinstance(entry, HolderUnknown):
+                self._log.warning("job %s: not started, because %s may still run it", job.name, entry.holder)
+                return _STORE_UNAVAILABLE
+            if isinstance(entry, SlotUnknown):
+                return self._decide_without_store(job)
+            self._outage_logged = False
+            self._job_by_run[key.run_id] = job.name
+            return None
+
+    def stop(self) -> None:
+        """End all waits for a slot, so that the next daemon or leader gets their occurrences."""
+        for scope in self._entering.values():
+            scope.cancel()
+
+    def leave(self, run_id: str, *, has_run: bool) -> None:
+        """Remove a run from its slot, and release the slot if no run remains. ``has_run``: it had a process."""
         self._adopted.discard(run_id)
         name = self._job_by_run.pop(run_id, None)
         if name is None:
@@ -147,7 +172,17 @@ class Slots:
         slot, grant = remove_run(self._slots[name])
         self._slots[name] = slot
         if slot.refs == 0:
-            self._background.start(partial(self._release, name, grant))
+            self._background.start(partial(self._release, name, grant, (run_id,) if has_run else ()))
+
+    def on_recorded(self, record: RunRecord) -> None:
+        """Note the slot of an interrupted run. If it stays unchanged, the job's next run need not watch it."""
+        job = self._current.jobs.get(record.key.job) if record.interrupted else None
+        if job is not None and self.is_needed(job):
+            self._tasks.start_soon(self._note_slot, job.name)
+
+    async def _note_slot(self, name: str) -> None:
+        if isinstance(found := await self._leases.observe(_get_lease_name(name)), Seen):
+            self._observed[name] = note_record(self._observed.get(name), found.record, self._clock.now().boot)
 
     def adopt(self, job: Job, run_id: str) -> None:
         """Reacquire the slot for an adopted run as soon as the dead daemon's lease has expired."""
@@ -161,7 +196,7 @@ class Slots:
             if isinstance(entry, Acquired):
                 self._job_by_run[run_id] = job.name
                 if run_id not in self._adopted:
-                    self.leave(run_id)
+                    self.leave(run_id, has_run=False)
             elif isinstance(entry, Occupied) and run_id in self._adopted:
                 self._log_change(job.name, SlotLost(entry.holder))
 
@@ -176,10 +211,9 @@ class Slots:
         )
         request: SlotRequest = next(operation)
         while True:
-            sent = self._clock.now().boot
-            observation = await self._execute(name, request)
+            answer = await self._execute(name, request)
             try:
-                request = operation.send(SlotAnswer(observation, sent, self._clock.now()))
+                request = operation.send(answer)
             except StopIteration as end:
                 entry, self._observed[name] = end.value
                 return self._apply_result(job, before, entry)
@@ -195,18 +229,24 @@ class Slots:
                 self._tasks.start_soon(self._renew, name, entry.grant.fence)
             case Occupied(holder):
                 self._seen[name] = (holder, self._clock.now().boot)
-            case SlotUnknown():
+            case HolderUnknown() | SlotUnknown():
                 pass
             case _:
                 assert_never(entry)
         return entry
 
-    async def _execute(self, name: str, request: SlotRequest) -> Observation | None:
+    async def _execute(self, name: str, request: SlotRequest) -> SlotAnswer:
+        sent, listed = self._clock.now().boot, None
+        observation: Observation | None = None
         match request:
             case AcquireSlot(over):
-                return await self._leases.acquire(_get_lease_name(name), self._ttl, over)
+                observation = await self._leases.acquire(_get_lease_name(name), self._ttl, over)
             case Adopt(grant):
-                return await self._leases.renew(_get_lease_name(name), grant)
+                observation = await self._leases.renew(_get_lease_name(name), grant)
+            case ObserveSlot(holder):
+                if (lists := await self._other_lists.get()) is not None:
+                    listed = _find_version(lists, name, holder)
+                    observation = await self._leases.observe(_get_lease_name(name))
             case RequestCancel(fence):
                 record = encode_cancel(fence, self._current.node, self._clock.now().wall)
                 self._state.write(WriteKind.SLOT, _get_lease_name(name), record, keep=RECORDS_KEPT[WriteKind.SLOT])
@@ -215,7 +255,7 @@ class Slots:
                 await self._clock.sleep(seconds)
             case _:
                 assert_never(request)
-        return None
+        return SlotAnswer(observation, sent, self._clock.now(), listed)
 
     def _refuse(self, job: Job, entry: Occupied) -> Decision:
         self._log.warning("job %s: not started, %s runs it (concurrencyScope: cluster)", job.name, entry.holder)
@@ -224,7 +264,7 @@ class Slots:
 
     def _decide_without_store(self, job: Job) -> Decision | None:
         if self._state.fail_closed:
-            return Decision(Verdict.SKIP, Reason.STORE_UNAVAILABLE, MappingProxyType({"what": "slot"}))
+            return _STORE_UNAVAILABLE
         if not self._outage_logged:
             self._outage_logged = True
             self._log.warning("job %s: cannot determine whether another node runs it; it runs here", job.name)
@@ -277,13 +317,25 @@ class Slots:
             if self._job_by_run.get(run.key.run_id) == name:
                 self._runs.end(name, run.key.run_id, f"replaced by a run on {by}")
 
-    async def _release(self, name: str, grant: Grant | None) -> None:
+    async def _release(self, name: str, grant: Grant | None, run_ids: Sequence[str]) -> None:
+        """Release a slot, and try again until the store answers.
+
+        Only the first try names the run. A node that waits for the slot takes that as a sign that it has just ended.
+        """
+        pause = FIRST_RETRY_DELAY
+        while not await self._try_release(name, grant, run_ids):
+            await self._clock.sleep(pause)
+            pause, run_ids = min(2 * pause, MAX_RETRY_DELAY), ()
+
+    async def _try_release(self, name: str, grant: Grant | None, run_ids: Sequence[str]) -> bool:
+        """Return True if the slot is released, or no longer has to be."""
         async with self._get_lock(name):
             if self._slots.get(name, Slot()).refs:
-                return
+                return True
             self._slots.pop(name, None)
-            if grant is not None:
-                await self._leases.release(_get_lease_name(name), grant)
+            if grant is None or not self._state.configured:
+                return True
+            return await self._leases.release(_get_lease_name(name), grant, run_ids)
 
     async def _clean_up(self, name: str) -> None:
         """Release a slot that a cancelled acquisition may have won."""
@@ -293,6 +345,12 @@ class Slots:
 
     def _get_lock(self, name: str) -> anyio.Lock:
         return self._locks.setdefault(name, anyio.Lock())
+
+
+def _find_version(lists: Sequence[StoredList], job: str, node: str) -> str | None:
+    """Return a text that changes with each run list in which ``node`` has a run of the job. None means no such list."""
+    versions = [each.version for each in lists if any((run.key.job, run.node) == (job, node) for run in each.runs)]
+    return " ".join(versions) or None
 
 
 def _get_lease_name(name: str) -> str:

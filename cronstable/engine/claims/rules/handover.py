@@ -12,6 +12,8 @@ from cronstable.model.job import ConcurrencyPolicy, Job, Json
 
 NOTE_POLL_INTERVAL: Final[Seconds] = 5.0
 ACTIVE_NOTE_INTERVAL: Final[Seconds] = 1.0
+FRESH_FOR: Final[Seconds] = 2.5 * ACTIVE_NOTE_INTERVAL
+"""How long the change of a note shows that its runs are going on. The note is written and read once per interval."""
 
 
 class Handover:
@@ -28,6 +30,7 @@ class Handover:
         self._notes: NotesByToken = {}
         self._term_began_at = 0.0
         self._read_at: float | None = None
+        self._first_read_at = 0.0  # in this term
         self._changed_at: float | None = None
         self._cancel_requested_at: dict[str, float] = {}
         self._cancel: tuple[str, ...] = ()
@@ -123,6 +126,8 @@ class Handover:
         Return the run ids that this leader's note must ask to end, or None if that note is up to date.
         """
         self._notes = observe(self._notes, stored, self._own_tokens, boot)
+        if self._read_at is None:
+            self._first_read_at = boot
         self._read_at = asked
         if self._changed_at is not None and self._changed_at <= asked:
             self._changed_at = None
@@ -171,6 +176,16 @@ class Handover:
         if policy is ConcurrencyPolicy.REPLACE:
             return self.runs_elsewhere(job.name, boot) and not self.is_awaiting_cancel(job, boot)
         return policy is ConcurrencyPolicy.FORBID and self.runs_elsewhere(job.name, boot)
+
+    def is_awaiting_refresh(self, job: Job, boot: float) -> bool:
+        """Return True while a Forbid job is in a live note that has not just changed.
+
+        Its writer may be dead, so an occurrence waits until the note changes or expires.
+        """
+        if job.options.concurrency_policy is not ConcurrencyPolicy.FORBID or not self.runs_elsewhere(job.name, boot):
+            return False
+        since = max(self._first_read_at, boot - FRESH_FOR)
+        return not any(each.since > since and job.name in each.note.runs.values() for each in self._notes.values())
 
     @property
     def started_runs(self) -> frozenset[str]:

@@ -222,10 +222,14 @@ class PendingClaims:
             forbids = jobs[name].options.concurrency_policy is ConcurrencyPolicy.FORBID
             return (forbids and facts.occupied(name)) or session.handover.is_blocked(jobs[name], now.boot)
 
+        def is_held(name: str) -> bool:
+            """Return True if it is not known yet whether the job's last run is still going."""
+            return name in facts.held or session.handover.is_awaiting_refresh(jobs[name], now.boot)
+
         local = LocalChecks(
             paused=lambda name, at: facts.paused(jobs[name], at),
-            blocked=lambda name: name not in facts.held and is_blocked(name),
-            waits=lambda name: name in facts.held or session.handover.is_awaiting_cancel(jobs[name], now.boot),
+            blocked=lambda name: not is_held(name) and is_blocked(name),
+            waits=lambda name: is_held(name) or session.handover.is_awaiting_cancel(jobs[name], now.boot),
             started=self._has_run_unclaimed,
             has_rules=lambda name: facts.admissions.may_hold(jobs[name]),
             is_waiting=session.waits.has,

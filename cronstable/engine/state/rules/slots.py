@@ -2,6 +2,8 @@
 
 A slot is the lease ``slots/<job>`` in the state store. A node holds it as long as the job has a run there. Acquiring it
 is a generator that yields requests and receives a ``SlotAnswer`` for each.
+
+A record alone does not show that its holder is alive, because many stores keep it for ever and without a date.
 """
 
 from __future__ import annotations
@@ -14,7 +16,7 @@ from typing import Final, Literal, TypeAlias, assert_never
 from msgspec import Struct
 from msgspec.structs import replace
 
-from cronstable.election.rules.lease import CHALLENGER_MARGIN, clamp_ttl, compute_dead_time
+from cronstable.election.rules.lease import clamp_ttl, compute_dead_time
 from cronstable.election.rules.lease_state import ObservedRecord
 from cronstable.model.clock import Instant, Seconds
 from cronstable.model.decoding import decode_as
@@ -25,6 +27,8 @@ MIN_SLOT_TTL: Final[Seconds] = 5.0
 """The minimum of ``state.slotTtlSeconds``."""
 SLOT_POLL_INTERVAL: Final[Seconds] = 1.0
 """Seconds between tries to acquire an occupied slot."""
+WATCH_INTERVAL: Final[Seconds] = 0.5
+"""Seconds between two looks for a sign of life."""
 RENEWALS_PER_TTL: Final = 3
 """The number of renewals per ttl."""
 
@@ -41,6 +45,12 @@ class Adopt(Struct, frozen=True):
     grant: Grant
 
 
+class ObserveSlot(Struct, frozen=True):
+    """A request to read the lease, and the run list of the node ``holder``."""
+
+    holder: str
+
+
 class RequestCancel(Struct, frozen=True):
     """A request to append a record that asks the holder of ``fence`` to cancel its runs."""
 
@@ -53,15 +63,19 @@ class SleepRequest(Struct, frozen=True):
     seconds: Seconds
 
 
-SlotRequest: TypeAlias = AcquireSlot | Adopt | RequestCancel | SleepRequest
+SlotRequest: TypeAlias = AcquireSlot | Adopt | ObserveSlot | RequestCancel | SleepRequest
 
 
 class SlotAnswer(Struct, frozen=True):
-    """The result of a request ``sent`` at that boot time. ``observation`` is None if the store did not answer."""
+    """The result of a request ``sent`` at that boot time. ``observation`` is None if the store did not answer.
+
+    ``listed`` answers ``ObserveSlot``. It is the version of the holder's run list, if that has a run of the job.
+    """
 
     observation: Observation | None
     sent: float
     now: Instant
+    listed: str | None = None
 
 
 class Acquired(Struct, frozen=True):
@@ -73,7 +87,13 @@ class Acquired(Struct, frozen=True):
 
 
 class Occupied(Struct, frozen=True):
-    """The node named ``holder`` has the slot."""
+    """The node named ``holder`` has the slot, and is alive."""
+
+    holder: str
+
+
+class HolderUnknown(Struct, frozen=True):
+    """The node named ``holder`` has the slot. The store could not show whether that node is alive."""
 
     holder: str
 
@@ -82,14 +102,14 @@ class SlotUnknown(Struct, frozen=True):
     """The store gave no usable answer. The slot is neither held nor known to be occupied."""
 
 
-AcquireResult: TypeAlias = Acquired | Occupied | SlotUnknown
+AcquireResult: TypeAlias = Acquired | Occupied | HolderUnknown | SlotUnknown
 
 
 class WhenOccupied(Enum):
     """The strategy for a slot whose holder is alive."""
 
     GIVE_UP = "none"
-    """Give up at once. Used for ``Forbid``."""
+    """Give up at its first sign of life. Used for ``Forbid``."""
     CANCEL_HOLDER = "end it"
     """Ask the holder to cancel its runs, then wait. Used for ``Replace``."""
     WAIT = "wait"
@@ -106,52 +126,98 @@ def acquire_slot(
     """Acquire a slot. Return the result and the new ``observed``: the record last seen, and since when.
 
     Only a nonce in ``own_nonces`` proves that this process wrote a record. A live holder is awaited for at most twice
-    ``ttl``. A record that has expired by the wall clock is replaced only after it has stayed unchanged for long enough,
-    as in docs/design/election.md.
+    the ttl. A record is replaced only after it has stayed unchanged for long enough, as in docs/design/election.md.
     """
     over: Seen | None = None
     cancelled_fence: int | None = None
-    limit = 2 * ttl
     while True:
         answer = yield AcquireSlot(over)
-        boot = answer.now.boot
         match answer.observation:
             case Held(grant):
                 dead = over.record.holder if over is not None else None
                 return Acquired(grant, answer.sent + min(grant.ttl, ttl), dead), None
             case Vacant():
-                observed = None
-                holder = "a node that just released the slot"
+                observed, patience = None, 2 * ttl
+                outcome: AcquireResult = SlotUnknown()
             case Seen(record) if record.nonce in own_nonces:
-                adopted = yield Adopt(make_grant(record))
-                if isinstance(adopted.observation, Held):
-                    grant = adopted.observation.grant
-                    return Acquired(grant, adopted.sent + min(grant.ttl, ttl)), None
-                return SlotUnknown(), None
+                return (yield from _adopt(record, ttl)), None
             case Seen(record):
-                refused = over is not None and _is_unchanged(over.record, record)
-                if observed is None or not _is_unchanged(observed.record, record):
-                    observed = ObservedRecord(record, boot)
-                at = compute_dead_time(observed, clamp_ttl(record, ttl, MIN_SLOT_TTL), answer.now)
-                if boot >= at and not refused:
+                is_refused = over is not None and _is_unchanged(over.record, record)
+                observed = note_record(observed, record, answer.now.boot)
+                if is_dead(observed, ttl, answer.now) and not is_refused:
                     over = Seen(record)
                     continue
-                holder = record.holder.name
-                if when_occupied is WhenOccupied.GIVE_UP:
-                    if not _has_expired(record, answer.now):
-                        return Occupied(holder), observed
-                    limit = 2 * clamp_ttl(record, ttl, MIN_SLOT_TTL) + CHALLENGER_MARGIN
-                elif when_occupied is WhenOccupied.CANCEL_HOLDER and cancelled_fence != record.fence:
+                if when_occupied is WhenOccupied.GIVE_UP and not is_refused:
+                    watched = yield from _watch_holder(observed, ttl)
+                    if isinstance(watched, Occupied | HolderUnknown):
+                        return watched, None
+                    observed, over = watched, None
+                    continue
+                if when_occupied is WhenOccupied.CANCEL_HOLDER and cancelled_fence != record.fence:
                     cancelled_fence = record.fence
                     yield RequestCancel(record.fence)
+                patience = 2 * max(ttl, clamp_ttl(record, ttl, MIN_SLOT_TTL))
+                outcome = HolderUnknown(record.holder.name) if is_refused else Occupied(record.holder.name)
             case Unreadable() | None:
                 return SlotUnknown(), observed
             case _:
                 assert_never(answer.observation)
-        if boot >= started_at.boot + limit:
-            return Occupied(holder), observed
+        if answer.now.boot >= started_at.boot + patience:
+            return outcome, observed
         over = None
         yield SleepRequest(SLOT_POLL_INTERVAL)
+
+
+def _adopt(record: LeaseRecord, ttl: Seconds) -> Generator[SlotRequest, SlotAnswer, Acquired | SlotUnknown]:
+    answer = yield Adopt(make_grant(record))
+    if isinstance(answer.observation, Held):
+        grant = answer.observation.grant
+        return Acquired(grant, answer.sent + min(grant.ttl, ttl))
+    return SlotUnknown()
+
+
+def _watch_holder(
+    observed: ObservedRecord, ttl: Seconds
+) -> Generator[SlotRequest, SlotAnswer, Occupied | HolderUnknown | ObservedRecord | None]:
+    """Wait for a sign that the holder of a record runs the job, and return ``Occupied``.
+
+    The signs are a renewal, a new version of a run list that has the job, and a release that names a run.
+    Without a sign, return the record once its holder counts as dead, or None once the slot is vacant.
+    """
+    record, holder = observed.record, observed.record.holder.name
+    first: SlotAnswer | None = None
+    silent_since: float | None = None
+    while True:
+        answer = yield ObserveSlot(holder)
+        match answer.observation:
+            case Vacant() as vacant:
+                return Occupied(holder) if vacant.returned else None
+            case Seen(found) if not _is_unchanged(found, record):
+                return Occupied(found.holder.name)
+            case Seen():
+                first = first or answer
+                if answer.listed not in (None, first.listed):
+                    return Occupied(holder)
+                if silent_since is not None:
+                    # The holder may have lost the store too, so its time to renew begins again.
+                    observed, silent_since = ObservedRecord(record, answer.now.boot), None
+                if is_dead(observed, ttl, answer.now):
+                    return observed
+            case _:
+                silent_since = answer.sent if silent_since is None else silent_since
+                if answer.now.boot >= silent_since + 2 * ttl:
+                    return HolderUnknown(holder)
+        yield SleepRequest(WATCH_INTERVAL)
+
+
+def note_record(observed: ObservedRecord | None, record: LeaseRecord, boot: float) -> ObservedRecord:
+    """Return ``observed`` if ``record`` is unchanged, or else a new observation that begins at ``boot``."""
+    return observed if observed is not None and _is_unchanged(observed.record, record) else ObservedRecord(record, boot)
+
+
+def is_dead(observed: ObservedRecord, ttl: Seconds, now: Instant) -> bool:
+    """Return True if a record has stayed unchanged for so long that it may be replaced."""
+    return now.boot >= compute_dead_time(observed, clamp_ttl(observed.record, ttl, MIN_SLOT_TTL), now)
 
 
 def make_grant(record: LeaseRecord) -> Grant:
@@ -161,11 +227,6 @@ def make_grant(record: LeaseRecord) -> Grant:
 
 def _is_unchanged(a: LeaseRecord, b: LeaseRecord) -> bool:
     return (a.holder, a.fence, a.nonce, a.mark) == (b.holder, b.fence, b.nonce, b.mark)
-
-
-def _has_expired(record: LeaseRecord, now: Instant) -> bool:
-    """Return True if the record has expired by the wall clock. This is only a hint, because clocks can differ."""
-    return record.expires_at is not None and not now.wall <= record.expires_at + CHALLENGER_MARGIN
 
 
 class Slot(Struct, frozen=True):

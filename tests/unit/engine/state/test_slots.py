@@ -12,6 +12,8 @@ from tests.daemons import Fleet, Node
 
 TTL = 30.0
 SLOT = "slots/job"
+SIGN_OF_LIFE = 3.0
+"""The seconds within which a holder's run list is seen to change."""
 
 
 class SlowLease:
@@ -98,7 +100,7 @@ def play(scenario, policy="Forbid", *, scope="cluster", lasts=60.0, **state_keys
 def test_forbid_skips_while_another_node_runs_the_job_and_names_it():
     async def scenario(fleet, a, b):
         await a.start(10)
-        await b.start(1)
+        await b.start(SIGN_OF_LIFE)
         assert b.outcomes == ["slot-held"]
         assert b.logged("not started, a runs it")
         assert a.slots == {"job": SlotView(True, "a", 1)}
@@ -160,11 +162,10 @@ def test_the_slot_of_a_killed_daemon_is_taken_after_its_ttl():
         await a.start(5)
         a.kill()
         await anyio.sleep(1)
-        await b.start(1)
-        assert b.outcomes == ["slot-held"]
-        await anyio.sleep(TTL)
-        await b.start(TTL + 5)
-        assert fleet.living == ["b"]
+        await b.start(TTL - 1)
+        assert fleet.living == []
+        await anyio.sleep(2)
+        assert (fleet.living, b.outcomes) == (["b"], [])
         assert [row.node for row in b.get_rows() if row.outcome.value == "unknown"] == ["a"]
 
     play(scenario)
@@ -209,16 +210,27 @@ def test_a_store_outage_falls_back_to_node_scope_or_skips(policy, outcome):
     play(scenario, onStoreUnavailable=policy)
 
 
-def test_a_lost_slot_is_logged_and_the_run_continues():
+def test_a_holder_that_cannot_renew_still_shows_its_run_in_its_run_list():
     async def scenario(fleet, a, b):
         await a.start(5)
         a.hangs = True
         await anyio.sleep(2 * TTL)
         await b.start(TTL + 5)
+        assert (fleet.living, b.outcomes) == (["a"], ["slot-held"])
+
+    play(scenario, lasts=200)
+
+
+def test_a_lost_slot_is_logged_and_the_run_continues():
+    async def scenario(fleet, a, b):
+        await a.start(5)
+        a.state_down = True
+        await anyio.sleep(2 * TTL)
+        await b.start(TTL + 5)
         assert fleet.living == ["a", "b"]
         assert a.logged("its slot is lost, the holder is unknown")
         assert a.slots == {"job": SlotView(False, None, 1)}
-        a.hangs = False
+        a.state_down = False
         await anyio.sleep(TTL)
         assert a.slots == {"job": SlotView(False, "b", 1)}
         assert a.logged("its slot is lost, b has it")

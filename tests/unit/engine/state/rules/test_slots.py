@@ -14,6 +14,8 @@ from cronstable.engine.state.rules.slots import (
     Acquired,
     AcquireSlot,
     Adopt,
+    HolderUnknown,
+    ObserveSlot,
     Occupied,
     Regained,
     RequestCancel,
@@ -50,13 +52,17 @@ def record(expires: float | None = TTL, nonce: str = "x1", fence: int = 3) -> Le
 
 
 class ScriptedStore:
-    """A store whose answers depend on the time. Only sleep requests advance the clock."""
+    """A store whose answers depend on the time. Only sleep requests advance the clock.
+
+    ``list_version`` gives the version of the holder's run list at a time.
+    """
 
     def __init__(self, *answers: tuple[float, Observation | None], wrote: frozenset[str] = frozenset()) -> None:
         self.answers = answers
         self.asked: list[SlotRequest] = []
         self.boot = 0.0
         self.wrote = wrote
+        self.list_version = lambda boot: None
 
     def enter(self, policy: WhenOccupied, observed: ObservedRecord | None = None) -> Any:
         move = acquire_slot(policy, TTL, observed, self.wrote, at(0))
@@ -69,12 +75,14 @@ class ScriptedStore:
                     self.boot += seconds
                 case AcquireSlot(over):
                     observation = self._now(over)
+                case ObserveSlot():
+                    observation = Vacant(3) if isinstance(self._now(None), Held) else self._now(None)
                 case Adopt(grant):
                     observation = Held(grant)
                 case RequestCancel():
                     pass
             try:
-                ask = move.send(SlotAnswer(observation, self.boot, at(self.boot)))
+                ask = move.send(SlotAnswer(observation, self.boot, at(self.boot), self.list_version(self.boot)))
             except StopIteration as end:
                 entry, self.observed = end.value
                 return entry
@@ -88,15 +96,53 @@ def test_free_slot_is_held_for_its_ttl_from_the_request() -> None:
     assert ScriptedStore((0, Held(MINE))).enter(FORBID) == Acquired(MINE, TTL)
 
 
-def test_forbid_gives_up_at_once_before_a_living_holder_and_names_it() -> None:
-    store = ScriptedStore((0, Seen(record())))
+@pytest.mark.parametrize("expires", [None, TTL, -5])
+@pytest.mark.parametrize(
+    ("later", "versions"),
+    [
+        pytest.param(Seen(record(nonce="x2")), (None, None), id="a renewal"),
+        pytest.param(Vacant(3, ("run-1",)), (None, None), id="a release that names a run"),
+        pytest.param(None, ("v1", "v2"), id="a new version of the run list"),
+        pytest.param(None, (None, "v1"), id="a new run list"),
+    ],
+)
+def test_forbid_gives_up_at_the_first_sign_of_life(expires, later, versions) -> None:
+    first = Seen(record(expires))
+    store = ScriptedStore((0, first), (2, later or first))
+    store.list_version = lambda boot: versions[boot >= 2]
     assert store.enter(FORBID) == Occupied("node-b")
-    assert store.boot == 0
-    assert store.asked == [AcquireSlot()]
+    assert store.boot == 2
 
 
-def test_forbid_takes_over_an_expired_record_that_stays_unchanged() -> None:
-    store = ScriptedStore((0, Seen(record(expires=-5))))
+def test_forbid_takes_a_slot_that_becomes_vacant_without_the_name_of_a_run() -> None:
+    store = ScriptedStore((0, Seen(record(None))), (7, Held(MINE)))
+    assert store.enter(FORBID) == Acquired(MINE, 7 + TTL)
+
+
+def test_a_holder_gets_a_whole_ttl_after_an_outage() -> None:
+    store = ScriptedStore((0, Seen(record(None))), (5, None), (45, Seen(record(None))))
+    assert isinstance(store.enter(FORBID), Acquired)
+    assert store.boot == 45 + TTL
+
+
+def test_a_holder_is_unknown_if_the_store_stays_away() -> None:
+    store = ScriptedStore((0, Seen(record(None))), (5, None))
+    assert store.enter(FORBID) == HolderUnknown("node-b")
+    assert store.boot == 5 + 2 * TTL
+
+
+@pytest.mark.parametrize("policy", WhenOccupied)
+def test_a_dead_holder_with_a_longer_ttl_is_waited_out(policy: WhenOccupied) -> None:
+    store = ScriptedStore((0, Seen(replace(record(None), ttl=4 * TTL))))
+    assert isinstance(store.enter(policy), Acquired)
+    assert store.boot == 4 * TTL
+
+
+@pytest.mark.parametrize("versions", [(None, None), ("v1", "v1"), ("v1", None)])
+@pytest.mark.parametrize("expires", [None, TTL - 5, -5])
+def test_forbid_takes_over_a_record_that_stays_unchanged(expires, versions) -> None:
+    store = ScriptedStore((0, Seen(record(expires))))
+    store.list_version = lambda boot: versions[boot >= 2]
     entered = store.enter(FORBID)
     assert isinstance(entered, Acquired)
     assert entered.grant.fence == 4
@@ -108,13 +154,6 @@ def test_earlier_observation_counts_towards_takeover() -> None:
     store = ScriptedStore((0, Seen(dead)))
     assert isinstance(store.enter(FORBID, ObservedRecord(dead, -60.0)), Acquired)
     assert store.boot == 0
-
-
-def test_forbid_gives_up_when_the_holder_turns_out_to_live() -> None:
-    store = ScriptedStore((0, Seen(record(expires=-5))), (10, Seen(record(expires=40, nonce="x2"))))
-    assert store.enter(FORBID) == Occupied("node-b")
-    assert store.boot == 10
-    assert store.observed == ObservedRecord(record(expires=40, nonce="x2"), 10.0)
 
 
 def test_replace_cancels_the_current_fence_and_then_acquires() -> None:
@@ -161,7 +200,9 @@ def test_lost_answer_is_recovered_by_nonce_only() -> None:
     assert ScriptedStore((0, Seen(own)), wrote=frozenset({"n1"})).enter(FORBID) == Acquired(
         Grant(ME, 7, "n1", TTL, WALL + TTL), TTL
     )
-    assert ScriptedStore((0, Seen(own))).enter(FORBID) == Occupied("node-a")
+    of_an_earlier_daemon = ScriptedStore((0, Seen(own)))
+    assert of_an_earlier_daemon.enter(FORBID).dead == ME
+    assert of_an_earlier_daemon.boot >= TTL
 
 
 # -- holding
@@ -311,6 +352,8 @@ class Node:
                     found = self._lossy(self.lease.try_for(me, self._nonce(), over, self._now().wall))
                 case Adopt(grant):
                     found = self._lossy(self.lease.renew(grant, self._nonce(), self._now().wall))
+                case ObserveSlot():
+                    found = self._lossy(Seen(self.lease.stored) if self.lease.stored else Vacant(self.lease.fence))
                 case SleepRequest() | RequestCancel():
                     pass
             yield
