@@ -85,6 +85,7 @@ def list_observers(layers: Layers) -> list[RunObserver]:
         layers.monitoring.stuck,
         layers.monitoring.sharing,
         layers.repairing.repairs,
+        layers.repairing.late_successes,
     ]
 
 

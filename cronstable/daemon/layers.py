@@ -21,6 +21,7 @@ from cronstable.daemon.lower_layers import (
 )
 from cronstable.daemon.plugin_observers import DaemonContext, PluginObservers
 from cronstable.engine.admission.lookups import StatusLookups
+from cronstable.engine.commands.late_successes import LateSuccesses
 from cronstable.engine.commands.repairs import Repairs
 from cronstable.engine.commands.rerunning import Rerunning
 from cronstable.engine.dispatcher import Dispatcher
@@ -298,11 +299,12 @@ class Monitoring:
 
 
 class Repairing:
-    """The checks of manual starts against pending retries, and the ``rerun`` command."""
+    """The checks of manual starts against pending retries, the ``rerun`` command, and reruns after a late success."""
 
     def __init__(
         self,
         base: Base,
+        storage: Storage,
         admitting: Admitting,
         retrying: Retrying,
         dispatching: Dispatching,
@@ -338,6 +340,19 @@ class Repairing:
             clock=base.clock,
             log=base.log,
         )
+        self.late_successes = LateSuccesses(
+            tasks=base.tasks,
+            current=base.current,
+            gate=admitting.gate,
+            claims=base.claims,
+            state=base.state,
+            once=storage.once,
+            occurrences=waiting.occurrences,
+            rerunning=self.rerunning,
+            journal=storage.journal,
+            clock=base.clock,
+            log=base.log,
+        )
 
 
 class Layers:
@@ -368,5 +383,5 @@ class Layers:
             deps, base, storage, admitting, retrying.retries, self.control, self.reporting.alerts
         )
         self.repairing = Repairing(
-            base, admitting, retrying, dispatching, self.waiting, self.control, self.monitoring.sharing
+            base, storage, admitting, retrying, dispatching, self.waiting, self.control, self.monitoring.sharing
         )

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import TypeAlias
 
 from cronstable.model.clock import EpochSeconds, Seconds
-from cronstable.model.decision import is_missed
+from cronstable.model.decision import Reason, is_missed
 
 LAUNCH_FAILED = 127
 """The exit code recorded for a command that could not be started."""
@@ -19,6 +19,8 @@ INTERRUPTED = "interrupted"
 """The ``fail_reason`` of a run whose node was lost, or ended it unasked. Details may follow a colon."""
 LOST = "lost: "
 """Begins the ``fail_reason`` of a run that its runner presumes to have failed, because the engine has no result."""
+LATE_SUCCESS = "late-success"
+"""The ``started_by`` of a child that was skipped, and runs because its parent has succeeded after all."""
 MAX_LABEL = 100
 """The most characters of a caller's label that a run keeps."""
 
@@ -239,7 +241,8 @@ def merge_rows(limit: int, *sources: Iterable[RunRecord], own_node: str | None =
     """Merge run records without duplicates and return the newest ``limit`` by their ``order``, oldest first.
 
     Stored order alone is unreliable: several nodes write records, and a write may be late or repeated. If a run has two
-    records, the more certain one wins. If a gap has two, the longer one wins. See ``identify_row`` for ``own_node``.
+    records, the more certain one wins. If a gap has two, the longer one wins. A run that a parent's late success
+    has started replaces the skip before it. See ``identify_row`` for ``own_node``.
     """
     merged: dict[RowId, RunRecord] = {}
     for source in sources:
@@ -247,7 +250,17 @@ def merge_rows(limit: int, *sources: Iterable[RunRecord], own_node: str | None =
             key = identify_row(record, own_node)
             before = merged.get(key)
             merged[key] = record if before is None else _pick_row(before, record)
-    return tuple(sorted(merged.values(), key=lambda record: record.order))[max(0, len(merged) - limit) :]
+    rows = _drop_revoked_skips(merged.values())
+    return tuple(sorted(rows, key=lambda record: record.order))[max(0, len(rows) - limit) :]
+
+
+def _drop_revoked_skips(rows: Collection[RunRecord]) -> Collection[RunRecord]:
+    late = {row.key.scheduled_at: row.key.attempt for row in rows if row.key.started_by == LATE_SUCCESS}
+
+    def is_revoked(row: RunRecord) -> bool:
+        return row.skip_reason == Reason.NOT_ADMITTED and row.key.attempt < late.get(row.key.scheduled_at, 0)
+
+    return [row for row in rows if not is_revoked(row)] if late else rows
 
 
 def _pick_row(old: RunRecord, new: RunRecord) -> RunRecord:

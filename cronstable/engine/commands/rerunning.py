@@ -7,7 +7,7 @@ adds each attempt once. An occurrence with a pending retry gets no further attem
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Final
 
 from attrs import define
@@ -25,14 +25,14 @@ from cronstable.engine.gate.gate import Gate
 from cronstable.engine.peers.leader_calls import LeaderCalls
 from cronstable.engine.retry.retries import Retries
 from cronstable.engine.retry.rules.policy import read_retry_policy
-from cronstable.model.admission import OccurrenceStatus
+from cronstable.model.admission import OccurrenceStatus, ParentOccurrence
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Verdict
 from cronstable.model.job import Job
 from cronstable.model.occurrence import format_scheduled_at
 from cronstable.model.results import name_occurrence
-from cronstable.model.runs import MAX_LABEL
+from cronstable.model.runs import LATE_SUCCESS, MAX_LABEL
 from cronstable.plugin.contract.commands import CommandOutcome, Done, NoSuchJob, Refused, Rerun, RerunOccurrence
 
 LOG_TIMEOUT: Final[Seconds] = 5.0
@@ -92,21 +92,41 @@ class Rerunning:
         """Return once the attempts wait or run. With a claim log, the next leader then knows them."""
         if (job := self._gate.jobs.get(command.job)) is None:
             return NoSuchJob(command.job)
-        can_ask = self._claims.needs_claim(job) or (job.options.enabled and self._calls.is_connected)
-        question = AskPlan(job.name, command.scheduled_at, command.force)
         try:
-            plan = await (self._calls.ask(question, RerunPlan) if can_ask else self._plan(question))
+            plan = await self._ask(job, AskPlan(job.name, command.scheduled_at, command.force))
         except OSError as error:
             return Refused(f"nothing is repeated, because {error}", temporary=True)
         if command.dry_run and plan.reruns:
             return Done(reruns=plan.reruns, message=plan.refusal)
         if plan.refusal is None:
-            request = AskRerun(plan.reruns, by[:MAX_LABEL])
             try:
-                plan = await (self._calls.ask(request, RerunPlan) if can_ask else self._add(request))
+                plan = await self._ask(job, AskRerun(plan.reruns, by[:MAX_LABEL]))
             except OSError as error:
                 return Refused(f"the rerun is not confirmed, because {error}; it may still take effect", temporary=True)
         return Done(reruns=plan.reruns) if plan.refusal is None else Refused(plan.refusal, temporary=plan.is_temporary)
+
+    async def repeat_skipped(self, parent: str, at: EpochSeconds, wanted: Collection[ParentOccurrence]) -> bool:
+        """Repeat the ``wanted`` descendants of a successful occurrence, if they are still skipped.
+
+        Return False if the leader does not know of the success yet, or has not confirmed the attempts.
+        """
+        if (job := self._gate.jobs.get(parent)) is None:
+            return False
+        try:
+            reruns = (await self._ask(job, AskPlan(parent, at, force=True))).reruns
+            if not reruns or reruns[0].status is not OccurrenceStatus.SUCCESS:
+                return False
+            skipped = (each for each in reruns if each.status is OccurrenceStatus.SKIPPED)
+            chosen = tuple(each for each in skipped if (each.job, each.scheduled_at) in wanted)
+            return not chosen or (await self._ask(job, AskRerun(chosen, LATE_SUCCESS))).refusal is None
+        except OSError:
+            return False
+
+    async def _ask(self, job: Job, request: AskPlan | AskRerun) -> RerunPlan:
+        """Pass a request to the node that starts the job's occurrences. Raise ``OSError`` without an answer."""
+        if self._claims.needs_claim(job) or (job.options.enabled and self._calls.is_connected):
+            return await self._calls.ask(request, RerunPlan)
+        return await (self._plan(request) if isinstance(request, AskPlan) else self._add(request))
 
     # -- on the node that starts the attempts -------------------------------------------------------------------------
 

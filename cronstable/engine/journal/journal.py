@@ -93,6 +93,7 @@ class Journal:
             )
             self.recent.merge(record.key.job, [record])
             self.publish_row(record)
+            self._observers.notify(RunObserver.on_corrected, record)
 
     def publish_row(self, record: RunRecord) -> None:
         """Store a row that is already among the ``recent`` ones, and then notify the observers."""

@@ -48,6 +48,9 @@ class RunObserver(Observer):
     def on_recorded(self, record: RunRecord) -> None:
         """Handle a new row in this node's history, a run or a skip. It is already queued for the state store."""
 
+    def on_corrected(self, record: RunRecord) -> None:
+        """Handle the real result of a run that was recorded as interrupted or lost. ``on_recorded`` has it too."""
+
     def on_left(self, job: Job, key: RunKey) -> None:
         """Handle a durable run that this daemon has stopped following. It gets no record here."""
 
