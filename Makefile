@@ -78,6 +78,8 @@ SEEDS ?= 2000
 # A seed takes about a second.
 FATE_SEEDS ?= 700
 FLOW_SEEDS ?= 300
+# The number of seeds of tests/fates/nights.
+NIGHT_SEEDS ?= 300
 # The number of seeds of tests/ordinary, and of the repairs. A seed takes about a second.
 ORDINARY_SEEDS ?= 1000
 
@@ -104,7 +106,7 @@ endurance-simulator: $(READY)
 	CRONSTABLE_SIM_SEEDS=$(SEEDS) $(LONG_PYTEST) -n $(WORKERS) tests/unit/testing/sim plugins/cronstable-gossip
 
 endurance-fates: $(READY)
-	CRONSTABLE_FATE_SEEDS=$(FATE_SEEDS) CRONSTABLE_FLOW_SEEDS=$(FLOW_SEEDS) $(LONG_PYTEST) -n $(WORKERS) tests/fates
+	CRONSTABLE_FATE_SEEDS=$(FATE_SEEDS) CRONSTABLE_FLOW_SEEDS=$(FLOW_SEEDS) CRONSTABLE_NIGHT_SEEDS=$(NIGHT_SEEDS) $(LONG_PYTEST) -n $(WORKERS) tests/fates
 
 endurance-ordinary: $(READY)
 	CRONSTABLE_ORDINARY_SEEDS=$(ORDINARY_SEEDS) $(LONG_PYTEST) -n $(WORKERS) tests/ordinary

@@ -45,10 +45,15 @@ def _receive_no_signals(*_):
         yield receive
 
 
+def run_repeatably(scenario):
+    """Run an async function on virtual time, so that each run has the same timeline. Return its result."""
+    with patch.object(CancelScope, "__init__", _init_scope), patch("anyio.open_signal_receiver", _receive_no_signals):
+        return run_virtual(scenario)
+
+
 def run_plan(plan, parts=(World, Saboteur, judge)):
     """Return the evidence and the findings of a plan. Excused findings are included."""
-    with patch.object(CancelScope, "__init__", _init_scope), patch("anyio.open_signal_receiver", _receive_no_signals):
-        return run_virtual(lambda: _run(plan, *parts))
+    return run_repeatably(lambda: _run(plan, *parts))
 
 
 def check_seed(setup, seed):

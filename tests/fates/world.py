@@ -24,6 +24,7 @@ from cronstable.testing.clock import VirtualClock
 from cronstable.testing.memory import MemoryLeaseStore, Point
 from tests.daemons import DUE, Fleet, Node, get_plugins
 from tests.fates.evidence import Append, Episode, Evidence, Life, Message, Row, Run, get_machine
+from tests.fates.expiry import set_expiry
 from tests.fates.plan import SETUPS, TTL, WINDOW
 
 BEGINNING = DUE + 0.3
@@ -87,6 +88,12 @@ class _LogStore(MemoryLeaseStore):
     def __init__(self, node):
         super().__init__(node.fleet.lease, clock=_StoreClock(node.fleet), at=node.reach_election)
         self._node = node
+
+    def _hold(self, *args):
+        held = super()._hold(*args)
+        if self._node.fleet.expiry != "dated":
+            self.lease.record = replace(self.lease.record, expires_at=None)
+        return held
 
     def commit_append(self, grant, number, record):
         world, refused = self._node.fleet, None
@@ -189,9 +196,10 @@ class Daemon(Node):
 
     def make_store(self, config, host):
         parts = self.fleet.clock, self.fleet.get_contents(self.name)
-        if self.fleet.plan.seed % 2:
-            return _BatchAccess(self, _BatchStore(self._random, *parts))
-        return _StateAccess(self, MemoryStateStore(*parts))
+        takes_batches = self.fleet.plan.seed % 2
+        store = _BatchStore(self._random, *parts) if takes_batches else MemoryStateStore(*parts)
+        set_expiry(store, self.fleet.expiry, host, self.fleet.clock)
+        return (_BatchAccess if takes_batches else _StateAccess)(self, store)
 
     async def reach_election(self, point, operation):
         if point is Point.AFTER_ANSWER:
@@ -265,9 +273,11 @@ class World(Fleet):
     ``active``: the episodes that are going on. ``room``, ``largest_record``: the limits of the claim log in bytes.
     ``allows_gaps``: the log takes a record whose predecessor is missing, as a third party's store may.
     ``gate_fails``: the periods in which the job with ``onlyIfLastSucceeded`` fails.
+    ``expiry``: the kind of lease records, one of ``EXPIRIES``. The election's record never vanishes.
     """
 
     node_class = Daemon
+    expiry = "dated"
 
     def __init__(self, plan):
         election, state = SETUPS[plan.setup].election, SETUPS[plan.setup].state

@@ -8,13 +8,14 @@ import time
 from collections import defaultdict
 
 from tests.fates.__main__ import _parse_seeds, list_timeline
-from tests.ordinary.plan import draw_plan
+from tests.ordinary.plan import draw_plan, draw_rare_plan
 from tests.ordinary.run import run_pair
 
 
 def main():
     parser = argparse.ArgumentParser(prog="python -m tests.ordinary", description=__doc__)
     parser.add_argument("--seeds", "--seed", type=_parse_seeds, default=range(20), help="a seed, or FIRST-LAST")
+    parser.add_argument("--rare", action="store_true", help="draw jobs that are due only twice")
     parser.add_argument("--verbose", action="store_true", help="print the plan, the timeline and all findings")
     parser.add_argument("--calm", action="store_true", help="print the timeline of the run without the event")
     parser.add_argument("--job", default="", help="limit the timeline to the jobs whose name contains this")
@@ -23,7 +24,7 @@ def main():
     gc.set_threshold(20_000, 20, 20)
     examples, failed, began = defaultdict(dict), 0, time.process_time()
     for seed in arguments.seeds:
-        plan = draw_plan(seed)
+        plan = (draw_rare_plan if arguments.rare else draw_plan)(seed)
         calm, eventful, findings = run_pair(plan)
         failed += bool(findings)
         if arguments.verbose:

@@ -3,7 +3,9 @@
 from collections import Counter
 from dataclasses import dataclass
 
+from tests.daemons import DUE
 from tests.fates.evidence import show_time
+from tests.ordinary.plan import SECOND_NIGHT
 from tests.ordinary.story import ACCEPTED, MOMENT
 
 
@@ -37,7 +39,9 @@ def _check_work(story, other):
             continue
         job = story.list_versions(name, at)[-1]
         had_to_start = end is None and not story.may_be_missed(job, at)
-        if had_to_start and at < story.began and other.get_end(name, at):
+        if at == DUE + SECOND_NIGHT:
+            yield "second-night-lost", name, at
+        elif had_to_start and at < story.began and other.get_end(name, at):
             yield "waiting-work-lost", name, at
         elif had_to_start and job.on_missed == "run-all":
             yield "run-all-has-a-hole", name, at

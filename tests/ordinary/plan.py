@@ -1,10 +1,14 @@
-"""Draws the jobs and the one event of a seed. Jobs are due only in the minute after ``DUE``, so all work can end."""
+"""Draws the jobs and the one event of a seed.
+
+Jobs are due only in the minute after ``DUE``, so all work can end. Rare jobs are due once then, and once more later.
+"""
 
 from dataclasses import dataclass, fields, replace
 from datetime import UTC, datetime
 from random import Random
 
 from tests.daemons import DUE, REPORT
+from tests.fates.expiry import EXPIRIES
 from tests.fates.flow.plan import WHEN, Pool
 
 SETUPS = ("single", "both", "log")
@@ -13,6 +17,8 @@ EDITS = ("holiday", "closed", "move", "move", "extend", "rename", "remove", "com
 CALENDARS = {"holiday": range(86_400, 2 * 86_400), "closed": range(38, 47)}
 """The seconds after ``DUE`` that each calendar excludes."""
 WINDOW = 10
+SECOND_NIGHT = 200
+"""The second at which a rare job is due again."""
 
 
 def format_time(second):
@@ -25,6 +31,7 @@ class Job:
 
     ``interval``: its schedule uses ``every``. ``extra``: a further second. ``failing``: the seconds whose runs fail.
     ``after``: pairs of a parent and its ``when``. ``gated``: it has ``onlyIfLastSucceeded``.
+    ``has_slot``: its ``concurrencyScope`` is ``cluster``.
     """
 
     name: str
@@ -39,6 +46,7 @@ class Job:
     on_missed: str = "skip"
     rerun: bool = False
     gated: bool = False
+    has_slot: bool = False
     pool: Pool | None = None
     after: tuple[tuple[str, str], ...] = ()
     command: str = "true"
@@ -60,6 +68,7 @@ class Job:
         job |= {"onFailure": REPORT, "alert": REPORT | {"onMissed": True, "repeatAfter": 0.001}}
         optional = {"schedule": self._describe_schedule(), "except": list(self.calendars)}
         optional |= {"pool": self.pool and self.pool.name, "after": [{"job": p, "when": w} for p, w in self.after]}
+        optional |= {"concurrencyScope": "cluster", "executionTimeout": "2h"} if self.has_slot else {}
         return job | {key: value for key, value in optional.items() if value}
 
     def _describe_schedule(self):
@@ -68,7 +77,7 @@ class Job:
         schedule = f"{self.offset}-59/{self.period} 0 * * * * *"
         if self.interval:
             schedule = {"every": f"{self.period}s", "from": format_time(self.offset), "until": format_time(59)}
-        return schedule if self.extra is None else [schedule, f"{self.extra} 0 * * * * *"]
+        return schedule if self.extra is None else [schedule, f"{self.extra % 60} {self.extra // 60} * * * * *"]
 
 
 def list_times(jobs, name):
@@ -100,13 +109,18 @@ class Event:
 
 @dataclass(frozen=True)
 class Plan:
-    """``setup`` is a key of the fault checker's set-ups. ``history`` is ``maxRunsPerJob``."""
+    """``setup`` is a key of the fault checker's set-ups. ``history`` is ``maxRunsPerJob``.
+
+    ``expiry`` is the kind of lease records. ``last`` is the last second at which a job can be due.
+    """
 
     setup: str
     seed: int
     jobs: tuple[Job, ...]
     event: Event | None
     history: int = 1000
+    expiry: str = "dated"
+    last: int = 59
 
     @property
     def machines(self):
@@ -120,6 +134,30 @@ def draw_plan(seed):
         # Without a store, `onlyIfLastSucceeded` is about the runs of one daemon.
         jobs = tuple(job for job in jobs if not job.gated)
     return Plan(setup, seed, jobs, _draw_event(random, setup, jobs), random.choice((2, 3, 1000)))
+
+
+def draw_rare_plan(seed):
+    """Return a plan whose jobs are due only twice. The event falls around the first time."""
+    random = Random(f"ordinary/rare/{seed}")
+    setup = random.choice((*SETUPS, "both", "both"))
+    jobs = tuple(job for job in _list_rare_jobs(random) if setup != "log" or not (job.gated or job.has_slot))
+    event = _draw_event(random, setup, jobs)
+    while event.edit == "extend":  # It would replace the second night.
+        event = _draw_event(random, setup, jobs)
+    return Plan(setup, seed, jobs, event, expiry=random.choice(EXPIRIES), last=SECOND_NIGHT)
+
+
+def _list_rare_jobs(random):
+    """Return the job of the production guide, and one for each other key that can hold a run back."""
+    night, pool = {"period": 60, "offset": random.randrange(12, 26), "extra": SECOND_NIGHT}, Pool("db", 1)
+    return (
+        Job("export", **night, lasts=10.3, overlap="Forbid", on_missed="run-once", has_slot=True),
+        Job("mirror", **night, lasts=10.3, overlap=random.choice(("Forbid", "Replace")), rerun=True, has_slot=True),
+        Job("orders", **night, lasts=4.3, on_missed="run-all", pool=pool),
+        Job("report", lasts=2.3, on_missed="run-all", after=(("orders", "success"),)),
+        Job("backup", **night, lasts=7.3, overlap="Queue", pool=pool),
+        Job("gated", **night, lasts=7.3, gated=True),
+    )
 
 
 def _draw_jobs(random):

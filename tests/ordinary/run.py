@@ -1,18 +1,16 @@
 """Runs a plan on whole daemons, in the world of the fault checker."""
 
 from dataclasses import replace
-from unittest.mock import patch
 
 import anyio
-from anyio._backends._asyncio import CancelScope
 
 from cronstable.api import Done, Drain, PauseJobs, ResumeJobs, Undrain
 from cronstable.leadership import LeaseTiming
-from cronstable.testing.clock import run_virtual, until
+from cronstable.testing.clock import until
 from tests.calendars import add_ranges
 from tests.daemons import DUE
 from tests.fates.flow.plan import describe_pools
-from tests.fates.run import _init_scope, _receive_no_signals
+from tests.fates.run import run_repeatably
 from tests.fates.world import World
 from tests.ordinary.judge import judge
 from tests.ordinary.plan import CALENDARS, WINDOW, apply_edit, format_time
@@ -32,7 +30,7 @@ class OrdinaryWorld(World):
         super().__init__(plan)
         self.at, self.plugins, self.expects_tracebacks = DUE - 9.7, add_ranges(self.plugins), False
         self.timing, self.state_keys = replace(LeaseTiming.for_ttl(15), poll=POLL), {"maxRunsPerJob": plan.history}
-        self.shutdown_grace = plan.event and plan.event.grace
+        self.shutdown_grace, self.expiry = plan.event and plan.event.grace, plan.expiry
         self.sections["pools"] = describe_pools(plan.jobs)
         self.sections["calendars"] = {
             name: {"ranges": [f"{format_time(span.start)} {format_time(span.stop)}"]}
@@ -91,7 +89,7 @@ class OrdinaryWorld(World):
 
     async def settle(self):
         """Wait until all work has ended."""
-        await self.wait_until(max(60, self.now - DUE + AFTERMATH - QUIET))
+        await self.wait_until(max(self.plan.last + 1, self.now - DUE + AFTERMATH - QUIET))
         busy_at = self.now
         while self.now < min(busy_at + QUIET, DUE + LONGEST):
             await anyio.sleep(4)
@@ -112,8 +110,7 @@ async def _run(plan):
 
 
 def run_once(plan):
-    with patch.object(CancelScope, "__init__", _init_scope), patch("anyio.open_signal_receiver", _receive_no_signals):
-        return run_virtual(lambda: _run(plan))
+    return run_repeatably(lambda: _run(plan))
 
 
 def run_pair(plan):
