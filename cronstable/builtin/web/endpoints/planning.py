@@ -162,7 +162,8 @@ def _parse_zone(request: web.Request) -> tzinfo:
     if name == "UTC":
         return UTC
     try:
-        return ZoneInfo(name[:MAX_TEXT_LENGTH])
+        # The cache would keep the old rules after an update of the database.
+        return ZoneInfo.no_cache(name[:MAX_TEXT_LENGTH])
     except (KeyError, ValueError, OSError):
         # zoneinfo raises different errors for missing, malformed and unreadable names.
         fail(400, f"unknown timezone {name[:MAX_TEXT_LENGTH]!r}; use a name such as Europe/Berlin or UTC")

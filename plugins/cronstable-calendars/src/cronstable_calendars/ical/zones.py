@@ -67,7 +67,8 @@ def _look_up(name: str) -> tzinfo | None:
     parts = name.split("/")[-4:]
     for key in ("/".join(parts[skip:]) for skip in range(len(parts))) if name.startswith("/") else (name,):
         try:
-            return ZoneInfo(key)
+            # The cache would keep the old rules after an update of the database.
+            return ZoneInfo.no_cache(key)
         except (KeyError, ValueError, OSError):
             continue
     return None
