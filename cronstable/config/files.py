@@ -13,7 +13,7 @@ from cronstable.config.crontab import looks_like_crontab
 from cronstable.config.document import Map, YamlDocument, parse
 from cronstable.config.model import Findings
 from cronstable.model.finding import Finding, Severity
-from cronstable.plugin.text_files import MAX_CONFIG_BYTES, read_leniently
+from cronstable.plugin.text_files import MAX_CONFIG_BYTES, read_leniently, split_lines
 
 _YAML_SUFFIXES: Final = (".yml", ".yaml")
 _FILE_PATTERNS: Final = ("*.yaml", "*.yml", "*.crontab", "*.cron", "crontab")
@@ -25,6 +25,13 @@ class Source(Struct):
     path: str
     document: YamlDocument
     crontab: str | None = None
+
+    @property
+    def is_empty(self) -> bool:
+        """True if the file holds nothing but white space and comments."""
+        if self.crontab is None:
+            return not self.document.root
+        return all(line.lstrip()[:1] in ("", "#") for line in split_lines(self.crontab))
 
 
 class Reader(Struct):
@@ -41,12 +48,10 @@ class Reader(Struct):
             yield path
             return
         try:
-            names = sorted(os.listdir(path))
+            files = list_directory(path)
         except OSError as error:
             self._report_unreadable(path, error)
             return
-        entries = [os.path.join(path, name) for name in names if _is_configuration(name)]
-        files = [entry for entry in entries if not os.path.isdir(entry)]
         if not files:
             # This is valid, but it usually means an unmounted volume or a wrong path.
             message = "no configuration file is in this directory, so there are no jobs"
@@ -78,6 +83,12 @@ class Reader(Struct):
 
     def _report_unreadable(self, path: str, error: OSError) -> None:
         self.findings.add(Finding(path, 0, 0, (), f"cannot be read: {error.strerror}"))
+
+
+def list_directory(path: str) -> list[str]:
+    """Return the paths of a directory's configuration files in name order, or raise ``OSError``."""
+    entries = (os.path.join(path, name) for name in sorted(os.listdir(path)) if _is_configuration(name))
+    return [entry for entry in entries if not os.path.isdir(entry)]
 
 
 def _is_configuration(name: str) -> bool:

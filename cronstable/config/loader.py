@@ -37,6 +37,7 @@ from cronstable.config.validation.foreign_keys import explain_foreign_key
 from cronstable.config.validation.messages import UNKNOWN_KEY, quote
 from cronstable.config.validation.secrets import check_secrets
 from cronstable.config.validation.validate import Validation, Validator
+from cronstable.config.zones import LOCALTIME, list_zone_files
 from cronstable.model.admission import NO_RULES, JobRules
 from cronstable.model.finding import Finding, KeyPath, Problem, Severity
 from cronstable.model.fingerprint import compute_job_set_id
@@ -95,6 +96,8 @@ class _Loader(Struct):
     settings: dict[str, object] = field(default_factory=dict)
     _section_documents: dict[str, YamlDocument] = field(default_factory=dict)
     _done: dict[int, FileDefaults] = field(default_factory=dict)
+    _file_keys: dict[str, set[str]] = field(default_factory=dict)
+    _empty_files: set[str] = field(default_factory=set)
     _job_count: int = 0
 
     def finish(self, path: str) -> LoadResult:
@@ -104,6 +107,7 @@ class _Loader(Struct):
         rules = self._build_rules(path)
         if "state" not in self._section_documents:
             self._check_jobs_without_state()
+        self._watch_zones()
         findings = self.findings.sorted()
         watched = tuple(self.reader.watched)
         if self.findings.has_errors:
@@ -122,8 +126,18 @@ class _Loader(Struct):
             calendars=tuple(self.calendars.usable.values()),
             rules=rules,
             section_files={key: document.file for key, document in self._section_documents.items()},
+            file_keys=self._file_keys,
+            empty_files=self._empty_files,
         )
         return LoadResult(config, findings, watched)
+
+    def _watch_zones(self) -> None:
+        """Watch the files of the jobs' time zones, so that new rules cause a reload."""
+        jobs = self.job_set.jobs
+        for name in sorted({getattr(job.schedule.zone, "key", "") for job in jobs}):
+            self.reader.watched.update(dict.fromkeys(list_zone_files(name)))
+        if any(job.options.timezone is None and not job.options.utc for job in jobs):
+            self.reader.watched[LOCALTIME] = None
 
     def _build_rules(self, path: str) -> JobRules:
         """Build the admission rules that the configuration uses. Build none after an error: jobs may be missing."""
@@ -184,6 +198,9 @@ class _Loader(Struct):
         if done is not None:
             return done
         document, root = source.document, source.document.root
+        self._file_keys[source.path] = set(root or ()) - {"jobs"}
+        if source.is_empty:
+            self._empty_files.add(source.path)
         if source.crontab is not None:
             jobs = list(CrontabJobs(source.path, source.crontab, self.options, self.findings, self.job_set.now))
             self._count_jobs(source, len(jobs))
@@ -219,6 +236,8 @@ class _Loader(Struct):
 
     def _count_jobs(self, source: Source, count: int) -> None:
         self._job_count += count
+        if count:
+            self._file_keys[source.path].add("jobs")
         if self._job_count > MAX_JOBS:
             self._abort(source, Problem(("jobs",), TOO_MANY_JOBS))
 
@@ -320,8 +339,11 @@ class _Loader(Struct):
             reason = "is a directory; name the files in it" if os.path.isdir(target) else "does not exist"
             self._report(source, [Problem(path, f"the included file {target} {reason}")])
             return FileDefaults()
-        included = self.reader.read(target)
-        return self.load_file(included, chain) if included is not None else FileDefaults()
+        if (included := self.reader.read(target)) is None:
+            return FileDefaults()
+        inherited = self.load_file(included, chain)
+        self._file_keys[source.path] |= self._file_keys[included.path]
+        return inherited
 
     def _load_sections(
         self, source: Source, root: Map, checked: Validation, selections: Mapping[str, Selection]

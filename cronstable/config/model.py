@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Set
 from dataclasses import replace
 from functools import cached_property
 
@@ -59,7 +59,8 @@ class Config(Struct, frozen=True, dict=True):
 
     ``jobs`` are in file order, included files first. ``sections`` holds other top-level sections such as ``web``, and
     ``settings`` their parsed form for services. A change to any path in ``watched`` calls for a reload.
-    ``section_files`` names the file of each section.
+    ``section_files`` names the file of each section. ``file_keys`` has the top-level keys of each file and its
+    includes, with ``jobs`` only if there is a job. ``empty_files`` hold nothing but white space and comments.
     """
 
     jobs: tuple[Job, ...]
@@ -73,6 +74,8 @@ class Config(Struct, frozen=True, dict=True):
     calendars: tuple[NamedCalendar, ...] = ()
     rules: JobRules = NO_RULES
     section_files: Mapping[str, str] = field(default_factory=dict)
+    file_keys: Mapping[str, Set[str]] = field(default_factory=dict)
+    empty_files: Set[str] = frozenset()
 
     @cached_property
     def secret_sources(self) -> list[Mapping[str, Json]]:

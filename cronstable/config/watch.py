@@ -6,38 +6,60 @@ files are hashed, because a rotated secret can keep its size and modification ti
 
 from __future__ import annotations
 
+import errno
 import hashlib
 import os
 import stat
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Final, TypeAlias
+
+from msgspec import Struct
+
+from cronstable.config.files import list_directory
 
 _HASH_LIMIT: Final = 64 * 1024
 """Size in bytes up to which a file's content is hashed."""
 
-_Entry: TypeAlias = tuple[str, str, tuple[int, ...], str]
-FileSnapshot: TypeAlias = tuple[_Entry, ...]
-"""A snapshot of the watched paths. Two snapshots are equal if nothing changed between them."""
+
+class FileState(Struct, frozen=True):
+    """The state of one path. ``is_blank``: it holds nothing but white space. ``error``: the errno if unreadable."""
+
+    real_path: str = ""
+    stamp: tuple[int, ...] = ()
+    digest: str = ""
+    is_blank: bool = False
+    entries: tuple[str, ...] = ()
+    error: int | None = None
+
+    @property
+    def is_gone(self) -> bool:
+        """True if no file is at the path."""
+        return self.error in (errno.ENOENT, errno.ENOTDIR) or (self.error is None and not self.stamp)
+
+
+FileSnapshot: TypeAlias = Mapping[str, FileState]
+"""The state of each watched path. Two snapshots are equal if nothing changed between them."""
 
 
 def take_snapshot(paths: Iterable[str]) -> FileSnapshot:
-    """Take a snapshot of the paths, including missing and unreadable ones. Blocks on file I/O."""
-    return tuple(_inspect_path(path) for path in sorted(set(paths)))
+    """Inspect the paths, and the configuration files in those that are directories. Blocks on file I/O."""
+    states = {path: _inspect_path(path) for path in paths}
+    entries = (entry for state in states.values() for entry in state.entries)
+    return states | {entry: _inspect_path(entry) for entry in entries if entry not in states}
 
 
-def _inspect_path(path: str) -> _Entry:
+def _inspect_path(path: str) -> FileState:
     try:
         info = os.stat(path)
         real = os.path.realpath(path)
         if stat.S_ISDIR(info.st_mode):
             # Compare names instead of timestamps, which change whenever a temporary file comes and goes.
-            return path, real, (), "\n".join(sorted(os.listdir(path)))
+            return FileState(real, entries=tuple(list_directory(path)))
         stamp = (info.st_mtime_ns, info.st_size, info.st_ino, info.st_dev)
-        return path, real, stamp, _hash_file(path) if stat.S_ISREG(info.st_mode) and info.st_size <= _HASH_LIMIT else ""
+        if not stat.S_ISREG(info.st_mode) or info.st_size > _HASH_LIMIT:
+            return FileState(real, stamp)
+        with open(path, "rb") as file:
+            data = file.read(_HASH_LIMIT + 1)
+        return FileState(real, stamp, hashlib.sha256(data).hexdigest(), is_blank=not data.strip())
     except (OSError, ValueError) as error:
-        return path, "", (), f"unreadable: {getattr(error, 'errno', None)}"
-
-
-def _hash_file(path: str) -> str:
-    with open(path, "rb") as file:
-        return hashlib.sha256(file.read(_HASH_LIMIT + 1)).hexdigest()
+        return FileState(error=getattr(error, "errno", None) or errno.EINVAL)

@@ -6,13 +6,16 @@ from collections.abc import Iterator
 from datetime import tzinfo
 from typing import Final
 
-from cronstable.cron.clock_changes import EARLIEST, LATEST
+from cronstable.cron.clock_changes import EARLIEST, LATEST, get_offset
 from cronstable.cron.exclusions import NamedCalendar
 from cronstable.cron.expression import Schedule
 
 MAX_STEPS: Final = 1000
 """The most occurrences of a schedule that one comparison looks at."""
 MAX_EXCLUDED_RANGES: Final = 32
+SWITCH_MARGIN: Final = 2
+"""Seconds that may pass between the decision for new zone rules and their use."""
+MAX_SWITCH_STEPS: Final = 24
 
 
 def find_common(old: Schedule, new: Schedule, after: int, until: int) -> Iterator[tuple[int, int]]:
@@ -36,6 +39,29 @@ def find_common(old: Schedule, new: Schedule, after: int, until: int) -> Iterato
         found, until = None, at
     if found is not None:
         yield found
+
+
+def has_new_rules(old: Schedule, new: Schedule) -> bool:
+    """Return True if the schedules are written alike, but the rules of their time zone have been replaced."""
+    if old.zone is new.zone:
+        return False
+    return (old.text, old.day_match, str(old.zone)) == (new.text, new.day_match, str(new.zone))
+
+
+def find_switch_time(old: Schedule, zone: tzinfo, now: int) -> int:
+    """Return the first time from ``now`` on at which a schedule can take the new rules ``zone``.
+
+    At that time, no occurrence is past by one set of rules and still to come by the other. Return ``now`` if the
+    schedule is too frequent to have such a time, or if it is not ``fixed``.
+    """
+    at = now
+    for _ in range(MAX_SWITCH_STEPS if old.fixed else 0):
+        shift = get_offset(at, zone) - get_offset(at, old.zone)
+        last = old.prev_before(at + max(shift, 0) + SWITCH_MARGIN + 1)
+        if not shift or last is None or (free := last + max(-shift, 0) + SWITCH_MARGIN + 1) <= at:
+            return at
+        at = free
+    return now
 
 
 def list_excluded(calendar: NamedCalendar, zone: tzinfo, since: int) -> list[list[int]]:

@@ -5,12 +5,15 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Callable
+from functools import partial
 
 import anyio
 from attrs import define
+from msgspec.structs import replace
 
-from cronstable.config import LoadResult, format_findings
+from cronstable.config import Config, LoadResult, format_findings
 from cronstable.config.watch import FileSnapshot, take_snapshot
+from cronstable.daemon import reload_rules as rules
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.finding import Severity
 from cronstable.plugin.contract.host import ReloadHealth
@@ -20,6 +23,12 @@ LOAD_DEADLINE: Seconds = 120.0
 STAT_DEADLINE: Seconds = 20.0
 CHECK_LEAD_TIME: Seconds = 2.0
 """How long before each full minute the files are checked, so that an edit applies to that minute's jobs."""
+SHORT_QUIET: Seconds = 1.5
+"""How long changed files must stay the same before they apply. It ends before the full minute."""
+LONG_QUIET: Seconds = 5.0
+"""How long they must stay the same after they were seen changing, or if they have lost a section."""
+SETTLE_DEADLINE: Seconds = 30.0
+"""How long a check waits for files that keep changing, before it counts as failed."""
 CALENDAR_REFRESH: Seconds = 7 * 86_400.0
 """How often a configuration with calendars is loaded unasked, to extend them and to warn of dates that run out."""
 
@@ -35,11 +44,15 @@ class Reloader:
     _log: logging.Logger
 
     def __attrs_post_init__(self) -> None:
-        self._seen: FileSnapshot | None = None
-        self._watched = self._first.watched
-        self._forced = False
-        self._refresh_at = self._plan_refresh(self._first)
+        assert self._first.config is not None, "a daemon starts only with a valid configuration"
+        self._config, self._watched = self._first.config, self._first.watched
+        self._seen: FileSnapshot = {}  # at the last check
+        self._applied: FileSnapshot = {}  # when the configuration in force was loaded
+        self._must_load = False  # even if no file has changed
+        self._is_unsettled = False  # the files were seen changing, and have not settled since
+        self._refresh_at = self._plan_refresh(self._config)
         self._sleep = anyio.CancelScope()
+        self._is_requested = False
         at = self._clock.now().wall
         self.health = ReloadHealth(ok=True, at=at, last_success=at)
         self._previous_success = at
@@ -58,36 +71,98 @@ class Reloader:
             self.health = ReloadHealth(ok=True, at=wall, last_success=wall)
 
     def force(self) -> None:
-        """Reload now even if no file changed, and again each minute until a load succeeds."""
-        self._forced = True
+        """Apply the files now, as they are. If they are invalid, each later check loads them until they are valid."""
+        self._is_requested = True
         self._sleep.cancel()
 
     async def prime(self) -> None:
         """Record the current state of the files as the baseline for detecting changes."""
-        self._seen = await self._read_signature(self._watched)
+        self._seen = self._applied = await self._look() or {}
 
     async def wait_and_check(self) -> LoadResult | None:
         """Wait until the next check is due, then return the result of ``check``."""
-        # A scope that is already cancelled does not sleep, so a request between two checks is not lost.
-        with self._sleep:
-            await self._clock.sleep(self._compute_delay())
-        self._sleep = anyio.CancelScope()
+        await self._pause(self._compute_delay())
         return await self.check()
+
+    async def _pause(self, seconds: Seconds) -> None:
+        """Sleep, but not beyond a request."""
+        if seconds > 0 and not self._is_requested:
+            with anyio.CancelScope() as self._sleep:
+                await self._clock.sleep(seconds)
 
     def _compute_delay(self) -> Seconds:
         wall = self._clock.now().wall
         return (60.0 - CHECK_LEAD_TIME - wall % 60.0) % 60.0 or 60.0
 
     async def check(self) -> LoadResult | None:
-        """Return the new configuration if it changed and is valid, or else None."""
-        watched = self._watched
-        seen = await self._read_signature(watched)
-        is_old = self._clock.now().boot >= self._refresh_at
-        if not self._forced and (seen is None or (seen == self._seen and not is_old)):
+        """Return a new configuration to apply, or None."""
+        result = None if self._is_requested else await self._check_unasked()
+        # A request ends the wait for settled files too.
+        return await self._check_on_request() if result is None and self._is_requested else result
+
+    async def _check_on_request(self) -> LoadResult | None:
+        """Accept the files as they are. A request or an edit that arrives during the load causes another load."""
+        self._is_requested, self._is_unsettled, self._must_load = False, False, True
+        seen = self._seen = await self._look() or {}
+        if (result := await self._read()) is None or (config := self._unpack(result)) is None:
+            return None
+        if not seen.keys() >= set(result.watched):
+            self._seen = {**(await self._look() or {}), **seen}
+        return self._accept(result, config)
+
+    async def _check_unasked(self) -> LoadResult | None:
+        """Accept changed files once they have settled, unless the change looks like an accident."""
+        if (seen := await self._look()) is None:
+            return None
+        before, is_old = self._seen, self._clock.now().boot >= self._refresh_at
+        if not (is_old or self._must_load or rules.list_changed(before, seen)):
+            return None
+        if (result := await self._read_settled(seen)) is None:
             return None
         if is_old:
+            # If this load fails, the repair of the files causes the next.
             self._refresh_at = self._clock.now().boot + CALENDAR_REFRESH
-        self._seen = seen
+        if (config := self._unpack(result)) is None:
+            return None
+        loss = rules.explain_loss(self._config, config, self._seen)
+        if (why := loss or rules.explain_emptied(self._applied, before, self._seen)) is None:
+            return self._accept(result, config)
+        self._must_load = loss is None
+        self._refuse(why)
+        return None
+
+    async def _read_settled(self, seen: FileSnapshot) -> LoadResult | None:
+        """Load until the files are the same before a load and some seconds later. Return None if that fails."""
+        deadline = self._clock.now().boot + SETTLE_DEADLINE
+        while True:
+            began, result = self._clock.now().boot, await self._read()
+            if result is None:
+                self._must_load = True
+                return None
+            # A file that the load has found for the first time needs a snapshot from before it is read.
+            is_covered = seen.keys() >= set(result.watched)
+            if is_covered:
+                await self._pause(began + self._choose_quiet(result) - self._clock.now().boot)
+            if self._is_requested or (after := await self._look()) is None:
+                return None
+            changed = [path for path in rules.list_changed(seen, after) if path in seen]
+            self._is_unsettled |= bool(changed)
+            if is_covered and not changed:
+                self._seen, self._is_unsettled = after, False
+                return result
+            if changed and self._clock.now().boot >= deadline:
+                self._seen, self._must_load = after, True
+                self._refuse(f"the files keep changing ({rules.join_names(changed)}); SIGHUP applies them as they are")
+                return None
+            seen = after
+
+    def _choose_quiet(self, result: LoadResult) -> Seconds:
+        """Return how long the files must stay the same. A half-written file looks like the removal of a section."""
+        lost = rules.list_lost_keys(self._config, result.config) if result.config is not None else ()
+        return LONG_QUIET if self._is_unsettled or any(key != "jobs" for key in lost) else SHORT_QUIET
+
+    async def _read(self) -> LoadResult | None:
+        """Load the configuration and watch its files too. Record a failure if the load has no result."""
         try:
             result = await self._threads.run(self._load, timeout=LOAD_DEADLINE, lane="config")
         except TimeoutError:
@@ -97,36 +172,48 @@ class Reloader:
             self._log.exception("reading the configuration failed; the old job set stays in force")
             self._record_failure(f"{type(error).__name__}: {error}")
             return None
-        self._watched = tuple(dict.fromkeys((*result.watched, *(self._watched if result.config is None else ()))))
-        if result.config is None:
-            errors = [f for f in result.findings if f.severity is Severity.ERROR]
-            text = format_findings(errors, "text")
-            self._log.error("the edited configuration is not valid; the old job set stays in force:\n%s", text)
-            self._record_failure(text)
-            return None
-        # A request or an edit that arrived during the load may not be in its result, so it causes another load.
-        self._forced = self._sleep.cancel_called
-        if self._watched != watched:
-            self._forced = await self._read_signature(watched) != seen or self._sleep.cancel_called
-            self._seen = await self._read_signature(self._watched)
-        self._refresh_at = self._plan_refresh(result)
-        wall = self._clock.now().wall
-        self._previous_success = self.health.last_success
-        self.health = ReloadHealth(ok=True, at=wall, last_success=wall)
+        self._watched = tuple(dict.fromkeys((*result.watched, *self._watched)))
         return result
 
-    def _plan_refresh(self, result: LoadResult) -> Seconds:
-        has_calendars = result.config is not None and any(job.schedule.calendars for job in result.config.jobs)
+    def _accept(self, result: LoadResult, config: Config) -> LoadResult:
+        now = self._clock.now()
+        jobs, switch_times = rules.keep_old_zones(self._config.jobs, config.jobs, int(now.wall))
+        self._config, self._watched, self._applied = replace(config, jobs=jobs), result.watched, self._seen
+        self._must_load, self._refresh_at = False, self._plan_refresh(config)
+        if switch_times:
+            self._refresh_at = min(self._refresh_at, now.boot + min(switch_times.values()) - now.wall)
+            text = "new time zone rules would skip or repeat a run of %s; the old rules apply until that run is past"
+            self._log.warning(text, rules.join_names(list(switch_times)))
+        self._previous_success = self.health.last_success
+        self.health = ReloadHealth(ok=True, at=now.wall, last_success=now.wall)
+        return replace(result, config=self._config)
+
+    def _plan_refresh(self, config: Config) -> Seconds:
+        has_calendars = any(job.schedule.calendars for job in config.jobs)
         return self._clock.now().boot + CALENDAR_REFRESH if has_calendars else math.inf
+
+    def _unpack(self, result: LoadResult) -> Config | None:
+        """Return the configuration, or else record why there is none."""
+        if result.config is None:
+            text = format_findings([f for f in result.findings if f.severity is Severity.ERROR], "text")
+            self._log.error("the edited configuration is not valid; the old job set stays in force:\n%s", text)
+            self._record_failure(text)
+        return result.config
+
+    def _refuse(self, why: str) -> None:
+        if why != self.health.error:
+            self._log.error("the configuration is not reloaded; the old one stays in force: %s", why)
+        self._record_failure(why)
 
     def _record_failure(self, error: str) -> None:
         self.health = ReloadHealth(
             ok=False, at=self._clock.now().wall, last_success=self.health.last_success, error=error
         )
 
-    async def _read_signature(self, paths: tuple[str, ...]) -> FileSnapshot | None:
+    async def _look(self) -> FileSnapshot | None:
         try:
-            return await self._threads.run(lambda: take_snapshot(paths), timeout=STAT_DEADLINE, lane="config")
+            return await self._threads.run(partial(take_snapshot, self._watched), timeout=STAT_DEADLINE, lane="config")
         except TimeoutError:
-            self._log.warning("the configuration files could not be checked within %g s", STAT_DEADLINE)
+            self._must_load = True
+            self._refuse(f"the configuration files could not be checked within {STAT_DEADLINE:g} s")
             return None

@@ -11,7 +11,7 @@ import anyio
 import pytest
 
 from cronstable.config import Config, LoadResult
-from cronstable.daemon.reload import CHECK_LEAD_TIME, Reloader
+from cronstable.daemon.reload import Reloader
 from cronstable.model.finding import Finding
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import InlineThreads
@@ -85,7 +85,7 @@ def test_an_edit_applies_just_before_the_next_full_minute(config: Path) -> None:
         assert result is not None
         assert result.config is not None
         assert result.config.job_set_id == "two"
-        assert bench.clock.now().wall == pytest.approx(MINUTE_START + 60 - CHECK_LEAD_TIME)
+        assert bench.clock.now().wall == pytest.approx(MINUTE_START + 59.5)
 
     scenario(body, config)
 

@@ -13,6 +13,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from cronstable.cron.edits import has_new_rules
 from cronstable.cron.expression import Schedule
 from cronstable.engine.claims.rules.metadata import list_backlog
 from cronstable.engine.claims.rules.types import KnownSince, Ledger, Skip, Start, SweepResult
@@ -85,7 +86,7 @@ class DueOccurrences:
         self._due: dict[str, list[EpochSeconds]] = {}
         self._heap: list[tuple[EpochSeconds, int, str]] = []
         self._kept: set[tuple[str, EpochSeconds]] = set()
-        self._excluded: set[tuple[str, EpochSeconds]] = set()  # by the dates that a calendar had at their time
+        self._excluded: set[tuple[str, EpochSeconds]] = set()  # by the calendars or zone rules of their time
         self._wall: float | None = None
 
     @property
@@ -103,12 +104,13 @@ class DueOccurrences:
         return tuple(name for _, _, name in heapq.nsmallest(count, self._heap))
 
     def load(self, jobs: Iterable[ClaimableJob], wall: float) -> bool:
-        """Replace the job set. Occurrences of removed jobs are forgotten. Return True if a calendar has changed."""
+        """Replace the job set. Occurrences of removed jobs are forgotten. Return True if dates or zones changed."""
         old, self._jobs = self._jobs, {job.name: job for job in jobs}
         since, has_new_dates = int(wall - self.window), False
         self._excluded = {each for each in self._excluded if each[1] > since}
         for name, job in self._jobs.items():
-            if name in old and (before := old[name].schedule).calendars not in ((), job.schedule.calendars):
+            before = old.get(name, job).schedule
+            if before.calendars not in ((), job.schedule.calendars) or has_new_rules(before, job.schedule):
                 times, has_new_dates = job.schedule.fires(since, int(wall), int(wall) - since), True
                 self._excluded.update((name, at) for at in times if before.next_after(at - 1) != at)
         self._kept = {(job, at) for job, at in self._kept if job in self._jobs}
