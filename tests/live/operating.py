@@ -1,4 +1,4 @@
-"""Sends each command to each of three real nodes in turn, with tokens on. One test file per backend uses this."""
+"""Sends each command to each real node in turn, with tokens on. One test file per backend uses this."""
 
 import json
 import pkgutil
@@ -17,6 +17,9 @@ JOBS = """\
   - name: tick
     command: 'echo "$NODE $CRONSTABLE_SCHEDULED_AT 0" >> STAMPS'
     schedule: "* * * * * * *"
+  - name: bill
+    command: 'echo $CRONSTABLE_SCHEDULED_AT >> STAMPS.bill; test $CRONSTABLE_ATTEMPT != 0'
+    schedule: "*/2 * * * * * *"
   - name: slow
     command: 'echo "begun $DB_PASSWORD"; while kill -0 $PPID; do sleep 0.2; done'
     schedule: "30 2 29 2 *"
@@ -31,10 +34,11 @@ JOBS = """\
 
 
 class Operator:
-    """Drives a fleet. ``has_state`` is False if its nodes share only their election."""
+    """Drives a fleet. ``has_state``: its nodes share a state store. ``gossips``: they elect without a lease."""
 
-    def __init__(self, fleet, waiting, *, has_state):
-        self.fleet, self.nodes, self.waiting, self.has_state = fleet, fleet.nodes, waiting, has_state
+    def __init__(self, fleet, waiting, *, has_state, gossips=False):
+        self.fleet, self.nodes, self.waiting = fleet, fleet.nodes, waiting
+        self.has_state, self.gossips, self.shares_runs = has_state, gossips, has_state or gossips
         self.token_file = fleet.stamps.with_name("token")
         self.token_file.write_text(TOKEN)
 
@@ -45,7 +49,8 @@ class Operator:
             node.start()
         self.waiting(lambda: all(node.is_ready() for node in self.nodes), 60, "the nodes")
         assert all(node.cluster() is None for node in self.nodes), "the API must need a token"
-        for step in (self.rerun, self.backfill, self.follow_and_cancel, self.why, self.pause, self.drain):
+        drain = self.refuse_drain if self.gossips else self.drain
+        for step in (self.run, self.backfill, self.follow_and_cancel, self.why, self.rerun, self.pause, drain):
             for node, other in zip(self.nodes, [*self.nodes[1:], self.nodes[0]], strict=True):
                 step(node, other)
         starts = [scheduled for _, scheduled, _ in self.fleet.occurrences()]
@@ -54,7 +59,7 @@ class Operator:
 
     # -- the steps: each sends a command to ``node``, and ``other`` is the next node
 
-    def rerun(self, node, other):
+    def run(self, node, other):
         self.send(node, "run", "export", "--wait", "--scheduled-at", LEAP_DAYS[2], "-p", f"REGION={node.name}")
         assert self.read_exports(node.name) == LEAP_DAYS[2:]
 
@@ -72,7 +77,7 @@ class Operator:
 
     def follow_and_cancel(self, node, other):
         run_id = self.ask(other, "run", "slow")["run_id"]
-        if not self.has_state:
+        if not self.shares_runs:
             assert NEEDS_STORE in self.send(node, "logs", "slow")
             assert NEEDS_STORE in self.send(node, "cancel", "slow", code=1)
             assert NEEDS_STORE in self.send(other, "cancel", "slow")
@@ -93,14 +98,31 @@ class Operator:
         self.waiting(lambda: len(self.fleet.occurrences()) >= 3, 60, "scheduled runs")
         runner, scheduled, _ = self.fleet.occurrences()[1]
         answer = self.send(node, "why", "tick", scheduled)
-        assert f"ran on {runner}" in answer.splitlines()[1] or (not self.has_state and "share no history" in answer)
+        assert f"ran on {runner}" in answer.splitlines()[1] or (not self.shares_runs and "share no history" in answer)
+
+    def rerun(self, node, other):
+        def list_failures():
+            rows = (row for each in self.nodes for row in self.list_runs(each, "bill") if row["outcome"] == "failure")
+            return [f"{row['scheduled_at'][:19]}Z" for row in rows if row["scheduled_at"][:19] > since]
+
+        since = format_now()[:19]
+        self.waiting(list_failures, 30, "a failure")
+        at = list_failures()[0]
+        assert ": success" in self.send(node, "rerun", "bill", "--scheduled-at", at, "--wait")
+        assert "has succeeded" in self.send(other, "rerun", "bill", "--scheduled-at", at, code=1)
+        assert self.fleet.stamps.with_suffix(".bill").read_text().split().count(at) == 2
 
     def pause(self, node, other):
-        assert "confirmed by the leader" in self.send(node, "pause", "tick", "--strict")
+        strict = () if self.gossips else ("--strict",)
+        assert ("best effort" if self.gossips else "confirmed by the leader") in self.send(
+            node, "pause", "tick", *strict
+        )
+        if self.gossips:
+            self.waiting(lambda: all("paused" in self.send(n, "status", "tick") for n in self.nodes), 30, "the pause")
         paused_at = format_now()
         self.waiting(lambda: self.has_skipped_after(paused_at), 30, "a skip")
         assert not self.list_runners_after(paused_at)
-        self.send(node, "resume", "tick", "--strict")
+        self.send(node, "resume", "tick", *strict)
         self.waiting(lambda: self.list_runners_after(paused_at), 30, "a run after the pause")
 
     def drain(self, node, other):
@@ -113,6 +135,11 @@ class Operator:
         assert "drained" not in self.send(node, "status")
         # The next step asks another node, which hears of the undrain a moment later.
         self.waiting(lambda: all("drained" not in self.send(n, "status") for n in self.nodes), 30, "the undrain")
+
+    def refuse_drain(self, node, other):
+        assert "the gossip backend cannot drain a node; stop the node" in self.send(node, "drain", "--force", code=1)
+        assert "drained" not in self.send(node, "status")
+        self.send(node, "undrain")
 
     # -- commands and observations
 
