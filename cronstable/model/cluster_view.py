@@ -56,7 +56,8 @@ class LeaseView:
     """The ``lease`` block of GET /cluster.
 
     ``identity``, ``holder``: display names of this node and of the lease holder, without their tokens.
-    ``expiry``: wall seconds, if known. ``fields``: constant entries added by the backend, such as ``path``.
+    ``expiry``: wall seconds, if known. ``fence``: the highest that this node has seen, if the backend shows it.
+    ``fields``: constant entries added by the backend, such as ``path``.
     """
 
     identity: str

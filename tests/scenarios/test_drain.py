@@ -1,16 +1,48 @@
 """A drained node hands leadership over and stops competing, while its runs finish."""
 
 from collections import Counter
+from dataclasses import replace
 
 import anyio
 import pytest
 
-from cronstable.api import ClusterPolicy, Done, Drain, Refused, StartRun, Undrain
+from cronstable.api import ClusterPolicy, Done, Drain, Refused, StartRun, StoreUnavailable, Undrain
+from cronstable.leadership import LeaseTiming
 from cronstable.model.job import ConcurrencyPolicy
-from tests.daemons import DUE, Fleet, make_job, virtual
+from tests.daemons import DUE, Fleet, Node, make_job, virtual
 
 TICK = make_job("tick", "* * * * * * *")
 PREFER = make_job("prefer", "* * * * * * *", cluster_policy=ClusterPolicy.PREFER_LEADER)
+
+
+class PartialNode(Node):
+    """A daemon whose backend leaves the fleet's ``hidden`` fields out of its view, and may fail to release."""
+
+    can_release = True
+
+    def make_election(self, *arguments):
+        election = super().make_election(*arguments)
+        get_view = election.view
+
+        def view():
+            whole = get_view()
+            return replace(whole, lease=replace(whole.lease, **dict.fromkeys(self.fleet.hidden)))
+
+        election.view = view
+        return election
+
+    async def reach_election(self, point, operation):
+        await super().reach_election(point, operation)
+        if operation == "release" and not self.can_release:
+            raise StoreUnavailable("the connection was reset")
+
+
+@pytest.fixture(params=[(), ("expiry",), ("fence", "expiry", "holder")], ids=["whole", "no-expiry", "bare"])
+def partial_fleet(request):
+    """A fleet with the default ttl, which is longer than a drain's waits."""
+    fleet = Fleet(make_job(), election="claims")
+    fleet.node_class, fleet.hidden, fleet.timing = PartialNode, request.param, LeaseTiming.for_ttl(15)
+    return fleet
 
 
 def assert_once_each(fleet, first, last):
@@ -84,9 +116,28 @@ async def test_the_last_candidate_refuses_without_giving_up_its_term(other):
         assert not a.leads
 
 
+@pytest.mark.parametrize("successor", ["b", "a"], ids=["another-name", "the-same-name"])
 @virtual
-async def test_the_follower_of_a_dead_leader_is_the_last_candidate():
-    async with Fleet(TICK, election="claims").running() as fleet:
+async def test_a_drain_needs_no_optional_field_of_the_view(successor, partial_fleet):
+    async with partial_fleet.running() as fleet:
+        leader, second, third = await fleet.start("a"), await fleet.start(successor), await fleet.start("c", wait=30)
+        assert await third.do(Drain()) == Done(message="a leads")
+        assert await leader.do(Drain()) == Done(message=f"{successor} leads")
+        assert (leader.leads, second.leads) == (False, True)
+
+
+@virtual
+async def test_a_lease_that_was_not_released_is_no_successor(partial_fleet):
+    async with partial_fleet.running() as fleet:
+        a = await fleet.start("a", wait=30)
+        a.can_release = False
+        assert "no node is known to lead" in (await a.do(Drain(force=True))).message
+        assert (fleet.lease.look().record.holder.name, a.snapshot().cluster.leader) == ("a", None)
+
+
+@virtual
+async def test_the_follower_of_a_dead_leader_is_the_last_candidate(partial_fleet):
+    async with partial_fleet.running() as fleet:
         a, b = await fleet.start("a"), await fleet.start("b", wait=30)
         a.kill()
         assert isinstance(await b.do(Drain()), Refused)

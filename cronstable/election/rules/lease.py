@@ -93,6 +93,8 @@ def get_leader_name(state: LeaseState, boot: float) -> str | None:
         return state.me.name
     if state.grant is not None or state.holder is None:
         return None
+    if state.is_drained and state.released is not None and state.holder == state.released.holder:
+        return None  # The release has failed, so the lease still names this process.
     # A candidate would take over a lease that is not renewed. A drained node would name its dead holder for ever.
     seen = state.observed if state.is_drained and not state.expires_itself else None
     is_dead = seen is not None and boot >= seen.since + get_stored_ttl(seen.record, state.timing)

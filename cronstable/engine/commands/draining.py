@@ -37,7 +37,6 @@ class Draining:
 
     def __attrs_post_init__(self) -> None:
         self._lock = anyio.Lock()
-        self._released: int | None = None  # the fence of the term that the last drain ended
 
     async def do(self, command: Drain | Undrain) -> CommandOutcome:
         """Drain or undrain this node. Repeating either command changes nothing."""
@@ -82,8 +81,6 @@ class Draining:
         if not self._holds_lease():
             self._cluster.set_drained(True)
             return
-        view = self._cluster.view()
-        self._released = None if view is None or view.lease is None else view.lease.fence
         async with self._driver.hand_over():
             await self._guard.end_runs_before_release()
             self._cluster.set_drained(True)
@@ -99,23 +96,20 @@ class Draining:
 
         def is_answered() -> bool:
             expiries.add(_get_expiry(self._cluster.view()))
-            # A leader that renews its lease is alive. The first renewal that this node sees may be an old one.
+            # A leader whose expiry moves on is alive. The first renewal that this node sees may be an old one.
             if self._has_other_leader() and len(expiries) > 2:
                 return True
             return any(other.is_candidate and key in other.heard for other in self._status_exchange.list_statuses())
 
         with self._status_exchange.ask(key):
-            is_found = await self._status_exchange.wait_until(is_answered, ASK_TIMEOUT, CHECK_INTERVAL)
-        if is_found or (self._has_other_leader() and _get_expiry(before) is None):
-            return None
+            if await self._status_exchange.wait_until(is_answered, ASK_TIMEOUT, CHECK_INTERVAL):
+                return None
         return Refused(f"this node is the last candidate: no other node that can lead has answered; {_FORCE}")
 
     def _has_other_leader(self) -> bool:
+        # The names are not compared, because another node may have the same one.
         view = self._cluster.view()
-        if view is None or view.leader is None or view.is_leader:
-            return False
-        # A lease that this node failed to release still has its name. A node of the same name may lead, too.
-        return not self._cluster.is_drained or view.lease is None or view.lease.fence != self._released
+        return view is not None and view.leader is not None and not view.is_leader
 
     def _holds_lease(self) -> bool:
         view, claims = self._cluster.view(), self._cluster.claims

@@ -107,7 +107,8 @@ class SupportsDrain(Protocol):
     def set_drained(self, is_drained: bool) -> None:
         """Give up leadership and do not take it again, or compete again. Must not do I/O, wait or raise.
 
-        The view of a drained node is neither ``is_leader`` nor ``available``. The host may call this before ``run``.
+        The view of a drained node is neither ``is_leader`` nor ``available``. It has a ``leader`` only if another
+        process leads, also after a failed release. The host may call this before ``run``.
         """
 
 

@@ -92,7 +92,8 @@ def test_the_lease_view_has_lease_and_expiry_only_while_this_node_holds_it(model
         async with elections(etcd, "a", "b") as (a, b):
             own, theirs = a.election.view().lease, b.election.view().lease
             assert own.fields == (("electionName", "cronstable/leader"), ("leaseId", str(etcd.keys[LEADER].lease)))
-            assert (own.identity, own.holder, own.fence) == ("a", "a", None)
+            assert (own.identity, own.holder, own.fence) == ("a", "a", a.election.grant.fence)
+            assert theirs.fence == own.fence
             assert own.expiry == a.host.clock.now().wall + 15
             assert theirs.fields == (("electionName", "cronstable/leader"), ("leaseId", None))
             assert (theirs.identity, theirs.holder, theirs.expiry) == ("b", "a", None)

@@ -242,7 +242,8 @@ def test_view_has_the_documented_lease_fields(scenario: Any) -> None:
             lease = member.election.view().lease
             assert lease is not None
             assert lease.fields == (("name", "cronstable-leader"), ("namespace", "default"))
-            assert (lease.identity, lease.holder, lease.fence) == (member.host.name, leader.host.name, None)
+            assert (lease.identity, lease.holder) == (member.host.name, leader.host.name)
+            assert lease.fence == leader.election.grant.fence
             assert (lease.expiry is not None) == (member is leader)
         assert leader.host.logged("kubernetes election ready at Lease default/cronstable-leader (identity=a,")
 

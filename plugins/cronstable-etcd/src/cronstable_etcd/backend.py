@@ -54,14 +54,14 @@ class EtcdElection(LeaseBackend):
         )
 
     def view(self) -> ClusterView:
-        """Return the cluster view. The term is shown by its etcd lease id, not by its fence."""
+        """Return the cluster view, with the election's name and the leader's etcd lease id."""
         view = super().view()
         if view.lease is None:
             return view
         lease_id = str(self._etcd.lease_id) if view.is_leader else None
         expiry = view.lease.expiry if view.is_leader else None
         fields = (("electionName", self._settings.election), ("leaseId", lease_id))
-        lease = replace(view.lease, identity=self._node_name, expiry=expiry, fence=None, fields=fields)
+        lease = replace(view.lease, identity=self._node_name, expiry=expiry, fields=fields)
         warnings = "; ".join(filter(None, (view.store_warning, self._quota.warning)))
         return replace(view, lease=lease, store_warning=warnings or None)
 

@@ -77,9 +77,7 @@ class KubernetesElection(LeaseBackend):
             return view
         fields = (("name", self._settings.name), ("namespace", self._leases.namespace or None))
         expiry = view.lease.expiry if view.is_leader else None
-        return replace(
-            view, lease=replace(view.lease, identity=self._identity, expiry=expiry, fence=None, fields=fields)
-        )
+        return replace(view, lease=replace(view.lease, identity=self._identity, expiry=expiry, fields=fields))
 
     async def rehearse(self) -> None:
         """Check that the credentials load."""
