@@ -260,7 +260,9 @@ def _create_tls_context() -> SSLContext:
     """Return a context that verifies the chain and the host name. Blocks while it loads the system's CAs."""
     import ssl
 
-    context = ssl.create_default_context()
+    from cronstable.builtin.system_cas import load_system_cas
+
+    context = load_system_cas()
     # Python 3.13 would refuse a private CA that has no key identifier.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     return context

@@ -16,6 +16,7 @@ from cronstable.builtin.sections import reporter, secret, template, text
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from sentry_sdk.envelope import Envelope
     from sentry_sdk.types import Event
 
     from cronstable.api import Host, Message, Notifier
@@ -212,6 +213,14 @@ class Sentry:
                 # A redirect would leak the event and the key. Retries are the host's job.
                 no_retries = urllib3.Retry(0, redirect=0, raise_on_redirect=False)
                 return {**super()._get_pool_options(), "retries": no_retries}
+
+            def capture_envelope(self, envelope: Envelope) -> None:
+                # The SDK would send from a thread of its own, and lose the event in silence if that cannot start.
+                try:
+                    self._send_envelope(envelope)
+                except Exception as error:  # noqa: BLE001 - its text may quote the DSN
+                    reason = dropped[0] if dropped else type(error).__name__
+                    raise NotDelivered(f"the event was not accepted ({reason})", retry=True) from None
 
             def on_dropped_event(self, _reason: str) -> None:
                 dropped.append(_reason)

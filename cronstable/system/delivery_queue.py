@@ -11,6 +11,7 @@ from anyio.abc import TaskGroup
 
 from cronstable.model.clock import Seconds
 from cronstable.plugin.errors import NotDelivered
+from cronstable.system.resource_limits import is_resource_limit
 
 QUEUE_LIMIT = 2000
 """The most deliveries that may wait, over all jobs. Further ones are dropped and counted."""
@@ -18,6 +19,9 @@ MAX_QUEUED_BYTES = 64 << 20
 """The most bytes that waiting deliveries may hold."""
 MAX_CONCURRENT = 50
 """The most deliveries in progress at once. It is below the HTTP client's connection limit."""
+LIMIT_DELAY: Seconds = 5.0
+LIMIT_TRIES = 720
+"""How often a delivery is tried while a limit of processes or files prevents it. That makes an hour."""
 
 FINISH_TIMEOUT: Seconds = 5.0
 """How long a stopping daemon waits for queued deliveries."""
@@ -76,18 +80,27 @@ class DeliveryQueue:
         queue = self._queues[key]
         while queue:
             delivery, size = queue.popleft()
-            try:
-                async with self._concurrency:
-                    with anyio.fail_after(self._deadline):
-                        await delivery()
-                self._failing.discard(key)
-            except Exception as error:  # noqa: BLE001 - a failed delivery must not affect runs
-                self._log_failure(key, error)
+            await self._deliver(key, delivery)
             self._waiting -= 1
             self._bytes -= size
         del self._queues[key]
         if self._waiting == 0:
             self._idle.set()
+
+    async def _deliver(self, key: str, delivery: Delivery) -> None:
+        for _ in range(LIMIT_TRIES):
+            try:
+                async with self._concurrency:
+                    with anyio.fail_after(self._deadline):
+                        await delivery()
+            except Exception as error:  # noqa: BLE001 - a failed delivery must not affect runs
+                self._log_failure(key, error)
+                if not is_resource_limit(error):
+                    return
+            else:
+                self._failing.discard(key)
+                return
+            await anyio.sleep(LIMIT_DELAY)
 
     def _log_failure(self, key: str, error: Exception) -> None:
         level = logging.DEBUG if key in self._failing else logging.WARNING

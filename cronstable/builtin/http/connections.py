@@ -13,6 +13,7 @@ from weakref import WeakValueDictionary
 import anyio
 
 from cronstable.api import Host, HttpConnection, HttpConnections, Seconds, TlsFiles, TlsLoader
+from cronstable.builtin.system_cas import load_system_cas
 
 MAX_CONNECTIONS: Final = 800
 SERVER_SHARES: Final = 8
@@ -71,13 +72,12 @@ class Connections:
                 await queue.spare.pop().close()
 
     async def load_tls(self, files: TlsFiles) -> ssl.SSLContext | None:
-        """Return the context for ``files``, or for the system's CAs. Raise ``PluginError`` or ``TimeoutError``."""
+        """Return the context for ``files``, or for the system's CAs. Raise ``PluginError`` or ``OSError``."""
         async with self._loading[files]:
             if files:
                 return await self._loaders.setdefault(files, TlsLoader(files, self._host, "http")).get_context()
             if self._system_tls is None:
-                load = ssl.create_default_context
-                self._system_tls = await self._host.threads.run(load, timeout=CA_LOAD_TIMEOUT, lane="tls")
+                self._system_tls = await self._host.threads.run(load_system_cas, timeout=CA_LOAD_TIMEOUT, lane="tls")
             return self._system_tls
 
 

@@ -110,6 +110,8 @@ class HttpRunner:
             raise StartRefused(str(error)) from None
         except TimeoutError:
             raise StartRefused("the system's certificates could not be read in time") from None
+        except OSError as error:
+            raise StartRefused(f"the system's certificates cannot be read: {error.strerror}") from None
 
     async def _reveal(self, key: str, source: SecretSource) -> str:
         try:

@@ -3,8 +3,9 @@
 Each distinct reporter section is a *target* with its own bounded queue and task, so a hung endpoint delays no other.
 A notifier with several receivers has one more target for each, and the section's own target only copies to them.
 Messages from one job to one kind of notifier are delivered in order, even across targets. A failure report that
-the receiver did not take moves to the target's backlog, where it delays no other message. ``rules/resending.py`` times
-its next try. ``outcomes.py`` resends the reports of a lost daemon, and ``alerts.py`` resends alerts.
+the receiver did not take moves to the target's backlog, where it delays no other message. So does any message that met
+a limit of this machine. ``rules/resending.py`` times its next try. ``outcomes.py`` resends the reports of a lost
+daemon, and ``alerts.py`` resends alerts.
 """
 
 from __future__ import annotations
@@ -48,6 +49,7 @@ from cronstable.plugin.descriptors import NotifierBackend
 from cronstable.plugin.errors import InvalidSettings, NotDelivered
 from cronstable.plugin.manager import Provided
 from cronstable.plugin.secret import SecretSource
+from cronstable.system.resource_limits import is_out_of_files, is_resource_limit
 
 QUEUE_LIMIT: int = 1000
 """The most messages that wait per target before the oldest is dropped. One outage can fail hundreds of jobs."""
@@ -95,6 +97,7 @@ class _QueuedMessage(Struct, eq=False):
     queued_at: float
     is_delivered: bool = False  # to some recipients at least
     may_overtake: bool = False  # the job's oldest report in the backlog was tried first, in vain
+    met_limit: bool = False  # a try has failed at a limit of processes, threads, files or memory
     copies: _Copies = field(default_factory=_Copies)
 
     @property
@@ -257,6 +260,8 @@ class Reports(RunObserver):
                 self._settings[key] = parse_notifier_settings(self._notifiers[name].descriptor, section)
             except Exception as error:  # noqa: BLE001 - the parse function comes from a plugin
                 # The error is logged at delivery, unless the address turns out to be empty.
+                if is_resource_limit(error):
+                    return error
                 self._settings[key] = error
         return self._settings[key]
 
@@ -338,14 +343,16 @@ class Reports(RunObserver):
             self._mark_done(entry)
         # ``Alerts`` resends an alert only until its first receiver has it.
         report, is_copy = entry.message, target.receiver is not None
-        is_retrying = is_temporary and (_as_failure_report(report) is not None or (is_copy and entry.is_alert))
+        is_kept = entry.met_limit or _as_failure_report(report) is not None or (is_copy and entry.is_alert)
+        is_retrying = is_temporary and is_kept
         if reason is not None:
             self.counts[target.name].failed += 1
             self._log.error("%s: %s could not be told: %s", _describe_message(entry.message), target.name, reason)
             self._show_failure(target, entry, reason, is_retrying=is_retrying)
-        if is_retrying and isinstance(report, Report):
+        if is_retrying:
             self._log.info("%s: %s is tried for %g h", _describe_message(report), target.name, KEEP_TRYING / 3600)
-            entry.message = replace(report, record=shorten_output(report.record))
+            if isinstance(report, Report):
+                entry.message = replace(report, record=shorten_output(report.record))
             if (evicted := target.backlog.add(key, entry, self._clock.now().boot)) is not None:
                 self._give_up(target, evicted, f"{LIMIT} others wait for the receiver")
         else:
@@ -420,17 +427,13 @@ class Reports(RunObserver):
             entry.on_delivered()
             self._undelivered.clear(_find_route(entry), target.key)
             return None, False
-        if isinstance(target.settings, Exception):
-            return _describe_error(target.settings), False
         try:
-            # A notifier is created in a thread, because its imports could block the event loop.
-            if target.notifier is None:
-                make = partial(self._make, target.provided, target.settings, self._host)
-                target.notifier = await self._host.threads.run(make, timeout=CREATE_TIMEOUT, lane="notify")
-            notifier = target.notifier
+            notifier = await self._create_notifier(target)
             deadline = notifier.longest_send + TIMEOUT_MARGIN if isinstance(notifier, HasSendTimeout) else SEND_TIMEOUT
         except Exception as error:  # noqa: BLE001 - the factory and its notifier come from a plugin
-            return _describe_error(error), False
+            is_limit = isinstance(error, TimeoutError) or is_resource_limit(error)
+            entry.met_limit |= is_limit
+            return _describe_error(error), is_limit
         attempt, is_copied = 1, isinstance(notifier, HasReceivers) and target.receiver is None
         while True:
             reason, pause = await self._send_once(
@@ -446,6 +449,18 @@ class Reports(RunObserver):
             self._show_failure(target, entry, str(reason), is_retrying=True)
             await self._clock.sleep(pause)
             attempt += 1
+
+    async def _create_notifier(self, target: _Target) -> Notifier:
+        """Return the target's notifier, and create it at first use."""
+        if isinstance(target.settings, Exception) and is_resource_limit(target.settings):
+            target.settings = self._parse(target.name, target.section)
+        if isinstance(target.settings, Exception):
+            raise target.settings.with_traceback(None)
+        if target.notifier is None:
+            # A notifier is created in a thread, because its imports could block the event loop.
+            make = partial(self._make, target.provided, target.settings, self._host)
+            target.notifier = await self._host.threads.run(make, timeout=CREATE_TIMEOUT, lane="notify")
+        return target.notifier
 
     async def _send(self, target: _Target, notifier: Notifier, entry: _QueuedMessage) -> None:
         if not isinstance(notifier, HasReceivers):
@@ -476,18 +491,22 @@ class Reports(RunObserver):
             try:
                 await send()
                 return None, None
-            except NotDelivered as error:
-                if error.partial:
-                    entry.is_delivered = True
-                    entry.on_delivered()
-                delay = backoff if error.after is None else min(max(error.after, backoff), MAX_RETRY_DELAY)
-                return _describe_error(error), delay if error.retry else None
-            except OSError as error:
-                return _describe_error(error), backoff
             except Exception as error:  # noqa: BLE001 - a notifier comes from a plugin
-                return _describe_error(error), None
+                return _describe_error(error), self._note_failure(entry, error, backoff)
         assert limit.cancelled_caught
         return f"timed out after {deadline:g} s", math.inf
+
+    def _note_failure(self, entry: _QueuedMessage, error: Exception, backoff: Seconds) -> Seconds | None:
+        """Record what a failed try has shown. Return the delay before the next one, or None if there is none."""
+        refusal = error if isinstance(error, NotDelivered) else NotDelivered("", retry=isinstance(error, OSError))
+        is_limit = is_resource_limit(error) or (refusal.retry and is_out_of_files(self._host.fs))
+        entry.met_limit |= is_limit
+        if refusal.partial:
+            entry.is_delivered = True
+            entry.on_delivered()
+        if refusal.retry or (is_limit and not refusal.partial):
+            return backoff if refusal.after is None else min(max(refusal.after, backoff), MAX_RETRY_DELAY)
+        return None
 
 
 def _get_sections(job: Job, event: str) -> Mapping[str, Json]:
@@ -529,6 +548,6 @@ def _describe_message(message: Message) -> str:
 
 def _describe_error(error: Exception) -> str:
     """Describe an error for the log. The text of an unexpected error is omitted, because it may contain a secret."""
-    if isinstance(error, NotDelivered | InvalidSettings | OSError):
-        return str(error) or type(error).__name__
-    return f"{type(error).__name__} in the notifier"
+    is_known = isinstance(error, NotDelivered | InvalidSettings | OSError)
+    text = (str(error) or type(error).__name__) if is_known else f"{type(error).__name__} in the notifier"
+    return f"{text} (at a limit of processes, open files or memory)" if is_resource_limit(error) else text

@@ -35,7 +35,10 @@ class Observer:
 
 
 class Deliveries(Protocol):
-    """A bounded queue of background deliveries. A delivery is tried once, and is dropped if the queue is full."""
+    """A bounded queue of background deliveries. A delivery is tried once, and is dropped if the queue is full.
+
+    Only a delivery that fails at a limit of processes, threads, open files or memory is tried again, for an hour.
+    """
 
     def submit(self, key: str, delivery: Callable[[], Awaitable[None]]) -> None:
         """Queue a delivery for the job named ``key``, without waiting. One job's deliveries run in order.

@@ -9,6 +9,11 @@ from typing import Any, Protocol
 
 import pytest
 
+from cronstable.builtin import sentry
+from cronstable.plugin.contract.notifier import LeaderChange
+from cronstable.system.clock import SystemClock
+from cronstable.testing.host import FakeHost
+
 pytestmark = pytest.mark.integration
 
 
@@ -35,13 +40,13 @@ class Daemon(Protocol):
 StartDaemon = Callable[..., Daemon]
 
 
-def config(**sentry: Any) -> str:
+def config(**keys: Any) -> str:
     job = {
         "name": "loud",
         "command": "echo 12 files; echo disk full >&2; exit 3",
         "schedule": "@reboot",
         "captureStdout": True,
-        "onFailure": {"report": {"sentry": {"dsn": {"fromEnvVar": "DSN"}, **sentry}}},
+        "onFailure": {"report": {"sentry": {"dsn": {"fromEnvVar": "DSN"}, **keys}}},
     }
     return json.dumps({"jobs": [job]})
 
@@ -108,3 +113,15 @@ def test_a_refusal_is_an_error(daemon: StartDaemon, endpoint: Endpoint) -> None:
     # The path of the DSN becomes the prefix of the request path.
     running = daemon(config(), DSN=endpoint.url.replace("http://", "http://sesame@") + "/no/1")
     running.wait_for("the event was not accepted (status_403)")
+
+
+@pytest.mark.anyio
+async def test_an_event_needs_no_thread_of_the_sdk(endpoint: Endpoint, monkeypatch: pytest.MonkeyPatch) -> None:
+    from sentry_sdk.worker import BackgroundWorker
+
+    # This is what the SDK does when a thread cannot start.
+    monkeypatch.setattr(BackgroundWorker, "start", lambda self: None)
+    dsn = endpoint.url.replace("http://", "http://sesame@") + "/1"
+    notifier = sentry.make(sentry.parse({"dsn": {"value": dsn}}), FakeHost(SystemClock()))
+    await notifier.send(LeaderChange("a", True, "a", 0.0, "elected", "host"))
+    assert len(endpoint.requests) == 1

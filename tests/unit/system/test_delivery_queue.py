@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import logging
 from collections.abc import Awaitable, Callable
 
@@ -123,3 +124,21 @@ def test_a_failure_is_logged_once_per_episode_and_never_with_its_address(error: 
     assert [level for level, _ in lines] == ["WARNING", "DEBUG", "DEBUG", "WARNING"]
     assert {line for _, line in lines} == {f"check-in of job a: {text}"}
     assert "secret-uuid" not in str(lines)
+
+
+@pytest.mark.parametrize(("number", "tries"), [(errno.EMFILE, 4), (errno.ECONNREFUSED, 1)])
+def test_only_a_limit_of_the_machine_leads_to_another_try(number: int, tries: int) -> None:
+    made: list[None] = []
+
+    async def deliver() -> None:
+        made.append(None)
+        if len(made) < 4:
+            raise OSError(number, "no")
+
+    async def main() -> None:
+        harness = Harness()
+        async with harness.tasks:
+            harness.queue.submit("job", deliver)
+
+    run_virtual(main)
+    assert len(made) == tries

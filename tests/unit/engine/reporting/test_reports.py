@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import os
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from datetime import UTC
@@ -36,6 +38,7 @@ from cronstable.plugin.descriptors import NotifierBackend, Section
 from cronstable.plugin.errors import InvalidSettings, NotDelivered
 from cronstable.plugin.manager import PluginInfo, Provided
 from cronstable.system.event_bus import EventBus
+from cronstable.system.files import SystemFiles
 from cronstable.testing.clock import VirtualClock, run_virtual, until
 from cronstable.testing.host import FakeHost
 
@@ -108,7 +111,7 @@ def parse(section: Section) -> object:
 
 def world(body: Callable[[World], Awaitable[None]]) -> World:
     async def run() -> World:
-        host = FakeHost(VirtualClock.of_loop())
+        host = FakeHost(VirtualClock.of_loop(), fs=SystemFiles())
         bus, current = EventBus(host.log), Current(configure(None), "host-1")
         backend = NotifierBackend(name="post", factory="m:f", parse=parse)
         other = NotifierBackend(name="fax", factory="m:f", parse=parse)
@@ -557,6 +560,80 @@ def test_a_failing_notifier_factory_affects_no_other_notifier(whom: str, expecte
     assert done.reported == [("fine", "job onFailure 1")]
     assert [line for line in done.logged("post could not be told") if expected in line]
     assert done.logged("sesame") == []
+
+
+def hide(cause: Exception, error: Exception) -> Exception:
+    """Return ``error`` as after ``raise error from None`` in a handler of ``cause``."""
+    error.__context__, error.__suppress_context__ = cause, True
+    return error
+
+
+NO_FILES = OSError(errno.EMFILE, "Too many open files")
+LIMITS = [
+    NO_FILES,
+    MemoryError(),
+    ImportError(f"x.so: cannot open shared object file: {os.strerror(errno.EMFILE)}"),
+    hide(RuntimeError("can't start new thread"), TimeoutError()),
+    hide(NO_FILES, InvalidSettings([Problem((), "the secret cannot be read")])),
+    hide(BlockingIOError(errno.EAGAIN, "no process"), NotDelivered("cannot start")),
+    hide(ExceptionGroup("", [NO_FILES]), ValueError()),
+]
+MESSAGES = {
+    "failure": lambda world: over(world, job(onFailure=to("ops"))),
+    "success": lambda world: over(world, job(onSuccess=to("ops")), outcome=Outcome.SUCCESS),
+    "alert": lambda world: world.reports.send_alert(
+        Report("onFailure", job(), record(), alert=Alert("failing", 1, 0.0, None)), to("ops"), lambda name: None
+    ),
+    "notify": lambda world: world.reports.announce(LeaderChange("a", True, "a", 0.0, "elected", "host-1")),
+}
+
+
+@pytest.mark.parametrize(
+    ("kind", "error"), [*((kind, NO_FILES) for kind in MESSAGES), *(("failure", error) for error in LIMITS[1:])]
+)
+@pytest.mark.parametrize("step", ["parse_notifier_settings", "create", "send"])
+def test_a_message_outlives_a_limit_of_the_machine(step: str, kind: str, error: Exception) -> None:
+    def fail(*_: object) -> None:
+        raise error
+
+    async def body(world: World) -> None:
+        world.reload({"report": to("ops")})
+        with pytest.MonkeyPatch.context() as patch:
+            if step == "parse_notifier_settings":
+                patch.setattr(f"{Reports.__module__}.{step}", fail)
+            else:
+                patch.setattr(FakeNotifier, "__init__" if step == "create" else "send", fail)
+            MESSAGES[kind](world)
+            await world.host.clock.sleep(600)
+            assert [entry.is_retrying for entry in world.reports.undelivered] == [True]
+        await world.host.clock.sleep(600)
+
+    done = world(body)
+    assert len(done.reported) == 1
+    assert len(done.logged("at a limit of processes, open files or memory)")) >= 1
+    assert len(done.logged("could not be told")) == 1
+
+
+def test_a_limit_of_files_is_noticed_though_the_notifier_hides_it() -> None:
+    def fail(*_: object) -> None:
+        raise NO_FILES
+
+    async def body(world: World) -> None:
+        world.host.fs.open = fail
+        world.errors["ops"] = [NotDelivered("cannot be reached", retry=True)] * 10
+        MESSAGES["success"](world)
+        await world.delivered(1)
+
+    world(body)
+
+
+def test_a_notifier_that_cannot_be_created_is_not_tried_again() -> None:
+    async def body(world: World) -> None:
+        over(world, job(onFailure=to("unmade")))
+        await world.host.clock.sleep(600)
+        assert [entry.is_retrying for entry in world.reports.undelivered] == [False]
+
+    assert len(world(body).logged("post")) == 1
 
 
 # -- shutdown

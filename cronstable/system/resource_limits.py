@@ -1,0 +1,46 @@
+"""Recognizes errors that come from a limit of processes, threads, open files or memory. Such a limit passes."""
+
+from __future__ import annotations
+
+import errno
+import os
+from typing import Final
+
+from cronstable.plugin.contract.system import FileSystem
+
+_ERRNOS: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.EAGAIN, errno.ENOMEM, errno.ENOBUFS})
+
+
+def is_resource_limit(error: BaseException) -> bool:
+    """Return True if a limit caused the error, or an error that led to it. ``raise ... from None`` hides nothing."""
+    waiting, seen = [error], set[int]()
+    while waiting:
+        if id(error := waiting.pop()) in seen:
+            continue
+        if _is_limit(error):
+            return True
+        seen.add(id(error))
+        waiting += [cause for cause in (error.__cause__, error.__context__) if cause is not None]
+        waiting += error.exceptions if isinstance(error, BaseExceptionGroup) else ()
+    return False
+
+
+def _is_limit(error: BaseException) -> bool:
+    match error:
+        case OSError():
+            return error.errno in _ERRNOS
+        case RuntimeError():
+            return "can't start new thread" in str(error)
+        case ImportError():
+            # The loader of an extension module gives only a text.
+            return any(os.strerror(number) in str(error) for number in _ERRNOS)
+    return isinstance(error, MemoryError)
+
+
+def is_out_of_files(fs: FileSystem) -> bool:
+    """Return True if no file can be opened now. Some libraries do not say why a connection has failed."""
+    try:
+        fs.close(fs.open(os.devnull, os.O_RDONLY))
+    except OSError as error:
+        return _is_limit(error)
+    return False
