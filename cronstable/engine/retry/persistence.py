@@ -68,6 +68,7 @@ class _SavedRetry(Struct, eq=False):
 
     ``sent``: the store may have ``pending``. ``is_stored``: it has confirmed that. ``over``: it is not written again.
     ``doubtful``: another node may have taken the attempt over or ended it. ``adopted``: another process saved it.
+    ``was_logged``: the claim log has had the attempt under an earlier key.
     """
 
     job: Job
@@ -77,6 +78,7 @@ class _SavedRetry(Struct, eq=False):
     over: bool = False
     doubtful: bool = False
     adopted: bool = False
+    was_logged: bool = False
     tries: tuple[Settled, ...] = ()
     taking: bool = False
     taken: bool = False
@@ -145,7 +147,8 @@ class SavedRetries:
             boot_id=self.boot_id,
             revoked_tokens=revoked_tokens,
         )
-        self._hold(_SavedRetry(job, pending, doubtful=not is_owner))
+        was_logged = previous is not None and self._is_logged(previous)
+        self._hold(_SavedRetry(job, pending, doubtful=not is_owner, was_logged=was_logged))
 
     def adopt(self, job: Job, record: Pending, *, is_stored: bool, doubtful: bool) -> None:
         """Take ownership of an attempt that another process has saved."""
@@ -209,6 +212,12 @@ class SavedRetries:
                 entry.pending = replace(entry.pending, logged_in=fence)
                 self._retry_log.write(entry.job.name, entry.pending)
                 return
+
+    def _is_logged(self, entry: _SavedRetry) -> bool:
+        """Return True if another leader may have found the attempt in the claim log."""
+        return self._claims.covers(entry.job) and (
+            entry.adopted or entry.was_logged or self._outbox.find_fence(make_entry_key(entry.pending)) is not None
+        )
 
     def _remove_from_outbox(self, entry: _SavedRetry) -> None:
         self._outbox.remove(make_entry_key(entry.pending))
@@ -390,11 +399,10 @@ class SavedRetries:
             self._closing += 1
             self._background.start(partial(self._close_doubtful, entry, record, report))
             return
-        is_logged = self._claims.covers(job) and (
-            entry.adopted or self._outbox.find_fence(make_entry_key(pending)) is not None
-        )
+        is_logged = self._is_logged(entry)
         if report is not None and not is_owner and is_logged and not self._scopes.can_move_retry(job):
             # The leader may have inherited the outbox entry already. Only the leader knows, so it reports.
+            # That may be this process again, so the attempt does not count as ended here.
             self._outbox.release(make_entry_key(pending), encode_entry(name, pending))
         else:
             self._ends[pending.planned.identity] = record
@@ -445,10 +453,9 @@ class SavedRetries:
         self._retry_log.write(name, record)
 
     def _report_once(self, planned: PlannedAttempt, record: Settled, report: Report | None) -> None:
-        if planned.identity not in self._ends:
+        if report is not None and planned.identity not in self._ends:
             self._ends[planned.identity] = record
-            if report is not None:
-                report()
+            report()
 
     def get_end(self, planned: PlannedAttempt) -> Settled | None:
         """Return the record with which this process has launched or ended an attempt. The store may have lost it."""

@@ -522,11 +522,9 @@ class Retries(RunObserver):
         decision = self._gate.check_ownership(job)
         if decision.verdict is Verdict.RUN:
             return GateAnswer.GO
-        return (
-            GateAnswer.MOVED
-            if decision.reason is not Reason.PAUSED and self._gate.has_moved(job)
-            else GateAnswer.NOT_NOW
-        )
+        # A handover is harmless while the lease still names this node. Abandoning the attempt is not.
+        has_moved = self._gate.has_moved(job) if self._scopes.can_move_retry(job) else self._has_moved(job)
+        return GateAnswer.MOVED if has_moved and decision.reason is not Reason.PAUSED else GateAnswer.NOT_NOW
 
     # -- state changes ------------------------------------------------------------------------------------------------
 

@@ -272,8 +272,8 @@ class RetryScan(RunObserver):
     def _was_abandoned(self, record: Pending) -> bool | None:
         """Return whether another leader has inherited the attempt's outbox entry, or None if that is not known yet."""
         if (log := self._claims.open_log) is not None:
-            # A lower fence belongs to a new log, which never had the outbox entry.
-            return self._outbox.find_fence(make_entry_key(record)) is None and log.fence > (record.logged_in or 0)
+            is_new_log = log.may_lack_records or log.fence <= (record.logged_in or 0)
+            return not is_new_log and self._outbox.find_fence(make_entry_key(record)) is None
         view = self._cluster.view()
         return True if view is not None and view.quorate and view.leader not in (None, view.node_name) else None
 

@@ -257,10 +257,8 @@ def _replaces(record: RetryRecord, earlier: RetryRecord) -> bool:
         return True
     if number != before:
         return number > before
-    if isinstance(record, Settled):
-        return True
-    if isinstance(earlier, Settled):
-        return earlier.reason is not SettleReason.LAUNCHED and bool(record.revoked_tokens)
+    if isinstance(record, Settled) or isinstance(earlier, Settled):
+        return isinstance(record, Settled)
     # The record that planned an attempt does not undo its takeover.
     is_plan = isinstance(record, Pending) and record.claimed_from is None and not record.revoked_tokens
     return not (is_plan and isinstance(earlier, Pending) and earlier.claimed_from is not None)

@@ -1,11 +1,14 @@
 """Every retry sequence ends in a success, a cancellation or one reported permanent failure."""
 
+from dataclasses import replace
+
 import anyio
 import pytest
 
 from cronstable.api import CancelRun, StartRun
 from cronstable.model.runs import Outcome, Trigger
-from cronstable.testing.clock import VirtualClock
+from cronstable.testing.clock import VirtualClock, until
+from cronstable.testing.memory import MemoryLease
 from tests.daemons import DUE, REPORT, virtual
 from tests.unit.engine.retry import test_persistence
 from tests.unit.engine.retry.test_persistence import ALONE, ELECTED, FENCED
@@ -163,6 +166,56 @@ async def test_a_restarted_leader_with_a_local_store_resumes_only_what_nobody_ha
         await world.start_until(300)
     assert world.attempts == [("a", 0, 0)] + [("a", 60, 1)] * (not other_led)
     assert world.given_up == [int(not other_led)]
+
+
+@virtual
+async def test_a_restarted_leader_with_a_local_store_resumes_its_retry_on_a_new_log():
+    async with World(job(), **LOG_AND_LOCAL).running() as world:
+        (node,) = await world.start_until(5)
+        await node.stop()
+        world.lease = MemoryLease()
+        await world.wait_until(20)
+        await world.start_until(70)
+    assert (world.attempts, world.given_up) == ([("a", 0, 0), ("a", 60, 1)], [1])
+
+
+@pytest.mark.parametrize("setup", [LOG_ONLY, LOG_AND_LOCAL])
+@virtual
+async def test_a_leader_that_is_cut_off_while_its_retry_awaits_the_claim_leaves_the_report_to_the_next(setup):
+    async with World(job(delay=10), **setup).running() as world:
+        first, _ = await world.start_until(9.9, "ab")
+        first.election_down = True
+        await world.wait_until(30)
+        first.election_down = False
+        await world.wait_until(60)
+    assert (len(world.starts), world.given_up) == (1, [0])
+
+
+@virtual
+async def test_a_retry_is_not_abandoned_while_the_lease_still_names_its_node():
+    class Deposed(test_persistence.SlowNode):
+        def view(self):
+            leads = not DUE + 59 < self.clock.now().wall < DUE + 61
+            return replace(super().view(), is_leader=leads, available=leads)
+
+    async with World(job(), election="scripted").running() as world:
+        world.node_class = Deposed
+        await world.start_until(130)
+    assert (world.numbers, world.given_up) == ([("a", 0, 0), ("a", 0, 1)], [1])
+
+
+@virtual
+async def test_a_leader_that_returns_reports_the_retry_that_it_had_left_to_the_next():
+    async with World(job(), **LOG_AND_LOCAL).running() as world:
+        first, second = await world.start_until(5, "ab")
+        first.election_down = True
+        await until(lambda: second.leads, within=10)
+        first.election_down = False
+        await until(lambda: first.logged("retry 1 is abandoned"), within=10)
+        second.kill()
+        assert not world.given_up
+        await world.wait_until(100)
+    assert (len(world.starts), world.given_up) == (1, [0])
 
 
 @pytest.mark.slow

@@ -251,6 +251,7 @@ OTHER = Pending(replace(PLACE, first_run_id="older", scheduled_at=0, failed=FAIL
         ([ENDED, MINE], ENDED),
         ([MINE, LAUNCHED, AGAIN], AGAIN),
         ([MINE, AGAIN, LAUNCHED], AGAIN),
+        ([MINE, ENDED, LAUNCHED, AGAIN], ENDED),
         ([MINE, NEXT, LAUNCHED, THEIRS], NEXT),
     ],
 )
@@ -269,7 +270,6 @@ def test_an_attempt_of_version_2_1_is_open_only_at_the_end_of_the_stream() -> No
 
 
 WAITS = replace(MINE, planned=replace(PLACE, failed=FAILED))
-ENDED = Settled(SettleReason.LAUNCHED, "node-a", "end", NOW, PLACE.attempt, PLACE.first_run_id)
 TAKEN = replace(WAITS, host="node-b", token="taken", claimed_from="node-a")
 
 
