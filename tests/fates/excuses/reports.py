@@ -98,6 +98,12 @@ def repeat_after_fault(evidence, first, second):
     return life is not second.life and (is_unstored or is_unheard or is_late or life.end <= at + 2)
 
 
+def rollback_restored_the_report(evidence, first, second):
+    """Promise 4 is "at least once". The log went back to a time at which it listed the report as undelivered."""
+    rollbacks = evidence.find_episodes({"rollback"}, first.at, second.at)
+    return any(first.record.finished_at <= each.end - each.amount <= first.at + WRITE_TIME for each in rollbacks)
+
+
 def retry_ended_only_locally(evidence, first, second):
     """Promise 4 is "at least once". A restarted leader ended a retry of its local store, and soon stopped leading.
 
@@ -115,4 +121,6 @@ for_lost_report = any_of(report_had_nowhere_to_go, reporter_was_removed)
 for_lost_result = any_of(outlived_its_daemon, result_was_never_stored)
 for_false_failure = any_of(outlived_its_daemon, result_was_never_stored, silent_when_judged, rollback_forgot_the_result)
 for_lost_alert = any_of(alert_died_with_its_node)
-for_repeated_report = any_of(result_follows_interruption, repeat_after_fault, retry_ended_only_locally)
+for_repeated_report = any_of(
+    result_follows_interruption, repeat_after_fault, rollback_restored_the_report, retry_ended_only_locally
+)

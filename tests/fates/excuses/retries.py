@@ -1,7 +1,7 @@
 """Excuses for a retry sequence that ends in silence, or too early."""
 
 from cronstable.engine.retry.rules.decisions import TAKEOVER_GRACE
-from tests.fates.excuses.reports import died_with_the_only_copy, for_lost_report
+from tests.fates.excuses.reports import died_with_the_only_copy, for_lost_report, outlived_its_daemon
 from tests.fates.excuses.spells import (
     NO_LOG,
     REOPEN_TIME,
@@ -43,7 +43,9 @@ def stopped_without_state(track, run, report):
 
 def attempt_was_interrupted(track, run, report):
     """An attempt whose outcome is unknown ends its sequence. The row of that attempt is judged by promise 4."""
-    return report.record.interrupted
+    return report.record.interrupted or (
+        outlived_its_daemon(track.evidence, run) and report.record.outcome == "unknown"
+    )
 
 
 def killed_while_retry_awaited_claim(track, run, report):
@@ -102,8 +104,22 @@ def job_was_removed(track, run):
     return is_cancelled and any(run.job.name not in jobs for jobs in configs)
 
 
+def log_lost_the_retry_of_a_stopped_node(track, run):
+    """With local stores, a node that returns takes its retry for reported if the log no longer has the entry.
+
+    The log had lost that entry before a leader could inherit it. The retry gets only its ``cancelled`` row.
+    """
+    evidence, life = track.evidence, run.life
+    rows = (
+        row for row in track.rows if (row.at, row.attempt, row.record.outcome) == (run.at, run.attempt + 1, "cancelled")
+    )
+    returns = [row.made for row in rows if row.life.node == life.node and row.life.start >= life.end]
+    is_local = track.claimed and evidence.has_state and not evidence.has_shared_state
+    return is_local and any(evidence.has_forgotten(run.end, at) for at in returns)
+
+
 def for_open_sequence(track, run):
-    own = any_of(retry_died_with_its_node, job_was_removed, node_left_the_cluster)
+    own = any_of(retry_died_with_its_node, job_was_removed, node_left_the_cluster, log_lost_the_retry_of_a_stopped_node)
     return for_lost_report(track.evidence, run) or own(track, run)
 
 

@@ -55,9 +55,17 @@ def judge_retries(evidence):
                 yield from _judge_last_attempt(evidence, track, run)
 
 
+def _list_manual_ends(track, run):
+    """Return the permanent failures of the manual runs that had joined the sequence. Its last failure is reported."""
+    joined = {each.id for each in track.runs if each.stands_for == run.at}
+    return [each for each in track.given_up.get(None, ()) if each.record.key.run_id in joined]
+
+
 def _judge_last_attempt(evidence, track, run):
     # A `PreferLeader` occurrence may run on several nodes, each with a sequence of its own.
-    reports = [each for each in track.given_up.get(run.at, ()) if each.at >= run.start]
+    reports = [
+        each for each in (*track.given_up.get(run.at, ()), *_list_manual_ends(track, run)) if each.at >= run.start
+    ]
     told = min(reports, key=lambda each: each.record.key.run_id != run.id, default=None)
     has_retries_left = run.attempt < run.job.retries
     next_start = next((other.start for other in track.runs if other.start > run.end), evidence.end)

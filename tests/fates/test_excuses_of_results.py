@@ -1,0 +1,53 @@
+"""An excuse for a report or a retry covers its limit, and not the case next to it."""
+
+from dataclasses import replace
+
+import pytest
+
+from cronstable.api import Outcome
+from tests.daemons import DUE
+from tests.fates.evidence import Message, Row
+from tests.fates.test_judge import Case
+from tests.fates.test_judge_by_setup import RETRIED, fail, restart
+
+
+@pytest.mark.parametrize(("back_to", "excuse"), [(48, ""), (52, ": rollback_restored_the_report"), (57, "")])
+def test_a_rollback_repeats_only_a_report_that_was_undelivered_at_that_time(back_to, excuse):
+    case = Case()
+    run = case.rerun(50, code=1)
+    case.tell(run, "onFailure", "onPermanentFailure", after=5)
+    case.fault("rollback", 60, 60, amount=60 - back_to)
+    case.tell(run, "onFailure", after=15)
+    assert case.find(4) == {f"told-twice{excuse}"}
+
+
+@pytest.mark.parametrize(
+    ("setup", "lost", "excuse"),
+    [("local-stores", 32.5, ": log_lost_the_retry_of_a_stopped_node"), ("local-stores", 40, ""), ("both", 32.5, "")],
+)
+def test_only_a_lost_log_leaves_the_local_retry_of_a_restarted_node_untold(setup, lost, excuse):
+    case = Case(RETRIED, setup)
+    record = case.describe(fail(case), Outcome.CANCELLED)
+    case.evidence.rows.append(
+        Row(replace(record, key=replace(record.key, attempt=1)), restart(case, 32, "a"), DUE + 34)
+    )
+    case.fault("new-store", lost, lost)
+    assert case.find(5) == {f"retry-untold{excuse}"}
+
+
+@pytest.mark.parametrize(("killed", "excuse"), [(30.05, ": attempt_was_interrupted"), (31, "")])
+def test_a_failure_ends_its_sequence_only_if_no_daemon_saw_the_exit_code(killed, excuse):
+    case = Case(RETRIED, "single")
+    record = replace(case.describe(fail(case), Outcome.UNKNOWN), fail_reason="how it ended is not known")
+    case.evidence.messages.append(Message("onPermanentFailure", record, restart(case, killed, "a"), DUE + 33))
+    assert case.find(5) == {f"retry-dropped{excuse}"}
+
+
+@pytest.mark.parametrize(("stands_for", "found"), [(DUE + 30, set()), (None, {"retry-untold"})])
+def test_the_permanent_failure_of_a_manual_run_ends_only_the_sequence_that_it_joined(stands_for, found):
+    case = Case(replace(RETRIED, retries=0))
+    fail(case)
+    manual = case.run(32, code=1, stands_for=stands_for)
+    manual.at = None
+    case.tell(manual, "onFailure", "onPermanentFailure")
+    assert case.find(5) == found
