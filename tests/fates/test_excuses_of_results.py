@@ -8,7 +8,7 @@ from cronstable.api import Outcome
 from tests.daemons import DUE
 from tests.fates.evidence import Message, Row
 from tests.fates.test_judge import Case
-from tests.fates.test_judge_by_setup import RETRIED, fail, restart
+from tests.fates.test_judge_by_setup import RETRIED, fail, give_up, restart
 
 
 @pytest.mark.parametrize(("back_to", "excuse"), [(48, ""), (52, ": rollback_restored_the_report"), (57, "")])
@@ -51,3 +51,23 @@ def test_the_permanent_failure_of_a_manual_run_ends_only_the_sequence_that_it_jo
     manual.at = None
     case.tell(manual, "onFailure", "onPermanentFailure")
     assert case.find(5) == found
+
+
+@pytest.mark.parametrize(("is_repeated", "excuse"), [(True, ": early_start_had_its_own_retry"), (False, "")])
+def test_a_retry_starts_again_only_after_its_occurrence_did(is_repeated, excuse):
+    case = Case(RETRIED, "no-claims")
+    case.rerun(30, start=5, code=1, clock_error=25)
+    case.run(30, start=13, attempt=1)
+    if is_repeated:
+        case.run(30, code=1, life=case.b)
+    case.run(30, start=38, attempt=1, life=case.b)
+    assert case.find(0) - {"started-twice: early_start_by_former_leader"} == {f"started-twice{excuse}"}
+
+
+@pytest.mark.parametrize(("has_own", "excuse"), [(True, ": early_start_gave_way"), (False, "")])
+def test_the_retry_of_an_early_start_gives_way_only_to_another_sequence(has_own, excuse):
+    case = Case(RETRIED, "no-claims")
+    case.rerun(30, code=int(has_own), life=case.b)
+    case.run(30, start=38, attempt=1, life=case.b)
+    give_up(case, case.run(330, start=31, code=1, clock_error=299), case.b, 33)
+    assert case.find(5) == {f"retry-dropped{excuse}"}

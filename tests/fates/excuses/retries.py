@@ -70,6 +70,14 @@ def overtaken_before_takeover(track, run, report):
     return has_moved and not track.find_able(due, newer.start, seconds=SCAN_TIME)
 
 
+def early_start_gave_way(track, run, report):
+    """A job has one sequence. That of an occurrence which is still far ahead gives way to the new leader's own."""
+    is_early = run.clock_error > 0 and run.at > report.at + TAKEOVER_GRACE
+    own = [each for each in track.runs if each.life is report.life and each.start <= report.at][-1:]
+    has_own = any(each.code and each.attempt < each.job.retries for each in own)
+    return is_early and report.life is not run.life and has_own
+
+
 def given_up_under_new_name(track, run, report):
     """A single daemon may report the retry of a former host name instead of making it, once that is overdue."""
     is_renamed = not track.elected and report.life.hostname != run.life.hostname
@@ -131,5 +139,6 @@ for_short_sequence = any_of(
     attempt_was_interrupted,
     killed_while_retry_awaited_claim,
     overtaken_before_takeover,
+    early_start_gave_way,
     given_up_under_new_name,
 )

@@ -1,5 +1,7 @@
 """Excuses for a second start."""
 
+from itertools import pairwise
+
 from tests.fates.excuses.spells import NO_LOG, any_of, ended_without_state, is_covered, list_spells_without_state
 from tests.fates.plan import TTL
 
@@ -62,6 +64,14 @@ def early_start_by_former_leader(evidence, first, second):
     return is_best_effort and is_on_time and first.life.node != second.life.node
 
 
+def early_start_had_its_own_retry(evidence, first, second):
+    """An occurrence that a new leader repeats after an early start is retried again, once for each of its starts."""
+    same = [run for run in evidence.runs if (run.job.name, run.at) == (second.job.name, second.at)]
+    starts = [run for run in same if not run.attempt and run.start < second.start]
+    is_repeated = any(early_start_by_former_leader(evidence, *pair) for pair in pairwise(starts))
+    return second.attempt > 0 and is_repeated and sum(run.attempt == second.attempt for run in same) <= len(starts)
+
+
 for_second_start = any_of(
     prefer_leader_without_store,
     rollback_forgot_the_claim,
@@ -70,4 +80,5 @@ for_second_start = any_of(
     both_stores_lack_the_start,
     early_start_was_unreadable,
     early_start_by_former_leader,
+    early_start_had_its_own_retry,
 )
