@@ -5,6 +5,7 @@ from cronstable.model.decision import OVERLAP_SKIPS
 from tests.daemons import DUE
 from tests.fates.evidence import AMNESIA
 from tests.fates.nights.plan import NIGHTS
+from tests.fates.plan import SETUPS
 
 FIRST, SECOND = (DUE + night for night in NIGHTS)
 BY_OPERATOR = ("paused", "cancelled")
@@ -15,6 +16,8 @@ def judge(plan, evidence):
     findings = [*_judge_second_night(plan, evidence), *_judge_overlap_skips(evidence)]
     if len(plan.faults) == 1 and plan.faults[0].kind not in AMNESIA:
         findings += _judge_children(plan, evidence)
+        if SETUPS[plan.setup].state == "shared" and SETUPS[plan.setup].election == "claims":
+            findings += [*_judge_first_night(plan, evidence), *_judge_alerts(plan, evidence)]
     return findings
 
 
@@ -46,6 +49,33 @@ def _is_held_back(evidence, job):
     rows = [row.record for row in evidence.rows if row.job == job.name and row.record.key.run_id]
     succeeded = {row.key.run_id for row in rows if row.outcome is Outcome.SUCCESS}
     return job.gated and any(row.key.run_id not in succeeded for row in rows)
+
+
+def _judge_first_night(plan, evidence):
+    """With the stores of the production guide, the work is done once, or a message or the operator accounts for it."""
+    jobs = {job.name: job for job in plan.jobs}
+    warned = {each.record.key.job for each in evidence.messages if each.record.outcome is not Outcome.SUCCESS}
+    asked = {each.job for each in evidence.episodes if each.kind in ("pause", "cancel")}
+
+    def is_accounted_for(job):
+        return job.name in warned | asked or (job.parent and is_accounted_for(jobs[job.parent]))
+
+    # A node under a new name has no past, so it has missed nothing.
+    for job in (job for job in plan.jobs if not (job.is_local and SETUPS[plan.setup].renames)):
+        for machine in plan.machines if job.is_local else (None,):
+            runs = _list_runs(evidence, job.name, FIRST, machine)
+            if len({run.attempt for run in runs}) < len(runs):
+                yield f"started-twice: {', '.join(map(str, runs))}"
+            if _count_successes(evidence, job.name, FIRST, machine) != 1 and not is_accounted_for(job):
+                yield f"first-night-in-silence: {job.name}: {_describe_rows(evidence, job.name, FIRST)}"
+
+
+def _judge_alerts(plan, evidence):
+    """The success of the second night ends each alert."""
+    for job in (job for job in plan.jobs if not job.is_local and _count_successes(evidence, job.name, SECOND)):
+        alerts = [each.event for each in evidence.messages if each.is_alert and each.record.key.job == job.name]
+        if alerts and alerts[-1] != "alert:recovered":
+            yield f"alert-left-open: {job.name}: {alerts}"
 
 
 def _judge_overlap_skips(evidence):

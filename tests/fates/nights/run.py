@@ -5,6 +5,7 @@ from dataclasses import replace
 import anyio
 
 from cronstable.leadership import LeaseTiming
+from tests.daemons import DUE
 from tests.fates.faults import Saboteur
 from tests.fates.nights.judge import SECOND, judge
 from tests.fates.nights.plan import apply_edit
@@ -41,7 +42,7 @@ async def _run(plan):
                 faults.start_soon(saboteur.inflict, fault)
         healed = world.now
         assert healed < SECOND - CALM, "the faults of the plan last too long"
-        await anyio.sleep(SECOND + PATIENCE - healed)
+        await world.wait_until(SECOND + PATIENCE - DUE)
         evidence = world.collect(healed, SECOND)
     return evidence, judge(plan, evidence)
 
