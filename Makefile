@@ -134,7 +134,7 @@ else
 	export PATH="$(KUBERNETES)/bin:$$PATH" CRONSTABLE_KUBE_APISERVER="$(KUBERNETES)/bin/kube-apiserver" && \
 	$(BIN)/python -m pytest -m kubernetes plugins/cronstable-k8s $(PYTEST_ARGS) && \
 	$(BIN)/python -m pytest tests/packaging/test_chart.py tests/live/test_*kubernetes*.py $(PYTEST_ARGS) && \
-	$(BIN)/python -m pytest tests/compatibility/release_2_* -k kubernetes $(PYTEST_ARGS)
+	$(BIN)/python -m pytest tests/compatibility -k kubernetes $(PYTEST_ARGS)
 endif
 
 dist: ## build wheels and source archives into dist/, install them and run a job

@@ -1,11 +1,12 @@
-"""Tests that a daemon continues the unfinished work that release 2.2.0 left in each store.
+"""Tests that a daemon continues the unfinished work that each release since 2.2 left in each store.
 
-``record.py`` recorded it; never edit ``data/``. A leader was killed, and the single daemon was stopped.
+The release's ``record.py`` recorded it; never edit ``data/``. The daemon was killed, but the single one of 2.2 stopped.
 """
 
 import json
 from pathlib import Path
 
+import anyio
 import pytest
 
 from cronstable.api import Resume, StartRun
@@ -14,15 +15,21 @@ from tests.compatibility.replay import SERVERLESS, expect_backup, open_store, re
 from tests.compatibility.stores import STORES, load_files
 from tests.daemons import Fleet
 
-DATA = Path(__file__).with_name("data")
 NAMES = [name if name in SERVERLESS else pytest.param(name, marks=pytest.mark.integration) for name in STORES]
 RETRY_DELAY = 60
 PARAMS = (("CITY", "Zürich"),)
 
 
+@pytest.fixture(params=["release_2_2", "release_2_3"])
+def data(request):
+    return Path(__file__).with_name(request.param) / "data"
+
+
 @pytest.fixture
-def released(name):
-    return json.loads((DATA / f"{name}.json").read_bytes())
+def released(name, data):
+    recording = json.loads((data / f"{name}.json").read_bytes())
+    recording["config"].pop("state", None)  # Its short retention would trim the recorded rows.
+    return recording
 
 
 @pytest.fixture
@@ -42,6 +49,10 @@ def list_starts(fleet, job):
     return [start for start in fleet.starts if start.job == job]
 
 
+def list_messages(fleet, job):
+    return [message for message in fleet.messages if message.record.key.job == job]
+
+
 async def expect_history(node, released):
     assert released["runs"]["done"]
     for job, shown in released["runs"].items():
@@ -57,7 +68,7 @@ async def expect_retries(node, released):
 
 
 async def expect_report(node, released):
-    (report,) = node.fleet.messages
+    (report,) = list_messages(node.fleet, "reported")
     (row,) = released["runs"]["reported"]
     assert (report.event, report.record.key.run_id, report.record.exit_code) == ("onFailure", row["run_id"], 4)
 
@@ -88,6 +99,52 @@ async def expect_pause(node):
     await until(lambda: list_starts(node.fleet, "paused"), within=30, every=0.1, what="a start after the pause")
 
 
+async def expect_pool_wait(node, released):
+    """The run that filled the pool has died with its daemon."""
+    await until(
+        lambda: list_starts(node.fleet, "queued"), within=60, every=0.1, what="the run that waited for the pool"
+    )
+    assert [start.at for start in list_starts(node.fleet, "queued")] == [released["due"] + 2]
+    assert [row.outcome for row in await node.read_rows("busy")] == ["unknown"]
+
+
+async def expect_free_slot(node, released):
+    """The dead daemon's slot runs out."""
+    assert not list_starts(node.fleet, "busy")
+    with anyio.fail_after(30):
+        while not list_starts(node.fleet, "busy"):
+            await node.do(StartRun("busy"))
+            await anyio.sleep(1)
+
+
+async def expect_ended_hold(node, released):
+    """A manual run held the retry, and has died with its daemon."""
+    await until(lambda: list_starts(node.fleet, "repaired"), within=60, every=0.1, what="the retry that was held")
+    assert [(start.at, start.attempt) for start in list_starts(node.fleet, "repaired")] == [(released["due"], 1)]
+
+
+async def expect_incident(node, released):
+    """The failure was announced, and only a success for a time that is not older ends it."""
+    (failure,) = await node.read_rows("alerted")
+    assert failure.param_values == (("REGION", "eu"),)
+    await node.do(StartRun("alerted", scheduled_at=released["due"] - 1))
+    await until(lambda: node.get_rows("alerted")[1:], within=30, every=0.1, what="the run for an older time")
+    repair = await node.do(StartRun("alerted"))
+    await until(lambda: list_messages(node.fleet, "alerted"), within=30, every=0.1, what="the recovery")
+    (recovery,) = list_messages(node.fleet, "alerted")
+    assert (recovery.event, recovery.record.key.run_id) == ("onSuccess", repair.detail)
+
+
+async def expect_trimmed_success(node, released):
+    """Later failures have pushed the job's only success out of its history."""
+    success, first_failure = (row["run_id"] for row in released["trimmed"][:2])
+    shown = {row.key.run_id for row in await node.read_rows("trimmed")}
+    assert (success in shown, first_failure in shown) == (True, False)
+
+
+SINCE_2_3 = (expect_pool_wait, expect_free_slot, expect_ended_hold, expect_incident, expect_trimmed_success)
+
+
 def expect_continuation(name, released):
     # With a server the test really waits, so it begins shortly before the retries are due.
     fleet = Fleet(at=released["ended"] + 1 if name in SERVERLESS else released["due"] + RETRY_DELAY - 3, lasts=0.1)
@@ -95,10 +152,13 @@ def expect_continuation(name, released):
     async def scenario(node):
         for job, count in ("backlog", 2), ("export", 1), ("child", 1):
             await until(lambda j=job, n=count: len(list_starts(fleet, j)) >= n, within=100, every=0.1, what=job)
-        await until(lambda: fleet.messages, within=60, every=0.1, what="the report")
+        await until(lambda: list_messages(fleet, "reported"), within=60, every=0.1, what="the report")
         await expect_pause(node)
         for expect in expect_history, expect_retries, expect_report, expect_backlog, expect_wait, expect_parameters:
             await expect(node, released)
+        for expect in SINCE_2_3 if "pools" in released["config"] else ():
+            await expect(node, released)
+        assert {message.record.key.job for message in fleet.messages} <= {"reported", "alerted"}
 
     run_daemon(name, fleet, scenario)
     assert not {"done", "reported"} & {start.job for start in fleet.starts}
@@ -107,17 +167,17 @@ def expect_continuation(name, released):
 
 @pytest.mark.filterwarnings("ignore::ResourceWarning")  # See `open_store`.
 @pytest.mark.parametrize("name", NAMES)
-def test_a_daemon_continues_the_work_of_the_release(name, store, released):
+def test_a_daemon_continues_the_work_of_the_release(name, store, data, released):
     store.load(released["contents"])
     load_files(released["files"])
-    expect_backup(DATA / f"{name}.backup.jsonl")
+    expect_backup(data / f"{name}.backup.jsonl")
     expect_continuation(name, released)
 
 
 @pytest.mark.parametrize("name", SERVERLESS)
-def test_a_daemon_continues_from_a_backup(name, store, released):
+def test_a_daemon_continues_from_a_backup(name, store, data, released):
     load_election(released)
-    run_state_command("restore", DATA / f"{name}.backup.jsonl")
+    run_state_command("restore", data / f"{name}.backup.jsonl")
     expect_continuation(name, released)
 
 
@@ -125,6 +185,8 @@ def test_a_daemon_continues_from_a_backup(name, store, released):
 def test_the_claim_log_alone_continues_the_report_the_backlog_and_the_pause(name, store, released):
     load_election(released)
     del store.sections["state"]
+    for job in released["config"]["jobs"]:
+        job.pop("concurrencyScope", None)  # A slot needs a state store.
     store.write_config(released["config"])
     fleet = Fleet(at=released["ended"] + 1)
 
@@ -139,6 +201,6 @@ def test_the_claim_log_alone_continues_the_report_the_backlog_and_the_pause(name
 
 @pytest.mark.parametrize("name", ["directory"])
 @pytest.mark.parametrize("source", STORES)
-def test_each_backup_restores_whole(source, store):
-    run_state_command("restore", DATA / f"{source}.backup.jsonl")
-    expect_backup(DATA / f"{source}.backup.jsonl")
+def test_each_backup_restores_whole(source, store, data):
+    run_state_command("restore", data / f"{source}.backup.jsonl")
+    expect_backup(data / f"{source}.backup.jsonl")
