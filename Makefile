@@ -111,6 +111,7 @@ endurance-fates: $(READY)
 endurance-ordinary: $(READY)
 	CRONSTABLE_ORDINARY_SEEDS=$(ORDINARY_SEEDS) $(LONG_PYTEST) -n $(WORKERS) tests/ordinary
 	CRONSTABLE_REPAIR_SEEDS=0-$(ORDINARY_SEEDS) $(LONG_PYTEST) -n $(WORKERS) tests/scenarios/test_repair_seeds.py
+	CRONSTABLE_LOST_WORK_SEEDS=0-$(ORDINARY_SEEDS) $(LONG_PYTEST) -n $(WORKERS) tests/lost_work/test_seeds.py
 
 endurance-repeats: $(READY)
 	for i in $$(seq $(REPEATS)); do $(BIN)/python -m pytest -q -x tests/live || exit 1; done

@@ -84,6 +84,7 @@ def list_observers(layers: Layers) -> list[RunObserver]:
         layers.monitoring.lateness,
         layers.monitoring.stuck,
         layers.monitoring.sharing,
+        layers.succeeding.open,
         layers.repairing.repairs,
         layers.repairing.late_successes,
     ]
@@ -99,6 +100,8 @@ def list_phases(layers: Layers) -> Phases:
             layers.control.differences.load,
             layers.control.status_exchange.wake,
             layers.scheduling.scheduler.load,
+            layers.succeeding.open.load,
+            layers.succeeding.lost.wake,
             layers.missed.checkpoints.load,
             layers.missed.snapshots.wake,
             layers.missed.downtime.wake,
@@ -113,6 +116,7 @@ def list_phases(layers: Layers) -> Phases:
         restore_steps=[
             layers.storage.pauses.wait_restored,
             layers.storage.history.wait_restored,
+            layers.succeeding.lost.restore,
             layers.dispatching.list_watch.restore,
             layers.dispatching.old_streams.wait_restored,
             layers.missed.early.restore,
@@ -130,6 +134,7 @@ def list_phases(layers: Layers) -> Phases:
             layers.missed.logged.wake,
             layers.retrying.scan.wake,
             layers.dispatching.list_watch.wake,
+            layers.succeeding.lost.wake,
         ],
         on_stop=[
             layers.admitting.admissions.stop,
@@ -190,6 +195,7 @@ def _list_scheduling_loops(layers: Layers) -> list[Step]:
         layers.missed.catch_up.run,
         layers.missed.early.run,
         layers.dispatching.list_watch.run,
+        layers.succeeding.lost.run,
         layers.scheduling.warm_up.run,
     ]
 
@@ -213,6 +219,7 @@ def _list_flush_steps(layers: Layers) -> list[Step]:
         layers.storage.counters.finish,
         layers.repairing.repairs.finish,
         layers.control.status_exchange.finish,
+        layers.succeeding.lost.finish,
         layers.monitoring.sharing.finish,
         layers.base.state.finish,
     ]

@@ -102,6 +102,7 @@ class Daemon:
                             self._cluster.bind(election)
                             await self._schedule(election)
                             drain.start_soon(self._drain, runs.cancel_scope)
+                            await self._layers.monitoring.sharing.announce_stop()
                             await self._prepare_release()
                             await self._cluster.stop("the daemon is stopping")
                             election.cancel_scope.cancel()

@@ -39,6 +39,9 @@ from cronstable.engine.missed.lookup import OccurrenceLookup
 from cronstable.engine.missed.missed import MissedRuns
 from cronstable.engine.missed.saved_waits import SavedWaits
 from cronstable.engine.occurrences.due import DueQueue
+from cronstable.engine.peers.former_owners import FormerOwners
+from cronstable.engine.peers.lost_work import LostWork
+from cronstable.engine.peers.open_work import OpenWorkList
 from cronstable.engine.peers.own_work import OwnWork
 from cronstable.engine.peers.sharing import RunSharing
 from cronstable.engine.reporting.alerts import Alerts
@@ -253,7 +256,7 @@ class Monitoring:
             clock=base.clock,
             log=base.log,
         )
-        own = OwnWork(
+        own = self.own = OwnWork(
             current=current,
             cluster=base.cluster,
             scopes=base.scopes,
@@ -295,6 +298,52 @@ class Monitoring:
         context = DaemonContext(host, deps.environ, tasks, base.active)
         self.plugins = PluginObservers(
             tasks=tasks, providers=deps.plugins.observers, context=context, observers=base.observers
+        )
+
+
+class Succeeding:
+    """What a job's next owner does with the work of the last one, where the nodes elect among themselves."""
+
+    def __init__(
+        self,
+        base: Base,
+        gate: Gate,
+        retrying: Retrying,
+        recovery: Recovery,
+        dispatching: Dispatching,
+        missed: CatchingUp,
+        monitoring: Monitoring,
+    ) -> None:
+        own, sharing = monitoring.own, monitoring.sharing
+        former_owners = FormerOwners(own=own, replica=sharing.replica, feed=sharing.peers)
+        dispatching.overlap.follow(former_owners)
+        self.open = OpenWorkList(
+            state=base.state,
+            scopes=base.scopes,
+            gate=gate,
+            due=missed.due,
+            catch_up=missed.catch_up,
+            overlap=dispatching.overlap,
+            own=own,
+            replica=sharing.replica,
+            feed=sharing.peers,
+            clock=base.clock,
+        )
+        self.lost = LostWork(
+            state=base.state,
+            gate=gate,
+            own=own,
+            exchange=base.host.find_exchange,
+            sharing=sharing,
+            open=self.open,
+            former_owners=former_owners,
+            history_reader=missed.history_reader,
+            downtime=missed.downtime,
+            interruptions=recovery.interruptions,
+            retry_ends=retrying.ends,
+            dispatcher=dispatching.dispatcher,
+            clock=base.clock,
+            log=base.log,
         )
 
 
@@ -382,6 +431,7 @@ class Layers:
         self.monitoring = Monitoring(
             deps, base, storage, admitting, retrying.retries, self.control, self.reporting.alerts
         )
+        self.succeeding = Succeeding(base, admitting.gate, retrying, recovery, dispatching, missed, self.monitoring)
         self.repairing = Repairing(
             base, storage, admitting, retrying, dispatching, self.waiting, self.control, self.monitoring.sharing
         )

@@ -236,7 +236,7 @@ class Retrying:
             current=current, state=base.state, cluster=cluster, scopes=base.scopes, clock=clock, ids=base.ids, log=log
         )
         outbox, gate = storage.outbox_store, admitting.gate
-        ends = RetryEnds(journal=storage.journal, outcomes=outcomes, clock=clock, log=log)
+        ends = self.ends = RetryEnds(journal=storage.journal, outcomes=outcomes, clock=clock, log=log)
         earlier = EarlierStarts(claims=base.claims, outbox=storage.outbox_store, history=storage.history, clock=clock)
         saved = self.saved = SavedRetries(
             retry_log=retry_log,
@@ -448,7 +448,7 @@ class Dispatching:
             ids=base.ids,
             log=base.log,
         )
-        overlap = ListedOverlap(
+        overlap = self.overlap = ListedOverlap(
             tasks=base.tasks,
             current=base.current,
             state=base.state,

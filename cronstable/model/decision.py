@@ -69,7 +69,7 @@ class Reason(StrEnum):
     DOWNTIME = "downtime", "no daemon was running when it was due"
     FATE_UNKNOWN = (
         "fate-unknown",
-        "no store could rule out an earlier start, which is normal in the first seconds of a new cluster",
+        "an earlier start could not be ruled out, as when a node was lost or the cluster was new",
     )
     JOB_NOT_REMEMBERED = (
         "job-not-remembered",
@@ -144,6 +144,17 @@ def is_missed(reason: str | None) -> bool:
 SILENT_SKIPS = frozenset({Reason.NOT_LEADER, Reason.NOT_OWNER})
 """The routine skips of a follower. They are recorded as decisions, but get no history row and no log line."""
 
+ELECTION_SKIPS = SILENT_SKIPS | {
+    Reason.NO_QUORUM,
+    Reason.CONFLICT,
+    Reason.CONVERGING,
+    Reason.STALE_VIEW,
+    Reason.DUE_BEFORE_TERM,
+    Reason.MANAGER_ABSENT,
+    Reason.GATE_ERROR,
+}
+"""The skips of a node that its election does not allow to start an occurrence. They say nothing about its fate."""
+
 OVERLAP_SKIPS = frozenset({Reason.CONCURRENCY_FORBID, Reason.QUEUE_FULL, Reason.SLOT_HELD})
 """The skips that an active run of the same job causes."""
 STUCK: Final = "stuck"
@@ -215,7 +226,8 @@ def finalise_old_skip(record: DecisionRecord, wall: float, window: Seconds) -> D
 
 def _may_replace(old: DecisionRecord, new: DecisionRecord) -> bool:
     starts_after_all = old.decision.verdict is Verdict.SKIP and new.decision.verdict is Verdict.RUN
-    return old.provisional or starts_after_all or new.rerun > old.rerun
+    is_settled = old.decision.reason in ELECTION_SKIPS and new.decision.reason not in ELECTION_SKIPS
+    return old.provisional or starts_after_all or (is_settled and not new.provisional) or new.rerun > old.rerun
 
 
 _Key: TypeAlias = tuple[str, EpochSeconds | None, int]
@@ -225,8 +237,9 @@ _Key: TypeAlias = tuple[str, EpochSeconds | None, int]
 class DecisionRing:
     """A bounded buffer of decision records that drops the oldest first.
 
-    It keeps one record per occurrence. A second record replaces a provisional one, a start replaces a skip, and a
-    rerun's replaces an earlier one. Any other is ignored. Records without a scheduled time never replace each other.
+    It keeps one record per occurrence. A second record replaces a provisional one, a start replaces a skip, any
+    final one replaces one of the ``ELECTION_SKIPS``, and a rerun's replaces an earlier one. Any other is ignored.
+    Records without a scheduled time never replace each other.
     """
 
     def __init__(self, capacity: int = 10_000) -> None:

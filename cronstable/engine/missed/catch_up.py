@@ -31,7 +31,7 @@ from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.occurrences.ranges import TimeRange, has_occurrence, subtract
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
-from cronstable.model.decision import Decision, Reason, Verdict
+from cronstable.model.decision import ELECTION_SKIPS, Decision, Reason, Verdict
 from cronstable.model.job import ConcurrencyPolicy, Job, OnMissed
 from cronstable.model.runs import RunKey, Trigger
 from cronstable.system.wakeup import Wakeup
@@ -280,7 +280,9 @@ class CatchUp(RunObserver):
     def _was_due_since(self, name: str, at: EpochSeconds) -> bool:
         """Return True if an occurrence that a fast clock put into the backlog has since fallen due and been decided."""
         record = self._journal.decisions.get(name, at)
-        return record is not None and not record.provisional and "count" not in record.decision.evidence
+        if record is None or record.provisional or record.decision.reason in ELECTION_SKIPS:
+            return False
+        return "count" not in record.decision.evidence
 
     async def _start_window(self, job: Job, times: Sequence[EpochSeconds]) -> bool:
         """Start the whole backlog of a job without ``onMissed`` at once, as a leader does after a handover.

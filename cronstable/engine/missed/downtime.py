@@ -21,7 +21,7 @@ from cronstable.engine.missed.checkpoints import Checkpoints, has_checkpoint
 from cronstable.engine.missed.history_reader import HistoryReader, RunsSnapshot
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots, Presence
 from cronstable.engine.missed.missed import MissedRuns
-from cronstable.engine.missed.rules.missed import Checkpoint
+from cronstable.engine.missed.rules.missed import NO_CHECKPOINT, Checkpoint
 from cronstable.engine.missed.saved_waits import SavedWaits
 from cronstable.engine.occurrences.due import DueQueue, Missed
 from cronstable.engine.occurrences.ranges import KnownOccurrences, TimeRange, clip, has_occurrence, span, subtract
@@ -112,6 +112,24 @@ class Downtime:
     def is_decided(self, name: str) -> bool:
         """Return True if the job has no gap that is still to be decided."""
         return self._down is not None and name not in self._down and name not in self._late
+
+    def decide_lost(self, job: Job, unstarted: Sequence[TimeRange], unknown: Sequence[TimeRange]) -> bool:
+        """Catch up or skip occurrences that the peers know nothing of. Return False while other gaps come first."""
+        needs_checkpoint = has_checkpoint(job) and not self._checkpoints.is_held(job.name)
+        if not self.is_decided(job.name) or (needs_checkpoint and self._scopes.is_cluster_wide(job)):
+            return False
+        if needs_checkpoint:
+            # A local store's backlog is not continued, because another node may have taken it over.
+            with self._checkpoints.adopt(job, NO_CHECKPOINT, self._due.get_loaded_at(job.name)):
+                pass
+        self._missed.catch_up_or_skip(job, unstarted, Reason.OUTSIDE_WINDOW, self._clock.now().wall)
+        self._missed.skip(job, unknown, Reason.FATE_UNKNOWN)
+        return True
+
+    def end_lost(self) -> None:
+        """Start what the calls of ``decide_lost`` have picked, and warn of the misses that have had no warning."""
+        self._missed.summarise()
+        self._catch_up.wake()
 
     def wake(self) -> None:
         """Check now which jobs this node has and owns."""
@@ -316,7 +334,14 @@ class Downtime:
         )
 
     def _skip_unverifiable(self, job: Job) -> None:
-        """Skip the late occurrences of an elected job. Without a log or a shared store, they may have run elsewhere."""
+        """Skip the late occurrences of an elected job. Without a log or a shared store, they may have run elsewhere.
+
+        Peers that elect among themselves can tell, so their gaps come to ``decide_lost`` instead.
+        """
+        with suppress(Exception):  # The view comes from a plugin. The gate logs its failure.
+            if (view := self._cluster.view()) is not None and view.peers:
+                self._finish_job(job.name)
+                return
         if job.name in (self._down or ()) and has_checkpoint(job):
             text = "job %s: onMissed has no effect: the nodes elect, but share neither a claim log nor the state store"
             self._log.warning(text, job.name)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from typing import Final
 
 from attrs import define
@@ -16,9 +17,11 @@ from cronstable.engine.peers.rules.messages import Work
 from cronstable.engine.peers.rules.waits import View
 from cronstable.engine.retry.retries import Retries
 from cronstable.engine.scope import JobScopes
+from cronstable.model.clock import EpochSeconds
 from cronstable.model.cluster_runs import Cancelled
+from cronstable.model.cluster_view import ClusterView
 from cronstable.model.job import Job
-from cronstable.model.runs import PendingRetry
+from cronstable.model.runs import PendingRetry, RunKey
 
 WAITING_UNTIL: Final = "waiting:"
 """The prefix of the id that stands for a job's waiting attempts up to a scheduled time."""
@@ -35,6 +38,29 @@ class OwnWork:
     _retries: Retries
     _admissions: Admissions
 
+    def __attrs_post_init__(self) -> None:
+        self._had_peers = False
+
+    def has_peers(self) -> bool:
+        """Return True if the nodes elect among themselves, as with gossip. This outlasts a stop of the election."""
+        if not self._cluster.elects or self._cluster.claims is not None:
+            self._had_peers = False
+            return False
+        if (view := self.get_view()) is not None:
+            self._had_peers = bool(view.peers)
+        return self._had_peers
+
+    def get_view(self) -> ClusterView | None:
+        """Return the election's view, or None if there is none."""
+        with suppress(Exception):  # The view comes from a plugin. The gate logs its failure.
+            return self._cluster.view()
+        return None
+
+    def describe_roles(self) -> object:
+        """Return a value that changes whenever a job may have come to this node."""
+        view = self.get_view()
+        return view and (view.since, view.available, view.available_owners)
+
     def is_busy(self) -> bool:
         """Return True if this node has an active run or a waiting retry."""
         return not self._active.is_idle or bool(self._retries.pending)
@@ -48,6 +74,16 @@ class OwnWork:
     def retries(self) -> Mapping[str, PendingRetry]:
         """The retries that wait on this node, by job."""
         return self._retries.pending
+
+    def list_keys(self, name: str) -> list[RunKey]:
+        """Return the job's active runs."""
+        return [run.key for run in self._active.list_runs(name)]
+
+    def list_times(self, name: str) -> list[EpochSeconds]:
+        """Return the job's occurrences that have an active run or a waiting attempt."""
+        times = [key.scheduled_at for key in self.list_keys(name)]
+        times += [each.key.scheduled_at for each in self._admissions.list_waiting(name)]
+        return [at for at in times if at is not None]
 
     def find_job(self, name: str) -> Job | None:
         """Return a job's configured definition, or else that of its active run."""
@@ -76,6 +112,12 @@ class OwnWork:
     def has_unlogged_skips(self, name: str) -> bool:
         """Return True while the claim log lacks the skip of a waiting attempt of the job."""
         return self._admissions.has_unlogged_skips(name)
+
+    def end_replaced(self, ids: Collection[str]) -> None:
+        """End the runs that the job's new owner replaces."""
+        for run in self._active.list_all() if ids else ():
+            if run.key.run_id in ids:
+                run.cancellation.request("replaced")
 
     def cancel(self, name: str, ids: Collection[str] | None, by: str) -> Cancelled:
         """Cancel the runs that ``describe`` has named and their retries. None stands for all runs of the job."""

@@ -33,15 +33,20 @@ class _Peer(Struct):
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class PeerFeed:
-    """Fetches each peer's updates in its own task, so that a silent peer does not delay the others."""
+    """Fetches each peer's updates in its own task, so that a silent peer does not delay the others.
+
+    Unless it ``carries_rows``, the store does, and a fetch brings only the peer's active runs and waits.
+    """
 
     _exchange: Callable[[], PeerExchange | None]
     _replica: Replica
+    _carries_rows: Callable[[], bool]
     _clock: Clock
     _share_call: Callable[[Work], SharedCall]
 
     def __attrs_post_init__(self) -> None:
         self._peers: dict[str, _Peer] = {}
+        self._replaces: dict[str, dict[str, None]] = {}  # run ids by node, until that node has been asked to end them
 
     def list_problems(self) -> Sequence[str]:
         """Describe each peer that is in contact but did not send its runs."""
@@ -52,12 +57,25 @@ class PeerFeed:
         names = set(() if exchange is None else exchange.list_peers())
         for name in self._peers.keys() - names:
             del self._peers[name]
-            self._replica.set_silent(name)
+            self._lose(name)
         for name in sorted(names - self._peers.keys()):
             self._peers[name] = _Peer(
                 self._share_call(partial(self._read, name)), self._share_call(partial(self._announce, name))
             )
         return self._peers
+
+    def _lose(self, name: str) -> None:
+        # A stopping node has closed its port, and sends its updates unasked.
+        if self._carries_rows() and not self._replica.is_stopping(name):
+            self._replica.set_silent(name)
+
+    def list_peers(self) -> Sequence[str]:
+        """Return the nodes that are in contact."""
+        return [*self._update_peers()]
+
+    def replace(self, node: str, run_id: str) -> None:
+        """Ask ``node`` to end a run, with the next request for its update."""
+        self._replaces.setdefault(node, {})[run_id] = None
 
     def tick(self) -> None:
         """Fetch from new peers, and from those that have not been asked for a long time."""
@@ -79,16 +97,47 @@ class PeerFeed:
         for peer in self._update_peers().values():
             peer.announcer.request()
 
-    def answer(self, request: AskRuns | Changed) -> Update | None:
-        """Return the update that a peer asks for, or fetch the one that it announces."""
-        if isinstance(request, AskRuns):
-            without = frozenset(request.without)
-            update = self._replica.build_update(request.cursor, 2 * POLL_INTERVAL, lambda _, node: node not in without)
-            since = request.waits if request.cursor.instance == update.sender.instance else 0
-            return structs.replace(update, waits=self._replica.own_waits.build(since))
-        if (peer := self._update_peers().get(request.node)) is not None:
+    def fetch(self, name: str) -> None:
+        """Fetch a peer's update soon."""
+        if (peer := self._update_peers().get(name)) is not None:
             peer.reader.request()
-        return None
+
+    def note_caller(self, request: AskRuns) -> None:
+        """Fetch from a caller that has restarted. A quick restart does not show in the list of peers."""
+        if (sender := request.sender) is not None:
+            self._replica.departures.note_sender(sender)
+            last = self._replica.get_last_update(sender.name)
+            if last is not None and last.sender.instance != sender.instance:
+                self.fetch(sender.name)
+
+    def answer(self, request: AskRuns) -> Update:
+        """Return the update that a peer asks for."""
+        without, recorded = frozenset(request.without), self._replica.recorded_for_others
+
+        def is_wanted(job: str, node: str) -> bool:
+            return node not in without or (job, node) in recorded
+
+        update = self._replica.build_update(request.cursor, 2 * POLL_INTERVAL, is_wanted)
+        since = request.waits if request.cursor.instance == update.sender.instance else 0
+        return structs.replace(update, waits=self._replica.own_waits.build(since))
+
+    def receive(self, update: Update) -> list[str]:
+        """Apply the update of a stopping peer. Return the ids of its runs that this node replaces."""
+        self._replica.apply(update, 0.0, share=self._carries_rows())
+        return [*self._replaces.pop(update.sender.name, ())]
+
+    def list_unwanted(self, peers: Sequence[str]) -> tuple[str, ...]:
+        """Return the nodes whose rows a stopping node leaves out, for a peer that has never asked for any."""
+        return (*peers, *(() if self._carries_rows() else (self._replica.node,)))
+
+    def _make_request(self, name: str, cursor: Cursor) -> AskRuns:
+        without = [other for other in self._peers if other != name]
+        if not self._carries_rows():
+            without += [name, self._replica.node]
+        elif cursor.complete:
+            without.append(self._replica.node)  # A node needs its own runs only after a restart.
+        waits, replaces = self._replica.get_waits_version(name), self._replaces.pop(name, ())
+        return AskRuns(cursor, tuple(without), waits, self._replica.sender(), tuple(replaces))
 
     async def _announce(self, name: str) -> None:
         if (exchange := self._exchange()) is not None:
@@ -98,19 +147,16 @@ class PeerFeed:
 
     async def _read(self, name: str) -> None:
         while (exchange := self._exchange()) is not None and (peer := self._peers.get(name)) is not None:
-            without = [other for other in self._peers if other != name]
-            if peer.cursor.complete:
-                without.append(self._replica.node)  # A node needs its own runs only after a restart.
-            request = AskRuns(peer.cursor, tuple(without), self._replica.get_waits_version(name))
+            request = self._make_request(name, peer.cursor)
             try:
                 update: Update = decode(await exchange.ask(name, encode(request)), Update)
                 if update.sender.name != name:
                     raise ValueError("another node answered")
             except (OSError, ValueError) as error:
                 peer.problem = describe_error(error)
-                self._replica.set_silent(name)
+                self._lose(name)
                 return
-            self._replica.apply(update, 0.0, share=True)
+            self._replica.apply(update, 0.0, share=self._carries_rows())
             before, peer.cursor, peer.problem = peer.cursor, peer.cursor.advance(update), None
             has_more_waits = update.waits is not None and update.waits.more and update.waits.upto != request.waits
             if (not update.more or peer.cursor == before) and not has_more_waits:

@@ -11,6 +11,7 @@ from msgspec import structs
 
 from cronstable.config.current import Current
 from cronstable.engine.journal.rules.row_order import order_stored
+from cronstable.engine.peers.rules.departures import Departures
 from cronstable.engine.peers.rules.messages import Cursor, Sender, Update, take_page
 from cronstable.engine.peers.rules.table import RETIRED_AFTER, RunTable, decode_change
 from cronstable.engine.peers.rules.waits import WaitCopy, WaitLog
@@ -22,11 +23,16 @@ from cronstable.model.runs import LiveRun, RunRecord, identify_row
 
 KEPT_FROM_FUTURE: Final = 32
 """More rows than the table keeps of one job on one node."""
+MAX_OVERTAKING: Final[Seconds] = 30.0
+"""An update that seems to be older than its predecessor by more than this comes from a clock that was set back."""
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class Replica:
-    """Holds the run ``table``, the other ``members`` by name, and the log of this node's ``own_waits``."""
+    """Holds the run ``table``, the other ``members`` by name, and the log of this node's ``own_waits``.
+
+    If the nodes elect among themselves, ``departures`` keeps what the daemons that are gone have left.
+    """
 
     _clock: Clock
     _current: Current
@@ -34,11 +40,15 @@ class Replica:
     live: Callable[[], Mapping[str, Sequence[LiveRun]]]
     _is_busy: Callable[[], bool]
     _on_silent: Callable[[], None]
+    _has_peers: Callable[[], bool]
     own_waits: WaitLog
+    departures: Departures
 
     def __attrs_post_init__(self) -> None:
         self.table = RunTable()
         self.members: dict[str, Member] = {}
+        self.recorded_for_others: set[tuple[str, str]] = set()
+        """The (job, node) pairs of the interrupted runs that this node has recorded. Their own node lacks them."""
         self._updates: dict[str, Update] = {}  # each member's latest update, without its changes
         self._waits: dict[str, WaitCopy] = {}
         self._deadlines: dict[str, float] = {}  # the boot time at which a member becomes silent
@@ -96,6 +106,7 @@ class Replica:
         """Forget removed jobs, old runs of former members, and counts that are more than a day old."""
         now = self._clock.now().wall
         self.table.prune(jobs, {self.node, *self.members}, now)
+        self.recorded_for_others = {pair for pair in self.recorded_for_others if self.table.get_rows(*pair)}
         self._future_rows = {job: rows for job, rows in self._future_rows.items() if job in jobs}
         self._days = {
             job: {node: day for node, day in days.items() if any(day.quarters(now))}
@@ -127,8 +138,11 @@ class Replica:
             if not share:
                 self._place_future_rows(change.job, rows, now.wall)
             self._add(change.job, change.node, rows, share=share, failures=change.failures)
-        if sender.name == self.node:
+        if sender.name == self.node or self._is_overtaken(update):
             return
+        if (before := self.get_update(sender.name)) is not None and before.sender.instance != sender.instance:
+            self._note_loss(before)
+        self.departures.note_update(update)
         member = Member(sender.name, "up", sender.address, sender.version, now.wall - age, drained=sender.drained)
         self.members[sender.name] = replace(member, status="stopped") if update.stopped else member
         self._updates[sender.name] = structs.replace(update, changes=(), waits=None)
@@ -138,6 +152,18 @@ class Replica:
             running.setdefault(run.key.job, []).append(run)
         self.table.set_running(sender.name, running)
         self._apply_waits(update)
+
+    def _is_overtaken(self, update: Update) -> bool:
+        """Return True for an update from the store, if a later one of its daemon has come over the peer exchange."""
+        latest = self._updates.get(update.sender.name)
+        is_same = latest is not None and latest.sender.instance == update.sender.instance
+        return latest is not None and is_same and 0 < latest.at - update.at < MAX_OVERTAKING and self._has_peers()
+
+    def _note_loss(self, last: Update) -> None:
+        if self._has_peers():
+            node = last.sender.name
+            retried = [self.table.get_rows(job, node) for job in self._waits[node].get_view()[2]]
+            self.departures.note_loss(last, retried, self._clock.now().boot)
 
     def _apply_waits(self, update: Update) -> None:
         node, instance = update.sender.name, update.sender.instance
@@ -172,6 +198,15 @@ class Replica:
         """Return the latest update of another node, or None unless that node is in contact."""
         return self._updates[node] if node in self.members and self.members[node].status == "up" else None
 
+    def get_last_update(self, node: str) -> Update | None:
+        """Return the latest update of another node, even if that node has since stopped or fallen silent."""
+        return self._updates.get(node)
+
+    def is_stopping(self, node: str) -> bool:
+        """Return True if ``node`` has said lately that it waits for its runs and then stops."""
+        update = self.get_update(node)
+        return update is not None and update.sender.is_stopping and self._clock.now().boot <= self._deadlines[node]
+
     def list_last_running(self, job: str) -> set[str]:
         """Return the other nodes whose latest update has a run of ``job`` that has neither ended nor moved."""
         ended = {row.key.run_id for row in self.table.list_rows(job)}
@@ -197,6 +232,7 @@ class Replica:
         if member is not None and member.status == "up":
             self.members[node] = replace(member, status="silent")
             self.table.set_running(node, {})
+            self._note_loss(self._updates[node])
             self._on_silent()
 
     def expire_members(self) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import replace
 from functools import cache, partial
 from typing import Final
@@ -24,15 +24,31 @@ from cronstable.engine.peers.output import RunOutput
 from cronstable.engine.peers.own_work import OwnWork
 from cronstable.engine.peers.peer_feed import PeerFeed
 from cronstable.engine.peers.replica import Replica
+from cronstable.engine.peers.rules.departures import Departures
 from cronstable.engine.peers.rules.merging import ROWS_KEPT
-from cronstable.engine.peers.rules.messages import AskCancel, AskOutput, AskWork, Request, Sender, decode, encode
+from cronstable.engine.peers.rules.messages import (
+    AskCancel,
+    AskFates,
+    AskOutput,
+    AskRuns,
+    AskWork,
+    Changed,
+    Fates,
+    Lifetime,
+    Request,
+    Sender,
+    Stopping,
+    decode,
+    encode,
+)
 from cronstable.engine.peers.rules.waits import View, WaitLog
 from cronstable.engine.peers.status_exchange import StatusExchange
+from cronstable.engine.peers.stop_notices import StopNotices
 from cronstable.engine.peers.store_feed import BUSY_INTERVAL, StoreFeed
 from cronstable.engine.peers.store_requests import StoreRequests
 from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.client import StateClient
-from cronstable.model.clock import Seconds
+from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.cluster_runs import Coverage, JobRuns, Member
 from cronstable.model.daily_counts import Day
 from cronstable.model.decision import SILENT_SKIPS, DecisionRecord, Verdict
@@ -71,25 +87,31 @@ class RunSharing(RunObserver):
 
     def __attrs_post_init__(self) -> None:
         current, host, state, own = self._current, self._host, self._state, self._own
-        instance = cache(lambda: host.ids.token(6))
+        instance, started_at = cache(lambda: host.ids.token(6)), int(host.clock.now().wall)
+        departures = Departures()
 
         def describe_self() -> Sender:
             address = find_web_address(current.config.sections.get("web", {}).get("listen"), current.hostname)
-            return Sender(current.node, instance(), __version__, address, self._term, own.is_drained)
+            lifetime = Lifetime(started_at, self._stopped_at, departures.formed_at)
+            return Sender(current.node, instance(), __version__, address, self._term, own.is_drained, lifetime)
 
+        self._stopped_at: EpochSeconds | None = None
+        self._answer_fates: Callable[[AskFates], Awaitable[Fates]] | None = None
         self._term: int | None = None
         self._waits: View = ({}, {}, {})
         self._waits_read_at = 0.0
         clock, share_call = host.clock, partial(SharedCall, tasks=self._tasks, clock=host.clock, log=host.log)
         listening = self._listening = Listening(clock, own.is_busy)
-        replica = self._replica = Replica(
+        replica = self.replica = Replica(
             clock=clock,
             current=current,
             sender=describe_self,
             live=self._active.get_live_runs,
             is_busy=own.is_busy,
             on_silent=self._on_silent,
+            has_peers=own.has_peers,
             own_waits=WaitLog(self._read_waits),
+            departures=departures,
         )
         self._store = StoreFeed(
             state=state,
@@ -101,7 +123,10 @@ class RunSharing(RunObserver):
             share_call=share_call,
         )
         self._waits_checker = share_call(self._check_waits)
-        self._peers = PeerFeed(exchange=self._exchange, replica=replica, clock=clock, share_call=share_call)
+        self.peers = PeerFeed(
+            exchange=self._exchange, replica=replica, carries_rows=self._lacks_store, clock=clock, share_call=share_call
+        )
+        self.notices = StopNotices(tasks=self._tasks, feed=self.peers, own=own)
         self._requests = StoreRequests(
             tasks=self._tasks,
             host=host,
@@ -117,9 +142,12 @@ class RunSharing(RunObserver):
             own=own, runs=self, replica=replica, messenger=messenger, leader=self._leader, clock=clock, log=host.log
         )
 
+    def _lacks_store(self) -> bool:
+        return not (self._state.shared and self._state.is_open)
+
     @property
     def _uses_peers(self) -> bool:
-        return not (self._state.shared and self._state.is_open) and self._exchange() is not None
+        return self._lacks_store() and self._exchange() is not None
 
     @property
     def _uses_store(self) -> bool:
@@ -129,7 +157,7 @@ class RunSharing(RunObserver):
 
     def _takes_requests(self) -> bool:
         """Return True if another node could send a request through the store."""
-        return self._uses_store and (self._current.config.cluster is not None or bool(self._replica.members))
+        return self._uses_store and (self._current.config.cluster is not None or bool(self.replica.members))
 
     # -- this node's runs ---------------------------------------------------------------------------------------------
 
@@ -157,7 +185,9 @@ class RunSharing(RunObserver):
         self._announce(job.name)
 
     def on_recorded(self, record: RunRecord) -> None:
-        self._replica.add_rows(record.key.job, [record], share=True)
+        self.replica.add_rows(record.key.job, [record], share=True)
+        if record.node not in (None, self._current.node) and self._own.has_peers():
+            self.replica.recorded_for_others.add((record.key.job, record.node or ""))
         self._announce(record.key.job)
 
     def on_decided(self, record: DecisionRecord) -> None:
@@ -176,14 +206,14 @@ class RunSharing(RunObserver):
     async def _check_waits(self) -> None:
         """Notify the other nodes if the waiting attempts or the pools have changed since the last update."""
         self._statuses.share_retries({} if self._uses_peers or self._state.shared else self._own.retries)
-        if self._uses_store and self._replica.own_waits.refresh():
+        if self._uses_store and self.replica.own_waits.refresh():
             self._store.announce_waits()
-        elif self._uses_peers and self._replica.own_waits.refresh():
-            self._peers.announce()
+        elif self._uses_peers and self.replica.own_waits.refresh():
+            self.peers.announce()
 
     def on_restored(self, job: str, rows: Sequence[RunRecord]) -> None:
         """Add rows that were read from the store."""
-        self._replica.add_rows(job, rows, share=not self._state.shared)
+        self.replica.add_rows(job, rows, share=not self._state.shared)
         if len(rows) >= ROWS_KEPT:
             self._store.search_streak(job)
 
@@ -191,7 +221,8 @@ class RunSharing(RunObserver):
         if self._uses_store or (self._state.configured and self._state.info is None):
             self._store.announce(job)
         if self._uses_peers:
-            self._peers.announce()
+            self.peers.announce()
+        self.notices.wake()
 
     async def follow_term(self) -> None:
         """Notify the other nodes whenever this one gains or loses the lease, until cancelled."""
@@ -207,7 +238,7 @@ class RunSharing(RunObserver):
             if self._uses_store:
                 self._store.announce_term()
             if self._uses_peers:
-                self._peers.announce()
+                self.peers.announce()
 
     async def run(self) -> None:
         """Exchange updates, expire silent members and prune the run table, until cancelled."""
@@ -219,15 +250,15 @@ class RunSharing(RunObserver):
                 self._store.tick(has_retries=bool(self._own.retries))
                 self._listening.wake()  # The store may have opened, or a member joined, during a run.
             if self._uses_peers:
-                self._peers.tick()
+                self.peers.tick()
             await self._check_waits()  # Not every change comes with a decision.
             if not (self._uses_store and self._store.readable):
-                self._replica.expire_members()
+                self.replica.expire_members()
             now = clock.now()
             if jobs is not self._current.jobs or now.boot > pruned_at + PRUNE_INTERVAL:
                 pruned_at, jobs = now.boot, self._current.jobs
                 others = (name for each in self._host.snapshot().different_jobs for name in each.only_there)
-                self._replica.prune({*jobs, *others})
+                self.replica.prune({*jobs, *others})
             # Align with the daemon's other timers, so that an idle daemon wakes up less often.
             await clock.sleep(max(0.001, BUSY_INTERVAL - now.boot % BUSY_INTERVAL))
 
@@ -235,9 +266,20 @@ class RunSharing(RunObserver):
         """Answer the requests that arrive through the store, until cancelled."""
         await self._requests.run(partial(self._answer, long_poll=True))
 
+    def serve_fates(self, handler: Callable[[AskFates], Awaitable[Fates]]) -> None:
+        """Have ``handler`` answer the peers' questions about lost work."""
+        self._answer_fates = handler
+
+    async def announce_stop(self) -> None:
+        """Tell the peers that this node starts nothing more. Call this before its election ends."""
+        self._stopped_at = int(self._host.clock.now().wall)
+        if self._own.has_peers() and (exchange := self._exchange()) is not None:
+            await self.notices.begin(exchange)
+
     async def finish(self) -> None:
         """Complete the last answers, and notify the other nodes that this one has stopped."""
         await self._requests.finish()
+        await self.notices.finish()
         if self._uses_store and self._state.is_open:
             self._store.write_last()
 
@@ -245,12 +287,12 @@ class RunSharing(RunObserver):
 
     @property
     def version(self) -> int:
-        self._replica.copy_own_running()
-        return self._replica.table.version
+        self.replica.copy_own_running()
+        return self.replica.table.version
 
     async def refresh(self, job: str | None = None) -> None:
         if self._uses_peers:
-            await self._peers.refresh()
+            await self.peers.refresh()
         elif self._uses_store:
             await self._store.reader.refresh()
             if job is not None and self._list_unknown_nodes():
@@ -258,34 +300,34 @@ class RunSharing(RunObserver):
                     await self._store.load(job)
 
     def get_job(self, job: Job, node: str | None = None) -> JobRuns:
-        self._replica.copy_own_running()
-        table, cluster = self._replica.table, self._current.config.cluster
+        self.replica.copy_own_running()
+        table, cluster = self.replica.table, self._current.config.cluster
         if node is not None:
             return table.get_on_node(job.name, node)
         if self._scopes.is_elected(job):
             return table.get(job.name)
-        others = {name for name, member in self._replica.members.items() if member.status == "up"}
+        others = {name for name, member in self.replica.members.items() if member.status == "up"}
         if cluster is None and not others:
             return table.get(job.name)
         recent = table.list_recent_nodes(job.name, self._host.clock.now().wall)
-        return table.get(job.name, set(filter(job.options.runs_on, (self._replica.node, *others, *recent))))
+        return table.get(job.name, set(filter(job.options.runs_on, (self.replica.node, *others, *recent))))
 
     def get_day(self, job: str, own: Day | None, node: str | None = None) -> Day | None:
-        return self._replica.get_day(job, own, node)
+        return self.replica.get_day(job, own, node)
 
     def get_coverage(self) -> Coverage:
         if self._uses_peers:
             missing = [f"{name} has not shared its runs" for name in self._list_unknown_nodes()]
-            return Coverage("peers", "; ".join(self._peers.list_problems() or missing) or None)
+            return Coverage("peers", "; ".join(self.peers.list_problems() or missing) or None)
         if self._current.config.cluster is None and not self._state.shared:
             return Coverage("local")
         if self._state.configured and not (self._state.is_open and self._store.readable):
             return Coverage("store", "the state store does not answer, so the runs of other nodes may be missing")
-        if not (self._state.shared or (self._uses_store and self._replica.members)):
+        if not (self._state.shared or (self._uses_store and self.replica.members)):
             return Coverage("none", NOT_CONNECTED)
         if unknown := ", ".join(self._list_unknown_nodes()):
             return Coverage("store", f"{unknown} sent no update, so runs may appear late")
-        lacking = ", ".join(sorted(self._replica.find_lacking()))
+        lacking = ", ".join(sorted(self.replica.find_lacking()))
         return Coverage("store", f"the waiting attempts of {lacking} have not arrived yet" if lacking else None)
 
     def _list_unknown_nodes(self) -> list[str]:
@@ -293,37 +335,37 @@ class RunSharing(RunObserver):
         snapshot = self._host.snapshot()
         names = [] if snapshot.fleet is None else [node.get("node_name") for node in snapshot.fleet.nodes]
         names.append(None if snapshot.cluster is None else snapshot.cluster.leader)
-        return sorted({name for name in names if isinstance(name, str)} - {snapshot.node_name, *self._replica.members})
+        return sorted({name for name in names if isinstance(name, str)} - {snapshot.node_name, *self.replica.members})
 
     def _list_former_leaders(self) -> list[str]:
         """Return the nodes whose last update is from a term that has ended. A live node would have sent a new one."""
         view = self._host.snapshot().cluster
         if view is None or view.lease is None or view.lease.fence is None or not view.quorate:
             return []
-        updates = filter(None, map(self._replica.get_update, self._replica.members))
+        updates = filter(None, map(self.replica.get_update, self.replica.members))
         senders = (update.sender for update in updates if update.sender.name != view.leader)
         return [sender.name for sender in senders if sender.term is not None and sender.term < view.lease.fence]
 
     def list_members(self) -> Sequence[Member]:
-        me = self._replica.sender()
-        members = {name: Member(name, "unknown") for name in self._list_unknown_nodes()} | self._replica.members
+        me = self.replica.sender()
+        members = {name: Member(name, "unknown") for name in self._list_unknown_nodes()} | self.replica.members
         members |= {name: replace(members[name], status="silent") for name in self._list_former_leaders()}
         members[me.name] = Member(
             me.name, "up", me.address, me.version, self._host.clock.now().wall, drained=me.drained
         )
-        members = {name: self._replica.add_waits(member) for name, member in members.items()}
+        members = {name: self.replica.add_waits(member) for name, member in members.items()}
         for each in self._statuses.list_statuses():
             if each.retries and (known := members.get(each.node, Member(each.node, "unknown"))).status == "unknown":
                 members[each.node] = replace(known, status="up", retries=each.retries)
         return [members[name] for name in sorted(members)]
 
     def list_removed(self) -> Sequence[str]:
-        self._replica.copy_own_running()
-        table, jobs = self._replica.table, self._current.jobs
+        self.replica.copy_own_running()
+        table, jobs = self.replica.table, self._current.jobs
         return sorted(job for job in table.list_running_jobs() if job not in jobs and table.list_running_nodes(job))
 
     def list_changed(self, version: int) -> Sequence[tuple[str, str]]:
-        return self._replica.table.list_changed(version)
+        return self.replica.table.list_changed(version)
 
     def read_output(self, job: str, run_id: str, node: str, after: int, *, saved: bool) -> AsyncIterator[OutputPage]:
         return self._output.read(node, AskOutput(job, run_id, after, saved))
@@ -343,7 +385,17 @@ class RunSharing(RunObserver):
                 return encode(await (self._output.wait_own if long_poll else self._output.read_own)(request))
             case AskWork() | AskCancel():
                 return encode(await self.cancelling.answer(request))
-        return encode(self._peers.answer(request))
+            case AskRuns():
+                self.notices.follow(request)
+                self.peers.note_caller(request)
+                return encode(self.peers.answer(request))
+            case Stopping():
+                return encode(self.peers.receive(request.update))
+            case AskFates() if self._answer_fates is not None:
+                return encode(await self._answer_fates(request))
+            case Changed():
+                self.peers.fetch(request.node)
+        return encode(None)
 
 
 def find_web_address(listen: Json, hostname: str) -> str | None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 
 import anyio
 from attrs import define
@@ -128,6 +128,22 @@ class Interruptions:
             if job is not None and must_report and (from_claim_log or not log_decides):
                 self._observers.notify(RunObserver.on_interrupted, job, record, needs_rerun(job, run.key))
             return Fate.MAY_HAVE_STARTED if record.started_at is None else Fate.INTERRUPTED
+
+    def resolve_unlisted(self, job: Job, run: OpenRun, *, will_rerun: bool) -> bool:
+        """Resolve a run that only the peers of its lost daemon know of. Return False if its process was adopted."""
+        if self._follow(job, run):
+            return False
+        record = run.make_interrupted_record(self._clock.now().wall)
+        self._record(record)
+        self._observers.notify(RunObserver.on_interrupted, job, record, will_rerun)
+        return True
+
+    async def accept(self, rows: Sequence[RunRecord]) -> None:
+        """Take the rows of this node's runs that a peer has resolved, so that they are not reported or rerun again."""
+        for row in rows:
+            self._journal.recent.merge(row.key.job, [row])
+        if rows:
+            await self._once.win_all([make_rerun_key(row.key.run_id) for row in rows])
 
     async def prepare_reviews(self) -> None:
         """Read which reports were delivered, because the store may be away when ``review`` needs to know."""

@@ -1,10 +1,10 @@
-"""Applies ``concurrencyPolicy`` to a durable run that a job's former owner still lists, where there is no claim log."""
+"""Applies ``concurrencyPolicy`` to the runs that a job's former owner still has, where there is no claim log."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from types import MappingProxyType
-from typing import Final
+from typing import Final, Protocol
 
 from anyio.abc import TaskGroup
 from attrs import define
@@ -26,11 +26,25 @@ from cronstable.system.shared_read import SharedRead
 
 REPLACE_WAIT: Final[Seconds] = 3 * DEAD_AFTER
 """How long a ``Replace`` job waits for the takeover. After that, the run's daemon is evidently alive."""
+PEER_POLL_INTERVAL: Final[Seconds] = 0.5
+
+
+class PeerRuns(Protocol):
+    """The active runs of the peers, where the nodes elect among themselves."""
+
+    def may_run(self, job: Job) -> bool:
+        """Return True if a peer may have a run that the job must not overlap."""
+
+    async def fetch(self, job: Job) -> OpenRun | None:
+        """Ask the peers, and return such a run. For a ``Replace`` job, also ask its node to end it."""
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class ListedOverlap:
-    """Implements the dispatcher's ``RemoteOverlap``: reads the run lists before a scheduled start."""
+    """Implements the dispatcher's ``RemoteOverlap``: looks for other nodes' runs before a scheduled start.
+
+    The run lists have the durable runs. ``PeerRuns`` has those of the peers.
+    """
 
     _tasks: TaskGroup
     _current: Current
@@ -44,16 +58,27 @@ class ListedOverlap:
 
     def __attrs_post_init__(self) -> None:
         self._elsewhere = SharedRead(self._read_scheduled_runs)
-        self._waiting: set[str] = set()  # job names
+        self._waiting: dict[str, EpochSeconds] = {}  # by job
+        self._peers: PeerRuns | None = None
+
+    def follow(self, peers: PeerRuns) -> None:
+        """Respect the runs of ``peers`` too."""
+        self._peers = peers
+
+    def get_waiting(self, name: str) -> EpochSeconds | None:
+        """Return the occurrence of a job that waits for another node's run."""
+        return self._waiting.get(name)
 
     def postpone(self, attempt: Attempt, launch: Callable[[], object]) -> bool:
         job, at = attempt.job, attempt.scheduled_at
-        if at is None or attempt.cause is not Cause.DUE or not self._may_run_elsewhere(job):
+        if at is None or attempt.cause is not Cause.DUE:
+            return False
+        if not (self._may_be_listed(job) or (self._peers is not None and self._peers.may_run(job))):
             return False
         self._tasks.start_soon(self._start_or_skip, job, at, launch)
         return True
 
-    def _may_run_elsewhere(self, job: Job) -> bool:
+    def _may_be_listed(self, job: Job) -> bool:
         """Return True if another node may list a run of the job that this one must not overlap."""
         return (
             self._runners.is_durable(job)
@@ -73,9 +98,10 @@ class ListedOverlap:
             is_queue = job.options.concurrency_policy is ConcurrencyPolicy.QUEUE
             self._journal.record(job, at, Decision(Verdict.SKIP, Reason.QUEUE_FULL if is_queue else Reason.COALESCED))
             return
-        self._waiting.add(job.name)
-        refusal = await self._wait(job, at)
-        self._waiting.remove(job.name)
+        self._waiting[job.name] = at
+        refusal = await self._wait(job, at) if self._may_be_listed(job) else None
+        refusal = refusal or await self._wait_for_peers(job, at)
+        del self._waiting[job.name]
         if refusal is None and self._current.stopping:
             refusal = Decision(Verdict.SKIP, Reason.STOPPING)
         if refusal is None:
@@ -92,12 +118,30 @@ class ListedOverlap:
             if is_overdue and slots.is_shared(job):
                 return None  # The slot asks the other daemon to end its run.
             if is_overdue or policy is ConcurrencyPolicy.FORBID:
-                detail = f"run {run.key.run_id} of {run.node} is not known to have ended"
-                return Decision(Verdict.SKIP, Reason.CONCURRENCY_FORBID, MappingProxyType({"detail": detail}))
-            queued = Decision(Verdict.DEFER, Reason.QUEUED, MappingProxyType({"behind": run.key.run_id}))
-            if self._journal.decisions.get(job.name, at) is None:
-                self._journal.record(job, at, queued)
+                return _forbid(run)
+            self._record_wait(job, at, run)
             await self._clock.sleep(time_until_next_tick(REFRESH_INTERVAL, self._clock.now()))
         if runs is None and self._state.fail_closed:
             return Decision(Verdict.SKIP, Reason.STORE_UNAVAILABLE, MappingProxyType({"key": "concurrencyPolicy"}))
         return None
+
+    async def _wait_for_peers(self, job: Job, at: EpochSeconds) -> Decision | None:
+        """Wait until no peer has a run of the job. Return the decision to skip the occurrence instead."""
+        policy, end = job.options.concurrency_policy, self._clock.now().boot + job.options.kill_timeout + DEAD_AFTER
+        while self._peers is not None and not self._current.stopping and (run := await self._peers.fetch(job)):
+            is_overdue = policy is ConcurrencyPolicy.REPLACE and self._clock.now().boot >= end
+            if is_overdue or policy is ConcurrencyPolicy.FORBID:
+                return _forbid(run)
+            self._record_wait(job, at, run)
+            await self._clock.sleep(PEER_POLL_INTERVAL if policy is ConcurrencyPolicy.REPLACE else REFRESH_INTERVAL)
+        return None
+
+    def _record_wait(self, job: Job, at: EpochSeconds, run: OpenRun) -> None:
+        if self._journal.decisions.get(job.name, at) is None:
+            queued = Decision(Verdict.DEFER, Reason.QUEUED, MappingProxyType({"behind": run.key.run_id}))
+            self._journal.record(job, at, queued)
+
+
+def _forbid(run: OpenRun) -> Decision:
+    detail = f"run {run.key.run_id} of {run.node} is not known to have ended"
+    return Decision(Verdict.SKIP, Reason.CONCURRENCY_FORBID, MappingProxyType({"detail": detail}))

@@ -65,7 +65,10 @@ class ClusterRuns(Protocol):
 
 
 class PeerExchange(Protocol):
-    """Carries opaque messages of up to 256 KiB between authenticated nodes."""
+    """Carries opaque messages of up to 256 KiB between authenticated nodes.
+
+    A stopping host keeps using the exchange of its election after that has ended. ``ask`` may then always fail.
+    """
 
     def list_peers(self) -> Sequence[str]:
         """Return the names of the other nodes that are in contact."""

@@ -11,7 +11,9 @@ from typing import Final
 from msgspec import Struct
 
 from cronstable.engine.journal.rules.row_order import order_stored
+from cronstable.engine.peers.rules.fates import list_known
 from cronstable.model.cluster_runs import JobRuns
+from cronstable.model.decision import ELECTION_SKIPS
 from cronstable.model.results import LastRun, get_failed_time, outdates, update_last_run
 from cronstable.model.runs import LiveRun, Outcome, RunRecord, merge_rows
 
@@ -117,7 +119,7 @@ def combine(
     # After a takeover, the lost node's last update still lists the run. ``running`` has the latest update last.
     by_id = {run.key.run_id: (node, run) for node, runs in running.items() for run in runs}
     active = [pair for run_id, pair in by_id.items() if run_id not in ended]
-    shown = rows if per_node else _drop_covered_skips(rows)
+    shown = rows if per_node else _drop_covered_skips(_drop_election_skips(rows, active))
     return JobRuns(
         history=shown[-ROWS_KEPT:],
         missed=_find_missed(shown),
@@ -167,6 +169,19 @@ def combine_per_node(
     return replace(
         worst, history=whole.history, running=whole.running, nodes=by_node, usual_duration=whole.usual_duration
     )
+
+
+def _drop_election_skips(rows: Sequence[RunRecord], active: Sequence[tuple[str, LiveRun]]) -> Sequence[RunRecord]:
+    """Remove the skips that left their times to another node, if one of these times has a run or another row."""
+    if not any(row.skip_reason in ELECTION_SKIPS for row in rows):
+        return rows
+    known = list_known(rows, (run.key for _, run in active))
+
+    def is_covered(row: RunRecord) -> bool:
+        first = row.key.scheduled_at or 0
+        return any(each.after < (row.skipped_until or first) and first <= each.until for each in known)
+
+    return [row for row in rows if row.skip_reason not in ELECTION_SKIPS or not is_covered(row)]
 
 
 def _drop_covered_skips(rows: Sequence[RunRecord]) -> tuple[RunRecord, ...]:

@@ -8,8 +8,9 @@ from typing import Any, Final, TypeAlias, TypeVar
 
 from msgspec import Struct, ValidationError, convert, to_builtins
 
+from cronstable.engine.occurrences.ranges import TimeRange
 from cronstable.model.clock import EpochSeconds, Seconds
-from cronstable.model.runs import LiveRun, PendingRetry
+from cronstable.model.runs import LiveRun, PendingRetry, RunKey
 
 PAGE_BYTES: Final = 96 * 1024
 """The size limit of each list in a message. An update has two lists and its ``WaitsUpdate``. A peer accepts 256 KiB."""
@@ -28,8 +29,22 @@ class RunsChange(Struct, frozen=True):
     failures: tuple[float, ...] = ()
 
 
+class Lifetime(Struct, frozen=True):
+    """A daemon starts only the occurrences that are later than ``started_at`` and not later than ``stopped_at``.
+
+    ``formed_at``: when the cluster first had a quorum, as far as the daemon knows.
+    """
+
+    started_at: EpochSeconds
+    stopped_at: EpochSeconds | None = None
+    formed_at: EpochSeconds | None = None
+
+
 class Sender(Struct, frozen=True):
-    """The node that wrote an update. ``instance`` changes when it restarts. ``term``: its fence while it leads."""
+    """The node that wrote an update. ``instance`` changes when it restarts. ``term``: its fence while it leads.
+
+    Versions up to 2.3 send no ``lifetime``. They understand neither ``Stopping`` nor ``AskFates``.
+    """
 
     name: str
     instance: str
@@ -37,6 +52,12 @@ class Sender(Struct, frozen=True):
     address: str | None = None
     term: int | None = None
     drained: bool = False
+    lifetime: Lifetime | None = None
+
+    @property
+    def is_stopping(self) -> bool:
+        """True if the daemon starts nothing more."""
+        return self.lifetime is not None and self.lifetime.stopped_at is not None
 
 
 class SharedWait(Struct, frozen=True, array_like=True, tag="w"):
@@ -127,12 +148,21 @@ class Cursor(Struct, frozen=True):
 class AskRuns(Struct, frozen=True, tag="runs"):
     """A request for an ``Update``. It omits the runs of the nodes in ``without``, which the caller asks directly.
 
-    ``waits``: the version of the ``WaitsUpdate`` that the caller has.
+    ``waits``: the version of the ``WaitsUpdate`` that the caller has. ``sender``: the caller.
+    ``replaces``: the ids of the runs to end, because the caller is about to replace them.
     """
 
     cursor: Cursor
     without: tuple[str, ...] = ()
     waits: int = 0
+    sender: Sender | None = None
+    replaces: tuple[str, ...] = ()
+
+
+class Stopping(Struct, frozen=True, tag="stopping"):
+    """The update of a node that has closed its port. The answer is like ``AskRuns.replaces``."""
+
+    update: Update
 
 
 class AskOutput(Struct, frozen=True, tag="output"):
@@ -171,7 +201,59 @@ class AskCancel(Struct, frozen=True, tag="cancel"):
     by: str
 
 
-Request: TypeAlias = AskRuns | AskOutput | Changed | AskWork | AskCancel
+class OrphanedRun(Struct, frozen=True):
+    """A run that the daemon ``instance`` listed in its update of ``seen_at``, before it fell silent.
+
+    If ``has_failed``, the run had ended and the daemon listed its retry.
+    """
+
+    key: RunKey
+    node: str
+    instance: str
+    seen_at: float
+    started_at: float | None
+    has_failed: bool = False
+
+
+class OpenWork(Struct, frozen=True):
+    """The occurrences and orphans of a job whose fate a node does not know. ``schedule`` identifies its schedule."""
+
+    job: str
+    schedule: str
+    times: tuple[TimeRange, ...]
+    orphans: tuple[OrphanedRun, ...] = ()
+
+
+class AskFates(Struct, frozen=True, tag="fates"):
+    """A request for ``Fates``. The receiver also keeps the work open, in case it comes to own the job."""
+
+    work: tuple[OpenWork, ...]
+
+
+class JobFates(Struct, frozen=True, omit_defaults=True):
+    """What a node knows of some ``OpenWork``: the ``known`` times have a run or a row. Some orphans are ``over``.
+
+    ``is_held``: the node may still start some of it, or is about to learn more. The caller must ask again.
+    """
+
+    known: tuple[TimeRange, ...] = ()
+    over: tuple[OrphanedRun, ...] = ()
+    is_held: bool = False
+
+
+class Fates(Struct, frozen=True):
+    """The answer of ``node``. Of the occurrences that it has ``watched``, it has started only the known ones.
+
+    ``absences``: by node, the times after its last orderly stop and before its next start.
+    """
+
+    node: str
+    watched: TimeRange
+    absences: dict[str, TimeRange]
+    jobs: dict[str, JobFates]
+
+
+Request: TypeAlias = AskRuns | AskOutput | Changed | AskWork | AskCancel | Stopping | AskFates
 
 
 class RequestEnvelope(Struct, frozen=True):

@@ -102,6 +102,10 @@ class RunTable:
         """Return the nodes that have an active run of ``job``."""
         return {node for node, _ in self.get(job).running}
 
+    def list_running(self, job: str) -> list[tuple[str, LiveRun]]:
+        """Return the runs of ``job`` that the nodes list as active, each with its node."""
+        return [(node, run) for node, runs in self._find_running(job).items() for run in runs]
+
     def list_running_jobs(self) -> set[str]:
         """Return the jobs that have an active run on some node."""
         return {job for runs in self._running.values() for job in runs}

@@ -67,6 +67,7 @@ class TlsNetwork:
         self._client: PeerClient | None = None
         self._query_client: PeerClient | None = None
         self._contexts: TlsContexts | None = None
+        self._is_closed = False
         self._rejected_digest: bytes | None = None
         self._last_warning: float = float("-inf")
 
@@ -78,7 +79,7 @@ class TlsNetwork:
         """Load the certificates and start listening. Raise ``OSError`` on failure."""
         # asyncio allocates 256 KiB per TLS connection, or 12 MiB in a cluster of 25. The setting is process-wide.
         SSLProtocol.max_size = TLS_RECORD_BYTES
-        self._responder = responder
+        self._responder, self._is_closed = responder, False
         self._contexts = await self._load()
         self._listener = Listener(self._handle, self._contexts.server, self._timeouts.timeout, self._timeouts.keepalive)
         try:
@@ -93,7 +94,7 @@ class TlsNetwork:
 
     async def close(self) -> None:
         """Stop listening and close all connections."""
-        self._responder = self._contexts = None
+        self._responder, self._is_closed = None, True
         self._host.certificates(CERTIFICATE_LABEL, ())
         for part in (self._listener, self._client, self._query_client):
             if part is not None:
@@ -101,7 +102,7 @@ class TlsNetwork:
 
     async def rotate(self) -> None:
         """Switch to changed certificate files. If they do not load, keep the current ones and warn once."""
-        if self._contexts is None or self._listener is None:
+        if self._is_closed or self._contexts is None or self._listener is None:
             return
         try:
             new_digest = await self._host.threads.run(
@@ -182,9 +183,22 @@ class TlsNetwork:
         raise TimeoutError("no answer in time")
 
     async def exchange(self, index: int, body: bytes, timeout: Seconds) -> bytes:
-        """Send ``POST /runs`` to peer ``index``. ``timeout`` includes time in the queue."""
+        """Send ``POST /runs`` to peer ``index``. ``timeout`` includes time in the queue.
+
+        This also works after ``close``, over a connection of its own. A stopping node thus says when its runs end.
+        """
+        if not self._is_closed:
+            return await self._exchange(self._query_client, index, body, timeout)
+        client = PeerClient(self._peers, self._timeouts.keepalive, lambda _: None)
+        try:
+            return await self._exchange(client, index, body, timeout)
+        finally:
+            with anyio.move_on_after(timeout, shield=True):
+                await client.close()
+
+    async def _exchange(self, client: PeerClient | None, index: int, body: bytes, timeout: Seconds) -> bytes:
         with anyio.move_on_after(timeout):
-            response = await self._request(self._query_client, "POST", index, "/runs", {}, data=body, timeout=timeout)
+            response = await self._request(client, "POST", index, "/runs", {}, data=body, timeout=timeout)
             if response.status == 404:
                 raise Unsupported("the node runs an older version")
             return _extract_body(response)

@@ -1,0 +1,60 @@
+"""Finds the run that a job's former owner is still finishing, where the nodes elect among themselves."""
+
+from __future__ import annotations
+
+from attrs import define
+
+from cronstable.engine.peers.own_work import OwnWork
+from cronstable.engine.peers.peer_feed import PeerFeed
+from cronstable.engine.peers.replica import Replica
+from cronstable.model.job import ConcurrencyPolicy, Job, OnMissed
+from cronstable.model.open_run import OpenRun
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class FormerOwners:
+    """Implements ``PeerRuns`` in ``engine/recovery/overlap.py``, which documents the methods."""
+
+    _own: OwnWork
+    _replica: Replica
+    _feed: PeerFeed
+
+    def __attrs_post_init__(self) -> None:
+        self._fetched_for: object = None  # the last roles under which this node has fetched the peers' runs
+
+    async def prepare(self) -> None:
+        """Fetch the peers' runs if the roles have changed, so that the next start need not wait for that."""
+        if self._fetched_for != (roles := self._own.describe_roles()):
+            await self._feed.refresh()
+            self._fetched_for = roles
+
+    def may_run(self, job: Job) -> bool:
+        if not self._applies(job):
+            return False
+        return self._fetched_for != self._own.describe_roles() or self._find(job) is not None
+
+    async def fetch(self, job: Job) -> OpenRun | None:
+        if not self._applies(job):
+            return None
+        roles = self._own.describe_roles()
+        await self._feed.refresh()
+        self._fetched_for, run = roles, self._find(job)
+        if run is not None and run.node is not None and job.options.concurrency_policy is ConcurrencyPolicy.REPLACE:
+            self._feed.replace(run.node, run.key.run_id)
+        return run
+
+    def holds_up_catch_up(self, job: Job) -> bool:
+        """Return True if a late start of the job would overlap a run that its policy respects."""
+        return job.options.on_missed is not OnMissed.SKIP and self._applies(job) and self._find(job) is not None
+
+    def _applies(self, job: Job) -> bool:
+        is_exclusive = job.options.concurrency_policy is not ConcurrencyPolicy.ALLOW
+        return is_exclusive and self._own.has_peers() and not self._own.is_per_node(job.name)
+
+    def _find(self, job: Job) -> OpenRun | None:
+        """Return a scheduled run on a peer that is in contact or stopping. A dead node's run holds up nothing."""
+        for node, run in self._replica.table.list_running(job.name):
+            is_scheduled = run.key.scheduled_at is not None and node != self._replica.node
+            if is_scheduled and (self._replica.is_stopping(node) or node in self._feed.list_peers()):
+                return OpenRun(run.key, node, run.started_at)
+        return None

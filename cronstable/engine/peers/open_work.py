@@ -1,0 +1,237 @@
+"""Keeps the occurrences that this node has left to another, until it knows their fate. See docs/design/lost-work.md."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterable, Sequence
+from itertools import islice
+from typing import Final
+
+from attrs import define
+from msgspec.structs import replace
+
+from cronstable.engine.gate.gate import Gate
+from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.missed.catch_up import CatchUp
+from cronstable.engine.occurrences.due import DueQueue
+from cronstable.engine.occurrences.ranges import TimeRange, clip, has_occurrence, subtract
+from cronstable.engine.peers.own_work import OwnWork
+from cronstable.engine.peers.peer_feed import PeerFeed
+from cronstable.engine.peers.replica import Replica
+from cronstable.engine.peers.rules.departures import FOR_EVER
+from cronstable.engine.peers.rules.fates import add_times, intersect, is_over, keep_single_times, list_known
+from cronstable.engine.peers.rules.messages import AskFates, Fates, JobFates, OpenWork, OrphanedRun
+from cronstable.engine.recovery.overlap import ListedOverlap
+from cronstable.engine.scope import JobScopes
+from cronstable.engine.state.client import StateClient
+from cronstable.model.clock import Clock, EpochSeconds
+from cronstable.model.cluster_view import ClusterView
+from cronstable.model.decision import ELECTION_SKIPS, DecisionRecord, Reason, Verdict
+from cronstable.model.fingerprint import identify_schedule
+from cronstable.model.job import Job
+from cronstable.model.runs import RunKey, RunRecord
+
+SETTLING_TIME: Final = 10
+"""For so many seconds after a new cluster has a quorum, or a quorum has a new job, no occurrence counts as missed."""
+REMOVED_JOBS_KEPT: Final = 86_400
+"""For so many seconds a node remembers which occurrences of a removed job have run."""
+ORPHANS_PER_QUESTION: Final = 100
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class OpenWorkList(RunObserver):
+    """Holds each job's open and known times, and answers the other nodes from them. The replica holds the orphans."""
+
+    _state: StateClient
+    _scopes: JobScopes
+    _gate: Gate
+    _due: DueQueue
+    _catch_up: CatchUp
+    _overlap: ListedOverlap
+    _own: OwnWork
+    _replica: Replica
+    _feed: PeerFeed
+    _clock: Clock
+
+    def __attrs_post_init__(self) -> None:
+        self._departures = self._replica.departures
+        self._jobs = self._gate.jobs
+        self._open: dict[str, list[TimeRange]] = {}
+        self._known: dict[str, list[TimeRange]] = {}  # the times that have a run or a row, here or elsewhere
+        self._deferred: dict[str, set[EpochSeconds]] = {}
+        self._agreed_at: list[EpochSeconds] = []  # for each job set, when this node first saw a quorum with it
+        self._is_agreed = False
+
+    # -- which occurrences count --------------------------------------------------------------------------------------
+
+    def load(self) -> None:
+        """Follow a reload. An edited job keeps the open times that both of its schedules have."""
+        before, self._jobs, self._is_agreed = self._jobs, self._gate.jobs, False
+        for name, times in tuple(self._open.items()):
+            job, old = self._find_job(name), before.get(name)
+            is_same = job is not None and old is not None and job.schedule.is_written_like(old.schedule)
+            self._set_open(name, times if is_same else keep_single_times(times))
+        oldest = self._clock.now().wall - REMOVED_JOBS_KEPT
+        self._known = {n: times for n, times in self._known.items() if n in self._jobs or times[-1].until > oldest}
+
+    def find_quorum(self) -> ClusterView | None:
+        """Return the view if this node has a quorum. Note when it first has one with its present jobs."""
+        view = self._own.get_view()
+        if view is None or not view.quorate or view.conflict:
+            return None
+        if not self._is_agreed:
+            self._is_agreed, now = True, int(self._clock.now().wall)
+            self._agreed_at = [*(at for at in self._agreed_at if at < now), now]
+            self._departures.note_quorum(now)
+        return view
+
+    def _find_job(self, name: str) -> Job | None:
+        """Return the job if it has occurrences that an election assigns."""
+        job = self._jobs.get(name)
+        return job if job is not None and name in self._due and self._scopes.is_elected(job) else None
+
+    def _counts_after(self, name: str) -> EpochSeconds:
+        """Return since when the cluster has had the job. Earlier occurrences were due only on a minority."""
+        index = bisect_left(self._agreed_at, self._due.get_loaded_at(name))
+        if index == len(self._agreed_at):
+            return FOR_EVER
+        return self._agreed_at[index] + (0 if self._due.is_original(name) else SETTLING_TIME)
+
+    # -- this node's decisions ----------------------------------------------------------------------------------------
+
+    def on_decided(self, record: DecisionRecord) -> None:
+        name, at, decision = record.job, record.scheduled_at, record.decision
+        if at is None:
+            return
+        if name in self._deferred:
+            self._deferred[name].discard(at)
+        is_late = decision.reason is Reason.LATE_RESYNC and record.provisional
+        if not (is_late or decision.reason in ELECTION_SKIPS) or not self._own.has_peers():
+            return
+        if decision.verdict is Verdict.DEFER:
+            self._deferred.setdefault(name, set()).add(at)
+        self.find_quorum()
+        # Versions before 2.2 share no runs, so nothing that is left to them would ever become known.
+        other = decision.evidence.get("leader") or decision.evidence.get("owner")
+        if other is None or other == self._replica.node or other in self._replica.members:
+            times = clip([TimeRange(int(decision.evidence.get("first") or at) - 1, at)], self._counts_after(name))
+            self._set_open(name, add_times(self._open.get(name, ()), times))
+
+    def on_recorded(self, record: RunRecord) -> None:
+        if self._own.has_peers():
+            self.close(record.key.job, list_known([record]))
+
+    def on_left(self, job: Job, key: RunKey) -> None:
+        if self._own.has_peers():
+            self.close(job.name, list_known((), [key]))
+
+    # -- the open work ------------------------------------------------------------------------------------------------
+
+    def list_jobs(self) -> list[str]:
+        """Return the jobs that have open work. With a shared store, the run lists and retry records cover orphans."""
+        if self._state.shared or not self._own.has_peers():
+            self._departures.orphans.clear()
+        if not self._own.has_peers():
+            self._open.clear()
+        return [*dict.fromkeys((*self._open, *self._departures.orphans))]
+
+    def close(self, name: str, times: Sequence[TimeRange], orphans: Iterable[OrphanedRun] = ()) -> None:
+        """Note that ``times`` have a run or a row, and that nothing is left to tell of ``orphans``."""
+        self._departures.drop(name, orphans)
+        if times:
+            job = self._jobs.get(name)
+            self._known[name] = add_times(self._known.get(name, ()), times, job.schedule if job else None)
+            self._set_open(name, self._open.get(name, ()))
+
+    def _set_open(self, name: str, times: Sequence[TimeRange]) -> None:
+        job = self._find_job(name) if times else None
+        left = subtract(times, self._known.get(name, ()))
+        if job is not None and (left := [each for each in left if has_occurrence(job.schedule, each)]):
+            self._open[name] = left
+        else:
+            self._open.pop(name, None)
+
+    def update(self, name: str) -> None:
+        """Close the job's work that the shared runs account for, or that does not count."""
+        table, departures = self._replica.table, self._departures
+        rows, orphans = table.list_rows(name), departures.orphans.get(name, ())
+        running = [run.key for node, run in table.list_running(name) if node != self._replica.node]
+        seen = list_known(rows, (*running, *(each.key for each in orphans)))
+        over = [each for each in orphans if name not in self._jobs or self._is_over(each, rows, running)]
+        times = self._open.get(name, ())
+        for node in self._replica.members if times else ():
+            if (update := self._replica.get_last_update(node)) is not None and update.sender.lifetime is None:
+                # Such a node cannot be asked, and the table has only its latest rows.
+                seen += (TimeRange(0, each.until) for each in list_known(table.get_rows(name, node))[-1:])
+        self.close(name, intersect(times, seen), over)
+        after = max(departures.unjudged_until, (departures.formed_at or 0) + SETTLING_TIME)
+        self._set_open(name, clip(self._open.get(name, ()), after))
+
+    def _is_over(self, orphan: OrphanedRun, rows: Sequence[RunRecord], running: Sequence[RunKey]) -> bool:
+        key, update = orphan.key, self._replica.get_last_update(orphan.node)
+        # A later update no longer lists the work, or makes it an orphan of its own when its daemon falls silent.
+        is_outdated = update is not None and update.sender.instance == orphan.instance and update.at > orphan.seen_at
+        if is_outdated or orphan.instance == self._replica.sender().instance:
+            return True
+        if self._is_in_contact(orphan):
+            return False
+        if orphan.has_failed and (retry := self._own.retries.get(key.job)) and retry.scheduled_at == key.nominal_time:
+            return True
+        return is_over(orphan, rows, (*running, *self._own.list_keys(key.job)))
+
+    def describe(self, name: str, until: EpochSeconds, found_by: float) -> OpenWork | None:
+        """Return the job's open times up to ``until``, and the orphans that were found by a boot time."""
+        if (job := self._jobs.get(name)) is None:
+            return None
+        times = subtract(intersect(self._open.get(name, ()), [TimeRange(0, until)]), self.list_held(name))
+        orphans = (each for each, at in self._departures.orphans.get(name, {}).items() if at <= found_by)
+        work = OpenWork(name, identify_schedule(job), tuple(times), tuple(islice(orphans, ORPHANS_PER_QUESTION)))
+        return work if work.times or work.orphans else None
+
+    def narrow(self, work: OpenWork) -> OpenWork:
+        """Return ``work`` without the times that have been closed since it was described."""
+        return replace(work, times=tuple(intersect(work.times, self._open.get(work.job, ()))))
+
+    def list_held(self, name: str) -> list[TimeRange]:
+        """Return the occurrences that this node runs, or may still start."""
+        times = [*self._own.list_times(name), *self._deferred.get(name, ())]
+        times += filter(None, [self._overlap.get_waiting(name)])
+        times += self._catch_up.list_backlog(self._jobs[name]) if name in self._jobs else ()
+        return [TimeRange.of(at) for at in times]
+
+    # -- answering ----------------------------------------------------------------------------------------------------
+
+    async def answer(self, question: AskFates) -> Fates:
+        """Answer another node, and keep its work open here too."""
+        if any(work.orphans for work in question.work):
+            await self._feed.refresh()
+        for work in question.work:
+            self._add(work)
+        return self.tell(question, is_own=False)
+
+    def _add(self, work: OpenWork) -> None:
+        if (job := self._jobs.get(work.job)) is not None and self._own.has_peers():
+            times = work.times if work.schedule == identify_schedule(job) else keep_single_times(work.times)
+            self._set_open(job.name, add_times(self._open.get(job.name, ()), times))
+            for orphan in work.orphans:
+                self._departures.add(orphan, self._clock.now().boot)
+            self.update(job.name)
+
+    def tell(self, question: AskFates, *, is_own: bool) -> Fates:
+        """Return what this node knows. Another node never tells the losses of a job that this one owns."""
+        jobs: dict[str, JobFates] = {}
+        for work in question.work:
+            job, left = self._jobs.get(work.job), self._departures.orphans.get(work.job, ())
+            known = (*self._known.get(work.job, ()), *list_known(self._replica.table.list_rows(work.job)))
+            held = self.list_held(work.job)
+            is_held = bool(intersect(work.times, held)) or any(map(self._is_in_contact, work.orphans))
+            is_owner = job is not None and not is_own and self._find_job(job.name) and self._gate.may_start(job)
+            over = tuple(each for each in work.orphans if job is not None and each not in left)
+            found = add_times((), intersect(work.times, known))
+            jobs[work.job] = JobFates(tuple(found), over, is_held or bool(is_owner))
+        watched = TimeRange(self._due.since, self._due.through or 0)
+        return Fates(self._replica.node, watched, self._departures.absences, jobs)
+
+    def _is_in_contact(self, orphan: OrphanedRun) -> bool:
+        update = self._replica.get_update(orphan.node)
+        return update is not None and update.sender.instance == orphan.instance

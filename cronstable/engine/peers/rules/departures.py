@@ -1,0 +1,77 @@
+"""What a node remembers of the daemons that are gone: when they stopped, or which work they left behind."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from cronstable.engine.occurrences.ranges import TimeRange
+from cronstable.engine.peers.rules.messages import OrphanedRun, Sender, Update
+from cronstable.model.clock import EpochSeconds
+from cronstable.model.runs import Outcome, RunRecord
+
+FOR_EVER: Final[EpochSeconds] = 2**53
+UNSHARED_SECONDS: Final = 2
+"""How long after its last update a busy daemon may have started runs that no update lists."""
+
+
+class Departures:
+    """Follows the updates of the other daemons."""
+
+    def __init__(self) -> None:
+        self.formed_at: EpochSeconds | None = None
+        """When the cluster first had a quorum. The nodes pass it on, so it outlasts a rolling restart."""
+        self.absences: dict[str, TimeRange] = {}
+        """By node, the times after its last orderly stop and before its next start."""
+        self.orphans: dict[str, dict[OrphanedRun, float]] = {}
+        """By job, each with the boot time at which it was found."""
+        self.unjudged_until: EpochSeconds = 0
+        """Up to this time, a daemon of version 2.3 or earlier may have run occurrences and stopped without a word."""
+
+    def note_quorum(self, at: EpochSeconds) -> None:
+        """Note a time at which the cluster had a quorum."""
+        self.formed_at = min(at, self.formed_at or at)
+
+    def note_sender(self, sender: Sender) -> None:
+        """Note that a daemon is alive."""
+        lifetime, absence = sender.lifetime, self.absences.get(sender.name)
+        if lifetime is None:
+            self.absences.pop(sender.name, None)
+            return
+        if lifetime.formed_at is not None:
+            self.note_quorum(lifetime.formed_at)
+        if lifetime.stopped_at is None:
+            if absence is not None:
+                self.absences[sender.name] = TimeRange(absence.after, min(absence.until, lifetime.started_at))
+        elif absence is None or absence.after < lifetime.stopped_at:
+            self.absences[sender.name] = TimeRange(lifetime.stopped_at, FOR_EVER)
+
+    def note_update(self, update: Update) -> None:
+        """Note the latest update of a daemon. It answers for its own runs and retries again."""
+        self.note_sender(update.sender)
+        for job, orphans in tuple(self.orphans.items()):
+            self.drop(job, [each for each in orphans if each.instance == update.sender.instance])
+
+    def note_loss(self, last: Update, retried: Iterable[Sequence[RunRecord]], boot: float) -> None:
+        """Note that a daemon has fallen silent. ``retried`` has its rows of each job for which it listed a retry."""
+        node, instance = last.sender.name, last.sender.instance
+        if last.sender.lifetime is None:
+            # Such a daemon also falls silent when it stops in order, and then finishes its runs.
+            self.unjudged_until = max(self.unjudged_until, int(last.at) + UNSHARED_SECONDS)
+            return
+        for run in last.running:
+            self.add(OrphanedRun(run.key, node, instance, last.at, run.started_at), boot)
+        for rows in retried:
+            if failed := next((row for row in reversed(rows) if row.outcome is Outcome.FAILURE), None):
+                self.add(OrphanedRun(failed.key, node, instance, last.at, failed.started_at, has_failed=True), boot)
+
+    def add(self, orphan: OrphanedRun, boot: float) -> None:
+        """Keep an orphan, unless it is known."""
+        self.orphans.setdefault(orphan.key.job, {}).setdefault(orphan, boot)
+
+    def drop(self, job: str, orphans: Iterable[OrphanedRun]) -> None:
+        """Forget orphans of a job."""
+        for orphan in orphans:
+            self.orphans.get(job, {}).pop(orphan, None)
+        if not self.orphans.get(job):
+            self.orphans.pop(job, None)

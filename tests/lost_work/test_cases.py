@@ -1,0 +1,365 @@
+"""What a gossip cluster tells, starts late and holds back, case by case."""
+
+import json
+
+import anyio
+import pytest
+
+from cronstable.api import Outcome, StartRun
+from tests.daemons import DUE, virtual
+from tests.lost_work.world import NAMES, Gossip, GossipNode, every, once
+
+RETRY = {"retry": {"maximumRetries": 3, "initialDelay": 100, "maximumDelay": 100}}
+each_store = pytest.mark.parametrize("state", [None, "shared"])
+
+
+def list_permanent(world, job="job"):
+    """Return the reporting machine and the row of each permanent failure."""
+    return [(each.host, each.record) for each in world.list_told(job) if each.event == "onPermanentFailure"]
+
+
+def list_alerts(world, job="job"):
+    return [each.record.skip_reason for each in world.list_told(job) if each.alert is not None]
+
+
+def get_status(node, other):
+    return next(member.status for member in node.snapshot().cluster_runs.list_members() if member.name == other)
+
+
+class OlderNode(GossipNode):
+    """Speaks like version 2.3 while its name is in ``Fleet.older``: it sends no lifetime, and takes no questions."""
+
+    def __init__(self, fleet, name, clock):
+        super().__init__(fleet, name, clock)
+        self.is_older = name in fleet.older
+
+    def filter_sent(self, body):
+        message = json.loads(body)
+        if self.is_older and isinstance(message, dict):
+            if message.get("type") not in (None, "runs", "changed", "bulletin"):
+                raise OSError("version 2.3 does not send this")
+            (message.get("sender") or {}).pop("lifetime", None)
+        return json.dumps(message, separators=(",", ":")).encode()
+
+    async def answer(self, body):
+        if self.is_older and json.loads(body)["type"] not in ("runs", "changed", "bulletin"):
+            raise ValueError("the message is malformed")
+        return self.filter_sent(await super().answer(body))
+
+
+class Mixed(Gossip):
+    node_class, older = OlderNode, NAMES
+
+
+# -- occurrences ------------------------------------------------------------------------------------------------------
+
+
+@each_store
+@virtual
+async def test_an_occurrence_that_a_silent_leader_may_have_started_is_told_and_not_started(state):
+    async with Gossip(once("job", 0, onMissed="run-once"), state=state).running() as world:
+        a, b, c = await world.start_all()
+        await world.wait_until(-1)
+        a.freeze()
+        await world.wait_until(90)
+        assert (world.starts, list_alerts(world)) == ([], ["fate-unknown"])
+        assert [node.get_runs("job").missed.key.scheduled_at for node in (b, c)] == [DUE, DUE]
+        a.heal()
+        await world.wait_until(200)
+        assert a.leads
+        assert (world.starts, world.list_missed("job")) == ([], [(0, 0, "fate-unknown")])
+
+
+@pytest.mark.parametrize("state", [None, "local", "shared"])
+@pytest.mark.parametrize("distribution", ["single-leader", "spread"])
+@virtual
+async def test_on_missed_starts_what_every_node_says_it_did_not_start(state, distribution):
+    jobs = [once(f"late{n}", 0, onMissed="run-once") for n in range(6)]
+    async with Gossip(*jobs, once("job", 0), state=state, distribution=distribution).running() as world:
+        _, b, c = await world.start_all()
+        await world.wait_until(-5)
+        await b.stop()
+        await c.stop()
+        await world.wait_until(100)
+        await world.start("b")
+        await world.start("c")
+        await world.wait_until(160)
+        assert sorted((start.job, start.at) for start in world.starts) == [(job["name"], DUE) for job in jobs]
+        assert [each.job.name for each in world.list_told()] == ["job"]
+        assert list_alerts(world) in (["outside-window"], ["downtime"])
+
+
+@virtual
+async def test_a_killed_node_cannot_say_what_it_did_even_after_its_restart():
+    async with Gossip(once("job", 0, onMissed="run-once"), interval=5).running() as world:
+        a, _, _ = await world.start_all()
+        await world.wait_until(-1)
+        a.freeze()
+        await world.wait_until(1)
+        a.kill()
+        world.network.heal()
+        await world.start("a")
+        await world.wait_until(100)
+        assert (world.starts, list_alerts(world)) == ([], ["fate-unknown"])
+
+
+@virtual
+async def test_a_short_freeze_of_the_leader_is_caught_up():
+    async with Gossip(once("job", 0, onMissed="run-once"), interval=120).running() as world:
+        a, _, _ = await world.start_all()
+        await world.wait_until(-1)
+        a.freeze()
+        await world.wait_until(14)
+        a.heal()
+        await world.wait_until(60)
+        assert (len(world.starts), world.list_told()) == (1, [])
+
+
+@virtual
+async def test_a_queued_occurrence_is_not_missed_until_its_node_dies():
+    async with Gossip(every("job", "0 * * * *", concurrencyPolicy="Queue"), at=DUE - 40, lasts=500).running() as world:
+        a, _, _ = await world.start_all()
+        await world.wait_until(-10)
+        await a.do(StartRun("job"))
+        await world.wait_until(100)
+        assert world.list_missed("job") == []
+        a.kill()
+        await world.wait_until(130)
+        assert world.list_missed("job") == [(0, 0, "fate-unknown")]
+
+
+# -- no false alarm ---------------------------------------------------------------------------------------------------
+
+
+@each_store
+@pytest.mark.parametrize("distribution", ["single-leader", "spread"])
+@virtual
+async def test_the_first_start_and_a_new_job_miss_nothing(state, distribution):
+    async with Gossip(every("job", "* * * * * * *"), state=state, distribution=distribution).running() as world:
+        for name in "cba":
+            await world.start(name, wait=20 if name == "c" else 0.7)
+        await world.wait_until(10)
+        world.jobs.append(every("added", "* * * * * * *"))
+        await world.up["c"].reload()
+        await world.wait_until(40)
+        await world.up["a"].reload()
+        await world.up["b"].reload()
+        await world.wait_until(70)
+        assert world.list_starts("added")
+        assert world.list_missed("added") == []
+        assert [each for each in world.list_missed("job") if each[0] < 10 and each[2] != "downtime"] == []
+
+
+@virtual
+async def test_a_follower_that_was_cut_off_hides_no_result_and_tells_no_miss():
+    async with Gossip(every("job", "*/2 * * * * * *"), interval=5).running() as world:
+        a, _, c = await world.start_all()
+        await world.wait_until(0.5)
+        world.network.cut("c", NAMES, silent=True)
+        await world.wait_until(100.5)
+        assert c.get_rows()[-1].skip_reason == "no-quorum"
+        world.network.heal()
+        await world.wait_until(111)
+        assert {row.outcome for row in c.get_runs("job").history} == {Outcome.SUCCESS}
+        await a.stop()
+        await world.up["b"].stop()
+        await world.start("b")
+        await world.wait_until(150)
+        assert [each for each in world.list_missed("job") if each[0] < 111] == []
+
+
+@virtual
+async def test_a_skip_for_lack_of_quorum_does_not_hide_the_failure_before_a_running_run():
+    async with Gossip(every("job", "* * * * *"), interval=5).running() as world:
+        world.failing.add("job")
+        _, _, c = await world.start_all()
+        await world.wait_until(30)
+        world.lasts = 50
+        world.network.cut("c", NAMES, silent=True)
+        await world.wait_until(65)
+        world.network.heal()
+        await world.wait_until(90)
+        assert [row.outcome for row in c.get_runs("job").history] == [Outcome.FAILURE]
+
+
+@virtual
+async def test_a_rolling_upgrade_tells_nothing_that_an_older_leader_ran():
+    async with Mixed(every("often", "* * * * * * *"), once("job", 38), lasts=4).running() as world:
+        await world.start_all()
+        world.older = ""
+        for second, name in ((0, "c"), (20, "b"), (40.001, "a")):
+            await world.wait_until(second)
+            await world.up[name].stop()
+            await world.start(name)
+        await world.wait_until(100)
+        started = {at for _, at in world.list_starts("often")}
+        assert [each for each in world.list_missed("often") if started & {*range(each[0], each[1] + 1)}] == []
+        assert [each for each in world.list_told() if each.record.interrupted] == []
+
+
+@virtual
+async def test_an_older_peer_does_not_know_so_nothing_starts_late():
+    async with Mixed(once("job", 0, onMissed="run-once"), interval=120).running() as world:
+        world.older = "c"
+        a, _, _ = await world.start_all()
+        await world.wait_until(-1)
+        a.freeze()
+        await world.wait_until(14)
+        a.heal()
+        await world.wait_until(60)
+        assert (world.starts, list_alerts(world)) == ([], ["fate-unknown"])
+
+
+@each_store
+@virtual
+async def test_a_healthy_cluster_asks_no_questions(state):
+    async with Gossip(every("job", "*/10 * * * * * *"), state=state, lasts=12).running() as world:
+        await world.start_all()
+        await world.wait_until(60)
+        assert [each for each in world.exchanged if each[2] == "fates"] == []
+
+
+# -- runs and retries -------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("state", [None, "local", "shared"])
+@pytest.mark.parametrize("downtime", [1, 60])
+@virtual
+async def test_the_run_of_a_dead_leader_is_interrupted_once(state, downtime):
+    async with Gossip(once("job", 0), state=state, lasts=300).running() as world:
+        a, _, _ = await world.start_all()
+        await world.wait_until(5)
+        a.kill()
+        await anyio.sleep(downtime)
+        await world.start("a")
+        await world.wait_until(120)
+        assert [(row.interrupted, row.node) for _, row in list_permanent(world)] == [(True, "a")]
+        assert [node.get_runs("job").last.run.interrupted for node in world.up.values()] == [True] * 3
+
+
+@pytest.mark.parametrize("state", [None, "local"])
+@virtual
+async def test_an_interrupted_run_is_repeated_once_on_request(state):
+    async with Gossip(once("job", 0, onUnfinishedClaim="rerun"), state=state, lasts=10).running() as world:
+        a, _, _ = await world.start_all()
+        await world.wait_until(5)
+        a.kill()
+        await world.wait_until(60)
+        await world.start("a")
+        await world.wait_until(100)
+        assert [(start.node, start.attempt) for start in world.starts] == [("a", 0), ("b", 1)]
+        assert list_permanent(world) == []
+
+
+@virtual
+async def test_a_restarted_leader_adopts_the_process_that_its_peers_saw():
+    async with Gossip(once("job", 0), lasts=100).running() as world:
+        a, _, _ = await world.start_all()
+        await world.wait_until(5)
+        a.kill(with_jobs=False)
+        a = await world.start("a")
+        await world.wait_until(90)
+        assert ([*a.snapshot().live], world.list_told()) == (["job"], [])
+
+
+@virtual
+async def test_the_leader_tells_the_run_of_a_dead_follower():
+    async with Gossip(once("job", 0, clusterPolicy="EveryNode"), lasts=30).running() as world:
+        _, _, c = await world.start_all()
+        await world.wait_until(5)
+        c.kill()
+        await world.wait_until(60)
+        assert [(host, row.node) for host, row in list_permanent(world)] == [("a", "c")]
+
+
+@pytest.mark.parametrize("downtime", [1, 60])
+@virtual
+async def test_the_retry_of_a_dead_leader_is_a_permanent_failure(downtime):
+    async with Gossip(once("job", 0, onFailure=RETRY)).running() as world:
+        world.failing.add("job")
+        a, _, _ = await world.start_all()
+        await world.wait_until(5)
+        a.kill()
+        await anyio.sleep(downtime)
+        await world.start("a")
+        await world.wait_until(150)
+        assert [(row.key.run_id, row.exit_code) for _, row in list_permanent(world)] == [(world.starts[0].run_id, 1)]
+        rows = [row for node in world.nodes for row in node.get_rows() if row.outcome is Outcome.CANCELLED]
+        assert [row.fail_reason for row in rows] == ["the retry was abandoned: its node was lost"]
+
+
+@virtual
+async def test_a_node_that_only_the_leader_cannot_reach_has_lost_nothing():
+    async with Gossip(once("job", 0, clusterPolicy="EveryNode"), lasts=100, interval=5).running() as world:
+        await world.start_all()
+        await world.wait_until(5)
+        world.network.cut("a", "c", silent=True)
+        await world.wait_until(150)
+        assert world.list_told() == []
+
+
+# -- a former leader's run --------------------------------------------------------------------------------------------
+
+
+@each_store
+@pytest.mark.parametrize(
+    ("policy", "starts"),
+    [("Forbid", [("a", 0), ("b", 60)]), ("Queue", [("a", 0), ("b", 20)]), ("Replace", [("a", 0), ("b", 20)])],
+)
+@virtual
+async def test_the_policy_respects_the_run_of_a_stopping_leader(state, policy, starts):
+    job = every("job", "0,20 0,1 * * * * *", concurrencyPolicy=policy)
+    async with Gossip(job, state=state, lasts=45).running() as world:
+        a, b, _ = await world.start_all()
+        await world.wait_until(0.005)
+        a.request_stop()
+        await world.wait_until(10)
+        assert b.leads
+        await world.wait_until(55 if policy != "Forbid" else 65)
+        first, second = world.starts
+        assert world.list_starts("job") == starts
+        assert first.ended_at <= second.when
+        assert (first.killed_by is not None) == (policy == "Replace")
+        assert (get_status(b, "a"), world.list_told()) == ("stopped", [])
+        assert first.run_id in [row.key.run_id for row in b.get_runs("job").history]
+
+
+@each_store
+@pytest.mark.parametrize("policy", ["Forbid", "Replace"])
+@virtual
+async def test_a_returning_leader_respects_the_run_of_the_node_that_led_meanwhile(state, policy):
+    job = every("job", "0,8 0 * * * * *", concurrencyPolicy=policy)
+    async with Gossip(job, state=state, lasts=45, interval=3).running() as world:
+        a, _, _ = await world.start_all()
+        await world.wait_until(-10)
+        await a.stop()
+        await world.wait_until(1)
+        await world.start("a")
+        await world.wait_until(20)
+        assert world.list_starts("job") == [("b", 0), ("a", 8)][: 1 + (policy == "Replace")]
+        assert len(world.processes) == 1
+
+
+@each_store
+@virtual
+async def test_the_run_of_a_killed_leader_does_not_cost_the_next_one(state):
+    job = every("job", "0,4 0 * * * * *", concurrencyPolicy="Forbid")
+    async with Gossip(job, state=state, lasts=45).running() as world:
+        a, _, _ = await world.start_all()
+        await world.wait_until(1)
+        a.kill()
+        await world.wait_until(5)
+        assert world.list_starts("job") == [("a", 0), ("b", 4)]
+
+
+@virtual
+async def test_a_leader_that_is_killed_while_it_stops_has_its_run_interrupted():
+    async with Gossip(once("job", 0), lasts=300).running() as world:
+        a, _, _ = await world.start_all()
+        await world.wait_until(5)
+        a.request_stop()
+        await world.wait_until(100)
+        assert world.list_told() == []
+        a.kill()
+        await world.wait_until(140)
+        assert [row.interrupted for _, row in list_permanent(world)] == [True]
