@@ -37,7 +37,7 @@ class DaemonContext(Struct, frozen=True):
     _active: ActiveRuns
 
     def make_queue(self, label: str, deadline: Seconds) -> Deliveries:
-        return DeliveryQueue(label, tasks=self._tasks, log=self.host.log, deadline=deadline)
+        return DeliveryQueue(label, tasks=self._tasks, clock=self.host.clock, log=self.host.log, deadline=deadline)
 
     def set_usage(self, key: RunKey, usage: Resources) -> None:
         self._active.set_usage(key, usage)

@@ -9,7 +9,7 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from cronstable.process.process_scan import ProcessScanner, make_run_mark
+from cronstable.process.process_scan import ProcessScanner, ProcSource, make_run_mark
 from cronstable.process.process_tree import ProcessTree, SessionTree
 
 
@@ -24,7 +24,10 @@ class ProcessTable(Protocol):
     """Access to processes that an earlier daemon started."""
 
     def identify(self, pid: int) -> str | None:
-        """Return a token that distinguishes this process from later ones with the same pid, or None if it exited."""
+        """Return a token that distinguishes this process from later ones with the same pid, or None if it exited.
+
+        Return "" if the process exists but cannot be read now, as at the limit of open files.
+        """
 
     def open_tree(self, process: tuple[int, str], run_id: str) -> ProcessTree:
         """Return the processes of a run, to end them. ``process`` is its first one, which must just have been alive."""
@@ -34,9 +37,9 @@ class ProcessTable(Protocol):
 
 
 def is_alive(table: ProcessTable, process: tuple[int, str]) -> bool:
-    """Return True if the process with this pid and start token still exists."""
+    """Return True if the process with this pid and start token still exists, or if that cannot be ruled out now."""
     pid, token = process
-    return token != "" and table.identify(pid) == token
+    return token != "" and table.identify(pid) in (token, "")
 
 
 class ProcTable:
@@ -45,18 +48,21 @@ class ProcTable:
     def __init__(self, scanner: ProcessScanner, root: str = "/proc") -> None:
         self._scanner = scanner
         self._root = root
+        self._source = ProcSource(root)
         self._boot_id: str | None = None
 
     def identify(self, pid: int) -> str | None:
-        fields = read_stat(pid, self._root)
-        if len(fields) < 20 or fields[0] in (b"Z", b"X"):
-            return None
-        if self._boot_id is None:
-            try:
-                self._boot_id = Path(self._root, "sys/kernel/random/boot_id").read_text("ascii", "replace").strip()
-            except OSError:
+        try:
+            process = self._source.describe(pid)
+            if process is None or not process.is_running:
                 return None
-        return f"{self._boot_id}:{fields[19].decode('ascii', 'replace')}"
+            if self._boot_id is None:
+                self._boot_id = Path(self._root, "sys/kernel/random/boot_id").read_text("ascii", "replace").strip()
+        except (FileNotFoundError, PermissionError):
+            return None
+        except OSError:
+            return "" if Path(self._root, str(pid)).is_dir() else None
+        return f"{self._boot_id}:{process.start}"
 
     def open_tree(self, process: tuple[int, str], run_id: str) -> ProcessTree:
         pid, token = process

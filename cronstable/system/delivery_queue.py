@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable
 import anyio
 from anyio.abc import TaskGroup
 
-from cronstable.model.clock import Seconds
+from cronstable.model.clock import Clock, Seconds
 from cronstable.plugin.errors import NotDelivered
 from cronstable.system.resource_limits import is_resource_limit
 
@@ -37,9 +37,17 @@ class DeliveryQueue:
     """
 
     def __init__(
-        self, label: str, *, tasks: TaskGroup, log: logging.Logger, deadline: Seconds, limit: int = QUEUE_LIMIT
+        self,
+        label: str,
+        *,
+        tasks: TaskGroup,
+        clock: Clock,
+        log: logging.Logger,
+        deadline: Seconds,
+        limit: int = QUEUE_LIMIT,
     ) -> None:
         self._label = label
+        self._clock = clock
         self._log = log
         self._deadline = deadline
         self._limit = limit
@@ -100,7 +108,7 @@ class DeliveryQueue:
             else:
                 self._failing.discard(key)
                 return
-            await anyio.sleep(LIMIT_DELAY)
+            await self._clock.sleep(LIMIT_DELAY)
 
     def _log_failure(self, key: str, error: Exception) -> None:
         level = logging.DEBUG if key in self._failing else logging.WARNING

@@ -71,7 +71,12 @@ class Alerts(RunObserver):
 
     def __attrs_post_init__(self) -> None:
         self._queue = DeliveryQueue(
-            "alert", tasks=self._tasks, log=self._host.log, deadline=UPDATE_TIMEOUT, limit=QUEUE_LIMIT
+            "alert",
+            tasks=self._tasks,
+            clock=self._host.clock,
+            log=self._host.log,
+            deadline=UPDATE_TIMEOUT,
+            limit=QUEUE_LIMIT,
         )
         self._incidents = Incidents(state=self._state, clock=self._host.clock)
 

@@ -179,7 +179,7 @@ class Processes(Protocol):
     ) -> ProcessEnd:
         """Run ``argv`` in a new session with empty stdin. ``env`` extends the daemon's environment.
 
-        A timeout or cancellation ends the whole process group. Raise ``OSError`` if the program cannot start.
+        A timeout or cancellation ends the program and its descendants. Raise ``OSError`` if it cannot start.
         """
 
 

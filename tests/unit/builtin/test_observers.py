@@ -68,7 +68,7 @@ def test_each_run_sends_a_datagram_at_its_start_and_at_its_end() -> None:
         async def scenario() -> None:
             host = FakeHost(VirtualClock.of_loop())
             async with anyio.create_task_group() as tasks:
-                queue = DeliveryQueue("statsd metrics", tasks=tasks, log=host.log, deadline=3)
+                queue = DeliveryQueue("statsd metrics", tasks=tasks, clock=host.clock, log=host.log, deadline=3)
                 sender = Statsd(queue, host.threads)
                 for each in (job(statsd=statsd), job()):
                     sender.on_started(each, LIVE)
@@ -140,7 +140,7 @@ def check_in(monitor: Json, *ends: RunRecord, switch: FakeMonitor | None = None)
     async def scenario() -> FakeHost:
         host = FakeHost(VirtualClock.of_loop(), http=to)
         async with anyio.create_task_group() as tasks:
-            queue = DeliveryQueue("check-in", tasks=tasks, log=host.log, deadline=15)
+            queue = DeliveryQueue("check-in", tasks=tasks, clock=host.clock, log=host.log, deadline=15)
             listener = CheckIns(queue, host)
             listener.on_started(job(monitor=monitor), LIVE)
             for end in ends:

@@ -1,8 +1,11 @@
 """Finds the processes of a dead daemon by their environment."""
 
+import os
+import resource
+
 import pytest
 
-from cronstable.process.process_table import Orphan, ProcTable
+from cronstable.process.process_table import Orphan, ProcTable, is_alive
 
 
 @pytest.mark.parametrize(
@@ -26,3 +29,14 @@ def test_an_orphan_leads_its_group_and_has_no_daemon(tmp_path, parent, group, no
         (tmp_path / name).write_text(text)
     orphans = ProcTable(None, str(tmp_path)).find_orphans("a")
     assert orphans == ({"run": Orphan("a=b", (7, "boot:99"))} if is_found else {})
+
+
+def test_a_process_does_not_count_as_gone_at_the_limit_of_open_files():
+    table, usual = ProcTable(None), resource.getrlimit(resource.RLIMIT_NOFILE)
+    token = table.identify(os.getpid())
+    resource.setrlimit(resource.RLIMIT_NOFILE, (0, usual[1]))
+    try:
+        found = [is_alive(table, (pid, token)) for pid in (os.getpid(), 2**23)]
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, usual)
+    assert found == [True, False]

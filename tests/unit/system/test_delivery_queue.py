@@ -11,7 +11,7 @@ import pytest
 
 from cronstable.plugin.errors import NotDelivered
 from cronstable.system.delivery_queue import MAX_CONCURRENT, QUEUE_LIMIT, DeliveryQueue
-from cronstable.testing.clock import run_virtual
+from cronstable.testing.clock import VirtualClock, run_virtual
 
 
 class Harness:
@@ -20,7 +20,9 @@ class Harness:
         log = logging.Logger("test")
         log.addHandler(_LogCollector(self.lines))
         self.tasks = anyio.create_task_group()
-        self.queue = DeliveryQueue("check-in", tasks=self.tasks, log=log, deadline=5.0, limit=limit)
+        self.queue = DeliveryQueue(
+            "check-in", tasks=self.tasks, clock=VirtualClock.of_loop(), log=log, deadline=5.0, limit=limit
+        )
         self.done: list[str] = []
 
     def delivery(

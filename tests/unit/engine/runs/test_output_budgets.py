@@ -106,7 +106,7 @@ async def test_a_write_queue_full_of_output_still_takes_other_records():
 
 async def test_a_delivery_queue_is_bounded_in_bytes():
     async with anyio.create_task_group() as tasks:
-        queue = DeliveryQueue("output", tasks=tasks, log=LOG, deadline=60)
+        queue = DeliveryQueue("output", tasks=tasks, clock=SystemClock(), log=LOG, deadline=60)
         for _ in range(2):
             for _ in range(5):
                 queue.submit("job", anyio.lowlevel.checkpoint, 16 << 20)
