@@ -581,3 +581,13 @@ a parent is skipped while the log is away:
     - {name: cleanup, period: 60, offset: 13, after: [[report, failure]], inherits: true, flow: true}
   faults:
     - {kind: log-outage, at: 15.5, length: 8}
+
+a short read of the history begins with the rows of a slow clock:
+  setup: single
+  seed: 40
+  machines: a
+  jobs:
+    - {name: tick, period: 2, offset: 1}
+  faults:
+    - {kind: clock, at: 17.7, length: 8.14, amount: -3600, variant: true}
+    - {kind: all-down, at: 56.42, length: 2.51, variant: true}
