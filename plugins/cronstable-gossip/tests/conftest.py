@@ -173,9 +173,11 @@ class MemoryTransport:
             raise ConnectionRefusedError("refused")
         return self._network.open[link[1]]
 
-    async def poll(self, index: int, etag: str | None, timeout: float, *, is_follower: bool = False) -> Reply:
+    async def poll(
+        self, index: int, etag: str | None, timeout: float, *, is_follower: bool = False, job_set_id: str | None = None
+    ) -> Reply:
         responder = await self._reach(index, timeout)
-        reply = responder.handle_poll(Caller(etag, self._instance_id, is_follower))
+        reply = responder.handle_poll(Caller(etag, self._instance_id, is_follower, job_set_id))
         self._network.asked.append((self._host.name, self._peers[index], reply.status))
         if self._responder is not None:
             self._network.connections[self._host.name, self._peers[index]] = partial(

@@ -390,3 +390,16 @@ def test_an_instance_is_known_while_it_is_reachable(node: Node) -> None:
 @pytest.mark.parametrize(("text", "version"), [("v1:00", "v1"), ("v2:00", "v2"), ("00", "v1"), (":00", "v1")])
 def test_the_scheme_is_the_prefix_of_the_job_set_id(text: str, version: str) -> None:
     assert parse_scheme(text) == version
+
+
+@pytest.mark.parametrize(("answered_at", "leads"), [(114.0, True), (114.5, False)])
+def test_a_leader_whose_reports_expired_waits_for_a_node_that_only_others_reach(node, answered_at, leads):
+    """The others may have elected that node meanwhile."""
+    for at in (100.1, 100.2):
+        receive_report(node, 0, at, name="bb")
+        receive_report(node, 1, at)
+    assert node.get_view(100.2).is_leader
+    fail_poll(node, 0, 110.0)
+    receive_report(node, 1, answered_at, mutual_agreeing=frozenset({"b", "bb"}))
+    assert node.get_view(answered_at).is_leader is leads
+    assert (node.candidacy.since is not None) is leads

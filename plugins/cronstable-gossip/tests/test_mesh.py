@@ -81,7 +81,9 @@ class NullTransport:
 
     async def close(self) -> None: ...
 
-    async def poll(self, index: int, etag: str | None, timeout: float, *, is_follower: bool = False) -> Reply:
+    async def poll(
+        self, index: int, etag: str | None, timeout: float, *, is_follower: bool = False, job_set_id: str | None = None
+    ) -> Reply:
         raise OSError("nobody")
 
     async def push(self, index: int, body: bytes, timeout: float) -> None: ...

@@ -144,8 +144,8 @@ async def test_a_poll_returns_the_report_and_then_304(pki: Pki) -> None:
         reply = await client_node.poll(0, None, TIMEOUT)
         assert reply == Reply(200, '"t"', BODY, '{"cpu_count":2}')
         assert await client_node.poll(0, '"t"', TIMEOUT) == Reply(304, '"t"', None, '{"cpu_count":2}')
-        await client_node.poll(0, None, TIMEOUT, is_follower=True)
-        callers = [Caller(None, "instance1"), Caller('"t"', "instance1"), Caller(None, "instance1", is_follower=True)]
+        await client_node.poll(0, None, TIMEOUT, is_follower=True, job_set_id="v1:0")
+        callers = [Caller(None, "instance1"), Caller('"t"', "instance1"), Caller(None, "instance1", True, "v1:0")]
         assert responder.callers == callers
 
 

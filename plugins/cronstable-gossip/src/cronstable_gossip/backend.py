@@ -105,6 +105,7 @@ class GossipElection:
         self._sent = [float("-inf")] * count
         self._is_replacement = [False] * count
         self._wakes = [anyio.Event() for _ in range(count)]
+        self._caller_job_sets: list[str | None] = [None] * count
         self._hangups = [float("-inf")] * count
         self._results: dict[int, PollSuccess | PollFailure] = {}
         self._changed = anyio.Event()
@@ -122,7 +123,7 @@ class GossipElection:
     def view(self) -> ClusterView:
         """Return the current cluster view, after checking whether the event loop has stalled."""
         now = self._host.clock.now().boot
-        self._node.set_job_set(self._context.job_set_id())
+        self._follow_job_set()
         if self._running and self._node.beat(now):
             self._handle_stall()
         return self._node.get_view(now) if self._running else self._node.build_idle_view()
@@ -185,6 +186,13 @@ class GossipElection:
         self._changed.set()
         self._changed = anyio.Event()
 
+    def _follow_job_set(self) -> None:
+        """Poll all peers at once if a reload has changed the job set. The polls tell them of the change."""
+        if self._node.set_job_set(self._context.job_set_id()) and self._running:
+            for wake in self._wakes:
+                wake.set()
+            self._settle()
+
     def _beat(self) -> None:
         """Check for a stall of the event loop, and schedule the next check."""
         if not self._running:
@@ -192,8 +200,9 @@ class GossipElection:
         asyncio.get_running_loop().call_later(self._timing.max_stall / 2, self._beat)
         if self._node.beat(self._now()):
             self._handle_stall()
-        elif self._node.candidacy.claim is Claim.STANDING:
+        elif self._node.is_waiting:
             self._settle()
+        self._follow_job_set()
 
     def _handle_stall(self) -> None:
         self._host.log.warning("%s: this node stalled; it polls its peers again before it acts", self._log_prefix)
@@ -276,7 +285,9 @@ class GossipElection:
         timeout = self._timing.timeout * (REFRESH_SHARE if self._node.is_stale(sent) else 1.0)
         is_follower = self._node.candidacy.claim is Claim.NONE
         try:
-            reply = await self._transport.poll(index, self._tags[index], timeout, is_follower=is_follower)
+            reply = await self._transport.poll(
+                index, self._tags[index], timeout, is_follower=is_follower, job_set_id=self._node.me.job_set_id
+            )
             outcome: PollSuccess | PollFailure = PollSuccess(
                 self._read(index, reply), sent, self._host.clock.now().wall
             )
@@ -306,7 +317,7 @@ class GossipElection:
         if not results or not self._running:
             return
         self._poll_finished.set()
-        self._node.set_job_set(self._context.job_set_id())
+        self._follow_job_set()
         for index, outcome in results.items():
             if self._node.record_poll(index, outcome, self._now()):
                 self._poll_all_now(excluding=index)
@@ -370,11 +381,12 @@ class GossipElection:
     def handle_poll(self, caller: Caller) -> Reply:
         """Answer a poll. Check for a stall first, because this may be the first code to run after one."""
         now = self._now()
-        self._node.set_job_set(self._context.job_set_id())
+        self._follow_job_set()
         if self._node.beat(now):
             self._handle_stall()
         if caller.instance_id is not None:
             self._handle_caller(caller.instance_id, now, is_follower=caller.is_follower)
+            self._handle_caller_job_set(caller)
         body = self._encode_report(now, caller.etag)
         stats = payload.build_stats(self._stats) if self._shares_stats and self._stats else None
         if caller.etag == body.etag:
@@ -398,6 +410,14 @@ class GossipElection:
                 )
             elif not peer.fresh and not peer.is_self and soonest < now:
                 self._wakes[index].set()
+
+    def _handle_caller_job_set(self, caller: Caller) -> None:
+        """Poll a peer at once, and only once, when its call shows that its job set has changed."""
+        for index, peer in enumerate(self._node.peers):
+            if peer.instance_id == caller.instance_id and caller.job_set_id != self._caller_job_sets[index]:
+                self._caller_job_sets[index] = caller.job_set_id
+                if caller.job_set_id != peer.job_set_id:
+                    self._wakes[index].set()
 
     def _poll_if_unknown(self, index: int, instance_id: str, called_at: float) -> None:
         peer = self._node.peers[index]
@@ -428,7 +448,7 @@ class GossipElection:
             job_set_id, names = payload.parse_reboot_ran(body)
         except BadReport:
             return False
-        self._node.set_job_set(self._context.job_set_id())
+        self._follow_job_set()
         if self._node.mark_ran(job_set_id, names):
             self._announce()
         return True
@@ -463,13 +483,13 @@ class GossipElection:
 
     def reboot_ran(self, job: str) -> bool | None:
         """Return whether the @reboot job has run under the current job set, or None if that is not known yet."""
-        self._node.set_job_set(self._context.job_set_id())
+        self._follow_job_set()
         return self._node.reboot_ran(job)
 
     async def mark_reboot_ran(self, job: str) -> bool:
         """Record an @reboot run and announce it to reachable peers. Return False if the job has already run."""
-        job_set_id = self._context.job_set_id()
-        self._node.set_job_set(job_set_id)
+        self._follow_job_set()
+        job_set_id = self._node.me.job_set_id
         if self._node.reboot_ran(job):
             return False
         self._node.mark_ran(job_set_id, [job])

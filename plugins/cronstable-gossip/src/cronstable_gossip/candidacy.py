@@ -20,11 +20,13 @@ class Candidacy(Struct, frozen=True):
     """This node's role, with the boot times of its announcement (``asked``) and of the start of its term (``since``).
 
     A leader with a stale view becomes a candidate again. It keeps ``since`` unless it finds a rival.
+    ``has_lapsed``: a report has expired meanwhile, so the others may have elected a node that this one cannot reach.
     """
 
     claim: Claim = Claim.NONE
     asked: float = 0.0
     since: float | None = None
+    has_lapsed: bool = False
 
 
 def advance(
@@ -54,11 +56,14 @@ def advance(
         return replace(before, since=None)
     if is_any_peer_waiting(peers, me):
         return before
-    if before.since is None and find_indirect_peers(peers, me) and now < before.asked + relay_delay:
-        return before
     in_reach = [peer for peer in peers if peer.fresh and not peer.is_self]
+    indirect = find_indirect_peers(peers, me)
+    if before.has_lapsed and indirect and all(min(indirect) < (peer.node_name or "") for peer in in_reach):
+        before = replace(before, since=None)
+    if before.since is None and indirect and now < before.asked + relay_delay:
+        return before
     if all(peer.sent is not None and peer.sent > before.asked for peer in in_reach):
-        return replace(before, claim=Claim.LEADING, since=now if before.since is None else before.since)
+        return Candidacy(Claim.LEADING, before.asked, now if before.since is None else before.since)
     return before
 
 
@@ -88,6 +93,12 @@ def list_supported(report: Report) -> frozenset[str]:
 def require_confirmation(before: Candidacy, now: float) -> Candidacy:
     """Restart the confirmation round of a leader or candidate, which may have been replaced unnoticed."""
     return before if before.claim is Claim.NONE else replace(before, claim=Claim.STANDING, asked=now)
+
+
+def suspend(before: Candidacy, peers: Iterable[Peer], now: float) -> Candidacy:
+    """Keep the role of a node that waits for an edit to reach a majority. It keeps its term unless it has a rival."""
+    kept = require_confirmation(before, now) if before.claim is Claim.LEADING else before
+    return replace(kept, since=None) if find_rivals(peers) else kept
 
 
 def find_step_down_deadlines(

@@ -165,11 +165,12 @@ def _lists_instance(report: Report, me: LocalNode) -> bool:
 
 
 def find_rivals(peers: Iterable[Peer]) -> list[Peer]:
-    """Return the peers with this node's job set that report being a leader or candidate."""
+    """Return the peers that report being a leader or candidate. One with another job set may not know of an edit."""
+    counted = (PeerStatus.AGREED, PeerStatus.SYNCING)
     return [
         peer
         for peer in peers
-        if peer.status is PeerStatus.AGREED and peer.report is not None and peer.report.claim is not Claim.NONE
+        if peer.status in counted and peer.report is not None and peer.report.claim is not Claim.NONE
     ]
 
 

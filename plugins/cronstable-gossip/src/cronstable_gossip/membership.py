@@ -23,6 +23,7 @@ from cronstable_gossip.candidacy import (
     list_supported,
     may_be_quorate,
     require_confirmation,
+    suspend,
 )
 from cronstable_gossip.cluster_state import (
     MAX_CANDIDATES,
@@ -37,6 +38,7 @@ from cronstable_gossip.cluster_state import (
     is_agreeing,
     list_members,
 )
+from cronstable_gossip.edits import AwaitedPeers
 from cronstable_gossip.model import (
     NOT_SEEN,
     Claim,
@@ -82,6 +84,11 @@ class Timing(Struct, frozen=True):
         return min(2.0, self.timeout / 4)
 
     @property
+    def edit_wait(self) -> Seconds:
+        """The longest time for which a node keeps its roles while it differs from the majority in its job set."""
+        return min(5.0, self.timeout / 2)
+
+    @property
     def fast_interval(self) -> Seconds:
         """The poll interval for a peer whose report is expected to change soon."""
         return min(self.interval, max(MIN_FAST_INTERVAL, min(MAX_FAST_INTERVAL, self.interval / 10)))
@@ -112,6 +119,8 @@ class Node:
         self._last_beat = now
         self._valid_from = float("-inf")
         self._owners: frozenset[str] = frozenset()
+        self._available = frozenset({me.name})
+        self.awaited = AwaitedPeers(timing.edit_wait)
         self._owners_since = now
         self._owners_before: tuple[frozenset[str], float] = (frozenset(), now)
         self._callers: OrderedDict[str, _CallerTimes] = OrderedDict()
@@ -130,11 +139,14 @@ class Node:
         """Whether any poll has been recorded. Before that, the cluster size may count this node twice."""
         return not self.peers or any(peer.status is not PeerStatus.UNKNOWN for peer in self.peers)
 
-    def set_job_set(self, job_set_id: str) -> None:
-        """Set the current job set. A change immediately ends agreement with peers that have the old one."""
-        if job_set_id != self._me.job_set_id:
-            self._me = replace(self._me, job_set_id=job_set_id, scheme_version=parse_scheme(job_set_id))
-            self._mark_changed()
+    def set_job_set(self, job_set_id: str) -> bool:
+        """Set the current job set. A change ends agreement at once, and returns True; call ``settle`` next."""
+        if job_set_id == self._me.job_set_id:
+            return False
+        self._me = replace(self._me, job_set_id=job_set_id, scheme_version=parse_scheme(job_set_id))
+        self._pending_names = [frozenset()] * len(self.peers)
+        self._mark_changed()
+        return True
 
     def get_state(self) -> ClusterState:
         """Return the conclusions from the current reports, cached until something changes."""
@@ -166,6 +178,11 @@ class Node:
             peers[index] = replace(peers[index], mismatch=outcome.sent - now)
         if isinstance(outcome, PollFailure) and before.fresh and before.node_name == self.get_state().elected:
             peers[index] = replace(peers[index], may_lead=True)
+        has_expired = before.fresh and now - (before.evidence or now) > self._timing.max_report_age
+        if has_expired and isinstance(outcome, PollSuccess) and self.candidacy.claim is Claim.STANDING:
+            self.candidacy = replace(self.candidacy, has_lapsed=True)
+        if before.job_set_id != peers[index].job_set_id:
+            self._pending_names[index] = frozenset()
         self.peers = tuple(peers)
         self._display_version += 1
         if _is_unchanged(before, peers[index]):
@@ -234,18 +251,42 @@ class Node:
 
     def settle(self, now: float) -> Collection[int]:
         """Update candidacy, owners and convergence. Return the indexes of the peers to poll again soon."""
-        if self._concluded == self.generation and self._settled and self.candidacy.claim is not Claim.STANDING:
+        if self._concluded == self.generation and self._settled and not self.is_waiting:
             return ()
         soon = self._conclude(now)
         self._concluded = self.generation
         return soon
 
+    @property
+    def is_waiting(self) -> bool:
+        """Whether time alone can change what ``settle`` concludes."""
+        return self.candidacy.claim is Claim.STANDING or bool(self.awaited.names)
+
+    @property
+    def _awaits_quorum(self) -> bool:
+        """Whether an edit has just cost this node its quorum. It keeps its roles meanwhile, but does not act."""
+        return bool(self._owners) and self.awaited.may_restore_quorum(self.get_state())
+
     def _conclude(self, now: float) -> Collection[int]:
-        view = self.get_state()
         before = self.candidacy
+        has_changed = self.awaited.update(self.peers, self._me, self.get_state(), now)
+        self._available = self.get_state().available | (self._available & self.awaited.names)
+        if self._awaits_quorum:
+            self.candidacy = suspend(before, self.peers, now)
+        else:
+            self._update_roles(now)
+        if has_changed or self.candidacy.claim is not before.claim or self.candidacy.since != before.since:
+            self._mark_changed()
+        if not self._settled and has_converged(self.peers, self._me, self._convergence_deadline):
+            self._settled = True
+            self._mark_changed()
+        return self._track_pending_changes(now)
+
+    def _update_roles(self, now: float) -> None:
+        view = self.get_state()
         elects = self._me.elect_leader and self._me.distribution != SPREAD
         self.candidacy = advance(
-            before,
+            self.candidacy,
             self.peers,
             self._me,
             elected=elects and view.elected == self._me.name,
@@ -253,16 +294,15 @@ class Node:
             relay_delay=2 * self._timing.interval,
             now=now,
         )
-        if self.candidacy != before:
-            self._mark_changed()
-        found = find_owners(view, self._me)
+        found = self._find_owners()
         if found != self._owners:
             self._owners_before = (self._owners, self._owners_since)
             self._owners, self._owners_since = found, now
-        if not self._settled and has_converged(self.peers, self._me, self._convergence_deadline):
-            self._settled = True
-            self._mark_changed()
-        return self._track_pending_changes(now)
+
+    def _find_owners(self) -> frozenset[str]:
+        """Return the nodes that can own Leader jobs. An awaited peer keeps its jobs."""
+        found = find_owners(self.get_state(), self._me)
+        return found and found | (self._owners & self.awaited.names)
 
     def _find_step_down_deadlines(self) -> Mapping[str, float]:
         return find_step_down_deadlines(self.peers, self._find_last_support, self._timing.max_report_age)
@@ -309,7 +349,7 @@ class Node:
         """Return the nodes about which this peer's report is expected to change soon.
 
         A change is expected if the peer blocks this node's candidacy, has not noticed this node yet, or still counts on
-        a leader that this node cannot reach.
+        a leader that this node cannot reach or on a node with another job set.
         """
         me = frozenset({self._me.name})
         if peer.is_self:
@@ -324,8 +364,16 @@ class Node:
             return me
         if peer.host not in mutual and not has_acknowledged(report, self._me):
             return me
+        if peer.node_name in self.awaited.names or (peer.host in mutual and self._may_be_elected_soon(report)):
+            return frozenset({report.node_name})
         spread = self._me.distribution == SPREAD and peer.host in mutual
-        return (lost & list_supported(report)) | (self._find_disputed_owners(report) if spread else frozenset())
+        differing = {each.node_name for each in self.peers if each.fresh and each.job_set_id != self._me.job_set_id}
+        outdated = (lost & list_supported(report)) | (_list_candidates(report) & differing)
+        return outdated | (self._find_disputed_owners(report) if spread else frozenset())
+
+    def _may_be_elected_soon(self, report: Report) -> bool:
+        """Return whether a peer has a lower name than the elected node, and so only lacks its quorum."""
+        return self._me.distribution != SPREAD and report.node_name < (self.get_state().elected or "")
 
     def _find_disputed_owners(self, report: Report) -> frozenset[str]:
         """Return the job owners on which a peer and this node disagree under ``spread``.
@@ -390,7 +438,8 @@ class Node:
 
     def get_view(self, now: float) -> ClusterView:
         """Return the current cluster view. The same object is returned until something changes."""
-        stale = self.is_stale(now)
+        is_confirming = self.candidacy.claim is Claim.STANDING and self.candidacy.since is not None
+        stale = self.is_stale(now) or self._awaits_quorum or (is_confirming and bool(self.awaited.names))
         self.forget_old_stats(now)
         key = (self.generation, self._display_version, stale)
         if self._view is None or self._view[0] != key:
@@ -416,21 +465,20 @@ class Node:
         me, found = self._me, self.get_state()
         single = me.elect_leader and me.distribution != SPREAD
         leads = single and not stale and self.candidacy.claim is Claim.LEADING and found.elected == me.name
+        available = found.available | (self._available & self.awaited.names)
         return dataclasses.replace(
             self.build_idle_view(),
             quorate=found.quorate and not stale,
             leader=None if stale or not single else self._find_leader(found, leads=leads),
             is_leader=leads,
-            available=self._settled
-            and min(found.available) == me.name
-            and not any(t[0] == me.name for t in found.twins),
+            available=self._settled and min(available) == me.name and not any(t[0] == me.name for t in found.twins),
             settled=self._settled,
             conflict_names=found.conflict_names,
             conflicting_sizes=found.conflicting_sizes,
             conflicting_policies=found.conflicting_policies,
             candidates_truncated=found.truncated,
-            owners=() if stale else tuple(sorted(find_owners(found, me))),
-            available_owners=tuple(sorted(found.available)),
+            owners=() if stale else tuple(sorted(self._find_owners())),
+            available_owners=tuple(sorted(available)),
             stale=stale,
             since=self.candidacy.since if single else self._owners_since,
             owners_before=() if single else tuple(sorted(self._owners_before[0])),

@@ -28,6 +28,7 @@ TLS_RECORD_BYTES: Final = 16_384
 MIN_GZIP_BYTES: Final = 1024
 INSTANCE_HEADER: Final = "X-Cronstable-Instance"
 FOLLOWER_HEADER: Final = "X-Cronstable-Follower"
+JOB_SET_HEADER: Final = "X-Cronstable-Job-Set"
 STATS_HEADER: Final = "X-Cronstable-Node-Stats"
 CERTIFICATE_LANE: Final = "gossip"
 DECISIONS_LANE: Final = "gossip-decisions"
@@ -152,9 +153,19 @@ class TlsNetwork:
 
     # -- client -------------------------------------------------------------------------------------------------------
 
-    async def poll(self, index: int, etag: str | None, timeout: Seconds, *, is_follower: bool = False) -> Reply:
+    async def poll(
+        self,
+        index: int,
+        etag: str | None,
+        timeout: Seconds,
+        *,
+        is_follower: bool = False,
+        job_set_id: str | None = None,
+    ) -> Reply:
         """Send ``GET /peer`` to peer ``index``."""
         headers = {} if etag is None else {"If-None-Match": etag}
+        if job_set_id is not None:
+            headers[JOB_SET_HEADER] = job_set_id
         if is_follower:
             headers[FOLLOWER_HEADER] = "1"
         response = await self._request(self._client, "GET", index, "/peer", headers, timeout=timeout)
@@ -230,7 +241,8 @@ class TlsNetwork:
         instance = request.headers.get(INSTANCE_HEADER, "")
         etag = parse_etag(request.headers.get("If-None-Match"))
         instance_id = instance if len(instance) <= 64 and instance.isalnum() else None
-        reply = responder.handle_poll(Caller(etag, instance_id, FOLLOWER_HEADER in request.headers))
+        caller = Caller(etag, instance_id, FOLLOWER_HEADER in request.headers, request.headers.get(JOB_SET_HEADER))
+        reply = responder.handle_poll(caller)
         response = web.Response(status=reply.status) if reply.body is None else _build_response(request, reply.body)
         response.headers["ETag"] = reply.etag or ""
         if reply.stats is not None:

@@ -30,12 +30,13 @@ class Reply(Struct, frozen=True):
 class Caller(Struct, frozen=True):
     """The sender of a ``GET /peer``: the ETag it has cached and its instance id, if it sent them.
 
-    ``is_follower``: it says that it is neither the leader nor a candidate.
+    ``is_follower``: it says that it is neither the leader nor a candidate. Older nodes send no ``job_set_id``.
     """
 
     etag: str | None
     instance_id: str | None
     is_follower: bool = False
+    job_set_id: str | None = None
 
 
 class Responder(Protocol):
@@ -73,7 +74,15 @@ class Transport(Protocol):
         """Stop serving requests immediately."""
         ...
 
-    async def poll(self, index: int, etag: str | None, timeout: Seconds, *, is_follower: bool = False) -> Reply:
+    async def poll(
+        self,
+        index: int,
+        etag: str | None,
+        timeout: Seconds,
+        *,
+        is_follower: bool = False,
+        job_set_id: str | None = None,
+    ) -> Reply:
         """Send ``GET /peer``. Raise ``Untrusted`` for a TLS failure, ``ConnectionRefusedError`` for a closed port."""
         ...
 
