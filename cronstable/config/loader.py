@@ -32,6 +32,7 @@ from cronstable.config.model import (
 )
 from cronstable.config.report_sections import check_destination, check_reporters
 from cronstable.config.schema import compose, fill_defaults, to_dotted_path
+from cronstable.config.validation import peers
 from cronstable.config.validation.conversion import NULLS
 from cronstable.config.validation.foreign_keys import explain_foreign_key
 from cronstable.config.validation.messages import UNKNOWN_KEY, quote
@@ -107,6 +108,8 @@ class _Loader(Struct):
         rules = self._build_rules(path)
         if "state" not in self._section_documents:
             self._check_jobs_without_state()
+        if self.cluster is not None and peers.has_peers(self.cluster) and not self.findings.has_errors:
+            self._check_peer_cluster(self.cluster)
         self._watch_zones()
         findings = self.findings.sorted()
         watched = tuple(self.reader.watched)
@@ -167,10 +170,11 @@ class _Loader(Struct):
             severity = Severity.ERROR if any(job.options.enabled for job in jobs) else Severity.ADVISORY
             self._report_at_job(jobs[0], message, "add `state`, or leave the scope at `node`", severity)
         has_claims = self.cluster is not None and Capability.OCCURRENCE_CLAIMS in self.cluster.backend.capabilities
+        has_peers = self.cluster is not None and self.cluster.elect_leader and peers.has_peers(self.cluster)
         for name, key in sorted(JOB_KEYS.items(), reverse=True):
             jobs = [job for job in self.job_set.jobs if key.read(job.options) != key.default] if key.needs_state else []
-            if name == "onMissed" and has_claims:
-                # The claim log remembers what the other jobs have missed.
+            if name == "onMissed" and (has_claims or has_peers):
+                # The claim log or the peers remember what the other jobs have missed.
                 jobs = [job for job in jobs if job.options.cluster_policy is ClusterPolicy.EVERY_NODE]
             if jobs:
                 lack = "does not cover downtime" if name == "onMissed" else "has no effect"
@@ -182,7 +186,19 @@ class _Loader(Struct):
                 message = "without a `state` section, a new leader repeats an `alert` and can miss its recovery"
                 self._report_at_job(job, message, "add `state` with a store that the nodes share", Severity.ADVISORY)
 
-    def _report_at_job(self, job: Job, message: str, hint: str, severity: Severity) -> None:
+    def _check_peer_cluster(self, cluster: ClusterConfig) -> None:
+        """Report the keys that need more than peers: a lease, an election or a shared store."""
+        durable = [name for name, provided in self.plugins.runners.items() if provided.descriptor.durable]
+        for jobs, problem in peers.check_jobs(self.job_set.jobs, cluster, self.state, durable):
+            message = f"{problem.message}; it is set for {_format_names(jobs)}"
+            self._report_at_job(jobs[0], message, problem.hint, problem.severity)
+        documents = self._section_documents
+        written = {key: document.root[key] for key, document in documents.items() if document.root is not None}
+        for problem in peers.check_sections(cluster, written):
+            document, owner = documents[str(problem.path[0])], self.validator.composed.find_owner(problem.path)
+            self.findings.add_problem(problem, document.file, *document.locate(problem.path)[:2], owner)
+
+    def _report_at_job(self, job: Job, message: str, hint: str | None, severity: Severity) -> None:
         file, _, line = job.source.rpartition(":")
         self.findings.add(Finding(file, int(line), 1, (), message, severity, hint=hint))
 
