@@ -334,6 +334,18 @@ def test_a_node_with_a_certificate_of_another_ca_is_untrusted_and_leads_nothing(
     waiting(lambda: statuses() == ["untrusted", "agreed"], BOUND + SLACK, "the stranger to be seen as one")
     assert not (fleet.nodes[0].cluster() or {}).get("quorate")
 
+    (mesh.certificates.directory / "node-c-cert.pem").unlink()
+    fleet.nodes[2].send(signal.SIGKILL)
+    fleet.nodes[2].wait(10)
+    fleet.nodes[2].start()
+    waiting(lambda: "node-c-cert.pem" in (fleet.nodes[2].cluster() or {}).get("error", ""), 30, "the failed start")
+    for node, cause in ((fleet.nodes[1], "is untrusted: [SSL"), (fleet.nodes[2], "node-c-cert.pem")):
+        for words, code in ((["status"], 0), (["health", "--strict"], 1)):
+            command = [sys.executable, "-m", "cronstable", *words, "--url", f"http://127.0.0.1:{node.port}"]
+            done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+            said = done.stdout + done.stderr
+            assert (done.returncode, cause in said, "store" in said) == (code, True, False), said
+
 
 def test_a_job_due_while_the_leader_was_stopped_runs_once(
     make_fleet: Callable[..., Fleet], make_mesh: Callable[..., Mesh], waiting: Wait

@@ -465,12 +465,14 @@ def _format_nodes(nodes: Row, summary: Row) -> Cell:
 
 
 def _format_cluster(cluster: Row, conditions: Row) -> Cell:
-    is_blocked = "blocked" in conditions
+    is_blocked = "blocked" in conditions or "conflict" in conditions
+    if cluster.get("elect_leader") is False:
+        return Cell("no election: every node runs every job", WARNING)
     if not cluster.get("quorate"):
         cause = "no contact with the cluster's store" if "cluster-store" in conditions else "no quorum"
         return Cell(f"{cause}: Leader jobs do not run on this node", BAD)
     if cluster.get("distribution") == "spread":
-        return Cell("quorate; jobs are spread over the nodes", GOOD)
+        return Cell("quorate; jobs are spread over the nodes", BAD if is_blocked else GOOD)
     if cluster.get("is_leader"):
         return Cell("this node leads, but is blocked", BAD) if is_blocked else Cell("this node leads", GOOD)
     leader = cluster.get("leader")

@@ -37,6 +37,7 @@ from cronstable.api import (
     is_missed,
 )
 from cronstable.builtin.web.documents.conditions import describe_conditions, describe_stopping
+from cronstable.builtin.web.documents.peer_conditions import describe_peers
 
 SPREAD = "spread"
 
@@ -310,7 +311,7 @@ def summarize(snapshot: HostSnapshot, wall: float) -> dict[str, Json]:
             "error": snapshot.reload.error,
         },
         "cluster": _summarize_cluster(snapshot),
-        **describe_conditions(snapshot),
+        **describe_conditions(snapshot, **describe_peers(snapshot)),
     }
 
 
@@ -504,6 +505,7 @@ def _summarize_cluster(snapshot: HostSnapshot) -> dict[str, Json]:
         "quorate": view.quorate,
         "is_leader": view.is_leader and not spread,
         "leader": None if spread else view.leader,
+        **({} if view.elect_leader else {"elect_leader": False}),
     }
 
 

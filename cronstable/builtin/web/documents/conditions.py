@@ -9,10 +9,10 @@ NAMED_REPORTS = 3
 LISTED_REPORTS = 100
 
 
-def describe_conditions(snapshot: HostSnapshot) -> dict[str, Json]:
-    """Return the key ``conditions``, or nothing if there is none."""
+def describe_conditions(snapshot: HostSnapshot, **first: str) -> dict[str, Json]:
+    """Return the key ``conditions``, or nothing if there is none. ``first`` has further messages by reason."""
     view, state = snapshot.cluster, snapshot.state
-    messages = {}
+    messages = first
     details: dict[str, dict[str, Json]] = {}
     if stopping := describe_stopping(snapshot):
         messages["stopping"] = stopping

@@ -16,6 +16,7 @@ from cronstable.api import (
     JobRuns,
     Json,
     Outcome,
+    PeerStatus,
     Reason,
     RunRecord,
     Trigger,
@@ -171,6 +172,10 @@ def list_problems(snapshot: HostSnapshot) -> list[Json]:
         problems.append("this node cannot start jobs as the leader")
     elif _list_stopped_policies(snapshot):
         problems.append("no node leads")
+    if view is not None and view.elect_leader and view.conflict:
+        problems.append("the nodes conflict")
+    if view is not None and any(peer.status is PeerStatus.UNTRUSTED for peer in view.peers):
+        problems.append("a peer is untrusted")
     if state is not None and (state.info is None or state.error):
         problems.append(f"no contact with the state store ({state.backend})")
     elif state is not None and state.write_error:

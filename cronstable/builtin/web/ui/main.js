@@ -328,8 +328,8 @@ function collectBanners() {
   const banners = new Map();
   if (!contact.ok) banners.set("contact", { icon: "failed", body: renderLostContact(model) });
   if (summary?.reload && !summary.reload.ok) banners.set("reload", { body: renderReloadError(summary.reload) });
-  const behind = summary?.conditions?.filter(({ reason }) => reason === "behind") ?? [];
-  const conditions = new Map([...(cluster?.conditions ?? []), ...behind].map(({ reason, message }) => [reason, message]));
+  const more = summary?.conditions?.filter(({ reason }) => /^(behind|peer-untrusted)$/.test(reason)) ?? [];
+  const conditions = new Map([...(cluster?.conditions ?? []), ...more].map(({ reason, message }) => [reason, message]));
   const hasNoQuorum = cluster?.enabled && cluster.elect_leader && !cluster.quorate && !cluster.error;
   const outage = renderOutage(conditions, hasNoQuorum && !cluster.conflict, cluster ?? {});
   if (outage.length) banners.set("outage", { body: outage });

@@ -1,0 +1,60 @@
+"""The conditions in GET /summary that say which peers a node lacks, and why. GET /cluster has fields for that."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from cronstable.api import ClusterView, HostSnapshot, PeerStatus, PeerView
+
+NAMED_PEERS: Final = 3
+
+
+def describe_peers(snapshot: HostSnapshot) -> dict[str, str]:
+    """Return the message of each condition that applies, by reason."""
+    view = snapshot.cluster
+    if view is None:
+        error = snapshot.cluster_error
+        return {"backend": f"the cluster backend does not work: {error}"} if error else {}
+    messages = {}
+    if untrusted := [peer for peer in view.peers if peer.status is PeerStatus.UNTRUSTED]:
+        messages["peer-untrusted"] = (
+            f"{_format_peers(untrusted)}; each certificate must be from the CA in `cluster.tls.ca`, be valid today, "
+            "and name its host as `cluster.peers` does"
+        )
+    if unreachable := _list_unreachable(snapshot, view):
+        messages["peer-unreachable"] = _format_peers(unreachable)
+    if view.conflict:
+        effect = ", so Leader jobs do not run on this node" if view.elect_leader else ""
+        messages["conflict"] = f"the nodes conflict{effect}: {_format_conflict(view)}"
+    return messages
+
+
+def _list_unreachable(snapshot: HostSnapshot, view: ClusterView) -> list[PeerView]:
+    """Return the unreachable peers. With a quorum, leave out those that the list of members shows."""
+    found = [peer for peer in view.peers if peer.status is PeerStatus.UNREACHABLE]
+    if not found or not view.quorate:
+        return found
+    members = () if snapshot.cluster_runs is None else snapshot.cluster_runs.list_members()
+    shown = {member.name for member in members if member.status in ("silent", "stopped")}
+    return [peer for peer in found if peer.node_name not in shown]
+
+
+def _format_peers(peers: Sequence[PeerView]) -> str:
+    texts = [
+        f"the peer {f'{peer.node_name} at ' if peer.node_name else ''}{peer.host} is {peer.status}: {peer.last_error}"
+        for peer in peers[:NAMED_PEERS]
+    ]
+    if more := len(peers[NAMED_PEERS:]):
+        texts.append(f"and {more} more")
+    return "; ".join(texts)
+
+
+def _format_conflict(view: ClusterView) -> str:
+    return "; ".join(
+        (
+            *(f"two nodes have the nodeName {name}" for name in view.conflict_names),
+            *(f"a peer counts {size} members, and this node {view.cluster_size}" for size in view.conflicting_sizes),
+            *(f"a peer has {policy}" for policy in view.conflicting_policies),
+        )
+    )

@@ -1,0 +1,78 @@
+"""A gossip node names the peers that it lacks and the cause, and speaks of no store."""
+
+import json
+
+from cronstable.builtin.web.documents.health import list_problems
+from cronstable.builtin.web.documents.peer_conditions import describe_peers
+from tests.daemons import virtual
+from tests.lost_work.world import Gossip, GossipNode, every
+
+JOB = every("job", "* * * * *")
+
+
+def get_conditions(node):
+    return describe_peers(node.snapshot())
+
+
+@virtual
+async def test_an_untrusted_peer_is_named_with_its_error_although_there_is_a_quorum():
+    async with Gossip(JOB).running() as world:
+        world.network.untrusted.add(("a", "c"))
+        a, b, _ = await world.start_all()
+        await world.wait_until(-20)
+        assert list(get_conditions(a)) == ["peer-untrusted"]
+        assert "the peer c:8443 is untrusted: certificate verify failed; " in get_conditions(a)["peer-untrusted"]
+        assert "a peer is untrusted" in list_problems(a.snapshot())
+        assert get_conditions(b) == {}
+
+
+@virtual
+async def test_an_unreachable_peer_is_named_if_it_was_never_seen_or_costs_the_quorum():
+    async with Gossip(JOB).running() as world:
+        a, b = await world.start("a"), await world.start("b")
+        await world.wait_until(-25)
+        assert get_conditions(a) == {"peer-unreachable": "the peer c:8443 is unreachable: refused"}
+        c = await world.start("c")
+        await world.wait_until(-10)
+        await c.stop()
+        await world.wait_until(10)
+        assert (get_conditions(a), list_problems(a.snapshot())) == ({}, [])
+        assert [each.status for each in a.snapshot().cluster_runs.list_members()] == ["up", "up", "stopped"]
+        b.kill()
+        await world.wait_until(61)
+        assert "the peer b at b:8443 is unreachable: refused" in get_conditions(a)["peer-unreachable"]
+        texts = [
+            get_conditions(a),
+            list_problems(a.snapshot()),
+            a.get_decision("job", a.get_rows()[-1].key.scheduled_at).decision.reason.clause,
+        ]
+        assert "store" not in json.dumps(texts)
+
+
+@virtual
+async def test_a_conflict_is_a_condition_and_a_problem():
+    async with Gossip(JOB).running() as world:
+        a = await world.start("a")
+        await world.start("b")
+        world.cluster["distribution"] = "spread"
+        await world.start("c")
+        await world.wait_until(-20)
+        assert get_conditions(a)["conflict"] == (
+            "the nodes conflict, so Leader jobs do not run on this node: "
+            "a peer has distribution 'spread' != 'single-leader'"
+        )
+        assert "the nodes conflict" in list_problems(a.snapshot())
+
+
+@virtual
+async def test_a_backend_that_does_not_start_is_named_without_advice_about_a_store():
+    class WithoutCertificate(GossipNode):
+        def make_election(self, *_):
+            raise OSError("node.pem is missing")
+
+    world = Gossip(JOB)
+    world.node_class = WithoutCertificate
+    async with world.running():
+        a = await world.start("a")
+        assert get_conditions(a) == {"backend": "the cluster backend does not work: node.pem is missing"}
+        assert a.snapshot().cluster_runs.get_coverage().note.endswith("it is not in contact with its peers")
