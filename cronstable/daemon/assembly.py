@@ -58,6 +58,7 @@ def list_observers(layers: Layers) -> list[RunObserver]:
     """Return the engine's observers. Their order does not matter, and a test shuffles it."""
     return [
         layers.base.claims,
+        layers.admitting.gate.rollout,
         layers.launching.guard,
         layers.retrying.retries,
         layers.retrying.scan,
@@ -100,6 +101,7 @@ def list_phases(layers: Layers) -> Phases:
             layers.control.differences.load,
             layers.control.status_exchange.wake,
             layers.scheduling.scheduler.load,
+            layers.scheduling.rollout_starts.load,
             layers.succeeding.open.load,
             layers.succeeding.lost.wake,
             layers.missed.checkpoints.load,
@@ -178,6 +180,7 @@ def _list_scheduling_loops(layers: Layers) -> list[Step]:
     """Return the loops that may start runs."""
     return [
         layers.dispatching.driver.run,
+        layers.scheduling.rollout_starts.run,
         layers.admitting.admissions.run,
         layers.waiting.lookups.run,
         layers.control.status_exchange.run,

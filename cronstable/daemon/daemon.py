@@ -6,6 +6,7 @@ released before the runs have ended, so a long job does not delay the next leade
 
 from __future__ import annotations
 
+import math
 import signal
 from collections.abc import Callable, Coroutine, Sequence
 from typing import TypeAlias
@@ -21,6 +22,7 @@ from cronstable.daemon.dependencies import Dependencies, Phase
 from cronstable.daemon.layers import Layers
 from cronstable.daemon.reload import Reloader
 from cronstable.daemon.services import Services
+from cronstable.engine.gate.rules.rollout import ROLLOUT_WAIT
 from cronstable.model.clock import Seconds
 from cronstable.model.events import LeaderChanged, QuorumChanged, Reloaded
 from cronstable.model.printable import format_count
@@ -28,6 +30,7 @@ from cronstable.plugin.contract.host import HostSnapshot
 
 RESTORE_TIMEOUT: Seconds = 5.0
 """How long the first decisions wait for the state store. A run that is delayed this long still counts as on time."""
+EDIT_CHECK_INTERVAL: Seconds = 0.5
 DRAIN_LOG_INTERVAL: Seconds = 30.0
 FORCED_DRAIN_TIMEOUT: Seconds = 10.0
 """How long the daemon waits for the runs that it has ended."""
@@ -104,6 +107,7 @@ class Daemon:
                             drain.start_soon(self._drain, runs.cancel_scope)
                             await self._layers.monitoring.sharing.announce_stop()
                             await self._prepare_release()
+                            await self._layers.scheduling.rollout_starts.announce_stop()
                             await self._cluster.stop("the daemon is stopping")
                             election.cancel_scope.cancel()
                         handover.start_soon(self._claims_driver.drain)
@@ -133,7 +137,7 @@ class Daemon:
             scheduling.reboot.boot()
             election.start_soon(self._follow_cluster)
             election.start_soon(self._layers.launching.guard.run)
-            for loop in (*self._phases.scheduling_loops, self._reload):
+            for loop in (*self._phases.scheduling_loops, self._reload, self._follow_edits):
                 tasks.start_soon(loop)
             await scheduling.scheduler.run()
             tasks.cancel_scope.cancel()
@@ -246,6 +250,15 @@ class Daemon:
             if not self._reloader.health.ok:
                 self._emit_reloaded()
             await self._retry_failed_starts()
+
+    async def _follow_edits(self) -> None:
+        """Watch the files for a moment when a peer has another job set. Its edit may be on its way to this node."""
+        cluster, edited_at = self._cluster, -math.inf
+        while True:
+            edited_at = await cluster.wait_for_edit(edited_at)
+            while cluster.has_other_job_set and self._clock.now().boot < cluster.edited_at + ROLLOUT_WAIT:
+                await self._reloader.check_early_if_changed()
+                await self._clock.sleep(EDIT_CHECK_INTERVAL)
 
     async def _apply(self, result: LoadResult, config: Config) -> None:
         """Apply a new configuration. The cluster section comes before the jobs, so none runs without its election."""

@@ -51,6 +51,7 @@ from cronstable.engine.reporting.stuck_runs import StuckRuns
 from cronstable.engine.retry.retries import Retries
 from cronstable.engine.schedule.early import EarlyStarts
 from cronstable.engine.schedule.reboot import RebootJobs
+from cronstable.engine.schedule.rollout_starts import RolloutStarts
 from cronstable.engine.schedule.scheduler import Scheduler
 from cronstable.engine.schedule.warm_up import WarmUp
 from cronstable.system.wakeup import EventWakeup
@@ -189,6 +190,15 @@ class Scheduling:
             clock=clock,
             log=log,
         )
+        self.rollout_starts = RolloutStarts(
+            rollout=gate.rollout,
+            cluster=cluster,
+            gate=gate,
+            due=missed.due,
+            scheduler=self.scheduler,
+            clock=clock,
+            log=log,
+        )
         self.reboot = RebootJobs(
             current=current,
             cluster=cluster,
@@ -275,6 +285,7 @@ class Monitoring:
             leader=control.calls,
             exchange=host.find_exchange,
             statuses=control.status_exchange,
+            rollout=admitting.gate.rollout,
             on_silent=storage.lists.request_scan,
         )
         self.stuck = StuckRuns(

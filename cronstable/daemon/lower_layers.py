@@ -23,6 +23,7 @@ from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.ending import RunEnding
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.gate.pauses import Pauses
+from cronstable.engine.gate.rollout import Rollout
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.deferred_ends import DeferredEnds
 from cronstable.engine.journal.journal import Journal
@@ -165,8 +166,15 @@ class Admitting:
 
     def __init__(self, base: Base, storage: Storage) -> None:
         current, cluster, clock, log = base.current, base.cluster, base.clock, base.log
+        rollout = Rollout(current=current, cluster=cluster, exchange=base.host.find_exchange, clock=clock)
         self.gate = Gate(
-            current=current, cluster=cluster, pauses=storage.pauses, history=storage.history, clock=clock, log=log
+            current=current,
+            cluster=cluster,
+            rollout=rollout,
+            pauses=storage.pauses,
+            history=storage.history,
+            clock=clock,
+            log=log,
         )
         daemon = DaemonAdmissionContext(
             current=current,

@@ -52,7 +52,7 @@ class Reloader:
         self._is_unsettled = False  # the files were seen changing, and have not settled since
         self._refresh_at = self._plan_refresh(self._config)
         self._sleep = anyio.CancelScope()
-        self._is_requested = False
+        self._is_requested = self._is_idle = False
         at = self._clock.now().wall
         self.health = ReloadHealth(ok=True, at=at, last_success=at)
         self._previous_success = at
@@ -81,8 +81,16 @@ class Reloader:
 
     async def wait_and_check(self) -> LoadResult | None:
         """Wait until the next check is due, then return the result of ``check``."""
+        self._is_idle = True
         await self._pause(self._compute_delay())
+        self._is_idle = False
         return await self.check()
+
+    async def check_early_if_changed(self) -> None:
+        """Bring the next check forward if a file has changed since the last one."""
+        seen = await self._look() if self._is_idle else None
+        if self._is_idle and seen is not None and rules.list_changed(self._seen, seen):
+            self._sleep.cancel()
 
     async def _pause(self, seconds: Seconds) -> None:
         """Sleep, but not beyond a request."""

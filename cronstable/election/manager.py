@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Awaitable, Callable, Mapping
 
 import anyio
@@ -32,6 +33,7 @@ from cronstable.plugin.contract.election import (
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.lease_store import Claims, HasClaimLog
 from cronstable.system.event_bus import EventBus
+from cronstable.system.wakeup import EventWakeup
 
 STOP_DEADLINE: Seconds = 15.0
 """How long a stopping election may take to release leadership before it is abandoned."""
@@ -64,6 +66,8 @@ class _RunningElection(Struct, eq=False):
     is_leader: bool = False
     quorate: bool = False
     leaseless: bool = False
+    last_view: ClusterView | None = None
+    job_sets: tuple[str | None, ...] = ()  # of this node and its peers in `last_view`, if it has peers
     logged_bugs: set[str] = field(default_factory=set)
 
 
@@ -114,6 +118,9 @@ class ClusterManager:
         self._memories: dict[str, dict[str, str]] = {}
         self.is_drained = False
         """Whether this node stays out of the election. A reload keeps this setting, and a restart clears it."""
+        self.edited_at = -math.inf
+        """The boot time at which this node last saw a job set appear or change, among peers that elect."""
+        self._edited = EventWakeup()
         self.leader_transitions = 0
         self.quorum_transitions = 0
 
@@ -144,7 +151,34 @@ class ClusterManager:
 
     def view(self) -> ClusterView | None:
         """Return the current cluster view, or None if no election is running."""
-        return self._running.election.view() if self._running is not None else None
+        return self._read_view(self._running) if self._running is not None else None
+
+    def _read_view(self, running: _RunningElection) -> ClusterView:
+        view = running.election.view()
+        if view is not running.last_view and view.peers and view.lease is None and running.config.elect_leader:
+            job_sets = (view.job_set_id, *(peer.job_set_id for peer in view.peers))
+            if job_sets != running.job_sets:
+                self.edited_at = self._clock.now().boot
+                self._edited.set()
+                self._edited.clear()
+            running.last_view, running.job_sets = view, job_sets
+        return view
+
+    @property
+    def has_peers(self) -> bool:
+        """True if the running election has no lease, and decides among peers."""
+        return self._running is not None and bool(self._running.job_sets)
+
+    @property
+    def has_other_job_set(self) -> bool:
+        """True if one of those peers was last seen with another job set than this node's."""
+        return self._running is not None and len(set(self._running.job_sets) - {None}) > 1
+
+    async def wait_for_edit(self, after: float) -> float:
+        """Wait until ``edited_at`` is later than ``after``, and return it."""
+        while self.edited_at <= after:
+            await self._edited.wait()
+        return self.edited_at
 
     async def refresh(self) -> None:
         """Ask the election to refresh its view, for at most ``connectTimeout`` seconds. Never raises."""
@@ -379,7 +413,7 @@ class ClusterManager:
 
     def _observe(self, running: _RunningElection, reason: str) -> None:
         try:
-            view = running.election.view()
+            view = self._read_view(running)
         except Exception as error:  # noqa: BLE001 - a plugin's bug must cost leadership, never the daemon
             self._log_bug_once(running, "view() failed, so this node does not lead", error)
             self._publish_changes(running, leader=False, quorate=False, name=None, reason="the view failed")

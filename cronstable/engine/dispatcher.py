@@ -14,7 +14,7 @@ from attrs import define
 
 from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.claims.local import LocalClaims
-from cronstable.engine.gate.gate import Gate, make_final
+from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.runs.launcher import Launcher
@@ -50,9 +50,9 @@ class Dispatcher:
         self._active.ends.flush(attempt.job.name)
 
         # The gate checks that the job is enabled, not paused, and this node's to run.
-        decision = self._gate.admit(attempt)
+        decision = self._gate.admit(attempt, is_last_try=is_last_try)
         if decision.verdict is not Verdict.RUN:
-            return self._refuse(attempt, make_final(decision) if is_last_try else decision)
+            return self._refuse(attempt, decision)
 
         # With a claim log, the sweep passes a due occurrence to the admission rules, and then claims it.
         if attempt.cause is Cause.DUE and self._claims.offer(attempt):

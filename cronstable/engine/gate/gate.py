@@ -16,6 +16,7 @@ from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
 from cronstable.election.rules.gate import NO_ELECTION, decide, has_job_moved
 from cronstable.engine.gate.pauses import Pauses
+from cronstable.engine.gate.rollout import Rollout
 from cronstable.engine.state.history import RunHistory
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds
@@ -57,6 +58,7 @@ class Gate:
     _current: Current
     _cluster: ClusterManager
     _pauses: Pauses
+    rollout: Rollout
     _history: RunHistory
     _clock: Clock
     _log: logging.Logger
@@ -88,8 +90,8 @@ class Gate:
 
     # -- attempts -----------------------------------------------------------------------------------------------------
 
-    def admit(self, attempt: Attempt) -> Decision:
-        """Decide whether the attempt belongs on this node. After a DEFER, refresh the election and ask again."""
+    def admit(self, attempt: Attempt, *, is_last_try: bool = False) -> Decision:
+        """Decide whether the attempt belongs on this node. After a stale view, refresh the election and ask again."""
         if not CHECKS[attempt.cause].ownership:
             return _STOPPING if self._current.stopping else _MANUAL
         at = attempt.scheduled_at
@@ -102,7 +104,13 @@ class Gate:
             return Decision(Verdict.RUN, Reason.CATCH_UP, MappingProxyType({"late_by": self._clock.now().wall - at}))
         if decision.verdict is Verdict.RUN and attempt.cause is Cause.RERUN:
             return Decision(Verdict.RUN, Reason.CATCH_UP)
-        return decision
+        return self._review(attempt, make_final(decision) if is_last_try else decision)
+
+    def _review(self, attempt: Attempt, decision: Decision) -> Decision:
+        """Let a rollout defer a due occurrence, or leave it to a peer."""
+        if attempt.cause is not Cause.DUE or attempt.scheduled_at is None:
+            return decision
+        return self.rollout.review(attempt.job, attempt.scheduled_at, decision)
 
     def check_conditions(self, attempt: Attempt) -> Decision | None:
         """Return a skip decision if a key of the job prevents this attempt, or else None.
@@ -120,10 +128,11 @@ class Gate:
         """
         checks = CHECKS[attempt.cause]
         decision = self.check_ownership(attempt.job) if checks.ownership else self.admit(attempt)
+        decision = self._review(attempt, decision if checks.can_defer else make_final(decision))
         if self._is_held_by_pause(attempt, decision) or (decision is _STOPPING and attempt.can_wait):
             return replace(decision, verdict=Verdict.DEFER)
         if decision.verdict is not Verdict.RUN:
-            return decision if checks.can_defer else make_final(decision)
+            return decision
         return decision if has_replaced else self.check_conditions(attempt) or decision
 
     def _is_held_by_pause(self, attempt: Attempt, decision: Decision) -> bool:

@@ -118,6 +118,8 @@ class Downtime:
         needs_checkpoint = has_checkpoint(job) and not self._checkpoints.is_held(job.name)
         if not self.is_decided(job.name) or (needs_checkpoint and self._scopes.is_cluster_wide(job)):
             return False
+        if not self._gate.rollout.release(job.name, max((gap.until for gap in (*unstarted, *unknown)), default=0)):
+            return False
         if needs_checkpoint:
             # A local store's backlog is not continued, because another node may have taken it over.
             with self._checkpoints.adopt(job, NO_CHECKPOINT, self._due.get_loaded_at(job.name)):
@@ -246,6 +248,8 @@ class Downtime:
             return False
         if self._gate.check_leadership(job).verdict is not Verdict.RUN:
             return True
+        if is_down and not self._gate.rollout.release(name, self._due.since):
+            return False
         await self._missed.wait_for_capacity()
         if (found := await self._checkpoints.read(job)) is None:
             return False

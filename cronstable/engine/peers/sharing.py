@@ -14,6 +14,7 @@ from attrs import define
 
 from cronstable import __version__
 from cronstable.config.current import Current
+from cronstable.engine.gate.rollout import Rollout
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.peers.cancelling import Cancelling
@@ -58,6 +59,7 @@ from cronstable.model.runs import LiveRun, RunKey, RunRecord
 from cronstable.plugin.contract.cluster_runs import OutputPage, PeerExchange
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.state_store import Topology
+from cronstable.plugin.descriptors import Capability
 from cronstable.system.shared_call import MAX_WAIT, SharedCall
 
 WAITS_PER_SECOND: Final = 2000
@@ -67,6 +69,7 @@ NOT_CONNECTED: Final = (
     "only this node's runs are shown, because nothing connects the nodes; "
     "add a shared `state` store or `cluster.observability`"
 )
+NO_PEERS: Final = "only this node's runs are shown, because it is not in contact with its peers"
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -83,6 +86,7 @@ class RunSharing(RunObserver):
     _leader: LeaderCalls
     _exchange: Callable[[], PeerExchange | None]
     _statuses: StatusExchange
+    _rollout: Rollout
     _on_silent: Callable[[], None]
 
     def __attrs_post_init__(self) -> None:
@@ -324,11 +328,16 @@ class RunSharing(RunObserver):
         if self._state.configured and not (self._state.is_open and self._store.readable):
             return Coverage("store", "the state store does not answer, so the runs of other nodes may be missing")
         if not (self._state.shared or (self._uses_store and self.replica.members)):
-            return Coverage("none", NOT_CONNECTED)
+            return Coverage("none", self._explain_isolation())
         if unknown := ", ".join(self._list_unknown_nodes()):
             return Coverage("store", f"{unknown} sent no update, so runs may appear late")
         lacking = ", ".join(sorted(self.replica.find_lacking()))
         return Coverage("store", f"the waiting attempts of {lacking} have not arrived yet" if lacking else None)
+
+    def _explain_isolation(self) -> str:
+        cluster = self._current.config.cluster
+        has_peers = cluster is not None and Capability.LEASE not in cluster.backend.capabilities
+        return NO_PEERS if has_peers else NOT_CONNECTED
 
     def _list_unknown_nodes(self) -> list[str]:
         """Return the leader and peers that have sent no update."""
@@ -374,8 +383,8 @@ class RunSharing(RunObserver):
         return await self._output.read_own(AskOutput(job, run_id, after, saved))
 
     async def answer(self, request: bytes) -> bytes:
-        if (status := self._statuses.answer(request)) is not None:
-            return status
+        if (found := self._statuses.answer(request) or self._rollout.answer(request)) is not None:
+            return found
         return await self._answer(decode(request, Request), long_poll=False)
 
     async def _answer(self, request: Request, *, long_poll: bool) -> bytes:

@@ -99,7 +99,7 @@ class Scheduler:
         deferred, since = [], self._clock.now().boot
         try:
             for i, occurrence in enumerate(due, start=1):
-                decision = self._start(occurrence.job, occurrence.scheduled_at, is_last_try=False)
+                decision = self.start(occurrence.job, occurrence.scheduled_at, is_last_try=False)
                 if decision.reason is Reason.STALE_VIEW:
                     deferred.append(occurrence)
                 # Yield after the last start too, so that those runs spawn before the hold ends.
@@ -112,7 +112,8 @@ class Scheduler:
             self._ends.release(self)
         return deferred
 
-    def _start(self, job: Job, at: EpochSeconds, *, is_last_try: bool) -> Decision:
+    def start(self, job: Job, at: EpochSeconds, *, is_last_try: bool) -> Decision:
+        """Make the attempt for a due occurrence."""
         if is_behind := self._downtime.put_behind(job, at):
             self._journal.record(job, at, decision := Decision(Verdict.DEFER, Reason.QUEUED))
         else:
@@ -127,7 +128,7 @@ class Scheduler:
         await self._cluster.refresh()
         for i, occurrence in enumerate(deferred, start=1):
             job = self._gate.jobs.get(occurrence.job.name, occurrence.job)
-            self._start(job, occurrence.scheduled_at, is_last_try=True)
+            self.start(job, occurrence.scheduled_at, is_last_try=True)
             if i % LAUNCH_BATCH_SIZE == 0:
                 await anyio.lowlevel.checkpoint()
 

@@ -1,0 +1,271 @@
+"""Defers due occurrences while an edit or a restart reaches the peers of an election without a lease.
+
+The owner of a job may change at any moment then. So it asks its peers before a start, and it may start an occurrence
+that the previous owner has left. See docs/design/gossip.md.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Collection, Iterator, Sequence
+from dataclasses import replace
+from typing import Final
+
+import msgspec
+from attrs import define
+from msgspec import Struct
+
+from cronstable.config.current import Current
+from cronstable.election.manager import ClusterManager
+from cronstable.engine.gate.rules.rollout import (
+    KEPT_FOR,
+    MAX_LISTED,
+    PREFIX,
+    ROLLOUT_WAIT,
+    Answer,
+    OccurrenceId,
+    Question,
+    Uptime,
+    identify_occurrence,
+)
+from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.scope import is_every_node
+from cronstable.model.clock import Clock, EpochSeconds, Seconds
+from cronstable.model.cluster_view import SPREAD, PeerStatus
+from cronstable.model.decision import REASON_KINDS, SILENT_SKIPS, Decision, DecisionRecord, Reason, ReasonKind, Verdict
+from cronstable.model.job import ClusterPolicy, Job
+from cronstable.plugin.contract.cluster_runs import PeerExchange
+from cronstable.system.wakeup import EventWakeup
+
+UPTIMES_KEPT: Final = 4
+"""How many processes of each peer are remembered."""
+
+
+class OpenOccurrence(Struct):
+    """An occurrence that this node has not started, but may start until the boot time ``deadline``.
+
+    ``is_deferred``: its latest decision is a DEFER, and not the skip of a follower.
+    ``was_own``: the election let this node start it when it was due.
+    ``is_inherited``: it was due before this process had its job.
+    """
+
+    job: Job
+    deadline: float
+    is_deferred: bool = False
+    was_own: bool = False
+    is_inherited: bool = False
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class Rollout(RunObserver):
+    """Knows which recent occurrences are decided, here or by a peer. ``RolloutStarts`` starts the open ones."""
+
+    _current: Current
+    _cluster: ClusterManager
+    exchange: Callable[[], PeerExchange | None]
+    _clock: Clock
+
+    def __attrs_post_init__(self) -> None:
+        self.woken = EventWakeup()
+        self.open: dict[OccurrenceId, OpenOccurrence] = {}
+        self.asking: set[OccurrenceId] = set()
+        """The open occurrences that this node is asking about, and has not given up to a peer."""
+        self._granted: set[OccurrenceId] = set()  # between the answers and the spawn
+        self._own: set[OccurrenceId] = set()
+        self._elsewhere: set[OccurrenceId] = set()
+        self._uptimes: dict[str, dict[float, Uptime]] = {}  # by node, then start
+        self._since = self._pruned_at = self._clock.now().wall
+        self._until: float | None = None
+        self._horizon = 0.0
+        self._asked_through = 0  # the latest scheduled time that a peer has asked about
+        self._peer_changed_at = -math.inf
+
+    @property
+    def is_used(self) -> bool:
+        """True if this node elects among peers that it can ask, or did so until it stopped."""
+        return self._until is not None or (self._cluster.has_peers and self.exchange() is not None)
+
+    @property
+    def is_active(self) -> bool:
+        """True shortly after a node has started, has stopped in order or has changed its job set."""
+        return self._clock.now().boot < max(self._cluster.edited_at, self._peer_changed_at) + ROLLOUT_WAIT
+
+    # -- this node's occurrences --------------------------------------------------------------------------------------
+
+    def review(self, job: Job, at: EpochSeconds, decision: Decision) -> Decision:
+        """Return the decision that replaces the gate's ``decision`` about a due occurrence."""
+        is_run, now = decision.verdict is Verdict.RUN, self._clock.now()
+        if not (self.is_used and (is_run or _leaves_open(decision.reason))) or is_every_node(job):
+            return decision
+        key = identify_occurrence(job.name, at)
+        if key in self._own or at <= now.wall - KEPT_FOR:
+            return decision
+        if is_run and key not in self.open and key not in self._elsewhere and self._runs_on_both_sides(job):
+            return decision
+        if key in self._elsewhere or (self._current.stopping and self._has_successor()):
+            return Decision(Verdict.SKIP, Reason.NOT_OWNER if self._is_spread else Reason.NOT_LEADER)
+        if self._current.stopping:
+            return decision
+        if key in self._granted:
+            return decision if is_run else Decision(Verdict.RUN, Reason.OWNER if self._is_spread else Reason.LEADER)
+        return self._keep_open(key, job, decision)
+
+    def _keep_open(self, key: OccurrenceId, job: Job, decision: Decision) -> Decision:
+        is_run, is_silent = decision.verdict is Verdict.RUN, decision.reason in SILENT_SKIPS
+        boot = self._clock.now().boot
+        if key not in self.open:
+            if not (is_silent or self.is_active or key[0] <= self._asked_through):
+                return decision
+            self._prune()
+            self.open[key] = OpenOccurrence(job, boot + _limit_wait(job), was_own=is_run)
+        found = self.open[key]
+        found.is_deferred = not is_silent and boot < found.deadline
+        if found.is_deferred:
+            self.woken.set()
+        if is_silent:
+            return decision
+        # The scheduler tries an occurrence again after `stale-view`, which would be a second start.
+        reason = Reason.CONVERGING if is_run or decision.reason is Reason.STALE_VIEW else decision.reason
+        return replace(decision, verdict=Verdict.DEFER if found.is_deferred else Verdict.SKIP, reason=reason)
+
+    @property
+    def _is_spread(self) -> bool:
+        return self._cluster.wanted is not None and self._cluster.wanted.distribution == SPREAD
+
+    def _has_successor(self) -> bool:
+        exchange = self.exchange()
+        return self._until is not None or (exchange is not None and bool(exchange.list_peers()))
+
+    def _runs_on_both_sides(self, job: Job) -> bool:
+        """Return True for a PreferLeader job while a peer's other job set has outlasted a rollout."""
+        view = self._cluster.view() if job.options.cluster_policy is ClusterPolicy.PREFER_LEADER else None
+        return view is not None and any(peer.status is PeerStatus.DRIFTED for peer in view.peers)
+
+    def release(self, job: str, until: EpochSeconds) -> bool:
+        """Leave a job's open occurrences up to ``until`` to ``onMissed``. Return False while one may still start."""
+        if not (self.open or self._granted):
+            return True
+        (_, digest), now = identify_occurrence(job, until), int(self._clock.now().wall)
+        keys = {(at, digest) for at in range(now - int(KEPT_FOR), min(now, until) + 1)}
+        found = keys & self.open.keys()
+        if not keys.isdisjoint(self._granted) or any(self.is_active or self.open[key].is_deferred for key in found):
+            return False
+        for key in found:
+            del self.open[key]
+        self._own |= found
+        return True
+
+    def inherit(self, job: Job, at: EpochSeconds) -> None:
+        """Add an occurrence that was due just before this process had its job."""
+        now = self._clock.now()
+        deadline = now.boot - (now.wall - at) + _limit_wait(job)
+        self.open.setdefault(identify_occurrence(job.name, at), OpenOccurrence(job, deadline, is_inherited=True))
+
+    def grant(self, key: OccurrenceId) -> None:
+        """Let an open occurrence pass the gate, even if the owner changes before its spawn."""
+        del self.open[key]
+        self._granted.add(key)
+
+    def on_decided(self, record: DecisionRecord) -> None:
+        at, decision = record.scheduled_at, record.decision
+        if at is None or _leaves_open(decision.reason) or (record.provisional and decision.verdict is Verdict.SKIP):
+            return
+        if not self.is_used:
+            self._horizon = max(self._horizon, at)
+            return
+        self._prune()
+        key = identify_occurrence(record.job, at)
+        self._own.add(key)
+        self._granted.discard(key)
+        self.open.pop(key, None)
+
+    def _prune(self) -> None:
+        now = self._clock.now()
+        if abs(now.wall - self._pruned_at) < ROLLOUT_WAIT:
+            return
+        # The clock may have been set back.
+        self._pruned_at, self._horizon = now.wall, max(min(self._horizon, now.wall), now.wall - KEPT_FOR)
+        self._asked_through = min(self._asked_through, int(now.wall + KEPT_FOR))
+        for keys in (self._own, self._elsewhere, self._granted):
+            keys -= {key for key in keys if key[0] <= now.wall - KEPT_FOR}
+        self.open = {key: each for key, each in self.open.items() if each.is_deferred or now.boot < each.deadline}
+
+    # -- messages -----------------------------------------------------------------------------------------------------
+
+    @property
+    def _uptime(self) -> Uptime:
+        return Uptime(self._current.node, self._since, self._until)
+
+    def make_question(self, asked: Sequence[OccurrenceId]) -> Question:
+        """Return a question. One without occurrences only tells the peers of this process."""
+        return Question(self._uptime, self._horizon, asked)
+
+    def make_stop_notices(self) -> list[Question]:
+        """Return the messages that leave all undecided occurrences to the peers. Call this once, while stopping."""
+        decided, uptime = sorted(self._own), self._uptime
+        self._until = self._clock.now().wall
+        parts = [decided[i : i + MAX_LISTED] for i in range(0, len(decided), MAX_LISTED)] or [[]]
+        # Only the last message names the stop, so that a peer which knows of it has all decisions.
+        first = [Question(uptime, self._horizon, decided=part) for part in parts[:-1]]
+        return [*first, Question(self._uptime, self._horizon, decided=parts[-1])]
+
+    def answer(self, message: bytes) -> bytes | None:
+        """Answer a peer's ``Question``, or return None for any other message. Raise ``ValueError`` if it is bad."""
+        if not message.startswith(PREFIX):
+            return None
+        question = msgspec.json.decode(message, type=Question)
+        sender, asked = question.sender, question.asked
+        if sender.until is not None:
+            self._horizon = max(self._horizon, question.horizon)
+        if self.learn(sender, question.decided):
+            self._peer_changed_at = self._clock.now().boot
+            self.woken.set()
+        self._asked_through = max([self._asked_through, *(at for at, _ in asked)])
+        if sender.node < self._current.node:
+            # If two nodes ask about one occurrence at once, the lower name goes on.
+            self.asking.difference_update(asked)
+        busy = [key for key in asked if key in self.asking or key in self._granted]
+        return msgspec.json.encode(msgspec.structs.replace(self.describe(asked), busy=busy))
+
+    def describe(self, asked: Collection[OccurrenceId]) -> Answer:
+        """Return what this node knows of these occurrences."""
+        decided = [key for key in asked if key in self._own or key in self._elsewhere]
+        waiting = [key for key in asked if key in self.open and not self.open[key].is_inherited]
+        return Answer(self._uptime, self._horizon, list(self._list_uptimes()), decided, waiting=waiting)
+
+    def learn(self, sender: Uptime, decided: Collection[OccurrenceId]) -> bool:
+        """Record a peer's process and decisions. Return True if its start or its stop is news."""
+        self._prune()
+        self._elsewhere.update(decided)
+        known = self._uptimes.setdefault(sender.node, {})
+        before = known.get(sender.since)
+        if before is not None and (before.until is not None or sender.until is None):
+            return False
+        known[sender.since] = sender
+        if len(known) > UPTIMES_KEPT:
+            del known[next(iter(known))]
+        return True
+
+    def _list_uptimes(self) -> Iterator[Uptime]:
+        """Yield the known processes of the present members."""
+        view = self._cluster.view()
+        for peer in () if view is None else view.peers:
+            if peer.node_name is None or peer.status is PeerStatus.SELF:
+                continue
+            known = list(self._uptimes.get(peer.node_name, {}).values())
+            stopped_at = known[-1].until if known else -math.inf
+            if stopped_at is not None and (seen := peer.last_seen) is not None and seen > stopped_at + ROLLOUT_WAIT:
+                # A process that sends no such messages has answered a poll.
+                known.append(Uptime(peer.node_name, max(0.0, stopped_at)))
+            yield from known
+
+
+def _limit_wait(job: Job) -> Seconds:
+    """Return how long an occurrence may stay open. It always gets a second for asking the peers."""
+    deadline = job.options.starting_deadline
+    return ROLLOUT_WAIT if deadline is None else min(ROLLOUT_WAIT, max(1.0, deadline))
+
+
+def _leaves_open(reason: Reason) -> bool:
+    """Return True if a decision for this reason leaves the occurrence to another node."""
+    return REASON_KINDS[reason] is ReasonKind.NOT_HERE or reason is Reason.STOPPING

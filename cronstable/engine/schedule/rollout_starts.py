@@ -1,0 +1,168 @@
+"""Starts the occurrences that a rollout has left open, after asking the peers. See ``engine/gate/rollout.py``."""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import cache
+from typing import Final
+
+import anyio
+import anyio.lowlevel
+import msgspec
+from attrs import define
+
+from cronstable.election.manager import ClusterManager
+from cronstable.engine.gate.gate import Gate
+from cronstable.engine.gate.rollout import OpenOccurrence, Rollout
+from cronstable.engine.gate.rules.rollout import (
+    MAX_LISTED,
+    ROLLOUT_WAIT,
+    Answer,
+    OccurrenceId,
+    Question,
+    is_accounted_for,
+)
+from cronstable.engine.occurrences.due import DueQueue
+from cronstable.engine.occurrences.ranges import TimeRange, subtract
+from cronstable.engine.schedule.scheduler import LAUNCH_BATCH_SIZE, Scheduler
+from cronstable.engine.scope import is_every_node
+from cronstable.model.clock import Clock, Seconds
+from cronstable.model.decision import SILENT_SKIPS, Verdict
+from cronstable.model.job import ClusterPolicy, Job
+from cronstable.plugin.contract.cluster_runs import PeerExchange
+
+CHECK_INTERVAL: Final[Seconds] = 0.2
+CHECKS_PER_SECOND: Final = 5000
+"""A longer list of open occurrences is checked less often."""
+STOP_NOTICE_TIMEOUT: Final[Seconds] = 1.0
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class RolloutStarts:
+    """Tries the open occurrences again until they are decided or their wait is over."""
+
+    _rollout: Rollout
+    _cluster: ClusterManager
+    _gate: Gate
+    _due: DueQueue
+    _scheduler: Scheduler
+    _clock: Clock
+    _log: logging.Logger
+
+    async def run(self) -> None:
+        """Follow the rollouts until cancelled."""
+        rollout = self._rollout
+        self.load()  # The first jobs were loaded before the election started.
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(self._greet_after_edits)
+            while True:
+                rollout.woken.clear()
+                try:
+                    await self._try_open()
+                except Exception:  # noqa: BLE001 - a plugin's view or exchange must not stop the daemon
+                    self._log.exception("cluster: internal error while starting the occurrences of a rollout")
+                is_busy = rollout.is_active or any(each.is_deferred for each in rollout.open.values())
+                pause = max(CHECK_INTERVAL, len(rollout.open) / CHECKS_PER_SECOND)
+                await rollout.woken.wait(pause if is_busy else None)
+
+    async def announce_stop(self) -> None:
+        """Tell the peers which occurrences this node has decided, so that they can start the others."""
+        exchange = self._rollout.exchange()
+        if self._rollout.is_used and exchange is not None and exchange.list_peers():
+            with anyio.move_on_after(STOP_NOTICE_TIMEOUT):
+                await self._send(self._rollout.make_stop_notices())
+
+    def load(self) -> None:
+        """Open the occurrences of the last seconds before this node had their job. The peers may be waiting for it."""
+        oldest = int(self._clock.now().wall - ROLLOUT_WAIT)
+        for job in self._gate.jobs.values() if self._cluster.has_peers else ():
+            if job.name not in self._due or is_every_node(job):
+                continue
+            loaded_at = self._due.get_loaded_at(job.name)
+            at = job.schedule.next_after(oldest) if loaded_at > oldest else None
+            while at is not None and at <= loaded_at:
+                if subtract([TimeRange.of(at)], self._due.list_handled(job.name)):
+                    self._rollout.inherit(job, at)
+                at = job.schedule.next_after(at)
+
+    async def _greet_after_edits(self) -> None:
+        edited_at = -math.inf
+        while True:
+            edited_at = await self._cluster.wait_for_edit(edited_at)
+            self._rollout.woken.set()
+            await self._send([self._rollout.make_question(())])
+
+    async def _try_open(self) -> None:
+        rollout, boot, wanted = self._rollout, self._clock.now().boot, list[OccurrenceId]()
+        is_active = rollout.is_active
+        for key, each in sorted(rollout.open.items(), key=lambda pair: pair[0][0]):
+            job = self._get_job(each)
+            if boot >= each.deadline:
+                if each.is_deferred:
+                    self._scheduler.start(job, key[0], is_last_try=True)
+                rollout.open.pop(key, None)
+            elif is_active or each.is_deferred:
+                decision = self._gate.check_ownership(job)
+                if decision.verdict is Verdict.RUN:
+                    wanted.append(key)
+                elif each.is_deferred and decision.reason in SILENT_SKIPS:
+                    self._scheduler.start(job, key[0], is_last_try=True)
+        for first in range(0, len(wanted), MAX_LISTED):
+            await self._ask_and_start([key for key in wanted[first : first + MAX_LISTED] if key in rollout.open])
+
+    async def _ask_and_start(self, asked: Sequence[OccurrenceId]) -> None:
+        rollout = self._rollout
+        rollout.asking = set(asked)
+        try:
+            answers = [*await self._send([rollout.make_question(asked)]), own := rollout.describe(asked)]
+            free = rollout.asking.difference(own.decided, *(answer.busy for answer in answers))
+        finally:
+            rollout.asking = set()
+        view = self._cluster.view()
+        is_known = cache(lambda at: view is not None and is_accounted_for(at, answers, view.cluster_size))
+        expected = {key for answer in answers for key in answer.waiting}
+        decided, ready = set(own.decided), list[tuple[Job, int]]()
+        for key in asked:
+            if (each := rollout.open.get(key)) is None:
+                continue
+            job = self._get_job(each)
+            if key in decided:
+                del rollout.open[key]
+                ready += [(job, key[0])] if each.is_deferred else []
+            elif key in free and key in expected and (self._is_own(each, key[0]) or is_known(key[0])):
+                rollout.grant(key)
+                ready.append((job, key[0]))
+        for i, (job, at) in enumerate(ready, start=1):
+            self._scheduler.start(job, at, is_last_try=True)
+            if i % LAUNCH_BATCH_SIZE == 0:
+                await anyio.lowlevel.checkpoint()
+
+    def _get_job(self, each: OpenOccurrence) -> Job:
+        return self._gate.jobs.get(each.job.name, each.job)
+
+    def _is_own(self, each: OpenOccurrence, at: int) -> bool:
+        """Return True if this node has owned the occurrence since it was due. It then needs no answer from anyone."""
+        job = self._get_job(each)
+        if job.options.cluster_policy is ClusterPolicy.LEADER:
+            return self._gate.check_leadership(job, at).verdict is Verdict.RUN
+        return each.was_own
+
+    async def _send(self, questions: Sequence[Question]) -> list[Answer]:
+        """Send the questions to each peer in order. Return the last answer of each peer that has answered all."""
+        answers: list[Answer] = []
+
+        async def ask(exchange: PeerExchange, node: str) -> None:
+            with suppress(OSError, ValueError):  # The peer is gone, or runs an older release.
+                for question in questions:
+                    answer = msgspec.json.decode(await exchange.ask(node, msgspec.json.encode(question)), type=Answer)
+                self._rollout.learn(answer.sender, answer.decided)
+                answers.append(answer)
+
+        if self._rollout.is_used and (exchange := self._rollout.exchange()) is not None:
+            async with anyio.create_task_group() as tasks:
+                for node in exchange.list_peers():
+                    tasks.start_soon(ask, exchange, node)
+        return answers
