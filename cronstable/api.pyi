@@ -165,6 +165,7 @@ from cronstable.plugin.contract.lease_store import SupportsClose as SupportsClos
 from cronstable.plugin.contract.notifier import Bounded as Bounded
 from cronstable.plugin.contract.notifier import HasReceivers as HasReceivers
 from cronstable.plugin.contract.notifier import HasSendTimeout as HasSendTimeout
+from cronstable.plugin.contract.notifier import HealthChange as HealthChange
 from cronstable.plugin.contract.notifier import LeaderChange as LeaderChange
 from cronstable.plugin.contract.notifier import Message as Message
 from cronstable.plugin.contract.notifier import Notifier as Notifier

@@ -182,7 +182,7 @@ class Mail:
 
         variables = {key: _strip_terminal_codes(value) for key, value in variables.items()}
         body = self._render_body(variables)
-        if variables["success"] and not body.strip():
+        if variables["event"] == "onSuccess" and not body.strip():
             return None
         mail = EmailMessage(policy=SMTP)
         mail["From"] = self._settings.sender

@@ -1,10 +1,21 @@
-"""The schema of ``notify.events``, which selects the cluster events to report."""
+"""The schema of ``notify.events``, which selects the events of nodes to report."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import Final
 
 from cronstable.api import ConfigFragment, hookimpl
+
+EVENTS: Final = (
+    "leader_change",
+    "quorum_loss",
+    "quorum_recovery",
+    "state_store_failure",
+    "state_store_recovery",
+    "node_silence",
+    "node_recovery",
+)
 
 
 @hookimpl
@@ -15,10 +26,10 @@ def cronstable_config_fragments() -> Iterable[ConfigFragment]:
         schemas={
             "notify.events": {
                 "type": "array",
-                "items": {"type": "string", "enum": ["leader_change", "quorum_loss"]},
+                "items": {"type": "string", "enum": [*EVENTS]},
                 "default": ["leader_change", "quorum_loss"],
-                "description": "The cluster events to report.",
-                "examples": [["leader_change", "quorum_loss"]],
+                "description": "The events of nodes to report.",
+                "examples": [["quorum_loss", "quorum_recovery", "state_store_failure", "node_silence"]],
             },
         },
     )

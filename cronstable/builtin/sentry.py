@@ -171,7 +171,8 @@ class Sentry:
             if variables[key] is not None
         }
         extra |= {key: render(f"extra.{key}", "") for key in settings.extra}
-        level = "info" if variables["alert"] == "recovered" else settings.level
+        is_recovery = variables["alert"] == "recovered" or str(variables["event"]).endswith("_recovery")
+        level = "info" if is_recovery else settings.level
         return {
             "message": render("body", plain),
             "level": level,  # type: ignore[typeddict-item]  # the schema has checked it

@@ -191,6 +191,8 @@ def _list_scheduling_loops(layers: Layers) -> list[Step]:
         layers.monitoring.pinned.run,
         layers.reporting.alerts.run,
         layers.reporting.cluster_events.watch_leader,
+        layers.reporting.store_events.run,
+        layers.monitoring.silent_nodes.run,
         layers.storage.counters.end_restore,
         layers.missed.downtime.resume_waits,
         layers.missed.downtime.run,

@@ -44,9 +44,9 @@ from cronstable.engine.peers.lost_work import LostWork
 from cronstable.engine.peers.open_work import OpenWorkList
 from cronstable.engine.peers.own_work import OwnWork
 from cronstable.engine.peers.sharing import RunSharing
-from cronstable.engine.reporting.alerts import Alerts
 from cronstable.engine.reporting.lateness import LatenessWatch
 from cronstable.engine.reporting.pinned_jobs import PinnedJobs
+from cronstable.engine.reporting.silent_nodes import SilentNodes
 from cronstable.engine.reporting.stuck_runs import StuckRuns
 from cronstable.engine.retry.retries import Retries
 from cronstable.engine.schedule.early import EarlyStarts
@@ -253,9 +253,9 @@ class Monitoring:
         admitting: Admitting,
         retries: Retries,
         control: Control,
-        alerts: Alerts,
+        reporting: Reporting,
     ) -> None:
-        tasks, current, host, state = base.tasks, base.current, base.host, base.state
+        tasks, current, host, state, alerts = base.tasks, base.current, base.host, base.state, reporting.alerts
         self.events = RunEvents(base.bus)
         self.lateness = LatenessWatch(
             current=current,
@@ -287,6 +287,14 @@ class Monitoring:
             statuses=control.status_exchange,
             rollout=admitting.gate.rollout,
             on_silent=storage.lists.request_scan,
+        )
+        self.silent_nodes = SilentNodes(
+            current=current,
+            cluster=base.cluster,
+            state=state,
+            runs=self.sharing,
+            reports=reporting.reports,
+            clock=base.clock,
         )
         self.stuck = StuckRuns(
             tasks=tasks,
@@ -439,9 +447,7 @@ class Layers:
         self.scheduling = Scheduling(base, storage, admitting.gate, launching, dispatching.dispatcher, missed)
         self.waiting = Waiting(base, storage, admitting, missed, retrying)
         self.control = Control(base, storage, admitting, launching, dispatching)
-        self.monitoring = Monitoring(
-            deps, base, storage, admitting, retrying.retries, self.control, self.reporting.alerts
-        )
+        self.monitoring = Monitoring(deps, base, storage, admitting, retrying.retries, self.control, self.reporting)
         self.succeeding = Succeeding(base, admitting.gate, retrying, recovery, dispatching, missed, self.monitoring)
         self.repairing = Repairing(
             base, storage, admitting, retrying, dispatching, self.waiting, self.control, self.monitoring.sharing

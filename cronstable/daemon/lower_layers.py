@@ -44,6 +44,7 @@ from cronstable.engine.reporting.metrics import MetricsCollector
 from cronstable.engine.reporting.outbox import Outbox
 from cronstable.engine.reporting.outcomes import Outcomes
 from cronstable.engine.reporting.reports import Reports
+from cronstable.engine.reporting.store_events import StoreEvents
 from cronstable.engine.retry.earlier_starts import EarlierStarts
 from cronstable.engine.retry.ends import RetryEnds
 from cronstable.engine.retry.lookup import RetryLookup
@@ -209,6 +210,9 @@ class Reporting:
             observers=base.observers,
         )
         self.cluster_events = ClusterEvents(current=current, cluster=base.cluster, reports=self.reports, host=host)
+        self.store_events = StoreEvents(
+            current=current, state=state, manifests=storage.manifests, reports=self.reports, clock=base.clock
+        )
         self.alerts = Alerts(
             tasks=tasks,
             current=current,

@@ -13,10 +13,27 @@ from cronstable.model.job import Json
 from cronstable.model.output import truncate_output
 from cronstable.model.printable import format_count
 from cronstable.model.runs import Outcome, RunRecord, Trigger, explain_failure
-from cronstable.plugin.contract.notifier import LeaderChange, Message, QuorumLoss, Report
+from cronstable.plugin.contract.notifier import HealthChange, HealthEvent, LeaderChange, Message, QuorumLoss, Report
 
 NAMED_JOBS: Final = 10
 _EMPTY_ENVIRONMENT: Final[Mapping[str, str]] = MappingProxyType({})
+_HEALTH_TEXTS: Final[Mapping[HealthEvent, tuple[str, str]]] = {
+    "quorum_recovery": (
+        "node {node} is in contact with the cluster again",
+        "Node {node} has its quorum, and Leader jobs run again.",
+    ),
+    "state_store_failure": (
+        "the state store of node {node} fails",
+        "Node {node} cannot write to its state store{why}. Its writes wait in memory, and a restart can lose them.",
+    ),
+    "state_store_recovery": (
+        "the state store of node {node} works again",
+        "The state store of node {node} takes writes again.",
+    ),
+    "node_silence": ("node {node} has gone silent", "Node {node} has gone silent without an orderly stop{why}."),
+    "node_recovery": ("node {node} is back", "Node {node} is no longer silent."),
+}
+"""The subject and the message of each event."""
 
 
 def template_variables(message: Message, environ: Mapping[str, str] = _EMPTY_ENVIRONMENT) -> dict[str, Json]:
@@ -55,6 +72,18 @@ def template_variables(message: Message, environ: Mapping[str, str] = _EMPTY_ENV
                 )
                 facts |= {"subject": "no node leads", "message": text}
             return _build_event_variables(facts, node, host, at, environ)
+        case HealthChange():
+            return _build_health_variables(message, environ)
+
+
+def _build_health_variables(change: HealthChange, environ: Mapping[str, str]) -> dict[str, Json]:
+    why = f" ({change.detail})" if change.detail else ""
+    subject, text = (each.format(node=change.node, why=why) for each in _HEALTH_TEXTS[change.event])
+    facts: dict[str, Json] = {"event": change.event, "subject": subject, "message": text}
+    if change.event == "quorum_recovery":
+        facts["quorate"] = True
+    variables = _build_event_variables(facts, change.node, change.host, change.at, environ)
+    return variables | {"success": change.event.endswith("_recovery")}
 
 
 def _build_event_variables(

@@ -1,4 +1,4 @@
-"""Announces changes of leadership, a lost quorum, and a cluster that nobody leads."""
+"""Announces changes of leadership, a lost quorum, a cluster that nobody leads, and the end of the last two."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from attrs import define
 from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.reporting.reports import Reports
+from cronstable.engine.reporting.rules.outages import CHECK_INTERVAL, Outage
 from cronstable.model.clock import Seconds, time_until_next_tick
 from cronstable.model.cluster_view import SPREAD, ClusterView
 from cronstable.model.events import LeaderChanged, QuorumChanged
 from cronstable.plugin.contract.host import Host
-from cronstable.plugin.contract.notifier import LeaderChange, QuorumLoss
+from cronstable.plugin.contract.notifier import HealthChange, LeaderChange, QuorumLoss
 
-CHECK_INTERVAL: Final[Seconds] = 5.0
 LEADERLESS_AFTER: Final[Seconds] = 15.0
 """How long nobody may lead. An election takes less."""
 NEVER_JOINED: Final = "it has had no quorum since its election started"
@@ -34,6 +34,7 @@ class ClusterEvents:
     def __attrs_post_init__(self) -> None:
         self._is_announced = False
         self._checks = 0  # in a row without a leader and without an event
+        self._outage = Outage()
 
     async def run(self) -> None:
         """Announce the election's events until cancelled."""
@@ -46,8 +47,7 @@ class ClusterEvents:
                 )
             elif isinstance(event, QuorumChanged) and not event.quorate and not self._current.stopping:
                 # Leaving the cluster at shutdown is not reported as a loss of quorum.
-                self._is_announced = True
-                self._reports.announce(QuorumLoss(event.node, event.at, event.reason, hostname))
+                self._announce_loss(QuorumLoss(event.node, event.at, event.reason, hostname))
             elif isinstance(event, QuorumChanged):
                 self._is_announced = False
 
@@ -63,12 +63,21 @@ class ClusterEvents:
     def _check(self, view: ClusterView | None) -> None:
         is_quorate, current = view is not None and view.quorate, self._current
         is_led = view is not None and is_quorate and (view.leader is not None or view.distribution == SPREAD)
+        # A node that does not elect has only its quorum to get back.
+        is_sound = is_led or (not self._cluster.elects and (view is None or is_quorate))
+        now = self._host.clock.now()
+        if self._outage.is_open and self._outage.check(now.boot, is_failing=not is_sound):
+            self._reports.announce(HealthChange("quorum_recovery", current.node, now.wall, host=current.hostname))
         if is_led or not self._cluster.elects:
             self._checks, self._is_announced = 0, False
             return
         self._checks += 1
         if self._checks * CHECK_INTERVAL > LEADERLESS_AFTER and not self._is_announced:
-            self._is_announced, now = True, self._host.clock.now().wall
             cause = NEVER_JOINED if not is_quorate else "it is drained" if self._cluster.is_drained else ""
             self._host.log.warning("cluster: this node sees no leader, so Leader jobs may not be running")
-            self._reports.announce(QuorumLoss(current.node, now, cause, current.hostname, is_quorate))
+            self._announce_loss(QuorumLoss(current.node, now.wall, cause, current.hostname, is_quorate))
+
+    def _announce_loss(self, loss: QuorumLoss) -> None:
+        self._is_announced = True
+        self._outage.begin(self._host.clock.now().boot)
+        self._reports.announce(loss)

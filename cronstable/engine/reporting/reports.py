@@ -39,6 +39,7 @@ from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import (
     HasReceivers,
     HasSendTimeout,
+    HealthChange,
     LeaderChange,
     Message,
     Notifier,
@@ -180,12 +181,15 @@ class Reports(RunObserver):
         """Queue an alert. ``on_delivered`` receives the name of each reporter that has delivered it or is off."""
         self._submit(replace(report, host=self._hostname), sections, report.job.name, on_delivered)
 
-    def announce(self, message: LeaderChange | QuorumLoss) -> None:
-        """Queue a cluster event for the reporters in the ``notify`` section, if it selects the event."""
-        notify = self._current.config.sections.get("notify", {})
-        events = notify.get("events")
-        if not isinstance(events, list) or _name_event(message) in events:
-            self._submit(message, notify.get("report"), "")
+    def announce(self, message: LeaderChange | QuorumLoss | HealthChange) -> None:
+        """Queue a node's event for the reporters in the ``notify`` section, if it selects the event."""
+        if self.is_selected(_name_event(message)):
+            self._submit(message, self._current.config.sections.get("notify", {}).get("report"), "")
+
+    def is_selected(self, event: str) -> bool:
+        """Return True if ``notify.events`` has the event."""
+        events = self._current.config.sections.get("notify", {}).get("events")
+        return event in (events if isinstance(events, list) else ("leader_change", "quorum_loss"))
 
     async def finish(self) -> None:
         """Deliver queued messages for at most ``SHUTDOWN_GRACE`` at shutdown, then drop the rest."""
@@ -539,6 +543,8 @@ def _name_event(message: Message) -> str:
             return "leader_change"
         case QuorumLoss():
             return "quorum_loss"
+        case HealthChange():
+            return message.event
 
 
 def _describe_message(message: Message) -> str:

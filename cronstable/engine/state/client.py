@@ -365,18 +365,16 @@ class StateClient:
         except StoreUnavailable as error:
             if not reopens:
                 raise NoAnswer from None
-            if op in WRITE_OPERATIONS and store is self._store:
-                self._write_error = str(error)
-            self._mark_failed(store, str(error))
+            self._mark_failed(store, op, str(error))
         except TimeoutError:
             if reopens:
-                self._mark_failed(store, f"no answer to {op} within {CALL_TIMEOUT:g} s")
+                self._mark_failed(store, op, f"no answer to {op} within {CALL_TIMEOUT:g} s")
         except anyio.get_cancelled_exc_class():
             failed = False
             raise
         except Exception as error:  # noqa: BLE001 - a plugin's store may cost records, never the daemon
             self._log.exception("state: unexpected store error in %s", op)
-            self._mark_failed(store, type(error).__name__)
+            self._mark_failed(store, op, type(error).__name__)
         finally:
             self._operations.end(op, self._clock.now().boot - started_at, failed=failed)
         raise NoAnswer
@@ -390,8 +388,10 @@ class StateClient:
                 self._log.info("state: the store answers again")
                 self._warned.clear()
 
-    def _mark_failed(self, store: StateStore, error: str) -> None:
+    def _mark_failed(self, store: StateStore, op: str, error: str) -> None:
         if store is self._store:
+            if op in WRITE_OPERATIONS:
+                self._write_error = error
             self._store = None
             self.error = error
             self._warn_once("store", f"the store failed: {error}")

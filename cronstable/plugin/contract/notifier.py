@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Protocol, TypeAlias, runtime_checkable
+from typing import Literal, Protocol, TypeAlias, runtime_checkable
 
 from cronstable.model.clock import Seconds
 from cronstable.model.hooks import Alert, JobEvent, Lateness
@@ -57,7 +57,27 @@ class QuorumLoss:
     quorate: bool = field(default=False, repr=False)
 
 
-Message: TypeAlias = Report | LeaderChange | QuorumLoss
+HealthEvent: TypeAlias = Literal[
+    "quorum_recovery", "state_store_failure", "state_store_recovery", "node_silence", "node_recovery"
+]
+
+
+@dataclass(frozen=True, slots=True)
+class HealthChange:
+    """A message that a problem of ``node`` began or ended at Unix time ``at``. ``host`` is the sending machine's name.
+
+    ``event`` is its name in ``notify.events``, such as ``node_silence``. A notifier gets only the events listed there.
+    The name of an end has the suffix ``_recovery``.
+    """
+
+    event: HealthEvent
+    node: str
+    at: float
+    detail: str = ""
+    host: str = ""
+
+
+Message: TypeAlias = Report | LeaderChange | QuorumLoss | HealthChange
 
 
 class Notifier(Protocol):

@@ -6,7 +6,18 @@ from datetime import UTC
 import pytest
 from cronstable_notify_apprise import services
 
-from cronstable.api import Job, JobOptions, LeaderChange, Outcome, Report, RunKey, RunRecord, Schedule
+from cronstable.api import (
+    HealthChange,
+    Job,
+    JobOptions,
+    LeaderChange,
+    Outcome,
+    QuorumLoss,
+    Report,
+    RunKey,
+    RunRecord,
+    Schedule,
+)
 
 pytestmark = pytest.mark.filterwarnings("ignore:.imghdr. is deprecated:DeprecationWarning")
 
@@ -45,6 +56,22 @@ def test_a_key_in_the_url_is_a_prefix_and_its_action_is_kept(open_sender, networ
     assert open_sender("pagerduty://sesame@sesame?dedup=live&action=trigger")(report("pay", "onSuccess")) is None
     body = json.loads(network.requests[0].body)
     assert (body["dedup_key"], body["event_action"]) == ("live/job/pay", "trigger")
+
+
+@pytest.mark.parametrize(
+    ("problem", "end", "key"),
+    [
+        (QuorumLoss("a", 0.0), "quorum_recovery", "quorum"),
+        (HealthChange("state_store_failure", "a", 0.0), "state_store_recovery", "state_store"),
+        (HealthChange("node_silence", "a", 0.0, host="b"), "node_recovery", "node"),
+    ],
+)
+def test_the_end_of_a_nodes_problem_closes_its_incident(open_sender, network, problem, end, key):
+    send = open_sender("pagerduty://sesame@sesame")
+    assert (send(problem), send(HealthChange(end, "a", 1.0, host="c"))) == (None, None)
+    bodies = [json.loads(request.body) for request in network.requests]
+    assert [body["event_action"] for body in bodies] == ["trigger", "resolve"]
+    assert {body["dedup_key"] for body in bodies} == {f"cronstable/node/a/{key}"}
 
 
 def test_a_change_of_leader_reaches_opsgenie(open_sender, network):

@@ -8,7 +8,7 @@ import pytest
 
 from cronstable.builtin import sentry
 from cronstable.model.job import Json
-from cronstable.plugin.contract.notifier import LeaderChange, Report
+from cronstable.plugin.contract.notifier import HealthChange, LeaderChange, Report
 from cronstable.plugin.errors import InvalidSettings
 from cronstable.plugin.variables import template_variables
 from cronstable.testing.host import FakeHost
@@ -62,3 +62,9 @@ def test_mistakes_are_findings_with_their_paths(monkeypatch: pytest.MonkeyPatch)
 
 def test_settings_do_not_show_the_dsn() -> None:
     assert "sesame" not in repr(sentry.parse({"dsn": DSN}))
+
+
+@pytest.mark.parametrize(("name", "level"), [("node_silence", "error"), ("node_recovery", "info")])
+def test_the_end_of_a_nodes_problem_is_only_information(fake_host: FakeHost, name, level) -> None:
+    found = event(fake_host, HealthChange(name, "node-a", 0.0, "", "host-1"))
+    assert (found["level"], found["fingerprint"]) == (level, ["cronstable", name, "node-a"])

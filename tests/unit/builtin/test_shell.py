@@ -11,7 +11,7 @@ from cronstable.builtin.shell import build_environment, make, parse
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
 from cronstable.model.output import OUTPUT_TAIL
-from cronstable.plugin.contract.notifier import LeaderChange, Report
+from cronstable.plugin.contract.notifier import HealthChange, LeaderChange, Report
 from cronstable.plugin.contract.system import ProcessEnd
 from cronstable.plugin.errors import InvalidSettings, NotDelivered
 from cronstable.plugin.variables import template_variables
@@ -131,3 +131,10 @@ def test_the_reporter_is_off_without_a_command(command: Json) -> None:
 def test_a_command_with_a_nul_is_refused() -> None:
     with pytest.raises(InvalidSettings, match="NUL"):
         parse({"command": "a\0b"})
+
+
+@pytest.mark.parametrize(("event", "failed"), [("state_store_failure", "1"), ("state_store_recovery", "0")])
+def test_the_end_of_a_nodes_problem_is_no_failure(event, failed) -> None:
+    env = build_environment(template_variables(HealthChange(event, "node-a", 0.0, "{no space}", "host-1")))
+    assert (env["CRONSTABLE_EVENT"], env["CRONSTABLE_FAILED"], env["CRONSTABLE_JOB_NAME"]) == (event, failed, "node-a")
+    assert ("({no space})" in env["CRONSTABLE_FAIL_TEXT"]) == (failed == "1")

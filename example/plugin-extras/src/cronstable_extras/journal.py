@@ -30,6 +30,8 @@ class Journal:
                 entry = {"event": "leader_change", "node": node, "leads": is_leader}
             case QuorumLoss(node):
                 entry = {"event": "quorum_loss", "node": node}
+            case _:
+                entry = {"event": message.event, "node": message.node}
         await self._host.threads.run(lambda: self._append(json.dumps(entry)), timeout=10.0, lane="journal")
 
     def _append(self, line: str) -> None:

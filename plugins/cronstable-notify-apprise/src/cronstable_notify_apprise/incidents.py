@@ -1,4 +1,4 @@
-"""Gives each job an incident of its own in a paging service, which only that job's recovery closes."""
+"""Gives each job and each problem of a node its own incident in a paging service. Only its recovery closes it."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from apprise import NotifyBase, NotifyType
 from apprise.plugins.jira import JIRA_API_LOOKUP
 from apprise.plugins.opsgenie import OPSGENIE_API_LOOKUP
 
-from cronstable.api import ClusterPolicy, LeaderChange, Message, Report
+from cronstable.api import ClusterPolicy, Message, Report, template_variables
 
 _MAX_KEY_LENGTH: Final = 200
 _KEY_ATTRIBUTES: Final = {
@@ -28,7 +28,9 @@ _ALERT_APIS: Final = {"Opsgenie": OPSGENIE_API_LOOKUP, "Jira": JIRA_API_LOOKUP}
 def name_incident(message: Message) -> str:
     """Return a name that is the same on every node. An ``EveryNode`` job has one for each machine."""
     if not isinstance(message, Report):
-        return f"node/{message.node}/{'leader' if isinstance(message, LeaderChange) else 'quorum'}"
+        # An event and its end differ only in their last word, as `quorum_loss` and `quorum_recovery` do.
+        subject = str(template_variables(message)["event"]).rpartition("_")[0]
+        return f"node/{message.node}/{subject}"
     is_per_node = message.job.options.cluster_policy is ClusterPolicy.EVERY_NODE
     return f"job/{message.job.name}{f'/{message.host}' if is_per_node else ''}"
 

@@ -110,4 +110,6 @@ def _classify(message: Message) -> NotifyType:
     """Return the type from which a service takes its colour or severity."""
     if isinstance(message, Report):
         return {"onSuccess": NotifyType.SUCCESS, "onLate": NotifyType.WARNING}.get(message.event, NotifyType.FAILURE)
+    if template_variables(message)["success"]:
+        return NotifyType.SUCCESS
     return NotifyType.INFO if isinstance(message, LeaderChange) else NotifyType.FAILURE

@@ -1,0 +1,49 @@
+"""Decides when a condition that comes and goes counts as one outage, and when that outage is over."""
+
+from __future__ import annotations
+
+import math
+from typing import Final
+
+from msgspec import Struct
+
+from cronstable.model.clock import Seconds
+
+CHECK_INTERVAL: Final[Seconds] = 5.0
+FAILED_CHECKS: Final = 3
+"""The failed checks that begin an outage. They need not be consecutive."""
+FORGET_AFTER: Final[Seconds] = 60.0
+"""The time without a failed check after which earlier ones no longer count."""
+FIRST_CALM: Final[Seconds] = 15.0
+"""The time without a failed check that ends an outage."""
+CALM_FACTOR: Final = 4
+MAX_CALM: Final[Seconds] = 3600.0
+"""An outage that begins within this time after the last one needs ``CALM_FACTOR`` times its calm, up to this time."""
+
+
+class Outage(Struct):
+    """The state of one condition. Times are boot times."""
+
+    is_open: bool = False
+    failures: int = 0
+    failed_at: float = -math.inf
+    ended_at: float = -math.inf
+    calm: Seconds = FIRST_CALM
+
+    def check(self, now: float, *, is_failing: bool) -> bool:
+        """Take the result of a check. Return True if that has begun or ended the outage."""
+        was_open = self.is_open
+        if is_failing:
+            self.failures = 1 + (self.failures if now < self.failed_at + FORGET_AFTER else 0)
+            self.failed_at = now
+            if self.failures >= FAILED_CHECKS:
+                self.begin(now)
+        elif self.is_open and now >= self.failed_at + self.calm:
+            self.is_open, self.failures, self.ended_at = False, 0, now
+        return self.is_open != was_open
+
+    def begin(self, now: float) -> None:
+        """Begin the outage at once, or prolong it."""
+        if not self.is_open:
+            self.calm = min(CALM_FACTOR * self.calm, MAX_CALM) if now < self.ended_at + MAX_CALM else FIRST_CALM
+        self.is_open, self.failed_at = True, now

@@ -1,0 +1,132 @@
+"""Announces that another node has gone silent, and that it is back. The cluster sends each message once."""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from datetime import UTC, datetime
+from typing import Final
+
+from attrs import define
+from msgspec import Struct, to_builtins
+
+from cronstable.config.current import Current
+from cronstable.election.manager import ClusterManager
+from cronstable.engine.reporting.reports import Reports
+from cronstable.engine.reporting.rules.outages import CHECK_INTERVAL, Outage
+from cronstable.engine.state.client import StateClient, Stored, Unavailable
+from cronstable.model.clock import Clock, Seconds, time_until_next_tick
+from cronstable.model.cluster_runs import Member
+from cronstable.model.decoding import decode_as
+from cronstable.plugin.contract.cluster_runs import ClusterRuns
+from cronstable.plugin.contract.notifier import HealthChange, HealthEvent
+
+DOCUMENT: Final = "silent-nodes"
+NODES_KEPT: Final = 1000
+RETURN_TIME: Final[Seconds] = 60.0
+"""How long the other nodes get to send an update, after this node was out of contact itself."""
+
+
+class _Announced(Struct, frozen=True):
+    """The nodes that were announced as silent and are not back, oldest first."""
+
+    nodes: tuple[str, ...] = ()
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class SilentNodes:
+    """Watches the members that ``status`` shows as silent.
+
+    Every node watches. With a shared state store, the node that records a change there sends its message. Without one,
+    the first by name of the other nodes that are up sends it.
+    """
+
+    _current: Current
+    _cluster: ClusterManager
+    _state: StateClient
+    _runs: ClusterRuns
+    _reports: Reports
+    _clock: Clock
+
+    def __attrs_post_init__(self) -> None:
+        self._outages: defaultdict[str, Outage] = defaultdict(Outage)
+        self._announced = _Announced()
+        self._settled: object = None  # what this node saw when it last had nothing left to announce
+        self._trusted_from: float | None = None  # None until this node has been in contact
+
+    async def run(self) -> None:
+        """Check until cancelled."""
+        while True:
+            await self._clock.sleep(time_until_next_tick(CHECK_INTERVAL, self._clock.now()))
+            is_wanted = self._reports.is_selected("node_silence") or self._reports.is_selected("node_recovery")
+            if is_wanted and self._can_judge():
+                await self._check()
+
+    def _can_judge(self) -> bool:
+        """Return False while the silence of the others may be this node's own fault."""
+        boot = self._clock.now().boot
+        if not self._is_in_contact():
+            self._trusted_from = None if self._trusted_from is None else boot + RETURN_TIME
+            return False
+        self._trusted_from = self._trusted_from or -math.inf
+        return boot >= self._trusted_from
+
+    def _is_in_contact(self) -> bool:
+        status = self._state.status()
+        if self._state.shared or self._runs.get_coverage().source == "store":
+            return status is not None and not (status.error or status.write_error)
+        with suppress(Exception):  # The gate logs the failure of a plugin's view.
+            view = self._cluster.view()
+            return view is None or view.quorate or view.stale
+        return False
+
+    async def _check(self) -> None:
+        if any(each.status == "silent" for each in self._runs.list_members()):
+            await self._runs.refresh()
+        members = {each.name: each for each in self._runs.list_members() if each.status != "unknown"}
+        self._outages = defaultdict(Outage, {name: self._outages[name] for name in members})
+        for name, outage in self._outages.items():
+            outage.check(self._clock.now().boot, is_failing=members[name].status == "silent")
+        silent = [name for name in members if self._outages[name].is_open and members[name].status == "silent"]
+        back = [name for name in members if not self._outages[name].is_open and members[name].status != "silent"]
+        up = [name for name in back if members[name].status == "up"]
+        if len(up) > 1:
+            # The others know better whether this node has been back for long enough.
+            back.remove(self._current.node)
+        if (seen := (silent, back, up)) != self._settled and await self._announce(members, silent, back, up):
+            self._settled = seen
+
+    async def _announce(
+        self, members: Mapping[str, Member], silent: Collection[str], back: Collection[str], up: Collection[str]
+    ) -> bool:
+        """Send what has changed, if that is this node's task. Return False to be called again."""
+        me, before, version = self._current.node, self._announced, None
+        if self._state.shared:
+            if isinstance(found := await self._state.get(DOCUMENT), Unavailable):
+                return False
+            version = found.version if isinstance(found, Stored) else None
+            before = (decode_as(_Announced, found.data) if isinstance(found, Stored) else None) or _Announced()
+        gone = [name for name in silent if name not in before.nodes]
+        returned = [name for name in before.nodes if name in back]
+        after = _Announced((*(name for name in before.nodes if name not in back), *gone)[-NODES_KEPT:])
+        must_store = self._state.shared and after != before
+        if must_store and not isinstance(await self._state.put(DOCUMENT, to_builtins(after), version), Stored):
+            return False
+        self._announced = after
+        # Without a shared store, a node that is back does not know that it was announced.
+        if self._state.shared or min((name for name in up if name not in returned), default=me) == me:
+            for name in gone:
+                self._send("node_silence", name, _describe_silence(members[name], me))
+            for name in returned:
+                self._send("node_recovery", name, "")
+        return True
+
+    def _send(self, event: HealthEvent, node: str, detail: str) -> None:
+        self._reports.announce(HealthChange(event, node, self._clock.now().wall, detail, self._current.hostname))
+
+
+def _describe_silence(member: Member, observer: str) -> str:
+    since = datetime.fromtimestamp(member.last_contact or 0, UTC).isoformat(timespec="seconds")
+    return f"{observer} has had no update from it since {since}"

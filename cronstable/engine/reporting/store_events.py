@@ -1,0 +1,39 @@
+"""Announces that this node's state store fails, and that it works again."""
+
+from __future__ import annotations
+
+from attrs import define
+
+from cronstable.config.current import Current
+from cronstable.engine.reporting.reports import Reports
+from cronstable.engine.reporting.rules.outages import CHECK_INTERVAL, Outage
+from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.node_records import Manifests
+from cronstable.model.clock import Clock, time_until_next_tick
+from cronstable.plugin.contract.notifier import HealthChange, HealthEvent
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class StoreEvents:
+    """Watches the errors that ``status`` shows as the condition ``state-store``."""
+
+    _current: Current
+    _state: StateClient
+    _manifests: Manifests
+    _reports: Reports
+    _clock: Clock
+
+    async def run(self) -> None:
+        """Check until cancelled."""
+        outage = Outage()
+        while True:
+            await self._clock.sleep(time_until_next_tick(CHECK_INTERVAL, self._clock.now()))
+            status, now = self._state.status(), self._clock.now()
+            error = None if status is None else status.error or status.write_error
+            if outage.check(now.boot, is_failing=error is not None):
+                event: HealthEvent = "state_store_failure" if outage.is_open else "state_store_recovery"
+                node, hostname = self._current.node, self._current.hostname
+                self._reports.announce(HealthChange(event, node, now.wall, error or "", hostname))
+            if status is not None and status.write_error and not status.pending:
+                # Only a write shows that the store takes writes again, and the next job may be a day away.
+                self._manifests.write()

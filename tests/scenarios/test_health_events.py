@@ -1,0 +1,206 @@
+"""The ``notify`` events about stores, silent nodes and recoveries, in whole daemons on virtual time."""
+
+import anyio
+import pytest
+
+from cronstable.api import ClusterView, FleetReport, Pause, StoreUnavailable, template_variables
+from cronstable.builtin.notify import EVENTS
+from cronstable.builtin.web.documents.health import count_nodes
+from tests.daemons import REPORT, Fleet, Node, virtual
+
+NIGHTLY = {"name": "job", "command": "true", "schedule": "0 8 * * *"}
+NODE_EVENTS = ["node_silence", "node_recovery"]
+STORE_EVENTS = ["state_store_failure", "state_store_recovery"]
+LINKS = pytest.mark.parametrize(
+    ("election", "state"), [("claims", "shared"), ("scripted", "shared"), ("scripted", None)], ids=str
+)
+
+
+class Machine(Node):
+    """With a scripted election, it exchanges messages with its peers as gossip does."""
+
+    async def run(self):
+        if self.fleet.election == "scripted":
+            self.host.publish(FleetReport("test", ({"node_name": self.name},), exchange=self))
+        await super().run()
+
+    def _find_peers(self):
+        nodes = () if self.cut_off else self.fleet.nodes
+        return {each.name: each for each in nodes if each is not self and each.is_running and not each.cut_off}
+
+    def list_peers(self):
+        return list(self._find_peers())
+
+    async def ask(self, name, request):
+        await anyio.sleep(0.001)
+        if (peer := self._find_peers().get(name)) is None:
+            raise OSError("refused")
+        return await peer.snapshot().cluster_runs.answer(request)
+
+    def view(self):
+        if self.cut_off:
+            return ClusterView("filesystem", self.name, "")
+        return super().view()
+
+    async def reach_state(self, operation, *arguments):
+        await super().reach_state(operation, *arguments)
+        if self.fleet.fault == "away" or (self.fleet.fault == "full" and operation in ("append", "put")):
+            raise StoreUnavailable("no space left")
+        if self.fleet.fault == "hangs" and operation in ("append", "put"):
+            await anyio.sleep_forever()
+
+
+class Site(Fleet):
+    node_class = Machine
+    fault = None
+
+    def __init__(self, events, **keys):
+        super().__init__(NIGHTLY, notify={**REPORT, **({} if events is None else {"events": list(events)})}, **keys)
+
+    async def start_all(self):
+        nodes = {name: await self.start(name) for name in "abc"}
+        await anyio.sleep(30)
+        return nodes
+
+    async def take(self, seconds):
+        """Wait, and return the events since the last call, each with the node that it is about."""
+        await anyio.sleep(seconds)
+        found, self.messages = [template_variables(message) for message in self.messages], []
+        return [(each["event"], each["name"]) for each in found]
+
+
+@pytest.mark.parametrize("fault", ["away", "full", "hangs"])
+@virtual
+async def test_a_single_daemon_with_a_nightly_job_announces_its_failing_store_once(fault):
+    async with Site(EVENTS, state="local").running() as site:
+        await site.start(wait=2)
+        site.fault = fault
+        await site.wait_until(40)
+        assert "cannot write to its state store (" in template_variables(site.messages[0])["message"]
+        assert await site.take(600) == [("state_store_failure", "a")]
+        site.fault = None
+        assert await site.take(60) == [("state_store_recovery", "a")]
+        assert len(site.read_stream("runs/job")) == 1
+
+
+@virtual
+async def test_one_refused_write_is_no_outage_although_nothing_else_writes():
+    async with Site(EVENTS, state="local").running() as site:
+        node = await site.start(wait=60)
+        site.fault = "full"
+        await node.do(Pause("job", 60))
+        site.fault = None
+        assert await site.take(600) == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("period", [7, 90])
+@virtual
+async def test_a_flapping_store_does_not_flood(period):
+    async with Site(STORE_EVENTS, state="shared").running() as site:
+        await site.start()
+        for _ in range(1800 // period):
+            site.fault = None if site.fault else "away"
+            await anyio.sleep(period)
+        site.fault = None
+        events = [event for event, _ in await site.take(1100)]
+        assert events in (STORE_EVENTS, 2 * STORE_EVENTS, 3 * STORE_EVENTS)
+
+
+@pytest.mark.parametrize("events", [None, ["leader_change", "quorum_loss"]])
+@virtual
+async def test_the_new_events_are_off_unless_listed(events):
+    async with Site(events, election="claims", state="shared").running() as site:
+        nodes = await site.start_all()
+        nodes["c"].kill()
+        await anyio.sleep(90)
+        nodes["b"].cut_off = True
+        await anyio.sleep(60)
+        nodes["b"].heal()
+        assert await site.take(60) == [("leader_change", "a"), ("quorum_loss", "b")]
+
+
+@virtual
+async def test_a_node_that_is_cut_off_announces_its_own_problems_and_their_ends():
+    async with Site(EVENTS[1:], election="claims", state="shared").running() as site:
+        nodes = await site.start_all()
+        nodes["a"].cut_off = True
+        assert sorted(await site.take(200)) == [
+            ("node_silence", "a"),
+            ("quorum_loss", "a"),
+            ("state_store_failure", "a"),
+        ]
+        nodes["a"].heal()
+        assert sorted(await site.take(200)) == [
+            ("node_recovery", "a"),
+            ("quorum_recovery", "a"),
+            ("state_store_recovery", "a"),
+        ]
+
+
+@pytest.mark.slow
+@LINKS
+@pytest.mark.parametrize("victim", ["a", "c"])
+@virtual
+async def test_the_cluster_announces_a_silent_node_and_its_return_once(election, state, victim):
+    async with Site(NODE_EVENTS, election=election, state=state).running() as site:
+        nodes = await site.start_all()
+        nodes[victim].kill()
+        site.leader = "b"
+        assert await site.take(100) == [("node_silence", victim)]
+        assert await site.take(200) == []
+        await site.start(victim)
+        site.leader = "a"
+        assert await site.take(200) == [("node_recovery", victim)]
+
+
+@pytest.mark.parametrize(("election", "state"), [("claims", "shared"), ("scripted", "shared")], ids=str)
+@virtual
+async def test_an_orderly_stop_is_not_announced(election, state):
+    async with Site(NODE_EVENTS, election=election, state=state).running() as site:
+        nodes = await site.start_all()
+        await nodes["a"].stop()
+        site.leader = "b"
+        assert await site.take(200) == []
+        assert count_nodes(nodes["b"].snapshot())["nodes"]["silent"] == []
+        again = await site.start("a")
+        assert await site.take(60) == []
+        again.kill()
+        assert await site.take(100) == [("node_silence", "a")]
+
+
+@pytest.mark.slow
+@virtual
+async def test_restarts_of_the_other_nodes_neither_repeat_the_silence_nor_lose_its_end():
+    async with Site(NODE_EVENTS, election="claims", state="shared").running() as site:
+        nodes = await site.start_all()
+        nodes["c"].kill()
+        assert await site.take(100) == [("node_silence", "c")]
+        for name in "ab":
+            await nodes[name].stop()
+            await site.start(name, wait=40)
+        assert await site.take(60) == []
+        await site.start("c")
+        assert await site.take(60) == [("node_recovery", "c")]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", ["away", "full"])
+@virtual
+async def test_an_outage_of_the_store_makes_no_node_silent(fault):
+    async with Site(NODE_EVENTS, election="claims", state="shared").running() as site:
+        await site.start_all()
+        site.fault = fault
+        await anyio.sleep(150)
+        site.fault = None
+        assert await site.take(150) == []
+
+
+@virtual
+async def test_a_peer_without_quorum_does_not_call_the_others_silent():
+    async with Site(NODE_EVENTS, election="scripted").running() as site:
+        nodes = await site.start_all()
+        nodes["a"].cut_off = True
+        assert await site.take(100) == [("node_silence", "a")]
+        nodes["a"].heal()
+        assert await site.take(100) == [("node_recovery", "a")]
