@@ -67,6 +67,7 @@ def list_observers(layers: Layers) -> list[RunObserver]:
         layers.missed.early,
         layers.missed.logged,
         layers.missed.catch_up,
+        layers.unstored,
         layers.storage.outbox,
         layers.storage.archive,
         layers.storage.lists,
@@ -105,6 +106,7 @@ def list_phases(layers: Layers) -> Phases:
             layers.succeeding.open.load,
             layers.succeeding.lost.wake,
             layers.missed.checkpoints.load,
+            layers.unstored.load,
             layers.missed.snapshots.wake,
             layers.missed.downtime.wake,
             layers.missed.logged.wake,
@@ -212,6 +214,7 @@ def _list_flush_steps(layers: Layers) -> list[Step]:
         layers.missed.waits.finish,
         layers.monitoring.plugins.finish,
         layers.reporting.outcomes.finish,
+        layers.unstored.finish,
         # Alerts are flushed twice: to queue their messages, and to store that these were delivered.
         layers.reporting.alerts.finish,
         layers.reporting.reports.finish,

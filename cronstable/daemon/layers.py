@@ -38,6 +38,7 @@ from cronstable.engine.missed.log_gaps import LogGaps
 from cronstable.engine.missed.lookup import OccurrenceLookup
 from cronstable.engine.missed.missed import MissedRuns
 from cronstable.engine.missed.saved_waits import SavedWaits
+from cronstable.engine.missed.unstored_runs import UnstoredRuns
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.peers.former_owners import FormerOwners
 from cronstable.engine.peers.lost_work import LostWork
@@ -445,6 +446,15 @@ class Layers:
         dispatching = self.dispatching = Dispatching(base, storage, admitting, launching, recovery)
         missed = self.missed = CatchingUp(base, storage, admitting, dispatching.dispatcher)
         self.scheduling = Scheduling(base, storage, admitting.gate, launching, dispatching.dispatcher, missed)
+        self.unstored = UnstoredRuns(
+            current=base.current,
+            state=base.state,
+            claims=base.claims,
+            checkpoints=missed.checkpoints,
+            reports=reporting.reports,
+            clock=base.clock,
+            log=base.log,
+        )
         self.waiting = Waiting(base, storage, admitting, missed, retrying)
         self.control = Control(base, storage, admitting, launching, dispatching)
         self.monitoring = Monitoring(deps, base, storage, admitting, retrying.retries, self.control, self.reporting)

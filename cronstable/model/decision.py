@@ -159,6 +159,8 @@ OVERLAP_SKIPS = frozenset({Reason.CONCURRENCY_FORBID, Reason.QUEUE_FULL, Reason.
 """The skips that an active run of the same job causes."""
 STUCK: Final = "stuck"
 """The reason in the row that describes a stuck run. That row is in no history."""
+UNSTORED: Final = "unstored"
+"""The reason in the row that describes a run whose start the state store lacks. That row is in no history either."""
 
 RULE_SKIPS = frozenset(
     {Reason.NOT_ADMITTED, Reason.MISSED_BY_RULE, Reason.RULE_ERROR}

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
 from types import MappingProxyType
 from typing import Final
 
-from cronstable.model.decision import STUCK, because
+from cronstable.model.decision import STUCK, UNSTORED, because
 from cronstable.model.job import Json
 from cronstable.model.output import truncate_output
 from cronstable.model.printable import format_count
@@ -189,6 +189,8 @@ def _build_report_variables(report: Report, environ: Mapping[str, str]) -> dict[
         }
         if record.outcome is Outcome.SKIPPED:
             variables["fail_reason"] = _describe_missed(record)
+    if record.skip_reason == UNSTORED:
+        variables["fail_reason"] = record.skip_detail
     reason = explain_failure(str(variables["fail_reason"] or ""))
     variables["fail_text"] = reason or None
     variables["subject"] = _format_subject(report)
@@ -207,6 +209,8 @@ def _describe_missed(record: RunRecord) -> str:
 
 def _format_subject(report: Report) -> str:
     name = report.job.name
+    if report.record.skip_reason == UNSTORED:
+        return f"Cron job '{name}' may run twice"
     if report.alert is not None:
         phrases = {"failing": "is failing", "reminder": "is still failing", "recovered": "has recovered"}
         if report.record.skip_reason == STUCK:
@@ -238,6 +242,8 @@ def _format_details(report: Report, reason: str) -> str:
     record, alert = report.record, report.alert
     scheduled = _format_time(record.key.nominal_time) or ""
     lines = [("job", report.job.name), ("reason", reason), ("scheduled for", scheduled), ("host", report.host)]
+    if record.skip_reason == UNSTORED:
+        return _join_lines([*lines, ("run", record.key.run_id), ("details", report.url or "")])
     if (alert is not None or record.interrupted) and record.node != report.host:
         lines += [("node", record.node or "")]
     if alert is not None:
@@ -257,7 +263,10 @@ def _format_details(report: Report, reason: str) -> str:
         lines += [("to look", f"cronstable logs {name}"), ("to end it", f"cronstable cancel {name}")]
     elif (needs_repair or (alert is not None and alert.kind != "recovered")) and record.key.scheduled_at is not None:
         lines += [("to repair", f"cronstable rerun {name} --scheduled-at {scheduled}")]
-    lines += [("details", report.url or "")]
+    return _join_lines([*lines, ("details", report.url or "")])
+
+
+def _join_lines(lines: Iterable[tuple[str, str]]) -> str:
     return "\n".join(f"{name}: {text}" for name, text in lines if text)
 
 

@@ -17,6 +17,7 @@ from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.state.rules.records import decode_run
 from cronstable.leadership import LeaseBackend, LeaseTiming
 from cronstable.model.clock import Instant
+from cronstable.model.decision import UNSTORED
 from cronstable.model.lease import Fenced, Full, Won
 from cronstable.model.runs import identify_row
 from cronstable.plugin.manager import Provided
@@ -233,7 +234,8 @@ class Daemon(Node):
         await anyio.sleep(0.01)
         if self.fleet.find(self.name, "receiver"):
             raise NotDelivered("HTTP 503", retry=True)
-        if not self.is_dead:
+        # A stop's notice of a possible second start is no result. ``scenarios/test_full_disk.py`` checks it.
+        if not self.is_dead and message.record.skip_reason != UNSTORED:
             event = f"alert:{message.alert.kind}" if message.alert else message.event
             self.fleet.delivered.append(Message(event, message.record, self.life, self.fleet.now))
 

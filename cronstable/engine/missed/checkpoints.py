@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
@@ -59,6 +59,10 @@ class Checkpoints(RunObserver):
     def is_held(self, name: str) -> bool:
         """Return True if this node maintains the job's checkpoint."""
         return name in self._held
+
+    def is_lost(self, job: Job, lost_streams: Collection[str]) -> bool:
+        """Return True if the checkpoint that the next daemon reads may lack the job's last start."""
+        return job.name in self.unwritten or self._list_streams(job)[0] in lost_streams
 
     async def read(self, job: Job) -> Checkpoint | None:
         """Return the job's checkpoint or ``NO_CHECKPOINT``. Return None if the store did not answer."""

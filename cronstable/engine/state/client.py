@@ -20,6 +20,7 @@ from msgspec import Struct
 from cronstable.config.model import StateConfig
 from cronstable.engine.state.queue_writer import WORKERS, WRITE_TRIES, NoAnswer, QueueWriter
 from cronstable.engine.state.rate_limit import Operations, Throttle
+from cronstable.engine.state.reserve import Reserve
 from cronstable.engine.state.rules.records import MAX_RECORD_BYTES, WriteKind, decode, encode
 from cronstable.engine.state.write_queue import BeforeTrim, Write, WriteQueue
 from cronstable.model.clock import Clock, Seconds
@@ -101,6 +102,8 @@ class StateClient:
         self._reopen_now = EventWakeup()
         self._store: StateStore | None = None
         self._locking: HasLockCounts | None = None  # the store that is or was open, if it counts its locks
+        self._reserve: Reserve | None = None
+        self._overflowed: set[str] = set()  # the streams whose last write found the queue full
         self._has_batches = False
         self._healthy = False
         self._write_error: str | None = None
@@ -201,7 +204,11 @@ class StateClient:
         write = Write(kind, stream, raw, keep, is_urgent=urgent)
         if not self._queue.add(write):
             self._drop(kind, f"{len(self._queue)} writes are already queued")
+            self._overflowed.add(stream)
             return None
+        self._overflowed.discard(stream)
+        if self._reserve is not None and self._is_failing():
+            self._reserve.wake()
         return write
 
     @property
@@ -379,6 +386,9 @@ class StateClient:
             self._operations.end(op, self._clock.now().boot - started_at, failed=failed)
         raise NoAnswer
 
+    def _is_failing(self) -> bool:
+        return self._store is None or self._write_error is not None
+
     def _mark_healthy(self, store: StateStore, *, wrote: bool) -> None:
         """Enable concurrent writes after a store's first answer. After a failed write, only a write counts."""
         if store is self._store and not self._healthy and (wrote or self._write_error is None):
@@ -396,6 +406,8 @@ class StateClient:
             self.error = error
             self._warn_once("store", f"the store failed: {error}")
             self._failed.set()
+            if self._reserve is not None:
+                self._reserve.wake()
 
     # -- the life of the store ----------------------------------------------------------------------------------------
 
@@ -434,6 +446,9 @@ class StateClient:
                 await changed.wait()
                 await self.flush()
                 tasks.cancel_scope.cancel()
+            if (reserve := self._reserve) is not None:
+                self._reserve = None
+                await reserve.save(lambda write: False)  # The next store gets the queued writes.
 
     def wake(self) -> None:
         """Reopen a failed store now. A change in the cluster often means that the network is back."""
@@ -449,11 +464,25 @@ class StateClient:
             if self._store is not None:
                 await self._queue.wait_empty()
 
+    async def list_lost_streams(self) -> set[str]:
+        """Flush the queue, and return the streams whose newest write would be lost if the daemon exited now."""
+        saved = await self._flush_or_save()
+        newest = (writes[-1] for writes in self._queue.list_streams())
+        return self._overflowed | {write.stream for write in newest if write not in saved}
+
+    async def _flush_or_save(self) -> frozenset[Write]:
+        """Flush the queue, and return the remaining writes that the reserve has."""
+        await self.flush()
+        if (reserve := self._reserve) is None:
+            return frozenset()
+        await reserve.save(lambda write: True)
+        return frozenset(write for write in reserve.saved if not write.over.is_set())
+
     async def finish(self) -> None:
         """Flush the queue at shutdown, and log how many writes are lost."""
-        await self.flush()
-        if len(self._queue):
-            count = len(self._queue)
+        if saved := await self._flush_or_save():
+            self._log.warning("state: writes that wait in the store's reserve for the next daemon: %d", len(saved))
+        if count := len(self._queue) - len(saved):
             lost, them = ("1 write is", "it") if count == 1 else (f"{count} writes are", "them")
             self._log.warning("state: %s lost: the store did not accept %s in time", lost, them)
 
@@ -465,7 +494,9 @@ class StateClient:
                 tasks.start_soon(QueueWriter(queue=self._queue, connection=self, clock=self._clock).run)
                 fresh = True
                 while True:
-                    store = store or self._create_store(policy)
+                    if store is None and (store := self._create_store(policy)) is not None:
+                        self._reserve = Reserve(store=store, queue=self._queue, clock=self._clock, log=self._log)
+                        tasks.start_soon(self._reserve.run, self._is_failing)
                     if store is not None and await self._open(store, fresh=fresh):
                         if fresh and isinstance(store, HasWarning):
                             tasks.start_soon(self._poll_warning, store)
@@ -508,6 +539,8 @@ class StateClient:
         try:
             with anyio.fail_after(CALL_TIMEOUT):
                 info = await store.open()
+            if fresh and self._reserve is not None:
+                await self._reserve.restore()
         except StoreUnavailable as error:
             return self._record_open_error(str(error))
         except TimeoutError:
@@ -538,6 +571,8 @@ class StateClient:
     def _wake_waiters(self, *, opened: bool = True) -> None:
         tried, self._tried = self._tried, anyio.Event()
         tried.set()
+        if self._reserve is not None:
+            self._reserve.wake()
         if opened:
             waited, self._opened = self._opened, anyio.Event()
             waited.set()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import OrderedDict, deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Final, TypeAlias
 
 import anyio
@@ -71,6 +71,10 @@ class WriteQueue:
         if len(waiting) == 1 or (write.is_urgent and (write.stream in self._ordinary or write.stream in self._single)):
             self._offer(write.stream, first=write.is_urgent)
         return True
+
+    def list_streams(self) -> Iterable[Sequence[Write]]:
+        """Return the queued writes of each stream, oldest first."""
+        return self._streams.values()
 
     def take(self) -> Write | None:
         """Return the next write that needs a call of its own, or None."""

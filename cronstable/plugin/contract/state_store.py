@@ -182,5 +182,23 @@ class HasWarning(Protocol):
         """
 
 
+RESERVE_BYTES: Final = 240 * 1024
+
+
+@runtime_checkable
+class HasReserve(Protocol):
+    """A ``StateStore`` of one node that keeps 240 KiB aside, which it can overwrite while it is full.
+
+    The host copies refused writes there, and the next daemon appends them. Both methods may be called while ``open``
+    fails, and both raise ``StoreUnavailable``. A store that several nodes share must refuse ``write_reserve``.
+    """
+
+    async def read_reserve(self) -> bytes:
+        """Return the data of the last ``write_reserve``. Return empty bytes if there is none, or if it is damaged."""
+
+    async def write_reserve(self, data: bytes) -> None:
+        """Durably replace the data. The host calls this after each start too, so that the space can be allocated."""
+
+
 # Older public name.
 Locking = HasLockCounts

@@ -558,3 +558,34 @@ def test_election_files_are_not_reported_as_unknown(node_store: NodeStore) -> No
     node_store.append("1")
     assert node_store.inspect(repair=True) == []
     assert Path(layout.identity).exists()
+
+
+def test_the_reserve_is_overwritten_in_place_and_needs_no_open(share: Any, run: Any, node_store: NodeStore) -> None:
+    run(node_store.store.write_reserve(b""))
+    before = (node_store.root / "tmp" / "reserve").stat()
+    later = NodeStore(share, run, "b").store
+    for data in (b"x\n" * 120 * 1024, b"short", b""):
+        run(later.write_reserve(data))
+        assert run(NodeStore(share, run, "c").store.read_reserve()) == data
+        after = (node_store.root / "tmp" / "reserve").stat()
+        assert (after.st_ino, after.st_size) == (before.st_ino, before.st_size)
+    os.utime(node_store.root / "tmp" / "reserve", (0, 0))
+    node_store.open()
+    assert (node_store.inspect(), os.listdir(node_store.root / "tmp")) == ([], ["reserve"])
+
+
+@pytest.mark.parametrize("offset", [0, 7, 9])
+def test_a_damaged_reserve_is_empty(node_store: NodeStore, offset: int) -> None:
+    node_store.run(node_store.store.write_reserve(b"data"))
+    with (node_store.root / "tmp" / "reserve").open("r+b") as file:
+        file.seek(offset)
+        file.write(b"?")
+    assert node_store.run(node_store.store.read_reserve()) == b""
+
+
+def test_a_shared_store_has_no_reserve(share: Any, run: Any, node_store: NodeStore) -> None:
+    run(node_store.store.write_reserve(b"data"))
+    shared = NodeStore(share, run, "b", Topology.SHARED).store
+    assert run(shared.read_reserve()) == b""
+    with pytest.raises(StoreUnavailable, match="shared"):
+        run(shared.write_reserve(b"other"))

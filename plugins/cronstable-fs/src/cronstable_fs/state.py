@@ -23,7 +23,7 @@ from cronstable.api import (
     StoreUnavailable,
     Topology,
 )
-from cronstable_fs import disk, settings
+from cronstable_fs import disk, settings, state_reserve
 from cronstable_fs.access import Access
 from cronstable_fs.checksum import Damaged
 from cronstable_fs.layout import Layout
@@ -57,7 +57,10 @@ def make(config: object, host: Host) -> FilesystemStateStore:
 
 
 class FilesystemStateStore:
-    """``StateStore``, ``HasBatches``, ``Inspectable`` and ``HasLockCounts`` in a directory. No file stays open."""
+    """A ``StateStore`` in a directory. No file stays open.
+
+    It also implements ``HasBatches``, ``HasLockCounts``, ``HasReserve`` and ``Inspectable``.
+    """
 
     def __init__(
         self, host: Host, config: StateSettings, *, op_timeout: Seconds = OP_TIMEOUT, platform: str = sys.platform
@@ -75,6 +78,7 @@ class FilesystemStateStore:
         self._documents = DocumentFiles(host.fs, layout, host.ids.token, platform, self._log_error)
         self._leases: dict[str, FilesystemLeaseStore] = {}
         self._mount: Mount | None = None
+        self._topology: Topology | None = None
         self._warned = False
         self._no_links = False
 
@@ -93,7 +97,7 @@ class FilesystemStateStore:
         if warning is not None and not self._warned:
             self._warned = True
             self._host.log.warning("state: %s", warning)
-        self._streams.shared = topology is Topology.SHARED
+        self._topology, self._streams.shared = topology, topology is Topology.SHARED
         return StoreInfo("filesystem", topology, self._layout.root)
 
     async def aclose(self) -> None:
@@ -229,6 +233,27 @@ class FilesystemStateStore:
                 access=self._lease_access,
             )
         return self._leases[name]
+
+    # -- HasReserve
+
+    async def read_reserve(self) -> bytes:
+        """See ``HasReserve.read_reserve``."""
+        if self._is_shared:
+            return b""
+        read = partial(state_reserve.read, self._host.fs, self._layout.reserve)
+        return await self._access.run_unlocked("read the reserve", self._layout.reserve, read)
+
+    async def write_reserve(self, data: bytes) -> None:
+        """See ``HasReserve.write_reserve``. The file is created only after ``open`` has found the store to be local."""
+        if self._is_shared:
+            raise StoreUnavailable("a shared store has no reserve")
+        path = self._layout.reserve
+        write = partial(state_reserve.write, self._host.fs, path, data, may_create=self._topology is not None)
+        await self._access.run_unlocked("write the reserve", path, write)
+
+    @property
+    def _is_shared(self) -> bool:
+        return self._topology is Topology.SHARED or self._config.topology is settings.Topology.SHARED
 
     # -- Inspectable
 

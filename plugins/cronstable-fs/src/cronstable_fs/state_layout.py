@@ -49,6 +49,11 @@ class StateLayout(Struct, frozen=True):
         """The directories that are created when the store opens."""
         return (self.records, self.documents, self.leases, self.quarantine, self.tmp)
 
+    @property
+    def reserve(self) -> str:
+        """The reserve file. It is in ``tmp``, where no release takes it for damage or removes it."""
+        return os.path.join(self.tmp, "reserve")
+
     def locate_stream(self, name: str) -> str:
         """Return the directory of a stream."""
         return os.path.join(self.records, encode_name(name))

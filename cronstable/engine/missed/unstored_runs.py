@@ -1,0 +1,102 @@
+"""At a stop, reports the finished runs that the next daemon may repeat, because the state store lacks their starts."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Collection
+from dataclasses import replace
+from typing import Final
+
+from attrs import define
+
+from cronstable.config.current import Current
+from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.missed.checkpoints import Checkpoints, has_checkpoint
+from cronstable.engine.reporting.reports import Reports
+from cronstable.engine.reporting.rules.alerts import parse_policy
+from cronstable.engine.retry.record_log import get_retry_stream
+from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.rules.records import make_stream_name
+from cronstable.model.clock import Clock
+from cronstable.model.decision import UNSTORED
+from cronstable.model.hooks import FAILURE_EVENTS, Alert
+from cronstable.model.job import Job
+from cronstable.model.occurrence import format_scheduled_at
+from cronstable.model.output import discard_output
+from cronstable.model.runs import Outcome, RunRecord, Trigger
+from cronstable.plugin.contract.notifier import HealthChange, Report
+
+NAMED_RUNS: Final = 10
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class UnstoredRuns(RunObserver):
+    """Remembers each job's last start on time and its last retry, unless a claim keeps them from being repeated."""
+
+    _current: Current
+    _state: StateClient
+    _claims: LocalClaims
+    _checkpoints: Checkpoints
+    _reports: Reports
+    _clock: Clock
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
+        self._last: dict[tuple[str, Trigger], RunRecord] = {}
+
+    def on_recorded(self, record: RunRecord) -> None:
+        job, trigger = self._current.jobs.get(record.key.job), record.key.trigger
+        if job is None or record.outcome is Outcome.SKIPPED or record.interrupted or self._claims.covers(job):
+            return
+        if trigger is Trigger.RETRY or (trigger is Trigger.SCHEDULE and has_checkpoint(job)):
+            self._last[job.name, trigger] = discard_output(record)
+
+    def load(self) -> None:
+        """Forget the jobs that a reload has removed."""
+        self._last = {key: record for key, record in self._last.items() if key[0] in self._current.jobs}
+
+    async def finish(self) -> None:
+        """Give the store a last chance, and queue the reports. Call this before the reports are flushed."""
+        if not self._last or not (lost := await self._state.list_lost_streams()):
+            return
+        names = []
+        for record in self._last.values():
+            if (job := self._current.jobs.get(record.key.job)) is not None and self._may_repeat(job, record, lost):
+                names.append(f"{job.name} ({_describe_run(record)})")
+                self._report(job, record)
+        if names:
+            more = f" and {len(names) - NAMED_RUNS} more" if len(names) > NAMED_RUNS else ""
+            detail = f"it stops now, and these jobs may run again: {', '.join(names[:NAMED_RUNS])}{more}"
+            self._log.warning("state: the store lacks starts of this daemon; %s", detail)
+            now, current = self._clock.now().wall, self._current
+            self._reports.announce(HealthChange("state_store_failure", current.node, now, detail, current.hostname))
+
+    def _may_repeat(self, job: Job, record: RunRecord, lost: Collection[str]) -> bool:
+        if record.key.trigger is Trigger.RETRY:
+            return get_retry_stream(job.name) in lost
+        is_row_lost = make_stream_name("runs", job.name) in lost
+        return is_row_lost and has_checkpoint(job) and self._checkpoints.is_lost(job, lost)
+
+    def _report(self, job: Job, record: RunRecord) -> None:
+        """Send the report to the job's ``alert``, or else to the first of its failure hooks that has a reporter."""
+        detail = (
+            f"{_describe_run(record)} has ended ({record.outcome.value}), but the daemon stops and the state store has "
+            "not taken its start; the next daemon may run it again, and perhaps earlier runs of this outage"
+        )
+        row = replace(record, outcome=Outcome.SKIPPED, fail_reason=None, skip_reason=UNSTORED, skip_detail=detail)
+        policy = parse_policy(job.options.raw) if job.options.has_alert else None
+        if policy is not None and policy.reporters:
+            report = Report("onFailure", job, row, alert=Alert("failing", 0, record.finished_at))
+            self._reports.send_alert(report, dict(policy.reporters), lambda reporter: None)
+            return
+        for report in (Report(event, job, row, self._current.hostname) for event in FAILURE_EVENTS):
+            if reporters := self._reports.list_reporters(report):
+                self._reports.send_to(report, reporters)
+                return
+
+
+def _describe_run(record: RunRecord) -> str:
+    key = record.key
+    run = f"retry {key.attempt} of the run" if key.trigger is Trigger.RETRY else "the run"
+    return run if key.nominal_time is None else f"{run} for {format_scheduled_at(key.nominal_time)}"
