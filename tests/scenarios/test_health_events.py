@@ -154,7 +154,7 @@ async def test_the_cluster_announces_a_silent_node_and_its_return_once(election,
         assert await site.take(200) == [("node_recovery", victim)]
 
 
-@pytest.mark.parametrize(("election", "state"), [("claims", "shared"), ("scripted", "shared")], ids=str)
+@LINKS
 @virtual
 async def test_an_orderly_stop_is_not_announced(election, state):
     async with Site(NODE_EVENTS, election=election, state=state).running() as site:

@@ -277,7 +277,7 @@ class RunSharing(RunObserver):
     async def announce_stop(self) -> None:
         """Tell the peers that this node starts nothing more. Call this before its election ends."""
         self._stopped_at = int(self._host.clock.now().wall)
-        if self._own.has_peers() and (exchange := self._exchange()) is not None:
+        if (self._own.has_peers() or self._uses_peers) and (exchange := self._exchange()) is not None:
             await self.notices.begin(exchange)
 
     async def finish(self) -> None:
