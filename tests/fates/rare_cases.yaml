@@ -591,3 +591,45 @@ a short read of the history begins with the rows of a slow clock:
   faults:
     - {kind: clock, at: 17.7, length: 8.14, amount: -3600, variant: true}
     - {kind: all-down, at: 56.42, length: 2.51, variant: true}
+
+a parent is renamed while its child waits, and is cancelled on one node:
+  setup: both
+  seed: 49
+  machines: ab
+  jobs:
+    - {name: orders, period: 10, policy: EveryNode, lasts: 1.02, delay: 1.0, alert: true, pool: {name: db, limit: 1, max_wait: 8}, queue: true, flow: true}
+    - {name: users, period: 10, policy: EveryNode, lasts: 1.66, delay: 4.0, forbid: true, alert: true, alert_on_missed: true, pool: {name: db, limit: 1, max_wait: 8}, flow: true}
+    - {name: report, period: 10, policy: EveryNode, lasts: 1.66, fails: first, retries: 1, alert: true, alert_on_missed: true, pool: {name: db, limit: 1, max_wait: 8}, after: [[users, success], [orders, success]], inherits: true, flow: true}
+  faults:
+    - {kind: cancel, at: 21.57, length: 9.49, target: follower, variant: true, job: users}
+    - {kind: reload, at: 21.5, length: 48.1, variant: true, job: users, edit: rename}
+
+a stored wait leaves its pool's queue while the state store is away:
+  setup: single
+  seed: 54
+  machines: a
+  jobs:
+    - {name: users, period: 20, offset: 17, lasts: 1.14, fails: first, retries: 2, delay: 4.0, alert: true, pool: {name: db, limit: 2, max_wait: 40}, flow: true}
+    - {name: stock, period: 20, offset: 17, lasts: 4.92, alert: true, alert_on_missed: true, pool: {name: db, limit: 2, max_wait: 40}, flow: true}
+    - {name: prices, period: 20, offset: 17, lasts: 4.92, delay: 4.0, alert: true, alert_on_missed: true, pool: {name: db, limit: 2, max_wait: 40}, flow: true}
+    - {name: cleanup, period: 20, offset: 17, lasts: 1.89, delay: 1.0, alert: true, pool: {name: db, limit: 2, max_wait: 40}, after: [[stock, success]], inherits: true, flow: true}
+    - {name: solo, period: 4, offset: 1, lasts: 0.91, fails: waves, forbid: true, alert: true, alert_on_missed: true, pool: {name: db, limit: 2, max_wait: 40}, flow: true}
+  faults:
+    - {kind: state-lossy, at: 33.86, length: 6.45, target: all, variant: true, edit: unlink}
+
+a daemon freezes before it sums up its missed runs:
+  setup: single-renamed
+  seed: 44
+  machines: a
+  jobs:
+    - {name: tick, period: 3, offset: 2}
+    - {name: gated, period: 5, gated: true}
+    - {name: local, period: 10, offset: 5, policy: EveryNode}
+    - {name: outlast, period: 10, fails: always, retries: 3, delay: 4.0}
+    - {name: prefer, period: 4}
+    - {name: long, period: 5, offset: 1, lasts: 12.5}
+    - {name: plot, period: 3, on_missed: run-all}
+  faults:
+    - {kind: redeploy, at: 14.61, length: 8.51, job: plot, edit: disable}
+    - {kind: freeze, at: 27.08, length: 26.37, cue: append}
+    - {kind: freeze, at: 61.75, length: 7.25, cue: failing}

@@ -1,6 +1,7 @@
 """A child starts after its parents have ended as it requires, or is skipped for a true reason."""
 
 import re
+from itertools import pairwise
 
 from tests.fates import excuses
 from tests.fates.evidence import AMNESIA, STATE_FAULTS, UNCERTAIN, show_time
@@ -49,9 +50,16 @@ def judge_order(evidence):
             configs = list_configs(evidence, run.life, run.start)
             # An attempt that was admitted may start after an edit: behind its own job, or on the next leader.
             configs += run.life.get_configs(run.at, run.start) if run.job.queue else []
+            configs = _list_before_rename(track, run, configs[-1]) + configs
             faults = [list(_list_unmet(evidence, run, jobs)) for jobs in configs]
             for text, excuse in faults[-1] if all(faults) else ():
                 yield "child-too-early", text, excuse
+
+
+def _list_before_rename(track, run, present):
+    """Return the job sets in which a run has waited for a parent that is gone. Its wait keeps that parent."""
+    configs = (jobs for life in track.lives for jobs in life.get_configs(run.at, run.start))
+    return [jobs for jobs in configs if any(name not in present for name, _ in get_parents(jobs.get(run.job.name)))]
 
 
 def _list_unmet(evidence, run, jobs):
@@ -113,11 +121,21 @@ def _judge_skip(evidence, track, row):
         # The log has no room for a rule's words, so they are lost if the leader dies before it stores the row.
         is_copied = not detail and row.record.finished_at < row.made - 1
         yield "skip-names-no-parent", f"{row}: {detail!r}", "row_made_from_the_log" if is_copied else None
+    # After a rename, the reason has the new name for the result of the parent that is gone.
+    present = row.life.get_configs(row.made, row.made)[-1]
+    if any(row.at < _find_load(row.life, parent.job.name) for parent, _, _ in named):
+        named += sorted((each for each in parents if each[0].job.name not in present), key=lambda each: each[1:])
     said = {end for word, end in WORDS.items() if word in words}
     lies = [_find_lie(evidence, row, said, *each) for each in named]
     if named and all(lies):
         kind, truth, excuse = max(lies, key=lambda lie: bool(lie[2]))
         yield kind, f"{row}: {detail!r}, but {truth}", excuse
+
+
+def _find_load(life, name):
+    """Return when a daemon last loaded a job that it did not have before."""
+    loads = pairwise([(None, {}), *life.configs])
+    return max((at for (_, before), (at, jobs) in loads if name in jobs and name not in before), default=0)
 
 
 def _find_lie(evidence, row, said, track, at, when):

@@ -1,9 +1,11 @@
 """A pool keeps its limit, serves the oldest first, and lets no wait outlast its deadline."""
 
 from cronstable.api import Refused
+from cronstable.engine.admission.admissions import STORE_CHECK_INTERVAL
 from cronstable.engine.claims.rules.handover import NOTE_POLL_INTERVAL
 from tests.fates import excuses
 from tests.fates.evidence import AMNESIA, show_time
+from tests.fates.excuses.spells import list_spells_without_state
 from tests.fates.flow.plan import get_pool
 from tests.fates.flow.truth import SILENCE, TROUBLE, is_lost, list_configs, list_members
 from tests.fates.plan import TTL, WINDOW
@@ -119,6 +121,10 @@ def _may_pass(evidence, run, track, first, last):
     if track.job.on_missed != "skip" and first.wait.since > first.wait.scheduled_at + WINDOW:
         # A catch-up of `onMissed` is as old as its arrival in the queue, and each leader brings it there anew.
         return first.life is not run.life or first.wait.since >= run.at
+    spells = () if track.claimed else list_spells_without_state(evidence, run.life)
+    if any(start <= run.start <= end + STORE_CHECK_INTERVAL for start, end in spells):
+        # A wait that is in the state store leaves the queue while that store is away.
+        return True
     is_edited = any(len(life.configs) > 1 and life.configs[-1][0] > first.at for life in (first.life, last.life))
     # A retry that waits is kept in the state store, and only joins the queue again when it is read from there.
     is_unread = first.life is not last.life and (first.wait.attempt or not track.claimed)

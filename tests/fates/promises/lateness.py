@@ -101,7 +101,9 @@ def judge_missed_runs(evidence, reasons=MISSED):
             if row.reason not in reasons or row.made > evidence.last or row.is_inherited or row.at > row.made:
                 continue
             # After ten warnings in a minute, one line sums up the other jobs.
-            warnings = row.life.list_lines(logging.WARNING, row.made - 2, row.made + 2)
+            freezes = evidence.find_episodes({"freeze"}, row.made, row.made + 2, row.life.node)
+            awake = max([row.made, *(each.end for each in freezes)])
+            warnings = row.life.list_lines(logging.WARNING, row.made - 2, awake + 2)
             if not any(job.name in text or "jobs were missed" in text for text in warnings):
                 yield "missed-unwarned", f"{row}"
             if any(at > row.made for at, *_ in row.life.samples[-1:]) and track.is_deployed(row.made, row.made + 1):
