@@ -8,6 +8,7 @@ import anyio
 import pytest
 
 from cronstable.api import LeaderChanged, Outcome, QuorumChanged
+from cronstable.engine.gate.gate import Gate
 from tests.daemons import DUE, virtual
 from tests.lost_work.world import NAMES, Gossip, every, once
 
@@ -237,3 +238,19 @@ async def test_nodes_ask_each_other_only_during_a_rollout():
         await world.wait_until(30)
         assert "occurrences" not in {kind for _, _, kind in world.exchanged}
         assert {start.when - start.at for start in world.starts if start.at > DUE - 10} == {0}
+
+
+@virtual
+async def test_the_checks_of_a_waiting_burst_grow_with_its_size(monkeypatch):
+    jobs = [once(f"job{number}", 0) for number in range(400)]
+    async with Gossip(*jobs, at=DUE - 5).running() as world:
+        a, b, _ = await world.start_all()
+        await world.wait_until(-1)
+        await a.reload(*jobs, ADDED)
+        checks, check = [], Gate.check_ownership
+        monkeypatch.setattr(Gate, "check_ownership", lambda *args: checks.append(args) or check(*args))
+        await world.wait_until(0.1)
+        assert len(checks) < 8 * len(jobs)
+        await b.reload()
+        await world.wait_until(3)
+        check_each_ran_once(world, jobs)

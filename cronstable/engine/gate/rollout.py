@@ -98,7 +98,7 @@ class Rollout(RunObserver):
         if not (self.is_used and (is_run or _leaves_open(decision.reason))) or is_every_node(job):
             return decision
         key = identify_occurrence(job.name, at)
-        if key in self._own or at <= now.wall - KEPT_FOR:
+        if key in self._own or (at <= now.wall - KEPT_FOR and key not in self.open):
             return decision
         if is_run and key not in self.open and key not in self._elsewhere and self._runs_on_both_sides(job):
             return decision

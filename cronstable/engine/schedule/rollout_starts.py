@@ -5,8 +5,8 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Sequence
-from contextlib import suppress
 from functools import cache
+from operator import itemgetter
 from typing import Final
 
 import anyio
@@ -35,8 +35,9 @@ from cronstable.model.job import ClusterPolicy, Job
 from cronstable.plugin.contract.cluster_runs import PeerExchange
 
 CHECK_INTERVAL: Final[Seconds] = 0.2
-CHECKS_PER_SECOND: Final = 5000
+CHECKS_PER_SECOND: Final = 10_000
 """A longer list of open occurrences is checked less often."""
+CHECK_BATCH_SIZE: Final = 256
 STOP_NOTICE_TIMEOUT: Final[Seconds] = 1.0
 
 
@@ -64,9 +65,9 @@ class RolloutStarts:
                     await self._try_open()
                 except Exception:  # noqa: BLE001 - a plugin's view or exchange must not stop the daemon
                     self._log.exception("cluster: internal error while starting the occurrences of a rollout")
+                await self._clock.sleep(len(rollout.open) / CHECKS_PER_SECOND)
                 is_busy = rollout.is_active or any(each.is_deferred for each in rollout.open.values())
-                pause = max(CHECK_INTERVAL, len(rollout.open) / CHECKS_PER_SECOND)
-                await rollout.woken.wait(pause if is_busy else None)
+                await rollout.woken.wait(CHECK_INTERVAL if is_busy else None)
 
     async def announce_stop(self) -> None:
         """Tell the peers which occurrences this node has decided, so that they can start the others."""
@@ -98,7 +99,11 @@ class RolloutStarts:
     async def _try_open(self) -> None:
         rollout, boot, wanted = self._rollout, self._clock.now().boot, list[OccurrenceId]()
         is_active = rollout.is_active
-        for key, each in sorted(rollout.open.items(), key=lambda pair: pair[0][0]):
+        for i, key in enumerate(sorted(rollout.open, key=itemgetter(0)), start=1):
+            if i % CHECK_BATCH_SIZE == 0:
+                await anyio.lowlevel.checkpoint()
+            if (each := rollout.open.get(key)) is None:
+                continue
             job = self._get_job(each)
             if boot >= each.deadline:
                 if each.is_deferred:
@@ -155,11 +160,15 @@ class RolloutStarts:
         answers: list[Answer] = []
 
         async def ask(exchange: PeerExchange, node: str) -> None:
-            with suppress(OSError, ValueError):  # The peer is gone, or runs an older release.
+            try:
                 for question in questions:
                     answer = msgspec.json.decode(await exchange.ask(node, msgspec.json.encode(question)), type=Answer)
                 self._rollout.learn(answer.sender, answer.decided)
                 answers.append(answer)
+            except (OSError, ValueError) as error:  # The peer is gone, or runs an older release.
+                self._log.debug("cluster: %s does not say which occurrences it has started: %s", node, error)
+            except Exception:  # noqa: BLE001 - a plugin's exchange must not stop the daemon
+                self._log.exception("cluster: the exchange with %s failed", node)
 
         if self._rollout.is_used and (exchange := self._rollout.exchange()) is not None:
             async with anyio.create_task_group() as tasks:
