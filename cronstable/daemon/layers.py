@@ -43,8 +43,10 @@ from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.peers.former_owners import FormerOwners
 from cronstable.engine.peers.lost_work import LostWork
 from cronstable.engine.peers.open_work import OpenWorkList
+from cronstable.engine.peers.other_owners import OtherOwners
 from cronstable.engine.peers.own_work import OwnWork
 from cronstable.engine.peers.sharing import RunSharing
+from cronstable.engine.reporting.alerts import Alerts
 from cronstable.engine.reporting.lateness import LatenessWatch
 from cronstable.engine.reporting.pinned_jobs import PinnedJobs
 from cronstable.engine.reporting.silent_nodes import SilentNodes
@@ -333,6 +335,7 @@ class Succeeding:
         dispatching: Dispatching,
         missed: CatchingUp,
         monitoring: Monitoring,
+        alerts: Alerts,
     ) -> None:
         own, sharing = monitoring.own, monitoring.sharing
         former_owners = FormerOwners(own=own, replica=sharing.replica, feed=sharing.peers)
@@ -357,6 +360,9 @@ class Succeeding:
             sharing=sharing,
             open=self.open,
             former_owners=former_owners,
+            other_owners=OtherOwners(
+                state=base.state, gate=gate, replica=sharing.replica, retries=retrying.retries, alerts=alerts
+            ),
             history_reader=missed.history_reader,
             downtime=missed.downtime,
             interruptions=recovery.interruptions,
@@ -458,7 +464,9 @@ class Layers:
         self.waiting = Waiting(base, storage, admitting, missed, retrying)
         self.control = Control(base, storage, admitting, launching, dispatching)
         self.monitoring = Monitoring(deps, base, storage, admitting, retrying.retries, self.control, self.reporting)
-        self.succeeding = Succeeding(base, admitting.gate, retrying, recovery, dispatching, missed, self.monitoring)
+        self.succeeding = Succeeding(
+            base, admitting.gate, retrying, recovery, dispatching, missed, self.monitoring, reporting.alerts
+        )
         self.repairing = Repairing(
             base, storage, admitting, retrying, dispatching, self.waiting, self.control, self.monitoring.sharing
         )

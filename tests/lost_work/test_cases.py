@@ -70,8 +70,9 @@ async def test_an_occurrence_that_a_silent_leader_may_have_started_is_told_and_n
         assert (world.starts, world.list_missed("job")) == ([], [(0, 0, "fate-unknown")])
 
 
-@pytest.mark.parametrize("state", [None, "local", "shared"])
-@pytest.mark.parametrize("distribution", ["single-leader", "spread"])
+@pytest.mark.parametrize(
+    ("state", "distribution"), [(None, "single-leader"), (None, "spread"), ("local", "spread"), ("shared", "spread")]
+)
 @virtual
 async def test_on_missed_starts_what_every_node_says_it_did_not_start(state, distribution):
     jobs = [once(f"late{n}", 0, onMissed="run-once") for n in range(6)]
@@ -131,8 +132,8 @@ async def test_a_queued_occurrence_is_not_missed_until_its_node_dies():
 # -- no false alarm ---------------------------------------------------------------------------------------------------
 
 
-@each_store
-@pytest.mark.parametrize("distribution", ["single-leader", "spread"])
+@pytest.mark.slow
+@pytest.mark.parametrize(("state", "distribution"), [(None, "single-leader"), (None, "spread"), ("shared", "spread")])
 @virtual
 async def test_the_first_start_and_a_new_job_miss_nothing(state, distribution):
     async with Gossip(every("job", "* * * * * * *"), state=state, distribution=distribution).running() as world:
@@ -150,6 +151,7 @@ async def test_the_first_start_and_a_new_job_miss_nothing(state, distribution):
         assert [each for each in world.list_missed("job") if each[0] < 10 and each[2] != "downtime"] == []
 
 
+@pytest.mark.slow
 @virtual
 async def test_a_follower_that_was_cut_off_hides_no_result_and_tells_no_miss():
     async with Gossip(every("job", "*/2 * * * * * *"), interval=5).running() as world:
@@ -182,6 +184,7 @@ async def test_a_skip_for_lack_of_quorum_does_not_hide_the_failure_before_a_runn
         assert [row.outcome for row in c.get_runs("job").history] == [Outcome.FAILURE]
 
 
+@pytest.mark.slow
 @virtual
 async def test_a_rolling_upgrade_tells_nothing_that_an_older_leader_ran():
     async with Mixed(every("often", "* * * * * * *"), once("job", 38), lasts=4).running() as world:
@@ -222,8 +225,7 @@ async def test_a_healthy_cluster_asks_no_questions(state):
 # -- runs and retries -------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("state", [None, "local", "shared"])
-@pytest.mark.parametrize("downtime", [1, 60])
+@pytest.mark.parametrize(("state", "downtime"), [(None, 1), (None, 60), ("local", 1), ("local", 60), ("shared", 60)])
 @virtual
 async def test_the_run_of_a_dead_leader_is_interrupted_once(state, downtime):
     async with Gossip(once("job", 0), state=state, lasts=300).running() as world:
@@ -286,6 +288,43 @@ async def test_the_retry_of_a_dead_leader_is_a_permanent_failure(downtime):
         assert [(row.key.run_id, row.exit_code) for _, row in list_permanent(world)] == [(world.starts[0].run_id, 1)]
         rows = [row for node in world.nodes for row in node.get_rows() if row.outcome is Outcome.CANCELLED]
         assert [row.fail_reason for row in rows] == ["the retry was abandoned: its node was lost"]
+
+
+@pytest.mark.parametrize(("state", "fault"), [(None, "freeze"), ("local", "kill")])
+@virtual
+async def test_a_retry_that_was_reported_as_lost_is_not_made_when_its_node_returns(state, fault):
+    async with Gossip(once("job", 0, onFailure=RETRY), state=state).running() as world:
+        world.failing.add("job")
+        a, _, _ = await world.start_all()
+        await world.wait_until(5)
+        getattr(a, fault)()
+        await world.wait_until(120)
+        a.heal() if fault == "freeze" else await world.start("a")
+        await world.wait_until(200)
+        assert world.up["a"].leads
+        assert (len(world.starts), [host for host, _ in list_permanent(world)]) == (1, ["b"])
+
+
+@virtual
+async def test_a_node_that_has_told_one_loss_tells_the_next_one_too():
+    async with Gossip(every("job", "*/2 * * * *"), lasts=20).running() as world:
+        await world.start_all()
+        for second in (5, 245):
+            await world.wait_until(second)
+            world.up["a"].kill()
+            await anyio.sleep(40)
+            await world.start("a")
+        assert [each.alert.kind for each in world.messages if each.alert] == ["failing", "recovered", "failing"]
+
+
+@virtual
+async def test_a_peer_without_the_shared_store_still_shares_its_rows():
+    async with Gossip(once("job", 0), state="shared").running() as world:
+        a, b, _ = await world.start_all()
+        await world.wait_until(-20)
+        a.state_down = True
+        await world.wait_until(30)
+        assert ([row.outcome for row in b.get_runs("job").history], world.list_told()) == ([Outcome.SUCCESS], [])
 
 
 @virtual

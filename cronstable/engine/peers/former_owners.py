@@ -52,9 +52,9 @@ class FormerOwners:
         return is_exclusive and self._own.has_peers() and not self._own.is_per_node(job.name)
 
     def _find(self, job: Job) -> OpenRun | None:
-        """Return a scheduled run on a peer that is in contact or stopping. A dead node's run holds up nothing."""
+        """Return a run of a stopping peer, or a scheduled run of one in contact. A dead node's run holds up nothing."""
         for node, run in self._replica.table.list_running(job.name):
-            is_scheduled = run.key.scheduled_at is not None and node != self._replica.node
-            if is_scheduled and (self._replica.is_stopping(node) or node in self._feed.list_peers()):
+            is_scheduled = run.key.scheduled_at is not None
+            if self._replica.is_stopping(node) or (is_scheduled and node in self._feed.list_peers()):
                 return OpenRun(run.key, node, run.started_at)
         return None

@@ -20,6 +20,7 @@ from cronstable.engine.missed.history_reader import HistoryReader, RunsSnapshot
 from cronstable.engine.occurrences.ranges import subtract
 from cronstable.engine.peers.former_owners import FormerOwners
 from cronstable.engine.peers.open_work import OpenWorkList
+from cronstable.engine.peers.other_owners import OtherOwners
 from cronstable.engine.peers.own_work import OwnWork
 from cronstable.engine.peers.rules.fates import Losses, find_losses, list_known
 from cronstable.engine.peers.rules.merging import ROWS_KEPT
@@ -61,6 +62,7 @@ class LostWork:
     _sharing: RunSharing
     _open: OpenWorkList
     _former_owners: FormerOwners
+    _other_owners: OtherOwners
     _history_reader: HistoryReader
     _downtime: Downtime
     _interruptions: Interruptions
@@ -109,6 +111,7 @@ class LostWork:
         if not self._own.has_peers():
             return
         await self._former_owners.prepare()
+        await self._other_owners.follow()
         if (view := self._open.find_quorum()) is None:
             return
         boot, work = self._clock.now().boot, await self._list_work(CHECK_INTERVAL, DEAD_AFTER)

@@ -24,7 +24,7 @@ from cronstable.engine.peers.rules.messages import AskFates, Fates, JobFates, Op
 from cronstable.engine.recovery.overlap import ListedOverlap
 from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.client import StateClient
-from cronstable.model.clock import Clock, EpochSeconds
+from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.cluster_view import ClusterView
 from cronstable.model.decision import ELECTION_SKIPS, DecisionRecord, Reason, Verdict
 from cronstable.model.fingerprint import identify_schedule
@@ -36,6 +36,8 @@ SETTLING_TIME: Final = 10
 REMOVED_JOBS_KEPT: Final = 86_400
 """For so many seconds a node remembers which occurrences of a removed job have run."""
 ORPHANS_PER_QUESTION: Final = 100
+LONGEST_DEFERRAL: Final[Seconds] = 300.0
+"""An attempt that the election has deferred for so long is not made again, as a catch-up whose job has moved."""
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -58,7 +60,7 @@ class OpenWorkList(RunObserver):
         self._jobs = self._gate.jobs
         self._open: dict[str, list[TimeRange]] = {}
         self._known: dict[str, list[TimeRange]] = {}  # the times that have a run or a row, here or elsewhere
-        self._deferred: dict[str, set[EpochSeconds]] = {}
+        self._deferred: dict[str, dict[EpochSeconds, float]] = {}  # each until a boot time
         self._agreed_at: list[EpochSeconds] = []  # for each job set, when this node first saw a quorum with it
         self._is_agreed = False
 
@@ -104,12 +106,12 @@ class OpenWorkList(RunObserver):
         if at is None:
             return
         if name in self._deferred:
-            self._deferred[name].discard(at)
+            self._deferred[name].pop(at, None)
         is_late = decision.reason is Reason.LATE_RESYNC and record.provisional
         if not (is_late or decision.reason in ELECTION_SKIPS) or not self._own.has_peers():
             return
         if decision.verdict is Verdict.DEFER:
-            self._deferred.setdefault(name, set()).add(at)
+            self._deferred.setdefault(name, {})[at] = self._clock.now().boot + LONGEST_DEFERRAL
         self.find_quorum()
         # Versions before 2.2 share no runs, so nothing that is left to them would ever become known.
         other = decision.evidence.get("leader") or decision.evidence.get("owner")
@@ -194,7 +196,10 @@ class OpenWorkList(RunObserver):
 
     def list_held(self, name: str) -> list[TimeRange]:
         """Return the occurrences that this node runs, or may still start."""
-        times = [*self._own.list_times(name), *self._deferred.get(name, ())]
+        boot = self._clock.now().boot
+        if deferred := {at: until for at, until in self._deferred.pop(name, {}).items() if until > boot}:
+            self._deferred[name] = deferred
+        times = [*self._own.list_times(name), *deferred]
         times += filter(None, [self._overlap.get_waiting(name)])
         times += self._catch_up.list_backlog(self._jobs[name]) if name in self._jobs else ()
         return [TimeRange.of(at) for at in times]

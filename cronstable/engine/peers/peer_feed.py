@@ -29,13 +29,15 @@ class _Peer(Struct):
     announcer: SharedCall
     cursor: Cursor = Cursor()
     problem: str | None = None
+    has_announced: bool = False  # so it cannot share its rows through a store
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class PeerFeed:
     """Fetches each peer's updates in its own task, so that a silent peer does not delay the others.
 
-    Unless it ``carries_rows``, the store does, and a fetch brings only the peer's active runs and waits.
+    Unless it ``carries_rows``, the store does. A fetch then brings only the peer's active runs and waits, unless that
+    peer has announced a change.
     """
 
     _exchange: Callable[[], PeerExchange | None]
@@ -98,8 +100,9 @@ class PeerFeed:
             peer.announcer.request()
 
     def fetch(self, name: str) -> None:
-        """Fetch a peer's update soon."""
+        """Fetch the update that a peer announces."""
         if (peer := self._update_peers().get(name)) is not None:
+            peer.has_announced = True
             peer.reader.request()
 
     def note_caller(self, request: AskRuns) -> None:
@@ -107,8 +110,9 @@ class PeerFeed:
         if (sender := request.sender) is not None:
             self._replica.departures.note_sender(sender)
             last = self._replica.get_last_update(sender.name)
-            if last is not None and last.sender.instance != sender.instance:
-                self.fetch(sender.name)
+            is_new = last is not None and last.sender.instance != sender.instance
+            if is_new and (peer := self._update_peers().get(sender.name)) is not None:
+                peer.reader.request()
 
     def answer(self, request: AskRuns) -> Update:
         """Return the update that a peer asks for."""
@@ -123,16 +127,19 @@ class PeerFeed:
 
     def receive(self, update: Update) -> list[str]:
         """Apply the update of a stopping peer. Return the ids of its runs that this node replaces."""
-        self._replica.apply(update, 0.0, share=self._carries_rows())
+        self._replica.apply(update, 0.0, share=True)
         return [*self._replaces.pop(update.sender.name, ())]
 
     def list_unwanted(self, peers: Sequence[str]) -> tuple[str, ...]:
         """Return the nodes whose rows a stopping node leaves out, for a peer that has never asked for any."""
         return (*peers, *(() if self._carries_rows() else (self._replica.node,)))
 
-    def _make_request(self, name: str, cursor: Cursor) -> AskRuns:
+    def _make_request(self, name: str, cursor: Cursor | None) -> AskRuns:
+        """Return a request for the rows after ``cursor``, or for none."""
         without = [other for other in self._peers if other != name]
-        if not self._carries_rows():
+        if cursor is None:
+            last = self._replica.get_last_update(name)
+            cursor = Cursor() if last is None else Cursor().advance(last)
             without += [name, self._replica.node]
         elif cursor.complete:
             without.append(self._replica.node)  # A node needs its own runs only after a restart.
@@ -147,7 +154,8 @@ class PeerFeed:
 
     async def _read(self, name: str) -> None:
         while (exchange := self._exchange()) is not None and (peer := self._peers.get(name)) is not None:
-            request = self._make_request(name, peer.cursor)
+            wants_rows = self._carries_rows() or peer.has_announced
+            request = self._make_request(name, peer.cursor if wants_rows else None)
             try:
                 update: Update = decode(await exchange.ask(name, encode(request)), Update)
                 if update.sender.name != name:
@@ -156,8 +164,9 @@ class PeerFeed:
                 peer.problem = describe_error(error)
                 self._lose(name)
                 return
-            self._replica.apply(update, 0.0, share=self._carries_rows())
-            before, peer.cursor, peer.problem = peer.cursor, peer.cursor.advance(update), None
+            self._replica.apply(update, 0.0, share=True)
+            before, peer.problem = peer.cursor, None
+            peer.cursor = before.advance(update) if wants_rows else before
             has_more_waits = update.waits is not None and update.waits.more and update.waits.upto != request.waits
             if (not update.more or peer.cursor == before) and not has_more_waits:
                 return

@@ -141,8 +141,12 @@ class Alerts(RunObserver):
 
         self._submit(self._name_incident(job), change, record, job)
 
+    def list_failing(self) -> list[str]:
+        """Return the jobs that have an open incident, as far as this node knows."""
+        return [incident.job for incident in self._incidents.known.values() if incident.kind != "recovered"]
+
     def note_runs_elsewhere(self, job: Job, last: LastRun | None) -> None:
-        """End the incident of a pinned job that had no node, if one of several nodes has run it since."""
+        """End a job's incident if a node that does not share it has had a success since."""
         incident = None if _find_only_node(job) else self._incidents.known.get(self._name_incident(job))
         is_open = incident is not None and incident.kind != "recovered"
         if (

@@ -228,6 +228,16 @@ async def test_a_closed_listener_refuses_connections(pki: Pki) -> None:
             await client_node.poll(0, None, TIMEOUT)
 
 
+async def test_a_closed_node_still_reaches_its_peer_with_the_hosts_messages(pki: Pki) -> None:
+    async with open_pair(pki, pki.files("a"), pki.files("b")) as (_, _, client_node):
+        await client_node.close()
+        # The peer's host shares no runs, so it answers 404.
+        with pytest.raises(Unsupported):
+            await client_node.exchange(0, b"{}", TIMEOUT)
+        with pytest.raises(OSError, match="closed"):
+            await client_node.poll(0, None, TIMEOUT)
+
+
 async def send_plaintext(port: int, data: bytes) -> None:
     """Send bytes without TLS and wait until the server disconnects."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
