@@ -68,7 +68,6 @@ class _SavedRetry(Struct, eq=False):
 
     ``sent``: the store may have ``pending``. ``is_stored``: it has confirmed that. ``over``: it is not written again.
     ``doubtful``: another node may have taken the attempt over or ended it. ``adopted``: another process saved it.
-    ``was_logged``: the claim log has had the attempt under an earlier key.
     """
 
     job: Job
@@ -78,7 +77,6 @@ class _SavedRetry(Struct, eq=False):
     over: bool = False
     doubtful: bool = False
     adopted: bool = False
-    was_logged: bool = False
     tries: tuple[Settled, ...] = ()
     taking: bool = False
     taken: bool = False
@@ -146,9 +144,9 @@ class SavedRetries:
             retry_log.read_time(),
             boot_id=self.boot_id,
             revoked_tokens=revoked_tokens,
+            logged_in=None if previous is None else previous.pending.logged_in,
         )
-        was_logged = previous is not None and self._is_logged(previous)
-        self._hold(_SavedRetry(job, pending, doubtful=not is_owner, was_logged=was_logged))
+        self._hold(_SavedRetry(job, pending, doubtful=not is_owner))
 
     def adopt(self, job: Job, record: Pending, *, is_stored: bool, doubtful: bool) -> None:
         """Take ownership of an attempt that another process has saved."""
@@ -215,9 +213,8 @@ class SavedRetries:
 
     def _is_logged(self, entry: _SavedRetry) -> bool:
         """Return True if another leader may have found the attempt in the claim log."""
-        return self._claims.covers(entry.job) and (
-            entry.adopted or entry.was_logged or self._outbox.find_fence(make_entry_key(entry.pending)) is not None
-        )
+        fence = entry.pending.logged_in or self._outbox.find_fence(make_entry_key(entry.pending))
+        return self._claims.covers(entry.job) and (entry.adopted or fence is not None)
 
     def _remove_from_outbox(self, entry: _SavedRetry) -> None:
         self._outbox.remove(make_entry_key(entry.pending))

@@ -179,13 +179,17 @@ async def test_a_restarted_leader_with_a_local_store_resumes_its_retry_on_a_new_
     assert (world.attempts, world.given_up) == ([("a", 0, 0), ("a", 60, 1)], [1])
 
 
-@pytest.mark.parametrize("setup", [LOG_ONLY, LOG_AND_LOCAL])
+@pytest.mark.parametrize(("setup", "restarts"), [(LOG_ONLY, False), (LOG_AND_LOCAL, False), (LOG_AND_LOCAL, True)])
 @virtual
-async def test_a_leader_that_is_cut_off_while_its_retry_awaits_the_claim_leaves_the_report_to_the_next(setup):
+async def test_a_leader_that_is_cut_off_while_its_retry_awaits_the_claim_leaves_the_report_to_the_next(setup, restarts):
     async with World(job(delay=10), **setup).running() as world:
         first, _ = await world.start_until(9.9, "ab")
         first.election_down = True
         await world.wait_until(30)
+        if restarts:
+            await first.stop()
+            world.jobs = [job(command="other")]
+            await world.start("a")
         first.election_down = False
         await world.wait_until(60)
     assert (len(world.starts), world.given_up) == (1, [0])
