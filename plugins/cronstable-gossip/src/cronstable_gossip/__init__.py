@@ -65,7 +65,9 @@ def cronstable_check_config(config: Mapping[str, Json]) -> Iterable[Problem]:
 def cronstable_cli_commands() -> Iterable[CliCommand]:
     """Declare the ``cronstable certs`` command."""
     yield CliCommand(
-        name="certs", help="Make certificates for trying out a gossip cluster.", target="cronstable_gossip.certs:certs"
+        name="certs",
+        help="Make and renew the certificates of a gossip cluster.",
+        target="cronstable_gossip.certs:certs",
     )
 
 

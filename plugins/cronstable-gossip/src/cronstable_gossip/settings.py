@@ -189,7 +189,7 @@ def check_cluster(section: Mapping[str, Json]) -> Iterator[Problem]:
 
 _HINTS: Final = {
     "listen": 'the address that peers connect to, such as "0.0.0.0:8443"',
-    "tls": "the paths of `ca`, `cert` and `key`; `cronstable certs` makes some for trying out",
+    "tls": "the paths of `ca`, `cert` and `key`; `cronstable certs` makes them",
     "peers": "every other member, as `- host: NAME:PORT`; an empty list for a cluster of one",
 }
 
