@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import json
 import os
 import subprocess
 import sys
+import threading
 import zipfile
 from collections.abc import Callable, Iterator, Mapping
 from email.message import Message
 from email.parser import Parser
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 import pytest
@@ -110,3 +113,21 @@ def shell(tmp_path: Path) -> Iterator[Shell]:
     env |= {"HOME": str(tmp_path), "PATH": os.pathsep.join(path), "UV_PYTHON_DOWNLOADS": "never"}
     with Shell(tmp_path, env) as session:
         yield session
+
+
+@pytest.fixture
+def chat(free_ports):
+    """A webhook. ``subjects`` holds the first line of each message."""
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_POST(self):
+            text = json.loads(self.rfile.read(int(self.headers["Content-Length"])))["text"]
+            server.subjects.append(text.splitlines()[0])
+            self.send_response(204)
+            self.end_headers()
+
+    with HTTPServer(("127.0.0.1", *free_ports(1)), Handler) as server:
+        server.subjects = []
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        yield server
+        server.shutdown()

@@ -25,6 +25,7 @@ TESTED = {
     "container.md": {"Configure"},  # test_image.py
     "helm.md": {"Install", "Changing jobs", "Token"},  # test_chart.py
     "production.md": set(read_blocks("docs/install/production.md")),  # test_production.py checks that it runs them all
+    "gossip-cluster.md": set(read_blocks("docs/install/gossip-cluster.md")),  # so does test_gossip_cluster.py
 }
 UNTESTED = {
     "README.md": {"Test"},  # this suite itself, which includes the demo

@@ -1,84 +1,21 @@
-"""Follows "A production cluster" and "Daily tasks" with real daemons and a real PostgreSQL server.
-
-Each machine is a directory and a port. Shell functions stand in for ``sudo``, ``useradd`` and ``systemctl``. The nodes
-share the tests' Python environment. In ``make test-install``, node-a gets its own.
-"""
+"""Follows "A production cluster" and "Daily tasks" with real daemons and a real PostgreSQL server."""
 
 import json
 import os
 import re
-import sys
-import threading
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
-from http.server import BaseHTTPRequestHandler, HTTPServer
 
-import httpx
 import pytest
 import trustme
 
 from tests.live.conftest import wait_until
 from tests.live.test_postgres import Server
-from tests.packaging.pages import REPO, read_blocks
+from tests.packaging.machines import NODES, Reader
 
 pytestmark = [pytest.mark.integration, pytest.mark.skipif(not Server.find(), reason=Server.MISSING)]
 
-NODES = ("node-a", "node-b", "node-c")
-STAND_INS = r"""
-sudo() { [ "$1" != -u ] || shift 2; "$@"; }
-useradd() { :; }
-systemctl() {
-  local unit=~/$NODE/etc/systemd/system/cronstable.service pid=~/$NODE/pid
-  case $1 in
-    enable) $(sed -n 's/^ExecStart=//p' $unit) >> ~/$NODE/log 2>&1 & echo $! > $pid ;;
-    reload) MAINPID=$(cat $pid) bash -ec "$(sed -n 's/^ExecReload=//p' $unit)" ;;
-    disable) kill $(cat $pid); wait $(cat $pid) ;;
-  esac
-}
-"""
-
-
-class Reader:
-    """Types the blocks of both pages on the machines, and remembers the blocks that it has not typed."""
-
-    def __init__(self, shell, home, ports, replacements):
-        self._shell, self._home, self._replacements = shell, home, replacements
-        self._ports = dict(zip((*NODES, "node-d"), ports, strict=True))
-        self._blocks = read_blocks("docs/install/production.md") | read_blocks("docs/operations/daily-tasks.md")
-        self.unused = {text for blocks in self._blocks.values() for text in blocks}
-        shell.run(STAND_INS)
-
-    def follow(self, heading, number=0, on="node-a", without=None):
-        text = self._blocks[heading][number]
-        self.unused.discard(text)
-        if without:
-            text = re.sub(f".*({without}).*", "", text)
-        for old, new in self._replacements.items():
-            text = text.replace(old, new)
-        for node, port in {**self._ports, "localhost": self._ports[on]}.items():
-            text = text.replace(f"{node}:8080", f"127.0.0.1:{port}")
-        text = re.sub(r" /(opt|etc|usr/local)/", rf" ~/{on}/\1/", text)
-        machine = f"export NODE={on} PORT={self._ports[on]} CRONSTABLE_URL=http://127.0.0.1:{self._ports[on]}"
-        return self._shell.run(machine, f"PATH=~/{on}/usr/local/bin:$PATH", text)
-
-    def install(self, node):
-        self._shell.run(f"mkdir -p ~/{node}/{{etc,usr/local/bin,opt/cronstable/bin}}", f"cd {REPO}")
-        if node == "node-a" and os.environ.get("CRONSTABLE_INSTALL_TESTS"):
-            self.follow("Install", on=node)
-        else:
-            self._shell.run(f"ln -s {os.path.dirname(sys.executable)}/cronstable ~/{node}/opt/cronstable/bin/")
-            self.follow("Install", on=node, without="-m venv|pip install")
-        unit = self._home / node / "etc/systemd/system/cronstable.service"
-        unit.write_text(re.sub(r"/(opt|etc)/", rf"{self._home}/{node}/\1/", unit.read_text()))
-        self._shell.run("cd")
-
-    def get(self, node, path):
-        token = (self._home / "cronstable.d/secrets/token").read_text().strip()
-        url = f"http://127.0.0.1:{self._ports[node]}{path}"
-        return httpx.get(url, headers={"Authorization": f"Bearer {token}"}, trust_env=False).json()
-
-    def find_leader(self, nodes=NODES):
-        return next((node for node in nodes if self.get(node, "/cluster")["is_leader"]), None)
+PAGES = ("docs/install/production.md", "docs/operations/daily-tasks.md")
 
 
 @pytest.fixture
@@ -89,24 +26,6 @@ def database(free_ports):
         server.write_file("data/pg_hba.conf", "host all postgres all trust\nhostssl all all all scram-sha-256\n")
         server.start()
         yield server
-
-
-@pytest.fixture
-def chat(free_ports):
-    """A webhook. ``subjects`` holds the first line of each message."""
-
-    class Handler(BaseHTTPRequestHandler):
-        def do_POST(self):
-            text = json.loads(self.rfile.read(int(self.headers["Content-Length"])))["text"]
-            server.subjects.append(text.splitlines()[0])
-            self.send_response(204)
-            self.end_headers()
-
-    with HTTPServer(("127.0.0.1", *free_ports(1)), Handler) as server:
-        server.subjects = []
-        threading.Thread(target=server.serve_forever, daemon=True).start()
-        yield server
-        server.shutdown()
 
 
 def test_a_new_user_sets_up_a_cluster_and_operates_it(shell, database, chat, free_ports, tmp_path):
@@ -125,7 +44,7 @@ def test_a_new_user_sets_up_a_cluster_and_operates_it(shell, database, chat, fre
         "2026-11-30T02": f"{days['2026-11-30']}T{hour:02}",
         "--from 2026-11-28 --to 2026-11-30": f"--from {days['2026-11-28']} --to {days['2026-11-30']}",
     }
-    reader = Reader(shell, tmp_path, free_ports(4), replacements)
+    reader = Reader(shell, tmp_path, free_ports(4), replacements, PAGES)
     shell.run(f"export PGHOST=127.0.0.1 PGPORT={database.port} PGUSER=postgres")
 
     reader.follow("Create the database")

@@ -1,0 +1,70 @@
+"""Follows a guide on several machines.
+
+Each machine is a directory and a port. Shell functions stand in for ``sudo``, ``useradd`` and ``systemctl``. The nodes
+share the tests' Python environment. In ``make test-install``, node-a gets its own.
+"""
+
+import os
+import re
+import sys
+
+import httpx
+
+from tests.packaging.pages import REPO, read_blocks
+
+NODES = ("node-a", "node-b", "node-c")
+STAND_INS = r"""
+sudo() { [ "$1" != -u ] || shift 2; "$@"; }
+useradd() { :; }
+systemctl() {
+  local unit=~/$NODE/etc/systemd/system/cronstable.service pid=~/$NODE/pid
+  case $1 in
+    enable) $(sed -n 's/^ExecStart=//p' $unit) >> ~/$NODE/log 2>&1 & echo $! > $pid ;;
+    reload) MAINPID=$(cat $pid) bash -ec "$(sed -n 's/^ExecReload=//p' $unit)" ;;
+    disable) kill $(cat $pid); wait $(cat $pid) ;;
+  esac
+}
+"""
+
+
+class Reader:
+    """Types the blocks of some pages on the machines, and remembers the blocks that it has not typed."""
+
+    def __init__(self, shell, home, ports, replacements, pages):
+        self._shell, self._home, self._replacements = shell, home, replacements
+        self._ports = dict(zip((*NODES, "node-d"), ports, strict=True))
+        self._blocks = {heading: blocks for page in pages for heading, blocks in read_blocks(page).items()}
+        self.unused = {text for blocks in self._blocks.values() for text in blocks}
+        shell.run(STAND_INS)
+
+    def follow(self, heading, number=0, on="node-a", without=None):
+        text = self._blocks[heading][number]
+        self.unused.discard(text)
+        if without:
+            text = re.sub(f".*({without}).*", "", text)
+        for old, new in self._replacements.items():
+            text = text.replace(old, new)
+        for node, port in {**self._ports, "localhost": self._ports[on]}.items():
+            text = text.replace(f"{node}:8080", f"127.0.0.1:{port}")
+        text = re.sub(r" /(opt|etc|usr/local)/", rf" ~/{on}/\1/", text)
+        machine = f"export NODE={on} PORT={self._ports[on]} CRONSTABLE_URL=http://127.0.0.1:{self._ports[on]}"
+        return self._shell.run(machine, f"PATH=~/{on}/usr/local/bin:$PATH", text)
+
+    def install(self, node):
+        self._shell.run(f"mkdir -p ~/{node}/{{etc,usr/local/bin,opt/cronstable/bin}}", f"cd {REPO}")
+        if node == "node-a" and os.environ.get("CRONSTABLE_INSTALL_TESTS"):
+            self.follow("Install", on=node)
+        else:
+            self._shell.run(f"ln -s {os.path.dirname(sys.executable)}/cronstable ~/{node}/opt/cronstable/bin/")
+            self.follow("Install", on=node, without="-m venv|pip install")
+        unit = self._home / node / "etc/systemd/system/cronstable.service"
+        unit.write_text(re.sub(r"/(opt|etc)/", rf"{self._home}/{node}/\1/", unit.read_text()))
+        self._shell.run("cd")
+
+    def get(self, node, path):
+        token = (self._home / "cronstable.d/secrets/token").read_text().strip()
+        url = f"http://127.0.0.1:{self._ports[node]}{path}"
+        return httpx.get(url, headers={"Authorization": f"Bearer {token}"}, trust_env=False).json()
+
+    def find_leader(self, nodes=NODES):
+        return next((node for node in nodes if self.get(node, "/cluster")["is_leader"]), None)
