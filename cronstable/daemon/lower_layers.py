@@ -468,6 +468,7 @@ class Dispatching:
             lists=storage.lists,
             listed=recovery.listed,
             runners=launching.factories,
+            active=base.active,
             journal=storage.journal,
             clock=clock,
         )

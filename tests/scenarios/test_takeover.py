@@ -215,6 +215,20 @@ def test_a_run_that_ended_while_nobody_led_does_not_affect_the_catch_up(fleet, e
     run_virtual(scenario)
 
 
+@pytest.mark.parametrize("setup", ["shared"])
+@pytest.mark.parametrize(("lasts", "reports"), [(4, [(0, 0, 0), (12, 0, 0)]), (40, [(0, 0, 0)])])
+def test_forbid_gives_way_to_a_dead_nodes_listed_run_only_if_it_is_still_going(fleet, engine, lasts, reports):
+    async def scenario():
+        async with fleet.running(**make_job("job", "0,12", lasts=lasts, concurrencyPolicy="Forbid")) as (a, _):
+            await fleet.wait_until(2)
+            a.kill()
+            engine.delay = 1
+            await fleet.wait_until(50)
+            assert list_reports(fleet) == reports
+
+    run_virtual(scenario)
+
+
 @pytest.mark.parametrize("setup", ["log", "shared"])
 @pytest.mark.parametrize("first", ["kill", "pause"])
 def test_a_run_survives_two_failovers(fleet, engine, first):

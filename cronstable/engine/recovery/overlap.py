@@ -6,11 +6,15 @@ from collections.abc import Callable
 from types import MappingProxyType
 from typing import Final, Protocol
 
+import anyio
 from anyio.abc import TaskGroup
 from attrs import define
+from msgspec import Struct
 
 from cronstable.config.current import Current
+from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.journal import Journal
+from cronstable.engine.recovery.claimed_runs import HOLD_SECONDS
 from cronstable.engine.recovery.listed_runs import ListedRuns
 from cronstable.engine.runs.runner_factories import RunnerFactories
 from cronstable.engine.scope import JobScopes
@@ -24,9 +28,25 @@ from cronstable.model.job import ConcurrencyPolicy, Job
 from cronstable.model.open_run import OpenRun
 from cronstable.system.shared_read import SharedRead
 
-REPLACE_WAIT: Final[Seconds] = 3 * DEAD_AFTER
-"""How long a ``Replace`` job waits for the takeover. After that, the run's daemon is evidently alive."""
+TAKEOVER_WAIT: Final[Seconds] = 3 * DEAD_AFTER
+"""How long a ``Forbid`` or ``Replace`` job waits for the takeover. After that, the run's daemon is evidently alive."""
 PEER_POLL_INTERVAL: Final[Seconds] = 0.5
+_BEHIND_WAITING: Final = {
+    ConcurrencyPolicy.FORBID: Reason.CONCURRENCY_FORBID,
+    ConcurrencyPolicy.QUEUE: Reason.QUEUE_FULL,
+    ConcurrencyPolicy.REPLACE: Reason.COALESCED,
+}
+"""Why an occurrence is skipped while an earlier one of its job waits."""
+_STORE_UNAVAILABLE: Final = Decision(
+    Verdict.SKIP, Reason.STORE_UNAVAILABLE, MappingProxyType({"key": "concurrencyPolicy"})
+)
+
+
+class _Listing(Struct, frozen=True):
+    """Another daemon's run, and the version of its run list."""
+
+    run: OpenRun
+    version: str
 
 
 class PeerRuns(Protocol):
@@ -53,6 +73,7 @@ class ListedOverlap:
     _lists: RunLists
     _listed: ListedRuns
     _runners: RunnerFactories
+    _active: ActiveRuns
     _journal: Journal
     _clock: Clock
 
@@ -86,17 +107,16 @@ class ListedOverlap:
             and self._scopes.is_cluster_wide(job)
         )
 
-    async def _read_scheduled_runs(self) -> dict[str, OpenRun] | None:
+    async def _read_scheduled_runs(self) -> dict[str, _Listing] | None:
         if (lists := await self._lists.read_others()) is None:
             return None
-        runs = (run for stored in lists for run in stored.runs)
-        scheduled = (run for run in runs if run.key.scheduled_at is not None and not run.claimed)
-        return {run.key.job: run for run in scheduled if not self._listed.has_moved(run)}
+        found = (_Listing(run, stored.version) for stored in lists for run in stored.runs)
+        scheduled = (each for each in found if each.run.key.scheduled_at is not None and not each.run.claimed)
+        return {each.run.key.job: each for each in scheduled if not self._listed.has_moved(each.run)}
 
     async def _start_or_skip(self, job: Job, at: EpochSeconds, start: Callable[[], object]) -> None:
         if job.name in self._waiting:
-            is_queue = job.options.concurrency_policy is ConcurrencyPolicy.QUEUE
-            self._journal.record(job, at, Decision(Verdict.SKIP, Reason.QUEUE_FULL if is_queue else Reason.COALESCED))
+            self._journal.record(job, at, Decision(Verdict.SKIP, _BEHIND_WAITING[job.options.concurrency_policy]))
             return
         self._waiting[job.name] = at
         refusal = await self._wait(job, at) if self._may_be_listed(job) else None
@@ -110,19 +130,28 @@ class ListedOverlap:
             self._journal.record(job, at, refusal)
 
     async def _wait(self, job: Job, at: EpochSeconds) -> Decision | None:
-        """Wait until no other daemon lists a run of the job. Return the decision to skip the occurrence instead."""
-        policy, end = job.options.concurrency_policy, self._clock.now().boot + REPLACE_WAIT
-        while (runs := await self._elsewhere.get()) and (run := runs.get(job.name)) is not None:
-            self._lists.scan_wanted = True
-            is_overdue = policy is ConcurrencyPolicy.REPLACE and self._clock.now().boot >= end
+        """Wait until no other daemon lists a run of the job. Return the decision to skip the occurrence instead.
+
+        ``Forbid`` skips if the list changes. Otherwise it waits for the takeover, because the run may have ended.
+        """
+        policy, end = job.options.concurrency_policy, self._clock.now().boot + TAKEOVER_WAIT
+        first: _Listing | None = None
+        while (listings := await self._elsewhere.get()) and (listing := listings.get(job.name)) is not None:
+            self._lists.scan_wanted, first = True, first or listing
+            is_overdue = policy is not ConcurrencyPolicy.QUEUE and self._clock.now().boot >= end
             if is_overdue and slots.is_shared(job):
-                return None  # The slot asks the other daemon to end its run.
-            if is_overdue or policy is ConcurrencyPolicy.FORBID:
-                return _forbid(run)
-            self._record_wait(job, at, run)
+                return None  # The slot decides. For Replace, it asks the other daemon to end its run.
+            if is_overdue or (policy is ConcurrencyPolicy.FORBID and listing.version != first.version):
+                return _forbid(listing.run)
+            self._record_wait(job, at, listing.run)
             await self._clock.sleep(time_until_next_tick(REFRESH_INTERVAL, self._clock.now()))
-        if runs is None and self._state.fail_closed:
-            return Decision(Verdict.SKIP, Reason.STORE_UNAVAILABLE, MappingProxyType({"key": "concurrencyPolicy"}))
+        doubted = first.run if first is not None and policy is ConcurrencyPolicy.FORBID else None
+        if listings is None and (self._state.fail_closed or doubted is not None):
+            return _STORE_UNAVAILABLE
+        if doubted is not None and (adopted := self._active.find(job.name, doubted.key.run_id)) is not None:
+            # The engine needs a moment to say that the run has already ended.
+            with anyio.move_on_after(HOLD_SECONDS):
+                await adopted.wait_finished()
         return None
 
     async def _wait_for_peers(self, job: Job, at: EpochSeconds) -> Decision | None:
