@@ -346,7 +346,7 @@ class Downtime:
             if (view := self._cluster.view()) is not None and view.peers:
                 self._finish_job(job.name)
                 return
-        if job.name in (self._down or ()) and has_checkpoint(job):
+        if job.name in (self._down or ()) and has_checkpoint(job) and job.options.enabled:
             text = "job %s: onMissed has no effect: the nodes elect, but share neither a claim log nor the state store"
             self._log.warning(text, job.name)
         owner = self._gate.check_leadership(job)
