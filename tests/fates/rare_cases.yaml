@@ -633,3 +633,14 @@ a daemon freezes before it sums up its missed runs:
     - {kind: redeploy, at: 14.61, length: 8.51, job: plot, edit: disable}
     - {kind: freeze, at: 27.08, length: 26.37, cue: append}
     - {kind: freeze, at: 61.75, length: 7.25, cue: failing}
+
+a job is paused while its claim is resent:
+  setup: both
+  seed: 61
+  machines: ab
+  jobs:
+    - {name: tick, period: 20, offset: 13}
+  faults:
+    - {kind: pause, at: 40.59, length: 45.7, variant: true, job: tick, edit: remove}
+    - {kind: drain, at: 23.17, length: 8.69}
+    - {kind: log-outage, at: 19.58, length: 13.19, target: all, cue: failing, variant: true}

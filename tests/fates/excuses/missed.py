@@ -224,6 +224,14 @@ def absence_was_never_stored(track, at):
     )
 
 
+def lost_log_forgot_the_absence(track, at):
+    """Without a shared store, only the log knows that a job was off. The row of the next log calls that unknown."""
+    evidence, rows = track.evidence, track.get_skips(at)
+    is_unknown = bool(rows) and not track.was_attempted(at) and all(row.reason == "fate-unknown" for row in rows)
+    is_lost = is_unknown and bool(evidence.find_episodes({"new-store"}, at, rows[0].made))
+    return track.claimed and not evidence.has_shared_state and is_lost
+
+
 def due_during_handover(track, at):
     """Without claims, an occurrence is skipped while nodes are up and none leads. ``onMissed`` does not cover that."""
     is_up = any(life.start < at < min(life.end, life.stopping) for life in track.lives)
@@ -261,6 +269,10 @@ for_no_fate = any_of(
 )
 for_no_catch_up = any_of(*_NEVER_KNOWN, killed_between_skip_and_row, passed_by_fast_clock, crowded_out_by_fast_clock)
 for_time_off = any_of(
-    edit_dated_by_wrong_clock, restarted_under_slow_clock, full_log_forgot_the_jobs, absence_was_never_stored
+    edit_dated_by_wrong_clock,
+    restarted_under_slow_clock,
+    full_log_forgot_the_jobs,
+    absence_was_never_stored,
+    lost_log_forgot_the_absence,
 )
 for_old_start = any_of(claimed_in_time, frozen_before_the_spawn)

@@ -86,7 +86,7 @@ class PendingClaims:
         self._requested: dict[ClaimKey, Attempt] = {}
         self._cancelled: set[ClaimKey] = set()  # retries whose append was unanswered when their sequence ended
         self._launching: dict[str, None] = {}
-        self._unpaused: set[ClaimKey] = set()  # the starts that the last plan took from a sweep
+        self._unpaused: set[tuple[ClaimKey, int]] = set()  # the last plan's starts from a sweep, with their fence
         self._forgotten_in = 0
         self.callers: dict[ClaimKey, str] = {}
         self.backlog_checks: list[Callable[[Job, EpochSeconds], bool]] = []
@@ -133,7 +133,7 @@ class PendingClaims:
 
     def withdraw_all(self, session: Session | None) -> list[Attempt]:
         """Remove and return the requested attempts that are not launching, when a term ends."""
-        claims, self._unpaused = session.state.pending if session is not None else (), set()
+        claims = session.state.pending if session is not None else ()
         launching = {make_claim_key(claim.start) for claim in claims if claim.run_id in self._launching}
         return [self._requested.pop(key) for key in tuple(self._requested) if key not in launching]
 
@@ -194,7 +194,7 @@ class PendingClaims:
         )
 
         if wants.starts:
-            self._unpaused = set(map(make_claim_key, wants.starts))
+            self._unpaused = {(make_claim_key(start), term.fence) for start in wants.starts}
 
         def is_busy(name: str) -> bool:
             if facts.admissions.is_paused(session.jobs[name]):
@@ -344,8 +344,12 @@ class PendingClaims:
         return replace(gate, verdict=Verdict.SKIP if gate.reason in PERMANENT_REFUSALS else Verdict.DEFER)
 
     def _precedes_pause(self, session: Session, claim: Claim) -> bool:
-        """Return True if the claim was on its way when its job was paused. The pause is confirmed after its start."""
-        return make_claim_key(claim.start) in self._unpaused and claim in claim_log.list_unspawned(session.state)
+        """Return True if the claim was on its way when its job was paused. The pause is confirmed after its start.
+
+        That holds only within one term, because another leader may have confirmed the pause.
+        """
+        is_planned = (make_claim_key(claim.start), claim.fence) in self._unpaused
+        return is_planned and claim in claim_log.list_unspawned(session.state)
 
     def record_spawn(self, session: Session, run_id: str, now: Instant) -> bool:
         """Record that a run's process exists. Return True if the driver must plan an append for it."""
