@@ -224,6 +224,8 @@ def test_a_ca_from_elsewhere_signs_too(tmp_path):
 def test_nodes_that_trust_two_cas_accept_the_certificates_of_both(tmp_path):
     for name in ("old", "new"):
         run(tmp_path / name, "--production", "a")
+    with pytest.raises(ssl.SSLCertVerificationError):
+        connect_strictly(files(tmp_path / "old", "a"), files(tmp_path / "new", "a"), "a")
     both = b"".join((tmp_path / name / "ca.pem").read_bytes() for name in ("old", "new"))
     for name in ("old", "new"):
         (tmp_path / name / "ca.pem").write_bytes(both)
