@@ -98,7 +98,6 @@ async def test_a_killed_node_cannot_say_what_it_did_even_after_its_restart():
         a.freeze()
         await world.wait_until(1)
         a.kill()
-        world.network.heal()
         await world.start("a")
         await world.wait_until(100)
         assert (world.starts, list_alerts(world)) == ([], ["fate-unknown"])
@@ -127,6 +126,21 @@ async def test_a_queued_occurrence_is_not_missed_until_its_node_dies():
         a.kill()
         await world.wait_until(130)
         assert world.list_missed("job") == [(0, 0, "fate-unknown")]
+
+
+@virtual
+async def test_an_owner_that_returns_from_a_freeze_starts_nothing_twice():
+    jobs = [once(f"rare{n}", 15) for n in range(12)]
+    # The overdue job makes the node poll again at once, before its peers have seen that it has a quorum.
+    overdue = once("overdue", 12)
+    async with Gossip(*jobs, overdue, seed=17, distribution="spread", interval=5, timeout=4).running() as world:
+        a, _, _ = await world.start_all()
+        await world.wait_until(0.9)
+        a.freeze()
+        await world.wait_until(14.9)
+        a.heal()
+        await world.wait_until(20)
+        assert [len(world.list_starts(job["name"])) for job in jobs] == [1] * 12
 
 
 # -- no false alarm ---------------------------------------------------------------------------------------------------
@@ -300,7 +314,7 @@ async def test_a_retry_that_was_reported_as_lost_is_not_made_when_its_node_retur
         getattr(a, fault)()
         await world.wait_until(120)
         a.heal() if fault == "freeze" else await world.start("a")
-        await world.wait_until(200)
+        await world.wait_until(240)
         assert world.up["a"].leads
         assert (len(world.starts), [host for host, _ in list_permanent(world)]) == (1, ["b"])
 

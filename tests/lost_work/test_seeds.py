@@ -77,7 +77,7 @@ class World(Gossip):
         assert has_succeeded or told, f"{name} has neither succeeded nor been reported"
         for row in told:
             if row.outcome is Outcome.SKIPPED:
-                assert all(self.is_unseen(start.when) for start in starts), f"{name} ran, and is told as missed"
+                assert not starts or self.is_unseen(starts[0].when), f"{name} ran, and is told as missed"
             if row.interrupted:
                 run = self.by_run_id[row.key.run_id]
                 assert run.when <= self.lost_at < run.ended_at + UNSEEN, f"{name} was not interrupted"

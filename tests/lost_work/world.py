@@ -58,6 +58,13 @@ class Transport(memory.MemoryTransport):
         if not self._node.is_dead:
             self._node.close_port()
 
+    async def _reach(self, index, timeout):
+        """A frozen process still has its port, and answers a waiting request when it resumes."""
+        while (server := self._network.open.get(self._peers[index])) is not None and server.node.resumed is not None:
+            with anyio.fail_after(timeout):
+                await server.node.resumed.wait()
+        return await super()._reach(index, timeout)
+
     async def exchange(self, index, body, timeout):
         body = self._node.filter_sent(body)
         server, answers, answered = (await self._reach(index, timeout)).node, [], anyio.Event()
@@ -81,6 +88,9 @@ class Transport(memory.MemoryTransport):
 
 
 class GossipNode(Node):
+    resumed = None
+    """While the node is frozen, the event that ends the freeze."""
+
     def make_election(self, config, context, host):
         section = settings.read(context.cluster, context.node_name)
         return GossipElection(context, host, section, partial(Transport, self, [peer.host for peer in section.peers]))
@@ -106,15 +116,21 @@ class GossipNode(Node):
 
     def freeze(self):
         self.pause()
-        self.fleet.network.cut(self.name, NAMES, silent=True)
+        self.resumed = anyio.Event()
 
     def heal(self):
-        self.fleet.network.heal()
+        self._end_freeze()
         super().heal()
+
+    def _end_freeze(self):
+        resumed, self.resumed = self.resumed, None
+        if resumed is not None:
+            resumed.set()
 
     def kill(self, *, with_jobs=True):
         super().kill(with_jobs=with_jobs)
         self.close_port()
+        self._end_freeze()
 
     def get_runs(self, job):
         """Return the job's runs on all nodes, as this node shows them."""

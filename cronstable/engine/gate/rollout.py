@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import replace
+from contextlib import suppress
 from typing import Final
 
 import msgspec
@@ -87,8 +88,17 @@ class Rollout(RunObserver):
 
     @property
     def is_active(self) -> bool:
-        """True shortly after a node has started, has stopped in order or has changed its job set."""
-        return self._clock.now().boot < max(self._cluster.edited_at, self._peer_changed_at) + ROLLOUT_WAIT
+        """True shortly after a node has started, has stopped in order or has changed its job set.
+
+        Under ``spread``, it is also true after an owner has returned. That node takes its jobs back a moment before
+        the others give them up.
+        """
+        changed_at = max(self._cluster.edited_at, self._peer_changed_at)
+        with suppress(Exception):  # The view comes from a plugin. The gate logs its failure.
+            view = self._cluster.view() if self._is_spread else None
+            if view is not None and view.since is not None and len(view.owners) > len(view.owners_before):
+                changed_at = max(changed_at, view.since)
+        return self._clock.now().boot < changed_at + ROLLOUT_WAIT
 
     # -- this node's occurrences --------------------------------------------------------------------------------------
 

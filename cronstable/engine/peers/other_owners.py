@@ -44,7 +44,7 @@ class OtherOwners:
         table, node = self._replica.table, self._replica.node
         if (job := self._gate.jobs.get(name)) is None or is_every_node(job):
             return
-        if (retry := self._retries.pending.get(name)) and is_given_up(retry, table.list_rows(name), node):
+        if name in self._retries.pending and is_given_up(table.list_rows(name), node):
             self._retries.cancel(name)
         if (last := table.get(name).last) is not None and last.run.node != node:
             self._alerts.note_runs_elsewhere(job, last)

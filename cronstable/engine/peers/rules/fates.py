@@ -11,7 +11,7 @@ from cronstable.cron.expression import Schedule
 from cronstable.engine.occurrences.ranges import TimeRange, has_occurrence, span, subtract
 from cronstable.engine.peers.rules.messages import Fates, JobFates, OpenWork, OrphanedRun
 from cronstable.model.decision import ELECTION_SKIPS
-from cronstable.model.runs import Outcome, PendingRetry, RunKey, RunRecord
+from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
 
 RANGES_KEPT: Final = 24
 """The most ranges of one job in a list. That bounds the memory, and the size of a message."""
@@ -64,16 +64,13 @@ def is_over(orphan: OrphanedRun, rows: Iterable[RunRecord], running: Iterable[Ru
     return any(each.scheduled_at == key.scheduled_at and each.attempt > key.attempt for each in (*running, *later))
 
 
-def is_given_up(retry: PendingRetry, rows: Iterable[RunRecord], own_node: str) -> bool:
-    """Return True if another node has recorded that this node's pending retry is abandoned."""
-    abandoned = (row for row in rows if row.outcome is Outcome.CANCELLED and not row.key.run_id)
-    return any(
-        row.node != own_node
-        and row.key.attempt >= retry.attempt
-        and row.key.scheduled_at in (None, retry.scheduled_at)
-        and row.finished_at > retry.at - retry.delay
-        for row in abandoned
-    )
+def is_given_up(rows: Sequence[RunRecord], own_node: str) -> bool:
+    """Return True if another node has recorded that the retry of this node's last failure is abandoned."""
+    failures = (row for row in rows if row.node == own_node and row.outcome is Outcome.FAILURE)
+    if (failed := max(failures, key=lambda row: row.order, default=None)) is None:
+        return False
+    retry = RunKey("", failed.key.job, failed.key.scheduled_at, failed.key.attempt + 1, Trigger.RETRY)
+    return any(row.key == retry and row.node != own_node and row.order >= failed.order for row in rows)
 
 
 class Losses(Struct, frozen=True):
