@@ -326,8 +326,8 @@ async def test_an_election_without_a_shared_store_logs_that_catch_up_is_off():
 
 @virtual
 async def test_a_disabled_job_gets_no_warning_that_claims_are_missing():
-    async with World(job(onMissed="run-once", enabled=False), election="claims").after_first_life() as world:
-        node = await world.live(3601, 30)
+    async with World(job(onMissed="run-once", enabled=False), election="claims").running() as world:
+        node = await world.live(1, 30)
     assert not node.logged("onMissed has no effect")
 
 
