@@ -254,3 +254,33 @@ async def test_the_checks_of_a_waiting_burst_grow_with_its_size(monkeypatch):
         await b.reload()
         await world.wait_until(3)
         check_each_ran_once(world, jobs)
+
+
+@pytest.mark.parametrize("distribution", DISTRIBUTIONS)
+@virtual
+async def test_a_slow_restart_between_two_job_sets_costs_no_run(distribution):
+    jobs = make_jobs(0, 20)
+    async with Gossip(*jobs, distribution=distribution).running() as world:
+        await world.start_all()
+        await world.wait_until(-5)
+        world.jobs.append(ADDED)
+        await restart(world, "c", 1)
+        await world.wait_until(-1)
+        await restart(world, "a", 25)
+        await world.wait_until(28)
+        check_each_ran_once(world, jobs)
+
+
+@virtual
+async def test_a_leader_job_is_skipped_at_once_while_no_majority_is_up():
+    async with Gossip(once("job", 0)).running() as world:
+        a, b, c = await world.start_all()
+        await world.wait_until(-2)
+        await b.stop()
+        await c.stop()
+        await world.wait_until(0.5)
+        assert [row.skip_reason for row in a.get_rows()] == ["no-quorum"]
+        await world.start("b")
+        await world.start("c")
+        await world.wait_until(40)
+        assert world.starts == []

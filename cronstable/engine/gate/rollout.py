@@ -22,6 +22,7 @@ from cronstable.engine.gate.rules.rollout import (
     KEPT_FOR,
     MAX_LISTED,
     PREFIX,
+    RESTART_WAIT,
     ROLLOUT_WAIT,
     Answer,
     OccurrenceId,
@@ -79,7 +80,7 @@ class Rollout(RunObserver):
         self._until: float | None = None
         self._horizon = 0.0
         self._asked_through = 0  # the latest scheduled time that a peer has asked about
-        self._peer_changed_at = -math.inf
+        self._peer_started_at = self._peer_stopped_at = -math.inf
 
     @property
     def is_used(self) -> bool:
@@ -93,12 +94,17 @@ class Rollout(RunObserver):
         Under ``spread``, it is also true after an owner has returned. That node takes its jobs back a moment before
         the others give them up.
         """
-        changed_at = max(self._cluster.edited_at, self._peer_changed_at)
+        changed_at = max(self._cluster.edited_at, self._peer_started_at)
         with suppress(Exception):  # The view comes from a plugin. The gate logs its failure.
             view = self._cluster.view() if self._is_spread else None
             if view is not None and view.since is not None and len(view.owners) > len(view.owners_before):
                 changed_at = max(changed_at, view.since)
-        return self._clock.now().boot < changed_at + ROLLOUT_WAIT
+        return self._awaits_restart or self._clock.now().boot < changed_at + ROLLOUT_WAIT
+
+    @property
+    def _awaits_restart(self) -> bool:
+        has_returned = self._peer_started_at > self._peer_stopped_at
+        return not has_returned and self._clock.now().boot < self._peer_stopped_at + RESTART_WAIT
 
     # -- this node's occurrences --------------------------------------------------------------------------------------
 
@@ -124,10 +130,11 @@ class Rollout(RunObserver):
         is_run, is_silent = decision.verdict is Verdict.RUN, decision.reason in SILENT_SKIPS
         boot = self._clock.now().boot
         if key not in self.open:
-            if not (is_silent or self.is_active or key[0] <= self._asked_through):
+            if not (is_silent or self._must_wait(key[0], is_run=is_run)):
                 return decision
             self._prune()
-            self.open[key] = OpenOccurrence(job, boot + _limit_wait(job), was_own=is_run)
+            wait = RESTART_WAIT if self._awaits_restart else ROLLOUT_WAIT
+            self.open[key] = OpenOccurrence(job, boot + _limit_wait(job, wait), was_own=is_run)
         found = self.open[key]
         found.is_deferred = not is_silent and boot < found.deadline
         if found.is_deferred:
@@ -141,6 +148,13 @@ class Rollout(RunObserver):
     @property
     def _is_spread(self) -> bool:
         return self._cluster.wanted is not None and self._cluster.wanted.distribution == SPREAD
+
+    def _must_wait(self, at: EpochSeconds, *, is_run: bool) -> bool:
+        """Return True if a rollout holds back a start or a skip. It does not explain a skip while no majority is up."""
+        if not (self.is_active or at <= self._asked_through):
+            return False
+        exchange, view = self.exchange(), self._cluster.view()
+        return is_run or (exchange is not None and view is not None and 1 + len(exchange.list_peers()) >= view.quorum)
 
     def _has_successor(self) -> bool:
         exchange = self.exchange()
@@ -168,7 +182,7 @@ class Rollout(RunObserver):
     def inherit(self, job: Job, at: EpochSeconds) -> None:
         """Add an occurrence that was due just before this process had its job."""
         now = self._clock.now()
-        deadline = now.boot - (now.wall - at) + _limit_wait(job)
+        deadline = now.boot - (now.wall - at) + _limit_wait(job, RESTART_WAIT)
         self.open.setdefault(identify_occurrence(job.name, at), OpenOccurrence(job, deadline, is_inherited=True))
 
     def grant(self, key: OccurrenceId) -> None:
@@ -228,7 +242,10 @@ class Rollout(RunObserver):
         if sender.until is not None:
             self._horizon = max(self._horizon, question.horizon)
         if self.learn(sender, question.decided):
-            self._peer_changed_at = self._clock.now().boot
+            if sender.until is None:
+                self._peer_started_at = self._clock.now().boot
+            else:
+                self._peer_stopped_at = self._clock.now().boot
             self.woken.set()
         self._asked_through = max([self._asked_through, *(at for at, _ in asked)])
         if sender.node < self._current.node:
@@ -270,10 +287,10 @@ class Rollout(RunObserver):
             yield from known
 
 
-def _limit_wait(job: Job) -> Seconds:
+def _limit_wait(job: Job, wait: Seconds) -> Seconds:
     """Return how long an occurrence may stay open. It always gets a second for asking the peers."""
     deadline = job.options.starting_deadline
-    return ROLLOUT_WAIT if deadline is None else min(ROLLOUT_WAIT, max(1.0, deadline))
+    return wait if deadline is None else min(wait, max(1.0, deadline))
 
 
 def _leaves_open(reason: Reason) -> bool:

@@ -19,7 +19,7 @@ from cronstable.engine.gate.gate import Gate
 from cronstable.engine.gate.rollout import OpenOccurrence, Rollout
 from cronstable.engine.gate.rules.rollout import (
     MAX_LISTED,
-    ROLLOUT_WAIT,
+    RESTART_WAIT,
     Answer,
     OccurrenceId,
     Question,
@@ -78,7 +78,7 @@ class RolloutStarts:
 
     def load(self) -> None:
         """Open the occurrences of the last seconds before this node had their job. The peers may be waiting for it."""
-        oldest = int(self._clock.now().wall - ROLLOUT_WAIT)
+        oldest = int(self._clock.now().wall - RESTART_WAIT)
         for job in self._gate.jobs.values() if self._cluster.has_peers else ():
             if job.name not in self._due or is_every_node(job):
                 continue

@@ -12,10 +12,12 @@ from cronstable.model.clock import EpochSeconds, Seconds
 
 ROLLOUT_WAIT: Final[Seconds] = 15.0
 """How long a rollout lasts after its latest step, and how long an occurrence waits in it."""
-KEPT_FOR: Final[Seconds] = 4 * ROLLOUT_WAIT
+RESTART_WAIT: Final[Seconds] = 30.0
+"""The same, if that step is the stop of a peer."""
+KEPT_FOR: Final[Seconds] = 2 * RESTART_WAIT
 """How long after its scheduled time a node remembers that an occurrence was decided."""
 MAX_LISTED: Final = 4000
-"""The most occurrences in one message. They fill half of its size limit."""
+"""The most occurrences in one message. An answer that lists them twice still fits its size limit."""
 PREFIX: Final = b'{"type":"occurrences",'
 
 OccurrenceId: TypeAlias = tuple[EpochSeconds, int]
