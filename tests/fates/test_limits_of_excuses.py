@@ -1,10 +1,13 @@
 """An excuse covers only a fault that is long, large and near enough to explain the finding."""
 
+import logging
+
 import pytest
 
 from cronstable.api import Outcome
 from tests.daemons import DUE
 from tests.fates.evidence import Message
+from tests.fates.flow.truth import was_locked_out
 from tests.fates.test_judge import RARE, Case
 from tests.fates.test_judge_by_setup import RETRIED, fail, give_up
 
@@ -80,3 +83,11 @@ def test_a_lost_log_forgets_that_a_job_was_off_only_without_a_shared_store(setup
     case.fault("new-store", 39, 39)
     case.skip(20, "fate-unknown", 40, 11, made=45)
     assert case.find(1) == {f"two-fates{excuse}"}
+
+
+@pytest.mark.parametrize(("killed", "expected"), [(60, True), (10, False), (85, False)])
+def test_a_retry_loses_its_place_in_a_pool_only_soon_after_a_kill(killed, expected):
+    case = Case()
+    case.kill(killed)
+    case.b.lines.append((DUE + 80, logging.INFO, "job tick: retry 1 may not start yet and is deferred"))
+    assert was_locked_out(case.evidence, "tick", case.b, DUE + 75, DUE + 90) is expected

@@ -7,7 +7,7 @@ from tests.fates import excuses
 from tests.fates.evidence import AMNESIA, show_time
 from tests.fates.excuses.spells import list_spells_without_state
 from tests.fates.flow.plan import get_pool
-from tests.fates.flow.truth import SILENCE, TROUBLE, is_lost, list_configs, list_members
+from tests.fates.flow.truth import SILENCE, TROUBLE, is_lost, list_configs, list_members, was_locked_out
 from tests.fates.plan import TTL, WINDOW
 
 
@@ -125,6 +125,8 @@ def _may_pass(evidence, run, track, first, last):
     if any(start <= run.start <= end + STORE_CHECK_INTERVAL for start, end in spells):
         # A wait that is in the state store leaves the queue while that store is away.
         return True
+    if first.wait.attempt and was_locked_out(evidence, track.job.name, run.life, first.at, run.start):
+        return True
     is_edited = any(len(life.configs) > 1 and life.configs[-1][0] > first.at for life in (first.life, last.life))
     # A retry that waits is kept in the state store, and only joins the queue again when it is read from there.
     is_unread = first.life is not last.life and (first.wait.attempt or not track.claimed)
@@ -168,6 +170,8 @@ def _judge_overrun(evidence, track, run, queued):
         excuse = "never_logged"
     elif first.life is not run.life and not evidence.follows_parents(track, run.at, run.attempt):
         excuse = "retry_joins_the_queue_anew"
+    elif run.attempt and was_locked_out(evidence, run.job.name, run.life, first.at, run.start):
+        excuse = "lock_of_a_killed_daemon"
     elif evidence.has_forgotten(first.at - 1, run.start) or any(
         run.start <= deadline + abs(each.amount) + 1 for each in clocks
     ):

@@ -95,6 +95,14 @@ def _find_lock_wait(evidence, at):
     return LOCK_TTL if is_locked else 0
 
 
+def was_locked_out(evidence, job, life, start, end):
+    """Return True if a daemon deferred a job's retry between two times, while a killed one may have held its lock."""
+    lines = (at for at, _, text in life.lines if text.startswith(f"job {job}: retry") and "is deferred" in text)
+    # A successor counts the lock's time from when it first sees it.
+    kills = [other.end for other in evidence.lives if other.killed and evidence.has_shared_state]
+    return any(start <= at <= end and kill < at < kill + 2 * LOCK_TTL for at in lines for kill in kills)
+
+
 def find_end(track, at):
     """Return the time from which nothing more could come of an occurrence."""
     runs = [run for run in track.runs if run.at == at]
