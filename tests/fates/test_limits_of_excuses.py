@@ -8,7 +8,8 @@ from cronstable.api import Outcome
 from tests.daemons import DUE
 from tests.fates.evidence import Message
 from tests.fates.flow.truth import was_locked_out
-from tests.fates.test_judge import RARE, Case
+from tests.fates.judge import judge
+from tests.fates.test_judge import RARE, TICK, Case
 from tests.fates.test_judge_by_setup import RETRIED, fail, give_up
 
 
@@ -91,3 +92,14 @@ def test_a_retry_loses_its_place_in_a_pool_only_soon_after_a_kill(killed, expect
     case.kill(killed)
     case.b.lines.append((DUE + 80, logging.INFO, "job tick: retry 1 may not start yet and is deferred"))
     assert was_locked_out(case.evidence, "tick", case.b, DUE + 75, DUE + 90) is expected
+
+
+@pytest.mark.parametrize(("rollback", "excuse"), [(28, "withdrawn_before_any_claim"), (20, None)])
+def test_a_job_is_removed_without_a_row_only_while_the_log_is_read_after_a_rollback(rollback, excuse):
+    case = Case(RARE)
+    case.fault("rollback", rollback, rollback, amount=5)
+    case.a.configs.append((DUE + 33, {"tick": TICK}))
+    case.b.configs = [(DUE, {"tick": TICK})]
+    case.drop(30, 160)
+    case.run(40, life=case.b, job=TICK)
+    assert [each.excuse for each in judge(case.evidence) if each.text.startswith("rare@30 has no run")] == [excuse]

@@ -153,7 +153,10 @@ def killed_between_skip_and_row(track, at):
 def withdrawn_before_any_claim(track, at):
     """The log keeps only a hash of a job. It took no claim before the edit, and its next leader never had the job."""
     evidence = track.evidence
-    if not track.claimed or not evidence.find_episodes({"full", "no-room", *NO_LOG}, at, at + 1):
+    # A leader sees a rollback at its next renewal, and then waits for the missing records.
+    is_reading = bool(evidence.find_episodes({"rollback"}, at - TTL, at))
+    is_reading &= not any(not each.refused and at <= each.at <= at + 1 for each in evidence.appends)
+    if not track.claimed or not (is_reading or evidence.find_episodes({"full", "no-room", *NO_LOG}, at, at + 1)):
         return False
     writer = next((each for each in evidence.appends if not each.refused and each.at > at + 1), None)
     later = next((run for run in evidence.runs if run.claimed and not run.attempt and (run.at or 0) > at), None)
