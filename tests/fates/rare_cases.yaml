@@ -644,3 +644,23 @@ a job is paused while its claim is resent:
     - {kind: pause, at: 40.59, length: 45.7, variant: true, job: tick, edit: remove}
     - {kind: drain, at: 23.17, length: 8.69}
     - {kind: log-outage, at: 19.58, length: 13.19, target: all, cue: failing, variant: true}
+
+a run-once job is due in the second in which a freeze ends:
+  setup: single
+  seed: 89
+  machines: a
+  jobs:
+    - {name: solo, period: 4, offset: 3, lasts: 1.2, delay: 4.0, on_missed: run-once, alert: true, pool: {name: db, limit: 2, max_wait: 3}, flow: true}
+  faults:
+    - {kind: freeze, at: 52.85, length: 14.3, cue: append, variant: true, edit: split}
+
+a parent is removed and added again without a state store:
+  setup: log
+  seed: 83
+  machines: abc
+  jobs:
+    - {name: users, period: 30, offset: 9, fails: always, alert: true, alert_on_missed: true, pool: {name: db, limit: 2, max_wait: 8}, flow: true}
+    - {name: stock, period: 30, offset: 9, fails: first, delay: 4.0, alert: true, alert_on_missed: true, pool: {name: net, limit: 1, max_wait: 3}, queue: true, flow: true}
+    - {name: report, period: 15, offset: 10, lasts: 2.5, delay: 1.0, alert: true, after: [[users, failure], [stock, success]], flow: true}
+  faults:
+    - {kind: redeploy, at: 57.75, length: 12.75, job: stock, edit: remove}

@@ -1,6 +1,7 @@
 """An excuse covers only a fault that is long, large and near enough to explain the finding."""
 
 import logging
+from dataclasses import replace
 
 import pytest
 
@@ -103,3 +104,23 @@ def test_a_job_is_removed_without_a_row_only_while_the_log_is_read_after_a_rollb
     case.drop(30, 160)
     case.run(40, life=case.b, job=TICK)
     assert [each.excuse for each in judge(case.evidence) if each.text.startswith("rare@30 has no run")] == [excuse]
+
+
+@pytest.mark.parametrize(("start", "excuse"), [(134.5, ": behind_backlog_of_slow_clock"), (131, "")])
+def test_a_due_run_is_late_only_right_behind_the_backlog_of_a_slow_clock(start, excuse):
+    case = Case(replace(TICK, period=60, offset=10, on_missed="run-all"), "single")
+    case.fault("clock", 40, 50, "a", amount=-3600)
+    case.evidence.lives[1:] = [replace(case.a, end=DUE + 45)]
+    case.run(-50, start=start, catch_up=True)
+    case.rerun(130, start=135, catch_up=True)
+    assert case.find(6) == {f"not-recovered{excuse}"}
+
+
+@pytest.mark.parametrize(("lost", "expected"), [(49, set()), (30, {"not-caught-up"})])
+def test_run_once_passes_over_a_time_in_the_window_only_in_a_new_log(lost, expected):
+    case = Case(replace(TICK, on_missed="run-once"))
+    case.fault("new-store", lost, lost)
+    case.drop(50)
+    case.skip(50, "outside-window", made=55)
+    case.rerun(52, start=55, catch_up=True)
+    assert case.find(2) == expected

@@ -1,6 +1,13 @@
 """All that the judge lets pass. An excuse returns True if it applies, and its docstring says why it is one."""
 
-from tests.fates.excuses.missed import for_no_catch_up, for_no_fate, for_old_start, for_time_off, written_by_fast_clock
+from tests.fates.excuses.missed import (
+    for_late_recovery,
+    for_no_catch_up,
+    for_no_fate,
+    for_old_start,
+    for_time_off,
+    written_by_fast_clock,
+)
 from tests.fates.excuses.pauses import for_start_in_pause
 from tests.fates.excuses.reports import (
     died_with_the_only_copy,
@@ -34,6 +41,7 @@ __all__ = [
     "died_with_the_only_copy",
     "ended_without_state",
     "for_false_failure",
+    "for_late_recovery",
     "for_lost_alert",
     "for_lost_interruption",
     "for_lost_report",

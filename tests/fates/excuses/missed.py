@@ -257,6 +257,17 @@ def frozen_before_the_spawn(evidence, run):
     return not run.claimed and any(run.at <= at <= run.at + 10 and is_covered(at, run.start, spells) for at in awake)
 
 
+def behind_backlog_of_slow_clock(track, run):
+    """A daemon that ended under a slow clock has left false times to ``run-all``. Due ones wait behind that backlog."""
+    backlog = [run]
+    for before in sorted((each for each in track.runs if each.start < run.start), key=lambda each: -each.start):
+        if not before.catch_up or before.end < backlog[-1].start - 1:
+            break
+        backlog.append(before)
+    false_times = (each.at for each in backlog if each.at < track.evidence.first)
+    return track.job.on_missed == "run-all" and any(restarted_under_slow_clock(track, at) for at in false_times)
+
+
 _NEVER_KNOWN = (
     node_down_without_state,
     lost_log_without_state,
@@ -278,4 +289,5 @@ for_time_off = any_of(
     absence_was_never_stored,
     lost_log_forgot_the_absence,
 )
+for_late_recovery = any_of(behind_backlog_of_slow_clock)
 for_old_start = any_of(claimed_in_time, frozen_before_the_spawn)

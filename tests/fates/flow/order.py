@@ -189,4 +189,7 @@ def _excuse_ignorance(evidence, track, at, last, row):
         row.attempt or not last.claimed or evidence.find_episodes(AMNESIA, last.start - 1, row.made)
     ):
         return "no_store_has_the_result"
+    configs = (jobs for life in track.lives for jobs in life.get_configs(last.end, row.made))
+    if not evidence.has_state and any(track.job.name not in jobs for jobs in configs):
+        return "results_went_with_the_job"
     return excuses.for_lost_result(evidence, last)

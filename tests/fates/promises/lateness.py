@@ -7,7 +7,7 @@ from itertools import pairwise
 from cronstable.api import Outcome
 from tests.fates import excuses
 from tests.fates.evidence import AMNESIA, MISSED, is_due, show_time
-from tests.fates.plan import WINDOW
+from tests.fates.plan import TTL, WINDOW
 
 TOLERANCE = 10
 """How late an occurrence without a claim still starts."""
@@ -36,6 +36,9 @@ def _judge_unstarted(evidence, track):
     for at in track.owed:
         if track.was_attempted(at) or _is_skipped_on_purpose(track, at) or track.may_be_paused(at):
             continue
+        # A new log decides all earlier times together, and `run-once` picks the newest of them.
+        if evidence.find_new_logs(at - 2 * TTL, at + WINDOW) and track.get_skips(at) and _has_stand_in(track, at):
+            continue
         if life := track.find_leader_in_window(at):
             text = f"{track.name(at)} did not start, although {life.node} led in its window"
             yield "not-caught-up", text, excuses.for_no_catch_up(track, at)
@@ -49,7 +52,7 @@ def _has_stand_in(track, at):
     for later in track.possible if track.job.on_missed == "run-once" else ():
         if later > at and (run := track.started.get(later)):
             # It never goes backwards, so a run that came before the gap was found stands in too.
-            return run.start > later + 1 or run.catch_up or any(run.start < row.made for row in track.get_skips(at))
+            return run.start > later + 1 or run.catch_up or any(run.start <= row.made for row in track.get_skips(at))
         if later > at and (track.was_attempted(later) or _is_skipped_on_purpose(track, later)):
             return True
     return False

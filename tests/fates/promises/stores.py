@@ -45,7 +45,7 @@ def _judge_recovery(evidence, track):
             continue
         if run := track.started.get(at):
             if run.start > at + 2:
-                yield "not-recovered", f"{run} started late"
+                yield "not-recovered", f"{run} started late", excuses.for_late_recovery(track, run)
         elif not any(row.reason in ("concurrency-forbid", "last-not-succeeded") for row in track.get_skips(at)):
             yield "not-recovered", f"{track.name(at)} did not start"
 
