@@ -8,7 +8,9 @@ import pytest
 from cronstable.api import Outcome
 from tests.daemons import DUE
 from tests.fates.evidence import Message
+from tests.fates.flow.excuses import skip_was_never_stored
 from tests.fates.flow.truth import was_locked_out
+from tests.fates.flow.world import FlowEvidence
 from tests.fates.judge import judge
 from tests.fates.test_judge import RARE, TICK, Case
 from tests.fates.test_judge_by_setup import RETRIED, fail, give_up
@@ -124,3 +126,27 @@ def test_run_once_passes_over_a_time_in_the_window_only_in_a_new_log(lost, expec
     case.skip(50, "outside-window", made=55)
     case.rerun(52, start=55, catch_up=True)
     assert case.find(2) == expected
+
+
+@pytest.mark.parametrize(("killed", "expected"), [(34.2, "late_start_was_never_stored"), (36, None)])
+def test_a_run_that_waited_counts_as_downtime_only_if_its_start_was_not_stored(killed, expected):
+    case = Case(RARE, "single")
+    case.b.start, case.b.node, case.b.hostname = DUE + 40, "a", "a"
+    case.rerun(30, start=34, row=False)
+    case.kill(killed)
+    case.skip(30, "downtime", made=40)
+    case.evidence.rows[-1].life = case.b
+    assert [each.excuse for each in judge(case.evidence) if each.kind == "wrong-reason"] == [expected]
+
+
+@pytest.mark.parametrize(("killed", "expected"), [(34.2, True), (36, False)])
+def test_a_skip_counts_as_downtime_only_if_it_was_not_stored(killed, expected):
+    case = Case(RARE, "single")
+    case.b.start, case.b.node, case.b.hostname = DUE + 40, "a", "a"
+    case.drop(30)
+    case.skip(30, "not-admitted", made=34)
+    lost = case.evidence.rows.pop()
+    case.kill(killed)
+    case.skip(30, "downtime", made=40)
+    (row := case.evidence.rows[-1]).life = case.b
+    assert skip_was_never_stored(FlowEvidence(**vars(case.evidence), shown=[lost, row]), str(row)) is expected

@@ -70,6 +70,12 @@ def uptime_was_never_stored(track, row):
     return is_local and any(ended_without_state(track.evidence, life, row.at) for life in lives)
 
 
+def late_start_was_never_stored(track, row):
+    """Likewise, if the occurrence had waited. Its stored wait is deleted before the start."""
+    run = track.started.get(row.at)
+    return row.reason == "downtime" and run is not None and skipped_after_unstored_start(track, row, run)
+
+
 def skipped_by_another_node(track, row, other):
     """Without claims, each node decides for itself. One that cannot run the job writes a row for its own skip."""
     skips = (each for each in (row, other) if getattr(each, "reason", None) in ("no-quorum", "paused"))
@@ -83,7 +89,7 @@ def handover_found_later(track, row):
 
 
 for_wrong_row = any_of(written_by_fast_clock)
-for_wrong_reason = any_of(uptime_was_never_stored, handover_found_later)
+for_wrong_reason = any_of(uptime_was_never_stored, late_start_was_never_stored, handover_found_later)
 for_second_fate = any_of(
     one_was_written_by_fast_clock,
     started_after_step_back,

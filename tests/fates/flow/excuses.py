@@ -53,6 +53,16 @@ def row_died_with_its_node(evidence, text):
     return is_lost and not track.is_deployed(at, evidence.end)
 
 
+def skip_was_never_stored(evidence, text):
+    """Without claims, a daemon ended between a skip and its row. The next one takes the occurrence for downtime."""
+    for row in (row for row in _find_rows(evidence, text) if row.reason == "downtime" and row.count == 1):
+        track = evidence.get_track(row.job, row.life)
+        skips = (each for each in evidence.list_shown(track) if each.at == row.at and each.life is not row.life)
+        if not track.claimed and any(e.reason and ended_without_state(evidence, e.life, e.made) for e in skips):
+            return True
+    return False
+
+
 def repeated_before_its_row(evidence, text):
     """The log keeps one decision per occurrence. A rerun replaced a skip whose leader had died before its row."""
     track, at = _find_occurrence(evidence, text)
@@ -127,9 +137,9 @@ _BY_KIND = {
     "no-fate-while-down": _NO_FATE,
     "still-waiting": (backlog_outlasts_the_test,),
     "idle-wait": (backlog_outlasts_the_test,),
-    "wait-lost": (backlog_outlasts_the_test,),
+    "wait-lost": (backlog_outlasts_the_test, skip_was_never_stored),
     "new-job-caught-up": (waited_before_the_edit,),
-    "wrong-reason": (trimmed_without_a_record,),
+    "wrong-reason": (trimmed_without_a_record, skip_was_never_stored),
     "two-fates": (decided_again_by_slow_clock, missed_time_was_repeated),
 }
 
