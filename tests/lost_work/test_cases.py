@@ -320,6 +320,20 @@ async def test_a_retry_that_was_reported_as_lost_is_not_made_when_its_node_retur
 
 
 @virtual
+async def test_a_manual_success_on_a_stopping_node_ends_the_retry():
+    async with Gossip(once("job", 0, onFailure=RETRY)).running() as world:
+        world.failing.add("job")
+        _, _, c = await world.start_all()
+        await world.wait_until(5)
+        world.failing, world.lasts = set(), 20
+        await c.do(StartRun("job"))
+        await anyio.sleep(1)
+        await c.stop()
+        await world.wait_until(130)
+        assert [start.node for start in world.starts] == ["a", "c"]
+
+
+@virtual
 async def test_a_node_that_has_told_one_loss_tells_the_next_one_too():
     async with Gossip(every("job", "*/2 * * * *"), lasts=20).running() as world:
         await world.start_all()

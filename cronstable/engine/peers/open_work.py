@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Final
 
@@ -158,16 +158,20 @@ class OpenWorkList(RunObserver):
         table, departures = self._replica.table, self._departures
         rows, orphans = table.list_rows(name), departures.orphans.get(name, ())
         running = [run.key for node, run in table.list_running(name) if node != self._replica.node]
-        seen = list_known(rows, (*running, *(each.key for each in orphans)))
-        over = [each for each in orphans if name not in self._jobs or self._is_over(each, rows, running)]
         times = self._open.get(name, ())
-        for node in self._replica.members if times else ():
-            if (update := self._replica.get_last_update(node)) is not None and update.sender.lifetime is None:
-                # Such a node cannot be asked, and the table has only its latest rows.
-                seen += (TimeRange(0, each.until) for each in list_known(table.get_rows(name, node))[-1:])
-        self.close(name, intersect(times, seen), over)
+        oldest = times[0].after if times else FOR_EVER
+        recent = (row for row in rows if (row.skipped_until or row.key.scheduled_at or 0) > oldest)
+        seen = list_known(recent, (*running, *(each.key for each in orphans)))
+        over = [each for each in orphans if name not in self._jobs or self._is_over(each, rows, running)]
+        self.close(name, intersect(times, (*seen, *self._list_before_older_nodes(name))), over)
         after = max(departures.unjudged_until, (departures.formed_at or 0) + SETTLING_TIME)
         self._set_open(name, clip(self._open.get(name, ()), after))
+
+    def _list_before_older_nodes(self, name: str) -> Iterator[TimeRange]:
+        """Yield the times up to the last run of each node that cannot be asked. The table has only its latest rows."""
+        for node in self._replica.members:
+            if (update := self._replica.get_last_update(node)) is not None and update.sender.lifetime is None:
+                yield from (TimeRange(0, each.until) for each in list_known(self._replica.table.get_rows(name, node)))
 
     def _is_over(self, orphan: OrphanedRun, rows: Sequence[RunRecord], running: Sequence[RunKey]) -> bool:
         key, update = orphan.key, self._replica.get_last_update(orphan.node)
@@ -183,7 +187,7 @@ class OpenWorkList(RunObserver):
 
     def describe(self, name: str, until: EpochSeconds, found_by: float) -> OpenWork | None:
         """Return the job's open times up to ``until``, and the orphans that were found by a boot time."""
-        if (job := self._jobs.get(name)) is None:
+        if (job := self._jobs.get(name)) is None or not (name in self._open or name in self._departures.orphans):
             return None
         times = subtract(intersect(self._open.get(name, ()), [TimeRange(0, until)]), self.list_held(name))
         orphans = (each for each, at in self._departures.orphans.get(name, {}).items() if at <= found_by)
