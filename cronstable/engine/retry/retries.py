@@ -138,7 +138,7 @@ class Retries(RunObserver):
     # -- run events ---------------------------------------------------------------------------------------------------
 
     def on_admitted(self, job: Job, key: RunKey, first_run_id: str | None = None) -> None:
-        """Begin a new sequence for a scheduled run or the newest late start.
+        """Begin a new sequence for a scheduled run or a late start, unless a newer occurrence has one.
 
         A manual run joins the existing one if it stands for the same work.
         """
@@ -150,7 +150,8 @@ class Retries(RunObserver):
             self._outsiders.add(key.run_id)
             return
         if sequence is not None and key.trigger not in (Trigger.MANUAL, Trigger.RETRY):
-            if key.trigger is Trigger.CATCHUP and not self._is_newer(key, sequence):
+            is_older = key.scheduled_at is not None and key.scheduled_at < (sequence.first.scheduled_at or 0)
+            if (is_older or key.trigger is Trigger.CATCHUP) and not self._is_newer(key, sequence):
                 return
             self._supersede(key, sequence)
         self._jobs[job.name] = job

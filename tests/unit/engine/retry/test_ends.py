@@ -440,6 +440,18 @@ async def test_an_older_late_start_is_not_retried_and_displaces_no_sequence(newe
     assert world.given_up == [1, 3] + [4] * newest_fails
 
 
+@virtual
+async def test_an_older_occurrence_that_a_thawed_leader_starts_last_displaces_no_sequence():
+    late = job("0,6,12,18 0 8 * * * *", delay=10, clusterPolicy="PreferLeader")
+    async with World(late, lasts=1.0, **FENCED).running() as world:
+        (node,) = await world.start_until(5.99)
+        node.pause()
+        await world.wait_until(20)
+        node.heal()
+        await world.wait_until(40)
+    assert [number[1:] for number in world.numbers] == [(0, 0), (18, 0), (12, 0), (6, 0), (18, 1)]
+
+
 # -- wrong clocks
 
 
