@@ -7,6 +7,7 @@ import pytest
 from cronstable.api import Outcome
 from tests.daemons import DUE
 from tests.fates.evidence import Message, Row
+from tests.fates.flow.plan import FlowJob, Pool
 from tests.fates.test_judge import Case
 from tests.fates.test_judge_by_setup import RETRIED, fail, give_up, restart
 
@@ -71,3 +72,14 @@ def test_the_retry_of_an_early_start_gives_way_only_to_another_sequence(has_own,
     case.run(30, start=38, attempt=1, life=case.b)
     give_up(case, case.run(330, start=31, code=1, clock_error=299), case.b, 33)
     assert case.find(5) == {f"retry-dropped{excuse}"}
+
+
+@pytest.mark.parametrize(
+    ("setup", "full_until", "excuse"), [("log", 45, ": retry_died_in_a_full_pool"), ("log", 40, ""), ("both", 45, "")]
+)
+def test_a_kill_loses_an_overdue_retry_only_if_its_pool_held_it_back_in_memory(setup, full_until, excuse):
+    case = Case(FlowJob("pooled", 300, 30, "EveryNode", retries=1, delay=8.0, pool=Pool("db", 1)), setup)
+    case.rerun(30, code=1, claimed=False)
+    case.run(35, job=replace(case.job, name="other")).end = DUE + full_until
+    case.kill(44)
+    assert case.find(5) == {f"retry-untold{excuse}"}

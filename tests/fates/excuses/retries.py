@@ -12,6 +12,7 @@ from tests.fates.excuses.spells import (
     list_spells,
     list_spells_without_state,
 )
+from tests.fates.flow.plan import get_pool
 
 
 def newer_late_start_follows(track, run, report):
@@ -105,6 +106,16 @@ def retry_died_with_its_node(track, run):
     )
 
 
+def retry_died_in_a_full_pool(track, run):
+    """Without a claim or a state store, a retry lives in memory. It was due, and waited for its pool until the kill."""
+    evidence, pool, due, end = track.evidence, get_pool(run.job), run.end + run.job.delay, run.life.end
+    if pool is None or evidence.has_state or run.claimed or not run.life.killed or run.attempt == run.job.retries:
+        return False
+    members = [each for each in evidence.runs if get_pool(each.job) == pool and each.life is run.life]
+    spells = [(each.start, each.end) for each in members if each.start <= end and due <= each.end]
+    return len(spells) >= pool.limit and is_covered(due, end, spells)
+
+
 def job_was_removed(track, run):
     """A job that is removed by a restart has no reporter left. Its sequence ends in a cancellation."""
     configs = (jobs for life in track.lives for jobs in life.get_configs(run.end, track.evidence.end))
@@ -127,7 +138,13 @@ def log_lost_the_retry_of_a_stopped_node(track, run):
 
 
 def for_open_sequence(track, run):
-    own = any_of(retry_died_with_its_node, job_was_removed, node_left_the_cluster, log_lost_the_retry_of_a_stopped_node)
+    own = any_of(
+        retry_died_with_its_node,
+        retry_died_in_a_full_pool,
+        job_was_removed,
+        node_left_the_cluster,
+        log_lost_the_retry_of_a_stopped_node,
+    )
     return for_lost_report(track.evidence, run) or own(track, run)
 
 
