@@ -664,3 +664,27 @@ a parent is removed and added again without a state store:
     - {name: report, period: 15, offset: 10, lasts: 2.5, delay: 1.0, alert: true, after: [[users, failure], [stock, success]], flow: true}
   faults:
     - {kind: redeploy, at: 57.75, length: 12.75, job: stock, edit: remove}
+
+a short read of the history begins with rows that were stored after an outage:
+  setup: no-claims
+  seed: 103
+  machines: ab
+  jobs:
+    - {name: local, period: 6, offset: 1, policy: EveryNode, fails: waves}
+  faults:
+    - {kind: cut-off, at: 15.62, length: 36.22, target: all, variant: true}
+    - {kind: kill, at: 30.86, length: 9.28, variant: true}
+    - {kind: stop, at: 51.35, length: 0.83, cue: failing, variant: true}
+    - {kind: kill, at: 64.81, length: 36.0, cue: append, variant: true}
+
+a short read of the history has only the rows of a slow clock:
+  setup: no-claims
+  seed: 106
+  machines: ab
+  jobs:
+    - {name: tick, period: 1}
+    - {name: broken, period: 6, offset: 2, fails: always, alert: true}
+  faults:
+    - {kind: stop, at: 25.67, length: 11.5, target: follower, cue: failing, variant: true}
+    - {kind: clock, at: 55.97, length: 33.23, amount: -3600}
+    - {kind: kill, at: 78.65, length: 56.22, cue: failing}

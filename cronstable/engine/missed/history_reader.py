@@ -14,7 +14,7 @@ from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.recent_runs import HISTORY_LENGTH
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.occurrences.due import DueQueue
-from cronstable.engine.occurrences.ranges import KnownOccurrences, TimeRange, has_occurrence, read_past, subtract
+from cronstable.engine.occurrences.ranges import KnownOccurrences, TimeRange, has_occurrence, read_past
 from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import MAX_SEARCHED_ROWS
@@ -84,8 +84,9 @@ class HistoryReader:
             if rows and rows[0].finished_at > oldest and self.may_be_cut(rows, limit):
                 # Either clock may have been the wrong one, so the rows do not show how far back they reach.
                 continue
-            if past.complete_after <= gap.after and self.may_be_cut(rows, limit) and _has_hole(job, gap, rows, past):
-                # A slow clock may have dated the first rows before the gap. Earlier rows then fill the hole.
+            holes, _ = past.split(gap, None, is_proven=False)
+            if self.may_be_cut(rows, limit) and any(has_occurrence(job.schedule, hole) for hole in holes):
+                # Earlier rows may fill a hole, if the first ones were dated by a slow clock or stored after an outage.
                 continue
             # Rows from after the gap can push the last ones before a crash out of a short read.
             has_tail = frontier > gap.after and 2 * sum(row.finished_at < gap.until + 1 for row in rows) > len(rows)
@@ -117,9 +118,3 @@ class HistoryReader:
         running = [run.key for run in runs.listed.get(name, ()) if self.is_own(job, run)]
         running += [run.key for run in self._active.list_runs(name)]
         return read_past(rows, running, self._due.list_handled(name), complete_after, self._clock.now().wall)
-
-
-def _has_hole(job: Job, gap: TimeRange, rows: Sequence[RunRecord], past: KnownOccurrences) -> bool:
-    """Return True if an occurrence in ``gap`` has no run and no row, although the last row is of a later one."""
-    until = min(gap.until, rows[-1].key.scheduled_at or 0)
-    return any(has_occurrence(job.schedule, each) for each in subtract([TimeRange(gap.after, until)], past.known))
