@@ -8,7 +8,7 @@ import pytest
 from cronstable.api import Outcome
 from tests.daemons import DUE
 from tests.fates.evidence import Message
-from tests.fates.flow.excuses import skip_was_never_stored
+from tests.fates.flow.excuses import skip_was_never_stored, took_over_a_full_log
 from tests.fates.flow.truth import was_locked_out
 from tests.fates.flow.world import FlowEvidence
 from tests.fates.judge import judge
@@ -150,3 +150,12 @@ def test_a_skip_counts_as_downtime_only_if_it_was_not_stored(killed, expected):
     case.skip(30, "downtime", made=40)
     (row := case.evidence.rows[-1]).life = case.b
     assert skip_was_never_stored(FlowEvidence(**vars(case.evidence), shown=[lost, row]), str(row)) is expected
+
+
+@pytest.mark.parametrize(("start", "end", "expected"), [(20, 70, True), (20, 55, False), (52, 70, False)])
+def test_a_hole_hides_only_the_times_of_a_log_that_is_still_full(start, end, expected):
+    case = Case()
+    case.fault("full", start, end)
+    case.a.lines.append((DUE + 60, logging.WARNING, "cluster: record 8 of the claim log is missing"))
+    case.skip(50, "fate-unknown", made=61)
+    assert took_over_a_full_log(case.evidence, str(case.evidence.rows[-1])) is expected

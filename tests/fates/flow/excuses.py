@@ -114,6 +114,15 @@ def trimmed_without_a_record(evidence, text):
     return any(abs(each.start - row.at) <= 6 for row in rows for each in evidence.episodes if each.kind == "full")
 
 
+def took_over_a_full_log(evidence, text):
+    """Such a hole reaches up to the next record. A log that is still full may have taken none for long."""
+    for row in (row for row in _find_rows(evidence, text) if row.reason == "fate-unknown"):
+        holes = (at for at, _, line in row.life.lines if "of the claim log is missing" in line and at <= row.made)
+        if any(each.start <= row.at <= at for at in holes for each in evidence.find_episodes({"full"}, at, at)):
+            return True
+    return False
+
+
 def missed_time_was_repeated(evidence, text):
     """An operator's rerun of a missed occurrence is a further attempt, and no second fate."""
     gaps = [row for row in _find_rows(evidence, text) if row.count > 1]
@@ -139,7 +148,7 @@ _BY_KIND = {
     "idle-wait": (backlog_outlasts_the_test,),
     "wait-lost": (backlog_outlasts_the_test, skip_was_never_stored),
     "new-job-caught-up": (waited_before_the_edit,),
-    "wrong-reason": (trimmed_without_a_record, skip_was_never_stored),
+    "wrong-reason": (trimmed_without_a_record, took_over_a_full_log, skip_was_never_stored),
     "two-fates": (decided_again_by_slow_clock, missed_time_was_repeated),
 }
 
