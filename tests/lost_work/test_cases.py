@@ -31,10 +31,12 @@ class OlderNode(GossipNode):
 
     def __init__(self, fleet, name, clock):
         super().__init__(fleet, name, clock)
-        self.is_older = name in fleet.older
+        self.is_older, self.shares_runs = name in fleet.older, True
 
     def filter_sent(self, body):
         message = json.loads(body)
+        if not self.shares_runs:
+            raise OSError("this plugin sends nothing")
         if self.is_older and isinstance(message, dict):
             if message.get("type") not in (None, "runs", "changed", "bulletin"):
                 raise OSError("version 2.3 does not send this")
@@ -42,7 +44,7 @@ class OlderNode(GossipNode):
         return json.dumps(message, separators=(",", ":")).encode()
 
     async def answer(self, body):
-        if self.is_older and json.loads(body)["type"] not in ("runs", "changed", "bulletin"):
+        if not self.shares_runs or (self.is_older and json.loads(body)["type"] not in ("runs", "changed", "bulletin")):
             raise ValueError("the message is malformed")
         return self.filter_sent(await super().answer(body))
 
@@ -212,6 +214,29 @@ async def test_a_rolling_upgrade_tells_nothing_that_an_older_leader_ran():
         started = {at for _, at in world.list_starts("often")}
         assert [each for each in world.list_missed("often") if started & {*range(each[0], each[1] + 1)}] == []
         assert [each for each in world.list_told() if each.record.interrupted] == []
+
+
+@pytest.mark.parametrize("shares_runs", [True, False], ids=["version 2.3", "a plugin without an exchange"])
+@pytest.mark.parametrize("returns", [True, False])
+@virtual
+async def test_an_older_daemon_ends_the_absence_of_its_node(shares_runs, returns):
+    async with Mixed(once("job", 4, onMissed="run-once"), interval=1, timeout=4).running() as world:
+        world.older = ""
+        a, _, _ = await world.start_all()
+        await world.wait_until(0)
+        await a.stop()
+        await anyio.sleep(1)
+        world.older = "a"
+        a = await world.start("a", wait=0)
+        a.shares_runs = shares_runs
+        await world.wait_until(4.003)
+        await a.stop()
+        if returns:
+            world.older = ""
+            await world.start("a")
+        await world.wait_until(70)
+        # The peers had no time to fetch the run, and only a daemon that shares its runs is expected to show it.
+        assert (world.list_starts("job"), list_alerts(world)) == ([("a", 4)], ["fate-unknown"] * shares_runs)
 
 
 @virtual

@@ -41,6 +41,8 @@ from cronstable.system.wakeup import EventWakeup
 
 UPTIMES_KEPT: Final = 4
 """How many processes of each peer are remembered."""
+CLOSING_TIME: Final[Seconds] = 0.25
+"""How long after its stop notice a process may still answer a poll. The next process needs longer to start."""
 
 
 class OpenOccurrence(Struct):
@@ -76,6 +78,9 @@ class Rollout(RunObserver):
         self._own: set[OccurrenceId] = set()
         self._elsewhere: set[OccurrenceId] = set()
         self._uptimes: dict[str, dict[float, Uptime]] = {}  # by node, then start
+        self._closed_at: dict[str, float] = {}  # by node, until another process has appeared
+        self.unannounced: dict[str, float] = {}
+        """By node, when a process that has not introduced itself answered a poll after the node's last stop."""
         self._since = self._pruned_at = self._clock.now().wall
         self._until: float | None = None
         self._horizon = 0.0
@@ -113,6 +118,7 @@ class Rollout(RunObserver):
         is_run, now = decision.verdict is Verdict.RUN, self._clock.now()
         if not (self.is_used and (is_run or _leaves_open(decision.reason))) or is_every_node(job):
             return decision
+        self._note_polls()
         key = identify_occurrence(job.name, at)
         if key in self._own or (at <= now.wall - KEPT_FOR and key not in self.open):
             return decision
@@ -269,22 +275,34 @@ class Rollout(RunObserver):
         if before is not None and (before.until is not None or sender.until is None):
             return False
         known[sender.since] = sender
+        if sender.until is not None:
+            self._closed_at[sender.node] = self._clock.now().wall + CLOSING_TIME
+        else:
+            self._closed_at.pop(sender.node, None)
+        if self.unannounced.get(sender.node, -math.inf) >= sender.since:
+            del self.unannounced[sender.node]  # That poll has reached this process.
         if len(known) > UPTIMES_KEPT:
             del known[next(iter(known))]
         return True
 
+    def _note_polls(self) -> None:
+        """Notice a process of an older release on a node that has stopped. It sends no messages, but starts runs."""
+        view = self._cluster.view() if self._closed_at else None
+        for peer in () if view is None else view.peers:
+            if (name := peer.node_name) and (seen := peer.last_seen) and seen > self._closed_at.get(name, math.inf):
+                del self._closed_at[name]
+                self.unannounced[name] = seen
+
     def _list_uptimes(self) -> Iterator[Uptime]:
         """Yield the known processes of the present members."""
+        self._note_polls()
         view = self._cluster.view()
         for peer in () if view is None else view.peers:
             if peer.node_name is None or peer.status is PeerStatus.SELF:
                 continue
-            known = list(self._uptimes.get(peer.node_name, {}).values())
-            stopped_at = known[-1].until if known else -math.inf
-            if stopped_at is not None and (seen := peer.last_seen) is not None and seen > stopped_at + ROLLOUT_WAIT:
-                # A process that sends no such messages has answered a poll.
-                known.append(Uptime(peer.node_name, max(0.0, stopped_at)))
-            yield from known
+            yield from (known := self._uptimes.get(peer.node_name, {})).values()
+            if peer.node_name in self.unannounced or not known:
+                yield Uptime(peer.node_name, self.unannounced.get(peer.node_name, 0.0))
 
 
 def _limit_wait(job: Job, wait: Seconds) -> Seconds:

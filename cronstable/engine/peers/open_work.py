@@ -113,11 +113,20 @@ class OpenWorkList(RunObserver):
         if decision.verdict is Verdict.DEFER:
             self._deferred.setdefault(name, {})[at] = self._clock.now().boot + LONGEST_DEFERRAL
         self.find_quorum()
-        # Versions before 2.2 share no runs, so nothing that is left to them would ever become known.
         other = decision.evidence.get("leader") or decision.evidence.get("owner")
-        if other is None or other == self._replica.node or other in self._replica.members:
+        if not isinstance(other, str) or other == self._replica.node or self._shares_runs(other):
             times = clip([TimeRange(int(decision.evidence.get("first") or at) - 1, at)], self._counts_after(name))
             self._set_open(name, add_times(self._open.get(name, ()), times))
+
+    def _shares_runs(self, node: str) -> bool:
+        """Return False for a daemon or a plugin from before 2.2. What is left to it would never become known."""
+        last = self._replica.get_last_update(node)
+        return last is not None and not (last.sender.is_stopping and self._has_older_daemon(node))
+
+    def _has_older_daemon(self, node: str) -> bool:
+        """Return True if a daemon that sends no messages has appeared on a node since its last orderly stop."""
+        absence = self._departures.absences.get(node)
+        return absence is not None and self._gate.rollout.unannounced.get(node, 0) >= absence.after
 
     def on_recorded(self, record: RunRecord) -> None:
         if self._own.has_peers():
@@ -239,7 +248,8 @@ class OpenWorkList(RunObserver):
             found = add_times((), intersect(work.times, known))
             jobs[work.job] = JobFates(tuple(found), over, is_held or bool(is_owner))
         watched = TimeRange(self._due.since, self._due.through or 0)
-        return Fates(self._replica.node, watched, self._departures.absences, jobs)
+        absences = {node: each for node, each in self._departures.absences.items() if not self._has_older_daemon(node)}
+        return Fates(self._replica.node, watched, absences, jobs)
 
     def _is_in_contact(self, orphan: OrphanedRun) -> bool:
         update = self._replica.get_update(orphan.node)
