@@ -3,7 +3,7 @@
 import re
 
 from tests.fates.evidence import is_due
-from tests.fates.excuses import ended_without_state
+from tests.fates.excuses import ended_without_state, is_covered
 from tests.fates.flow.plan import get_parents, get_pool
 
 
@@ -116,9 +116,10 @@ def trimmed_without_a_record(evidence, text):
 
 def took_over_a_full_log(evidence, text):
     """Such a hole reaches up to the next record. A log that is still full may have taken none for long."""
+    spells = [(each.start, each.end) for each in evidence.episodes if each.kind == "full"]
     for row in (row for row in _find_rows(evidence, text) if row.reason == "fate-unknown"):
         holes = (at for at, _, line in row.life.lines if "of the claim log is missing" in line and at <= row.made)
-        if any(each.start <= row.at <= at for at in holes for each in evidence.find_episodes({"full"}, at, at)):
+        if any(row.at <= at and is_covered(row.at, at, spells) for at in holes):
             return True
     return False
 
