@@ -9,7 +9,7 @@ from tests.daemons import DUE
 from tests.fates.evidence import Message, Row
 from tests.fates.flow.plan import FlowJob, Pool
 from tests.fates.test_judge import Case
-from tests.fates.test_judge_by_setup import RETRIED, fail, give_up, restart
+from tests.fates.test_judge_by_setup import RETRIED, fail, give_up, hand_over, restart
 
 
 @pytest.mark.parametrize(("back_to", "excuse"), [(48, ""), (52, ": rollback_restored_the_report"), (57, "")])
@@ -83,3 +83,18 @@ def test_a_kill_loses_an_overdue_retry_only_if_its_pool_held_it_back_in_memory(s
     case.run(35, job=replace(case.job, name="other")).end = DUE + full_until
     case.kill(44)
     assert case.find(5) == {f"retry-untold{excuse}"}
+
+
+@pytest.mark.parametrize(
+    ("setup", "stops", "excuse"),
+    [("local-stores", 50, ": reporter_left_before_the_owner_returned"), ("local-stores", 70, ""), ("both", 50, "")],
+)
+def test_a_node_that_was_cut_off_repeats_the_end_of_its_retry_only_if_the_reporter_has_left(setup, stops, excuse):
+    case = Case(RETRIED, setup)
+    run = fail(case)
+    case.fault("log-outage", 32, 55, "a")
+    hand_over(case, 35, 37)
+    case.b.stopping = case.b.end = DUE + stops
+    give_up(case, run, case.b, 42)
+    give_up(case, run, case.a, 60)
+    assert case.find(4) == {f"told-twice{excuse}"}

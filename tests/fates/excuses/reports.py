@@ -1,6 +1,6 @@
 """Excuses for a lost row or report."""
 
-from tests.fates.evidence import STATE_FAULTS, Run
+from tests.fates.evidence import STATE_FAULTS, Run, get_machine
 from tests.fates.excuses.spells import (
     BRIDGED,
     NO_LOG,
@@ -115,6 +115,17 @@ def retry_ended_only_locally(evidence, first, second):
     return is_local and first.event == "onPermanentFailure" and is_restored and has_left
 
 
+def reporter_left_before_the_owner_returned(evidence, first, second):
+    """Promise 4 is "at least once". A leader gave up the retry of a node that was cut off, and then stopped leading.
+
+    Without a shared state store, only that leader could have told the node that the failure was reported.
+    """
+    owner = get_machine(first.record.node or first.life.node)
+    was_away = owner != first.life.node and bool(evidence.find_episodes(NO_LOG, first.at, first.at, owner))
+    has_left = first.life is not second.life and not first.life.led(first.at, second.at)
+    return not evidence.has_shared_state and first.event == "onPermanentFailure" and was_away and has_left
+
+
 for_lost_run = any_of(died_with_the_only_copy)
 for_lost_interruption = any_of(died_with_the_only_copy, interrupted_job_was_removed)
 for_lost_report = any_of(report_had_nowhere_to_go, reporter_was_removed)
@@ -122,5 +133,9 @@ for_lost_result = any_of(outlived_its_daemon, result_was_never_stored)
 for_false_failure = any_of(outlived_its_daemon, result_was_never_stored, silent_when_judged, rollback_forgot_the_result)
 for_lost_alert = any_of(alert_died_with_its_node)
 for_repeated_report = any_of(
-    result_follows_interruption, repeat_after_fault, rollback_restored_the_report, retry_ended_only_locally
+    result_follows_interruption,
+    repeat_after_fault,
+    rollback_restored_the_report,
+    retry_ended_only_locally,
+    reporter_left_before_the_owner_returned,
 )
