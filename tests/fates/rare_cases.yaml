@@ -688,3 +688,12 @@ a short read of the history has only the rows of a slow clock:
     - {kind: stop, at: 25.67, length: 11.5, target: follower, cue: failing, variant: true}
     - {kind: clock, at: 55.97, length: 33.23, amount: -3600}
     - {kind: kill, at: 78.65, length: 56.22, cue: failing}
+
+a fast clock leaves times of next year in a shared backlog:
+  setup: no-claims
+  seed: 91020
+  machines: a
+  jobs:
+    - {name: each, period: 15, offset: 6, on_missed: run-all}
+  faults:
+    - {kind: boot-clock, at: 48.48, length: 1.19, amount: 31536000}

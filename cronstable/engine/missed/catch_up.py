@@ -122,7 +122,9 @@ class CatchUp(RunObserver):
         name = job.name
         backlog = self._logged.get(name) or self._checkpoints.backlog.get(name, ())
         runs = () if job.options.concurrency_policy is ConcurrencyPolicy.ALLOW else self._active.list_runs(name)
-        if not (backlog or name in self._taken or any(run.key.trigger is Trigger.CATCHUP for run in runs)):
+        # A fast clock may have left later times in the backlog.
+        has_older = bool(backlog) and backlog[0] <= at
+        if not (has_older or name in self._taken or any(run.key.trigger is Trigger.CATCHUP for run in runs)):
             return False
         rows = self._journal.recent.combine(name, (), HISTORY_LENGTH)
         durations = [row.duration for row in rows if row.duration is not None][-RUNS_AVERAGED:]
