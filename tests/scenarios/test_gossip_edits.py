@@ -10,9 +10,10 @@ import pytest
 from cronstable.api import LeaderChanged, Outcome, QuorumChanged
 from cronstable.engine.gate.gate import Gate
 from tests.daemons import DUE, virtual
-from tests.lost_work.world import NAMES, Gossip, every, once
+from tests.lost_work.world import NAMES, Gossip, GossipNode, every, once
 
-SEEDS = range(*map(int, os.environ.get("CRONSTABLE_GOSSIP_SEEDS", "0-12").split("-")))
+SEEDS = sorted({*range(*map(int, os.environ.get("CRONSTABLE_GOSSIP_SEEDS", "0-11").split("-"))), 47})
+"""In seed 47, a node is asked by a peer that it has not polled yet."""
 POLICIES = ("Leader", "PreferLeader")
 DISTRIBUTIONS = ("single-leader", "spread")
 ADDED = every("added", "0 3 1 1 *")
@@ -284,3 +285,25 @@ async def test_a_leader_job_is_skipped_at_once_while_no_majority_is_up():
         await world.start("c")
         await world.wait_until(40)
         assert world.starts == []
+
+
+@virtual
+async def test_what_an_older_release_ran_after_an_orderly_stop_is_not_started_again():
+    class Older(GossipNode):
+        def filter_sent(self, body):
+            return b'{"type":"unknown"}' if b'"occurrences"' in body else body
+
+        async def answer(self, body):
+            return await super().answer(self.filter_sent(body))
+
+    jobs = make_jobs(0)
+    async with Gossip(*jobs).running() as world:
+        await world.start_all()
+        await world.wait_until(-5)
+        world.node_class = Older
+        await restart(world, "a", 1)
+        await world.wait_until(1)
+        world.node_class = GossipNode
+        await restart(world, "a", 1)
+        await world.wait_until(20)
+        check_each_ran_once(world, jobs)

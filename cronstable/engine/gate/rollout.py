@@ -75,6 +75,7 @@ class Rollout(RunObserver):
         self.asking: set[OccurrenceId] = set()
         """The open occurrences that this node is asking about, and has not given up to a peer."""
         self._granted: set[OccurrenceId] = set()  # between the answers and the spawn
+        self._askers: dict[OccurrenceId, set[Uptime]] = {}  # the peers that were told that they may start it
         self._own: set[OccurrenceId] = set()
         self._elsewhere: set[OccurrenceId] = set()
         self._uptimes: dict[str, dict[float, Uptime]] = {}  # by node, then start
@@ -218,6 +219,7 @@ class Rollout(RunObserver):
         self._asked_through = min(self._asked_through, int(now.wall + KEPT_FOR))
         for keys in (self._own, self._elsewhere, self._granted):
             keys -= {key for key in keys if key[0] <= now.wall - KEPT_FOR}
+        self._askers = {key: each for key, each in self._askers.items() if key[0] > now.wall - KEPT_FOR}
         self.open = {key: each for key, each in self.open.items() if each.is_deferred or now.boot < each.deadline}
 
     # -- messages -----------------------------------------------------------------------------------------------------
@@ -258,7 +260,17 @@ class Rollout(RunObserver):
             # If two nodes ask about one occurrence at once, the lower name goes on.
             self.asking.difference_update(asked)
         busy = [key for key in asked if key in self.asking or key in self._granted]
+        for key in set(asked).difference(busy):
+            self._askers.setdefault(key, set()).add(sender)
         return msgspec.json.encode(msgspec.structs.replace(self.describe(asked), busy=busy))
+
+    def has_heard_askers(self, key: OccurrenceId, answered: Collection[Uptime]) -> bool:
+        """Return True if each peer that has asked about an occurrence has ``answered`` since, or stopped in order."""
+        for asker in self._askers.get(key, ()):
+            latest = self._uptimes[asker.node].get(asker.since, asker)
+            if asker not in answered and latest.until is None:
+                return False
+        return True
 
     def describe(self, asked: Collection[OccurrenceId]) -> Answer:
         """Return what this node knows of these occurrences."""

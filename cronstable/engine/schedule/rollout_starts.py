@@ -124,10 +124,13 @@ class RolloutStarts:
         try:
             answers = [*await self._send([rollout.make_question(asked)]), own := rollout.describe(asked)]
             free = rollout.asking.difference(own.decided, *(answer.busy for answer in answers))
+            answered = {answer.sender for answer in answers}
+            free = {key for key in free if rollout.has_heard_askers(key, answered)}
         finally:
             rollout.asking = set()
-        view = self._cluster.view()
-        is_known = cache(lambda at: view is not None and is_accounted_for(at, answers, view.cluster_size))
+        view, exchange = self._cluster.view(), rollout.exchange()
+        is_complete = exchange is not None and {each.node for each in answered} >= set(exchange.list_peers())
+        is_known = cache(lambda at: is_complete and view and is_accounted_for(at, answers, view.cluster_size))
         expected = {key for answer in answers for key in answer.waiting}
         decided, ready = set(own.decided), list[tuple[Job, int]]()
         for key in asked:
