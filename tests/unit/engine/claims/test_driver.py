@@ -359,14 +359,17 @@ async def test_a_silent_store_is_polled_about_twice_a_second():
     async with Cluster().running() as f:
         node = await f.start()
         await f.wait_until(5)
-        node.election_down, reads_of_marks = True, 0
+        node.election_down, reads_of_marks, as_leader = True, 0, []
         for second in range(5, 40):
             led = node.leads
             node.calls.clear()
             await f.wait_until(second + 1)
             reads_of_marks += node.calls.pop("reboot_marks", 0)
-            # A leader still tries to get its claims through; its term ends within four seconds.
-            assert node.calls.total() <= (3 if led else 2), f"in second {second}"
+            assert (node.calls["renew"] if led else node.calls.total()) <= 2, f"in second {second}"
+            as_leader += [node.calls.total()] * led
+        # A leader still tries to get its claims through, with random pauses. Its term ends within four seconds.
+        assert len(as_leader) <= 4
+        assert sum(as_leader) <= 3 * len(as_leader)
         # The @reboot marks are due to be read a minute after the start.
         assert reads_of_marks <= 1
 
