@@ -2,18 +2,20 @@
 
 import logging
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
 from cronstable.api import Outcome
 from tests.daemons import DUE
 from tests.fates.evidence import Message
+from tests.fates.excuses.missed import new_name_began_under_wrong_clock
 from tests.fates.flow.excuses import skip_was_never_stored, took_over_a_full_log
 from tests.fates.flow.truth import was_locked_out
 from tests.fates.flow.world import FlowEvidence
 from tests.fates.judge import judge
 from tests.fates.test_judge import RARE, TICK, Case
-from tests.fates.test_judge_by_setup import RETRIED, fail, give_up
+from tests.fates.test_judge_by_setup import RETRIED, fail, give_up, restart
 
 
 @pytest.mark.parametrize(("node", "start", "excuse"), [("a", 50, ": repeat_after_fault"), ("b", 50, ""), ("a", 55, "")])
@@ -159,3 +161,25 @@ def test_a_hole_hides_only_the_times_of_a_log_that_is_still_full(start, end, exp
     case.a.lines.append((DUE + 60, logging.WARNING, "cluster: record 8 of the claim log is missing"))
     case.skip(50, "fate-unknown", made=61)
     assert took_over_a_full_log(case.evidence, str(case.evidence.rows[-1])) is expected
+
+
+@pytest.mark.parametrize(("start", "excuse"), [(35, ": newer_run_awaited_its_claim"), (41, "")])
+def test_a_newer_run_replaces_a_retry_before_its_start_only_if_the_log_held_up_both(start, excuse):
+    case = Case(replace(RETRIED, period=10, offset=0))
+    run = fail(case)
+    case.fault("log-slow", start, 45, "a")
+    case.rerun(40, start=44)
+    give_up(case, run, case.a, 42)
+    assert case.find(5) == {f"retry-dropped{excuse}"}
+
+
+@pytest.mark.parametrize(
+    ("hostname", "start", "end", "expected"),
+    [("a1", 21, 35, True), ("a", 21, 35, False), ("a1", 25, 35, False), ("a1", 21, 28, False)],
+)
+def test_a_wrong_clock_hides_a_time_only_from_a_node_that_is_new(hostname, start, end, expected):
+    case = Case(RARE, "both-renamed")
+    restart(case, 20, hostname)
+    case.fault("clock", start, end, "a", amount=3600)
+    track = SimpleNamespace(evidence=case.evidence, node="a")
+    assert new_name_began_under_wrong_clock(track, DUE + 30) is expected

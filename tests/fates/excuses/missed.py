@@ -78,6 +78,15 @@ def loaded_by_fast_clock_without_state(track, at):
     return not track.evidence.has_state and not track.claimed and is_unnoticed
 
 
+def new_name_began_under_wrong_clock(track, at):
+    """A node under a new name has no records of its own jobs. Its clock was wrong from its start until after ``at``."""
+    evidence = track.evidence
+    firsts = {life.hostname: life for life in reversed(evidence.lives)}.values()
+    new = (life for life in firsts if life.node == track.node and life.hostname != life.node and life.start <= at)
+    clocks = (each for life in new for each in evidence.find_episodes({"clock"}, life.start, life.start, life.node))
+    return any(at <= each.end for each in clocks)
+
+
 def added_by_believed_clock(track, at):
     """A clock that is less than a minute ahead is believed. A new job counts from the time that it shows."""
     name = track.job.name
@@ -272,6 +281,7 @@ _NEVER_KNOWN = (
     node_down_without_state,
     lost_log_without_state,
     loaded_by_fast_clock_without_state,
+    new_name_began_under_wrong_clock,
     added_by_believed_clock,
     decided_early_without_the_job,
     edit_dated_by_wrong_clock,

@@ -21,6 +21,13 @@ def newer_late_start_follows(track, run, report):
     return run.catch_up and any(newer)
 
 
+def newer_run_awaited_its_claim(track, run, report):
+    """A newer occurrence was due, and replaced a retry that had not started. The log held up the claims of both."""
+    newer = next((each for each in track.runs if each.claimed and run.at < (each.at or 0) <= report.at), None)
+    spells = list_spells(track.evidence, report.life, NO_LOG)
+    return newer is not None and is_covered(min(run.end + run.job.delay, report.at), newer.start, spells)
+
+
 def job_was_edited(track, run, report):
     """A sequence ends when its job is changed, removed or disabled."""
     configs = (jobs for life in track.lives for jobs in life.get_configs(run.start, report.at))
@@ -150,6 +157,7 @@ def for_open_sequence(track, run):
 
 for_short_sequence = any_of(
     newer_late_start_follows,
+    newer_run_awaited_its_claim,
     job_was_edited,
     handover_without_state,
     stopped_without_state,
