@@ -183,3 +183,23 @@ def test_a_wrong_clock_hides_a_time_only_from_a_node_that_is_new(hostname, start
     case.fault("clock", start, end, "a", amount=3600)
     track = SimpleNamespace(evidence=case.evidence, node="a")
     assert new_name_began_under_wrong_clock(track, DUE + 30) is expected
+
+
+@pytest.mark.parametrize(("lost", "excuse"), [(49, ": paused_in_the_window_of_a_new_log"), (30, "")])
+def test_a_later_pause_skips_an_occurrence_only_in_a_new_log(lost, excuse):
+    case = Case()
+    case.fault("new-store", lost, lost)
+    case.fault("pause", 53, 56, job="tick")
+    case.drop(50)
+    case.skip(50, "paused", made=55)
+    assert case.find(1) == {f"wrong-reason{excuse}"}
+
+
+@pytest.mark.parametrize(("start", "expected"), [(59, "downtime_dated_by_slow_clock"), (60.5, None)])
+def test_a_downtime_is_counted_twice_only_if_a_daemon_ended_under_a_slow_clock(start, expected):
+    case = Case(RARE, "single")
+    life = restart(case, 60, "a")
+    case.fault("clock", start, 70, "a", amount=-40)
+    case.skip(30, "downtime", made=61)
+    case.evidence.rows[-1].life = life
+    assert [each.excuse for each in judge(case.evidence) if each.kind == "two-fates"] == [expected]

@@ -2,7 +2,14 @@
 
 from tests.fates.evidence import Run
 from tests.fates.excuses.missed import due_during_handover, written_by_fast_clock
-from tests.fates.excuses.spells import NO_LOG, any_of, ended_without_state, is_covered, list_spells_without_state
+from tests.fates.excuses.spells import (
+    NO_LOG,
+    NOTICE_TIME,
+    any_of,
+    ended_without_state,
+    is_covered,
+    list_spells_without_state,
+)
 from tests.fates.plan import TTL
 
 
@@ -18,6 +25,20 @@ def one_was_written_by_fast_clock(track, row, other):
 def started_after_step_back(track, row, other):
     """Promise 6: a clock that goes wrong cannot be told from one that is corrected, so the row gives way here too."""
     return isinstance(other, Run) and not other.claimed and other.clock_error < 0 and row.made < other.start
+
+
+def downtime_dated_by_slow_clock(track, row, other):
+    """Promise 6: a daemon ended after a step back. The next one counts from the false time of that stop."""
+    later = max(row, other, key=_get_time)
+    if track.claimed or getattr(later, "reason", None) not in ("downtime", "late-resync"):
+        return False
+    clocks = track.evidence.find_episodes({"clock"}, later.made - NOTICE_TIME, later.made, later.life.node)
+    return any(
+        each.start < life.end <= later.life.start and min(life.stopping, life.end) + each.amount <= later.at
+        for each in clocks
+        if each.amount < 0
+        for life in track.lives
+    )
 
 
 def one_is_unknown(track, row, other):
@@ -88,11 +109,20 @@ def handover_found_later(track, row):
     return row.reason in ("downtime", "fate-unknown") and due_during_handover(track, row.at)
 
 
+def paused_in_the_window_of_a_new_log(track, row):
+    """A new log starts the times of its window together. For a job without ``onMissed``, they wait for no pause."""
+    is_new = track.claimed and bool(track.evidence.find_new_logs(row.made - 2 * TTL, row.made))
+    return is_new and row.reason == "paused" and track.job.on_missed == "skip" and track.may_be_paused(row.made)
+
+
 for_wrong_row = any_of(written_by_fast_clock)
-for_wrong_reason = any_of(uptime_was_never_stored, late_start_was_never_stored, handover_found_later)
+for_wrong_reason = any_of(
+    uptime_was_never_stored, late_start_was_never_stored, handover_found_later, paused_in_the_window_of_a_new_log
+)
 for_second_fate = any_of(
     one_was_written_by_fast_clock,
     started_after_step_back,
+    downtime_dated_by_slow_clock,
     one_is_unknown,
     decided_without_the_log,
     first_fate_was_forgotten,
