@@ -10,6 +10,7 @@ from cronstable.api import Outcome
 from tests.daemons import DUE
 from tests.fates.evidence import Message
 from tests.fates.excuses.missed import new_name_began_under_wrong_clock
+from tests.fates.excuses.rows import only_a_peer_stored_the_skip
 from tests.fates.flow.excuses import skip_was_never_stored, took_over_a_full_log
 from tests.fates.flow.truth import was_locked_out
 from tests.fates.flow.world import FlowEvidence
@@ -203,3 +204,18 @@ def test_a_downtime_is_counted_twice_only_if_a_daemon_ended_under_a_slow_clock(s
     case.skip(30, "downtime", made=61)
     case.evidence.rows[-1].life = life
     assert [each.excuse for each in judge(case.evidence) if each.kind == "two-fates"] == [expected]
+
+
+@pytest.mark.parametrize(
+    ("setup", "end", "expected"), [("local-stores", 45, True), ("local-stores", 31, False), ("both", 45, False)]
+)
+def test_a_peer_has_the_only_copy_of_a_skip_only_if_the_local_store_stayed_away(setup, end, expected):
+    case = Case(RARE, setup)
+    life = restart(case, 40, "a")
+    case.fault("state-outage", 28, end, "a")
+    case.skip(30, "concurrency-forbid", made=30)
+    case.skip(30, "downtime", made=46)
+    copy, row = case.evidence.rows[-2:]
+    copy.life, row.life = case.b, life
+    track = SimpleNamespace(evidence=case.evidence, node="a", lives=[case.a, life], claimed=False)
+    assert only_a_peer_stored_the_skip(track, row, copy) is expected

@@ -91,6 +91,12 @@ def uptime_was_never_stored(track, row):
     return is_local and any(ended_without_state(track.evidence, life, row.at) for life in lives)
 
 
+def only_a_peer_stored_the_skip(track, row, other):
+    """Likewise, if the node's own store was away for a skip, and only the local store of a peer has that row."""
+    is_copy = not isinstance(other, Run) and track.node not in (None, other.life.node)
+    return is_copy and not track.evidence.has_shared_state and uptime_was_never_stored(track, row)
+
+
 def late_start_was_never_stored(track, row):
     """Likewise, if the occurrence had waited. Its stored wait is deleted before the start."""
     run = track.started.get(row.at)
@@ -127,5 +133,6 @@ for_second_fate = any_of(
     decided_without_the_log,
     first_fate_was_forgotten,
     skipped_after_unstored_start,
+    only_a_peer_stored_the_skip,
     skipped_by_another_node,
 )
