@@ -133,6 +133,7 @@ def check_log_follows_another_node(page, runner, fixed):
     row(page, "ledger").locator(".name").click()
     expect(page.locator(".log-status")).to_contain_text("on node-b: live")
     runner.request("POST", "jobs/ledger/cancel")
+    runner.wait_for("jobs/ledger/runs", lambda found: any(row["outcome"] == "cancelled" for row in found["runs"]))
     expect(page.locator("#drawer .chip")).to_have_text("failed")
     fixed.unlink()
     runner.run("ledger")
