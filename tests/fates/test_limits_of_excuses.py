@@ -219,3 +219,15 @@ def test_a_peer_has_the_only_copy_of_a_skip_only_if_the_local_store_stayed_away(
     copy.life, row.life = case.b, life
     track = SimpleNamespace(evidence=case.evidence, node="a", lives=[case.a, life], claimed=False)
     assert only_a_peer_stored_the_skip(track, row, copy) is expected
+
+
+@pytest.mark.parametrize(
+    ("warnings", "killed", "expected"), [(10, 70.3, "killed_before_the_summary"), (9, 70.3, None), (10, 72, None)]
+)
+def test_a_kill_loses_only_the_warning_that_waited_for_a_summary(warnings, killed, expected):
+    case = Case(RARE)
+    case.a.lines += [(DUE + 40, logging.WARNING, "job other: missed the occurrence")] * warnings
+    case.drop(30)
+    case.skip(30, "outside-window", made=70, told=False)
+    case.kill(killed)
+    assert [each.excuse for each in judge(case.evidence) if each.kind == "missed-unwarned"] == [expected]

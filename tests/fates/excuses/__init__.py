@@ -2,6 +2,7 @@
 
 from tests.fates.excuses.missed import (
     for_late_recovery,
+    for_missing_warning,
     for_no_catch_up,
     for_no_fate,
     for_old_start,
@@ -47,6 +48,7 @@ __all__ = [
     "for_lost_report",
     "for_lost_result",
     "for_lost_run",
+    "for_missing_warning",
     "for_no_catch_up",
     "for_no_fate",
     "for_old_start",

@@ -1,7 +1,9 @@
 """Excuses for no fate, no catch-up, or a start that is too late."""
 
+import logging
 from itertools import pairwise
 
+from cronstable.engine.missed.missed import WARNING_PERIOD, WARNINGS_PER_PERIOD
 from tests.fates.evidence import LOG_FAULTS, STATE_FAULTS, is_due
 from tests.fates.excuses.spells import (
     NO_LOG,
@@ -277,6 +279,13 @@ def behind_backlog_of_slow_clock(track, run):
     return track.job.on_missed == "run-all" and any(restarted_under_slow_clock(track, at) for at in false_times)
 
 
+def killed_before_the_summary(row):
+    """After ten warnings in a minute, one line sums up the rest a moment later. The daemon was killed before that."""
+    lines = row.life.list_lines(logging.WARNING, row.made - WARNING_PERIOD, row.made)
+    is_limited = sum(": missed " in text for text in lines) >= WARNINGS_PER_PERIOD
+    return is_limited and row.life.killed and row.life.end <= row.made + 1
+
+
 _NEVER_KNOWN = (
     node_down_without_state,
     lost_log_without_state,
@@ -300,4 +309,5 @@ for_time_off = any_of(
     lost_log_forgot_the_absence,
 )
 for_late_recovery = any_of(behind_backlog_of_slow_clock)
+for_missing_warning = any_of(killed_before_the_summary)
 for_old_start = any_of(claimed_in_time, frozen_before_the_spawn)

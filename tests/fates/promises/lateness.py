@@ -108,7 +108,7 @@ def judge_missed_runs(evidence, reasons=MISSED):
             awake = max([row.made, *(each.end for each in freezes)])
             warnings = row.life.list_lines(logging.WARNING, row.made - 2, awake + 2)
             if not any(job.name in text or "jobs were missed" in text for text in warnings):
-                yield "missed-unwarned", f"{row}"
+                yield "missed-unwarned", f"{row}", excuses.for_missing_warning(row)
             if any(at > row.made for at, *_ in row.life.samples[-1:]) and track.is_deployed(row.made, row.made + 1):
                 counts[row.life] += row.count
             if job.alert and job.alert_on_missed and not _is_alerted(evidence, row):
