@@ -1,4 +1,4 @@
-"""Recognizes errors that come from a limit of processes, threads, open files or memory. Such a limit passes."""
+"""Recognizes temporary errors that come from a limit of processes, threads, open files or memory."""
 
 from __future__ import annotations
 

@@ -129,7 +129,7 @@ class Downtime:
         return True
 
     def end_lost(self) -> None:
-        """Start what the calls of ``decide_lost`` have picked, and warn of the misses that have had no warning."""
+        """Finish a series of ``decide_lost`` calls: log the remaining missed occurrences, and start the catch-up."""
         self._missed.summarise()
         self._catch_up.wake()
 

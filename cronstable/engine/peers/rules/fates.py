@@ -65,7 +65,7 @@ def is_over(orphan: OrphanedRun, rows: Iterable[RunRecord], running: Iterable[Ru
 
 
 def is_given_up(rows: Sequence[RunRecord], own_node: str) -> bool:
-    """Return True if another node has recorded that the retry of this node's last failure is abandoned."""
+    """Return True if another node has abandoned the retry of this node's last failed run."""
     failures = (row for row in rows if row.node == own_node and row.outcome is Outcome.FAILURE)
     if (failed := max(failures, key=lambda row: row.order, default=None)) is None:
         return False
