@@ -146,17 +146,23 @@ class Operator:
     def address(self, node):
         return ["--url", f"http://127.0.0.1:{node.port}", "--token-file", str(self.token_file)]
 
-    def send(self, node, name, *arguments, code=0):
-        """Run a command in this process, and return what it printed."""
+    def invoke(self, node, name, *arguments, code=0):
+        """Run a command in this process, and check its exit code."""
         command = pkgutil.resolve_name(f"cronstable.cli.{COMMANDS[name][1]}")
         result = CliRunner().invoke(command, [*arguments, *self.address(node)], standalone_mode=False)
         error = result.exception
-        text = result.output + ("" if error is None else str(error))
-        assert (getattr(error, "exit_code", repr(error)) if error else result.return_value or 0) == code, text
-        return text
+        returned = getattr(error, "exit_code", repr(error)) if error else result.return_value or 0
+        assert returned == code, f"{result.output}{error}"
+        return result
+
+    def send(self, node, name, *arguments, code=0):
+        """Run a command, and return all that it printed."""
+        result = self.invoke(node, name, *arguments, code=code)
+        return result.output + str(result.exception or "")
 
     def ask(self, node, name, *arguments):
-        return json.loads(self.send(node, name, *arguments, "--json"))
+        """Run a command, and return the JSON on its stdout. Warnings go to stderr."""
+        return json.loads(self.invoke(node, name, *arguments, "--json").stdout)
 
     def list_runs(self, node, job):
         return self.ask(node, "runs", job)["runs"]
