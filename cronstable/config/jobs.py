@@ -29,6 +29,14 @@ _MACHINE_KEYS: Final = (("user",), ("group",), ("env_file",))
 _IDENTITY: Final = frozenset({"name", "command", "schedule"})
 
 
+class _Action(Struct, frozen=True):
+    """What a job runs: a command, or a runner with its settings. ``command`` is then the runner's summary."""
+
+    command: str | tuple[str, ...]
+    runner: str | None = None
+    settings: object = None
+
+
 class JobCollector(Struct):
     """Collects the jobs of all files. ``unscheduled`` names those that wait for a plugin to supply their schedule."""
 
@@ -180,47 +188,48 @@ class JobCollector(Struct):
         self, document: YamlDocument, i: int, job: Mapping[str, Json], prepared: JobSettings, *, complete: bool
     ) -> list[Problem]:
         """Add the job if it is usable. Return the problems of its schedule and command."""
-        name, command, schedule = job.get("name"), job.get("command"), job.get("schedule")
+        name, options = job.get("name"), prepared.options
         line = document.locate(("jobs", i))[0]
         if isinstance(name, str):
-            complete &= self._reserve_name(document, i, name, line, enabled=prepared.options.enabled)
-        parsed, problems = _parse_schedule(name if isinstance(name, str) else "", schedule, prepared)
-        if schedule is None and not self.composed.schedule_keys.isdisjoint(job):
-            parsed = Schedule.parse("@manual", job_name="", zone=prepared.zone)
-            if complete and isinstance(name, str):
+            complete &= self._reserve_name(document, i, name, line, enabled=options.enabled)
+        schedule, problems = self._read_schedule(job, prepared)
+        if complete and schedule is not None:
+            problems += _check_retries(str(name), schedule, options)
+        action, found = self._read_action(job, options)
+        if complete and isinstance(name, str) and schedule is not None:
+            if self._waits_for_schedule(job):
                 self.unscheduled[name] = None
-        elif parsed is not None:
-            problems += _to_problems(parsed.review(self.now if prepared.options.enabled else None, thorough=False))
-        if "onFailure" in prepared.options.raw and prepared.options.enabled and parsed is not None and complete:
-            # Imported late, because most configurations have no retries.
-            from cronstable.config.validation.retries import check_retries
-
-            problems += check_retries(str(name), parsed, prepared.options.raw)
-        if not self.composed.runners.isdisjoint(job):
-            # Imported late, because most configurations have only commands.
-            from cronstable.config.validation.runners import parse_runner
-
-            runner, found = parse_runner(job, prepared.options, self.options)
-            if complete and isinstance(name, str) and parsed is not None:
+            if action is not None:
                 source = f"{document.file}:{line}"
-                self._jobs[name] = Job(
-                    name, runner.summary, parsed, prepared.options, source, runner.name, runner.settings
-                )
-            return problems + [_name_job(problem, job) for problem in found]
-        if not isinstance(command, str | list):
-            return problems
-        argv = command if isinstance(command, str) else tuple(str(word) for word in command)
-        if isinstance(argv, tuple) and prepared.options.params:
-            # Imported late, because most configurations have no parameters.
-            from cronstable.config.validation.params import check_arguments
+                self._jobs[name] = Job(name, action.command, schedule, options, source, action.runner, action.settings)
+        return problems + found
 
-            problems += check_arguments(prepared.options.params, argv)
-        message = _check_command(argv)
-        if message is not None:
-            problems.append(Problem(("command",), message))
-        elif complete and isinstance(name, str) and parsed is not None:
-            self._jobs[name] = Job(name, argv, parsed, prepared.options, f"{document.file}:{line}")
-        return problems
+    def _waits_for_schedule(self, job: Mapping[str, Json]) -> bool:
+        """Return True if the job has no ``schedule``, but a key from which a plugin supplies one."""
+        return job.get("schedule") is None and not self.composed.schedule_keys.isdisjoint(job)
+
+    def _read_schedule(self, job: Mapping[str, Json], prepared: JobSettings) -> tuple[Schedule | None, list[Problem]]:
+        """Return the job's schedule, or None if it is missing or invalid, and the schedule's problems."""
+        if self._waits_for_schedule(job):
+            return Schedule.parse("@manual", job_name="", zone=prepared.zone), []
+        name, written = job.get("name"), job.get("schedule")
+        if written is None:
+            return None, []
+        try:
+            schedule = parse_schedule(written, job_name=name if isinstance(name, str) else "", zone=prepared.zone)
+        except ScheduleError as error:
+            return None, [Problem(("schedule", *error.path), str(error), hint=error.hint)]
+        return schedule, _to_problems(schedule.review(self.now if prepared.options.enabled else None, thorough=False))
+
+    def _read_action(self, job: Mapping[str, Json], options: JobOptions) -> tuple[_Action | None, list[Problem]]:
+        """Return what the job runs, or None if its command is missing or invalid, and the problems found."""
+        if self.composed.runners.isdisjoint(job):
+            return _read_command(job.get("command"), options)
+        # Imported late, because most configurations have only commands.
+        from cronstable.config.validation.runners import parse_runner
+
+        runner, problems = parse_runner(job, options, self.options)
+        return _Action(runner.summary, runner.name, runner.settings), [_name_job(each, job) for each in problems]
 
     def _reserve_name(self, document: YamlDocument, i: int, name: str, line: int, *, enabled: bool) -> bool:
         """Reserve the name for this job. Report it and return False if it is invalid or taken."""
@@ -278,13 +287,28 @@ def _describe_duplicate(name: str, file: str, other: tuple[str, int]) -> Problem
     return Problem(("name",), f"there is another job `{name}` in {where}", hint="give each job a unique name")
 
 
-def _parse_schedule(name: str, schedule: Json, prepared: JobSettings) -> tuple[Schedule | None, list[Problem]]:
-    if schedule is None:
+def _check_retries(name: str, schedule: Schedule, options: JobOptions) -> list[Problem]:
+    if "onFailure" not in options.raw or not options.enabled:
+        return []
+    # Imported late, because most configurations have no retries.
+    from cronstable.config.validation.retries import check_retries
+
+    return check_retries(name, schedule, options.raw)
+
+
+def _read_command(command: Json, options: JobOptions) -> tuple[_Action | None, list[Problem]]:
+    if not isinstance(command, str | list):
         return None, []
-    try:
-        return parse_schedule(schedule, job_name=name, zone=prepared.zone), []
-    except ScheduleError as error:
-        return None, [Problem(("schedule", *error.path), str(error), hint=error.hint)]
+    argv = command if isinstance(command, str) else tuple(str(word) for word in command)
+    problems: list[Problem] = []
+    if isinstance(argv, tuple) and options.params:
+        # Imported late, because most configurations have no parameters.
+        from cronstable.config.validation.params import check_arguments
+
+        problems += check_arguments(options.params, argv)
+    if (message := _check_command(argv)) is not None:
+        return None, [*problems, Problem(("command",), message)]
+    return _Action(argv), problems
 
 
 def _to_problems(remarks: Iterable[Remark]) -> list[Problem]:

@@ -107,43 +107,59 @@ def _parse_item(i: int, value: object, job_name: str, zone: tzinfo) -> Schedule:
 def _parse_mapping(keys: Mapping[str, object], job_name: str, zone: tzinfo) -> Schedule:
     form = next((key for key in _OTHER_KEYS if key in keys), None)
     for key in keys:
-        if key not in _KEYS:
-            raise FieldError(
-                "", f"unknown key `{shorten(key)}`", "use `every`, `at` or `cron`, with `from` and `until`"
-            )
-        if form is None and key != "dayMatch":
-            raise FieldError(key, f"`{key}` does not say when the job is due", "add `every` or `cron`")
-        if form is not None and key != form and key not in _OTHER_KEYS[form]:
-            hint = "for both sets of times, write a list with one item for each"
-            if form == "every" and key in (*COLUMN_KEYS, "at"):
-                hint = "set the day and the time with `from`, as in `{every: 2w, from: 2027-01-08T09:00}`"
-            raise FieldError(
-                key, f"`{key}` cannot be combined with `{form}`", hint if key in _OTHER_KEYS else "remove it"
-            )
+        _check_key(key, form)
     if form == "at":
         at = parse_moment("at", str(keys["at"]), zone)
         times, words = Interval(DAY, at.first, zone, at.wall), f"once {at.describe('at', 'at the start of')}"
         return _wrap(f"at {at.text}", zone, SchedulePart(times, words, at.first, at.first, f"at: {at.text}"))
-    start, end = (parse_moment(key, str(keys[key]), zone) if key in keys else None for key in ("from", "until"))
-    if start is not None and end is not None and end.last < start.first:
-        raise FieldError("until", f"`until: {end.text}` is before `from: {start.text}`", "swap them, or correct one")
+    start, end = _parse_limits(keys, zone)
     limits = "".join(f" {key} {each.text}" for key, each in (("from", start), ("until", end)) if each is not None)
     if form == "every":
         text, words, interval = _parse_interval(str(keys["every"]), start, zone)
         return _wrap(f"every {text}{limits}", zone, _limit(interval, words, start, end))
-    expression = str(keys["cron"]) if form == "cron" else _join_columns(keys)
-    day_match: DayMatch = "all" if keys.get("dayMatch") == "all" else "any"
-    try:
-        line = Schedule.parse(expression, job_name=job_name, zone=zone, day_match=day_match)
-    except ScheduleError as error:
-        error.path = tuple(key for key in ("cron", error.field) if key in keys)
-        raise
+    line = _parse_expression(keys, job_name, zone)
     if not limits:
         return line
     if not line.timed:
         raise FieldError("cron", f"{line.text} has no times to limit", "remove `from` and `until`")
     terms = (_limit(line, describe(line), start, end),)
     return replace(line, text=line.text + limits, resolved=line.resolved + limits, terms=terms)
+
+
+def _check_key(key: str, form: str | None) -> None:
+    """Raise FieldError unless ``key`` is allowed beside ``form``, the key that selects the form of the mapping."""
+    if key not in _KEYS:
+        raise FieldError("", f"unknown key `{shorten(key)}`", "use `every`, `at` or `cron`, with `from` and `until`")
+    if form is None and key != "dayMatch":
+        raise FieldError(key, f"`{key}` does not say when the job is due", "add `every` or `cron`")
+    if form is None or key == form or key in _OTHER_KEYS[form]:
+        return
+    if key not in _OTHER_KEYS:
+        hint = "remove it"
+    elif form == "every" and key in (*COLUMN_KEYS, "at"):
+        hint = "set the day and the time with `from`, as in `{every: 2w, from: 2027-01-08T09:00}`"
+    else:
+        hint = "for both sets of times, write a list with one item for each"
+    raise FieldError(key, f"`{key}` cannot be combined with `{form}`", hint)
+
+
+def _parse_limits(keys: Mapping[str, object], zone: tzinfo) -> tuple[DateOrTime | None, DateOrTime | None]:
+    """Parse ``from`` and ``until``."""
+    start, end = (parse_moment(key, str(keys[key]), zone) if key in keys else None for key in ("from", "until"))
+    if start is not None and end is not None and end.last < start.first:
+        raise FieldError("until", f"`until: {end.text}` is before `from: {start.text}`", "swap them, or correct one")
+    return start, end
+
+
+def _parse_expression(keys: Mapping[str, object], job_name: str, zone: tzinfo) -> Schedule:
+    """Parse ``cron`` or the named columns, with ``dayMatch``."""
+    expression = str(keys["cron"]) if "cron" in keys else _join_columns(keys)
+    day_match: DayMatch = "all" if keys.get("dayMatch") == "all" else "any"
+    try:
+        return Schedule.parse(expression, job_name=job_name, zone=zone, day_match=day_match)
+    except ScheduleError as error:
+        error.path = tuple(key for key in ("cron", error.field) if key in keys)
+        raise
 
 
 def _wrap(text: str, zone: tzinfo, term: SchedulePart) -> Schedule:

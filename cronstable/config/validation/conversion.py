@@ -38,7 +38,7 @@ NULLS: Final = frozenset({"", "~", "null", "Null", "NULL"})
 UNWRITTEN: Final = -1
 """The ``at`` of an empty list or mapping that stands in for a null."""
 _TRUE: Final = frozenset({"true", "yes", "on", "y", "1"})
-_FALSE: Final = frozenset({"false", "no", "off", "n", "0"})
+_TRUE_OR_FALSE: Final = _TRUE | {"false", "no", "off", "n", "0"}
 _INTEGER: Final = re.compile(r"[-+]?[0-9]{1,30}")
 _GROUPED: Final = re.compile(r"[-+]?[0-9]{1,9}(?:_[0-9]{1,9}){1,9}")
 """An integer with grouped digits, such as ``1_000_000``."""
@@ -179,26 +179,32 @@ def convert(text: str, quoted: bool, rule: Rule) -> Json:
     types = rule.types
     if "string" in types and (quoted or len(types) == 1):
         return text
-    if "null" in types and text in NULLS and not quoted:
+    if not quoted and text in NULLS:
+        return _convert_null(text, types)
+    if "boolean" in types and (word := text.lower()) in _TRUE_OR_FALSE:
+        return word in _TRUE
+    return _convert_number(text, types)
+
+
+def _convert_null(text: str, types: frozenset[str]) -> Json:
+    """Convert an unquoted null. Where only a mapping or list is allowed, it is a key with all lines commented out."""
+    if "null" in types:
         return None
-    if "boolean" in types:
-        word = text.lower()
-        if word in _TRUE:
-            return True
-        if word in _FALSE:
-            return False
+    if "string" in types:
+        return text
+    if "object" in types:
+        return _place_empty(Map())
+    if "array" in types:
+        return _place_empty(Seq())
+    return text
+
+
+def _convert_number(text: str, types: frozenset[str]) -> Json:
+    """Return the number that ``text`` spells, if ``types`` allows it. Return any other text unchanged."""
     if ("integer" in types or "number" in types) and (_INTEGER.fullmatch(text) or _GROUPED.fullmatch(text)):
         return int(text)
-    if "number" in types and _NUMBER.fullmatch(text):
-        number = float(text)
-        if math.isfinite(number):
-            return number
-    if "string" not in types and not quoted and text in NULLS:
-        # A key whose lines are all commented out.
-        if "object" in types:
-            return _place_empty(Map())
-        if "array" in types:
-            return _place_empty(Seq())
+    if "number" in types and _NUMBER.fullmatch(text) and math.isfinite(number := float(text)):
+        return number
     return text
 
 
