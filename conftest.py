@@ -5,12 +5,20 @@ from __future__ import annotations
 import gc
 import os
 from collections import Counter
+from collections.abc import Iterator
+from contextlib import suppress
 
+import psutil
 import pytest
 from hypothesis import HealthCheck, settings
 
 ORDER = ("tests/live/", "tests/packaging/", "tests/browser/", "plugins/", "tests/fates/", "")
 """The order of the folders. Those with long waits or long files come first."""
+COSTLY_FILES = 25
+"""The number of rows in the table of CPU time. ``pytest -v`` lists all files."""
+COSTLY_SECONDS = 5
+"""The CPU time below which a file gets no row."""
+_CPU_BEFORE_FILE = pytest.StashKey[float]()
 
 # No deadline per example, so that a slow machine fails no property. Fixed examples make failures reproducible.
 settings.register_profile(
@@ -37,12 +45,56 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     items.sort(key=lambda item: (item.path not in waiting, [*map(item.nodeid.startswith, ORDER)].index(True)))
 
 
-def pytest_collection_finish() -> None:
+def pytest_collection_finish(session: pytest.Session) -> None:
     """Exclude the collected tests from garbage collection, because scanning them pauses the running test."""
     gc.freeze()
+    session.stash[_CPU_BEFORE_FILE] = measure_cpu_seconds()
+
+
+def measure_cpu_seconds() -> float:
+    """Return the CPU time of this process and its descendants, living or ended. A server that detaches is missed."""
+    seconds, own = 0.0, psutil.Process()
+    for process in (own, *own.children(recursive=True)):
+        with suppress(psutil.Error):
+            times = process.cpu_times()
+            seconds += times.user + times.system + times.children_user + times.children_system
+    return seconds
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> Iterator[None]:
+    """Add a file's CPU time to the report of its last test. Reports reach the summary from every worker."""
+    try:
+        return (yield)
+    finally:
+        if nextitem is None or nextitem.path != item.path:
+            seconds, stash = measure_cpu_seconds(), item.session.stash
+            item.user_properties.append(("cpu_seconds", seconds - stash[_CPU_BEFORE_FILE]))
+            stash[_CPU_BEFORE_FILE] = seconds
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    print_costly_files(terminalreporter)
+    print_reasons_to_skip(terminalreporter)
+
+
+def print_costly_files(terminalreporter: pytest.TerminalReporter) -> None:
+    """Print the CPU seconds of the costliest test files."""
+    costs = Counter()
+    # A teardown that passed has the empty status.
+    for report in (*terminalreporter.stats.get("", ()), *terminalreporter.stats.get("error", ())):
+        if report.when == "teardown":
+            costs[report.fspath] += dict(report.user_properties).get("cpu_seconds", 0)
+    rows = costs.most_common()
+    if terminalreporter.verbosity <= 0:
+        rows = [(path, seconds) for path, seconds in rows[:COSTLY_FILES] if seconds >= COSTLY_SECONDS]
+    if rows:
+        terminalreporter.section(f"CPU seconds with child processes: {costs.total():.0f} in all")
+    for path, seconds in rows:
+        terminalreporter.line(f"{seconds:7.1f}  {path}")
+
+
+def print_reasons_to_skip(terminalreporter: pytest.TerminalReporter) -> None:
     """Print one line for each reason to skip, such as a missing program. ``pytest -rs`` lists the tests."""
     reasons = Counter(report.longrepr[2] for report in terminalreporter.stats.get("skipped", ()))
     if reasons:
