@@ -57,7 +57,7 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
 def list_observers(layers: Layers) -> list[RunObserver]:
     """Return the engine's observers. Their order does not matter, and a test shuffles it."""
     return [
-        layers.base.claims,
+        layers.base.run_claims,
         layers.admitting.gate.rollout,
         layers.launching.guard,
         layers.retrying.retries,

@@ -99,6 +99,7 @@ class CatchingUp:
             gate=gate,
             pauses=pauses,
             claims=claims,
+            open_gaps=base.open_gaps,
             due=due,
             snapshots=snapshots,
             checkpoints=checkpoints,
@@ -155,6 +156,7 @@ class CatchingUp:
         self.logged = LogGaps(
             state=state,
             claims=claims,
+            open_gaps=base.open_gaps,
             gate=gate,
             pauses=pauses,
             history=storage.history,
@@ -420,6 +422,7 @@ class Repairing:
             current=base.current,
             gate=admitting.gate,
             claims=base.claims,
+            run_claims=base.run_claims,
             state=base.state,
             once=storage.once,
             occurrences=waiting.occurrences,

@@ -17,7 +17,9 @@ from cronstable.engine.claims.abandoned import AbandonedClaims
 from cronstable.engine.claims.driver import ClaimsDriver
 from cronstable.engine.claims.launch import ClaimLauncher
 from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.open_gaps import OpenGaps
 from cronstable.engine.claims.outbox_store import OutboxStore
+from cronstable.engine.claims.run_claims import RunClaims
 from cronstable.engine.claims.skips import LoggedSkips
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.ending import RunEnding
@@ -100,6 +102,8 @@ class Base:
         self.recent = RecentRuns(clock, current)
         self.metrics = MetricsCollector(current=current, recent=self.recent, clock=clock)
         self.claims = LocalClaims(current=current, cluster=self.cluster, woken=EventWakeup(), clock=clock)
+        self.open_gaps = OpenGaps(self.claims)
+        self.run_claims = RunClaims(self.claims, clock)
 
 
 class Storage:
@@ -119,7 +123,7 @@ class Storage:
             me=me,
             table=deps.table,
             archive=self.archive,
-            is_claimed=base.claims.is_claimed,
+            is_claimed=base.run_claims.is_claimed,
             ends=base.active.ends,
             clock=clock,
         )
@@ -127,6 +131,7 @@ class Storage:
         self.outbox = Outbox(
             current=current,
             claims=base.claims,
+            run_claims=base.run_claims,
             state=state,
             history=self.history,
             store=self.outbox_store,
@@ -189,6 +194,7 @@ class Admitting:
         self.admissions = Admissions(
             daemon=daemon,
             claims=base.claims,
+            open_gaps=base.open_gaps,
             stored=self.stored,
             woken=EventWakeup(),
             lookup_wakeup=EventWakeup(),
@@ -227,6 +233,7 @@ class Reporting:
             tasks=tasks,
             current=current,
             claims=base.claims,
+            run_claims=base.run_claims,
             state=state,
             history=storage.history,
             once=storage.once,
@@ -377,6 +384,7 @@ class Recovery:
             ending=ending,
             once=storage.once,
             claims=base.claims,
+            run_claims=base.run_claims,
             journal=storage.journal,
             observers=base.observers,
             clock=clock,
@@ -387,6 +395,7 @@ class Recovery:
             runs=launching.durable,
             launcher=launching.launcher,
             claims=base.claims,
+            run_claims=base.run_claims,
             cluster=base.cluster,
             gate=gate,
             runners=launching.factories,
@@ -399,6 +408,7 @@ class Recovery:
             lists=lists,
             once=storage.once,
             claims=base.claims,
+            run_claims=base.run_claims,
             cluster=base.cluster,
             gate=gate,
             runners=launching.factories,
@@ -438,6 +448,7 @@ class Dispatching:
             current=base.current,
             cluster=base.cluster,
             claims=claims,
+            open_gaps=base.open_gaps,
             launch=ClaimLauncher(
                 claims=claims,
                 gate=gate,

@@ -19,6 +19,7 @@ from cronstable.engine.admission.rules.waiter import Waiter
 from cronstable.engine.admission.stored import StoredWait
 from cronstable.engine.claims.launch import RunStarter
 from cronstable.engine.claims.local import NOT_NOW, LocalClaims
+from cronstable.engine.claims.open_gaps import OpenGaps
 from cronstable.engine.claims.values import should_start_unclaimed
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.runs.launcher import HeldClaim
@@ -47,6 +48,7 @@ class Admissions(RunObserver):
 
     _daemon: AdmissionContext
     _claims: LocalClaims
+    _open_gaps: OpenGaps
     _stored: WaitStore
     _woken: Wakeup
     lookup_wakeup: Wakeup
@@ -265,7 +267,7 @@ class Admissions(RunObserver):
         elif answer.verdict is Verdict.DEFER:
             attempt.finish(answer)
         elif is_logged and attempt.scheduled_at is not None:
-            self._claims.skip_in_backlog(attempt.job.name, attempt.scheduled_at, answer.reason, get_detail(answer))
+            self._open_gaps.skip_in_backlog(attempt.job.name, attempt.scheduled_at, answer.reason, get_detail(answer))
             attempt.finish(answer)
         else:
             self._stored.drop(waiter.key)
@@ -291,7 +293,7 @@ class Admissions(RunObserver):
     def _finish(self, attempt: Attempt, decision: Decision, proceed: Proceed, refusal: Decision | None) -> None:
         had_permit = self.queue.occupancy.counts(attempt.job.name)
         self.withdraw(attempt)
-        if refusal is None or not attempt.can_wait or self._claims.covers(attempt.job):
+        if refusal is None or not attempt.can_wait or self._claims.uses_log_for(attempt.job):
             attempt.finish(refusal)
         elif refusal.verdict is Verdict.DEFER and refusal.reason in (Reason.PAUSED, Reason.STOPPING):
             # The pause or the stop came between its admission and its spawn.

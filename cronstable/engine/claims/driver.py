@@ -18,6 +18,7 @@ from cronstable.engine.claims.abandoned import AbandonedClaims
 from cronstable.engine.claims.entry import SharedEntry
 from cronstable.engine.claims.launch import ClaimLauncher
 from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.open_gaps import OpenGaps
 from cronstable.engine.claims.reports import ClaimReports
 from cronstable.engine.claims.rules import pause_metadata
 from cronstable.engine.claims.rules.handover import Handover
@@ -54,6 +55,7 @@ class ClaimsDriver:
     _current: Current
     _cluster: ClusterManager
     _claims: LocalClaims
+    _open_gaps: OpenGaps
     _launch: ClaimLauncher
     _abandoned: AbandonedClaims
     _admissions: Admitter
@@ -135,7 +137,7 @@ class ClaimsDriver:
                 self._launch.end_burst()
 
     def _announce_gaps(self) -> None:
-        before, self._gaps = self._gaps, (self._claims.gaps, self._claims.backlog)
+        before, self._gaps = self._gaps, (self._open_gaps.ready, self._open_gaps.backlog)
         if self._gaps != before or (self._writer is not None and self._writer.session.withdrawn.leftovers):
             self._observers.notify(RunObserver.on_gap)
 

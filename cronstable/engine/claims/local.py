@@ -1,4 +1,4 @@
-"""This process's part in the claim log: its session, the attempts that wait for a claim, and its claimed runs."""
+"""This process's part in the claim log: its session, and the attempts that wait for a claim."""
 
 from __future__ import annotations
 
@@ -6,28 +6,20 @@ import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, Protocol
 
-from msgspec.structs import replace
-
 from cronstable.engine.claims.entry import SharedEntry
 from cronstable.engine.claims.open_log import AdmissionLog, LoggedAttempt, OpenLog, TermView
 from cronstable.engine.claims.rules import clocks
-from cronstable.engine.claims.rules.gaps import Gap, read_backlog
-from cronstable.engine.claims.rules.handover_notes import RunResult
 from cronstable.engine.claims.rules.log import collect_returned
 from cronstable.engine.claims.rules.pending import PendingClaims, should_start_unclaimed
 from cronstable.engine.claims.rules.run_tracker import RunTracker
 from cronstable.engine.claims.rules.session import Session
 from cronstable.engine.claims.rules.sweep import is_claimable
 from cronstable.engine.claims.rules.types import OccurrenceState
-from cronstable.engine.claims.rules.withdrawn import Leftover
-from cronstable.engine.journal.observer import RunObserver
-from cronstable.engine.occurrences.ranges import TimeRange, subtract
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.cluster_view import Blocked, ClusterView
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import Job, Json
-from cronstable.model.runs import LiveRun, RunKey, RunRecord
 from cronstable.plugin.contract.lease_store import Claims
 from cronstable.system.wakeup import Wakeup
 
@@ -52,11 +44,35 @@ class Cluster(Protocol):
     def view(self) -> ClusterView | None: ...
 
 
-class LocalClaims(RunObserver):
-    """Collects what has to go into the claim log. ``LogWriter`` writes it, and launches the claims that it wins.
+class LocalClaims:
+    """This node's access to the claim log. It queues attempts, which ``LogWriter`` claims and launches.
 
-    Without a claim log, no attempt needs a claim. ``session``, ``open_session``, ``log``, ``pending`` and ``runs`` are
-    for this package only.
+    The table shows the phases in which each member is true, or is not None. A job is one that can be claimed.
+
+    ======================  ======  ========  ========  ===  =======  =======  =======  ========  ====
+    Member                  no log  starting  follower  won  opening  leading  cut off  stopping  left
+    ======================  ======  ========  ========  ===  =======  =======  =======  ========  ====
+    needs_claim(job)        -       x         x         x    x        x        x        x         -
+    uses_log                -       x         x         x    x        x        x        x         x
+    uses_log_for(job)       -       x         x         x    x        x        x        x         x
+    follows_log             -       -         x         x    x        x        x        x         x
+    has_lease               -       -         -         x    x        x        x        x         -
+    had_lease_last_round    -       -         -         -    x        x        x        x         x
+    expects_open_log        -       -         -         x    x        x        -        x         -
+    may_work(session)       -       -         -         -    x        x        -        -         -
+    admission_log           -       -         -         -    -        x        x        x         -
+    open_log                -       -         -         -    -        x        -        -         -
+    has_lost_store          -       -         -         -    -        -        x        -         -
+    ======================  ======  ========  ========  ===  =======  =======  =======  ========  ====
+
+    starting: the election runs, and the driver has not had its first round.
+    won: this node has won the lease since the driver's last round.
+    opening: the new leader reads the log and the handover notes.
+    cut off: the store does not answer the leader.
+    stopping: the leader was asked to stop, and has not begun to hand over.
+    left: it has released the lease, and waits for its runs.
+
+    ``session``, ``log``, ``pending`` and ``runs`` are for this package only.
     """
 
     def __init__(self, *, current: DaemonState, cluster: Cluster, woken: Wakeup, clock: Clock) -> None:
@@ -91,9 +107,9 @@ class LocalClaims(RunObserver):
         """Return True if occurrences of ``job`` must be claimed before they start."""
         return self._cluster.claims is not None and is_claimable(job)
 
-    def covers(self, job: Job) -> bool:
-        """Like ``needs_claim``, but also true after a stopping daemon has left the election."""
-        return self.is_enabled and is_claimable(job)
+    def uses_log_for(self, job: Job) -> bool:
+        """Return True if the claim log records the occurrences of ``job``, even after this daemon has left it."""
+        return self.uses_log and is_claimable(job)
 
     def offer(self, attempt: Attempt) -> bool:
         """Queue an admitted attempt to be claimed and launched. Return False if it starts without a claim.
@@ -153,14 +169,14 @@ class LocalClaims(RunObserver):
     # -- the session --------------------------------------------------------------------------------------------------
 
     @property
-    def has_log(self) -> bool:
+    def follows_log(self) -> bool:
         """True once the driver follows a claim log, whether or not this node leads."""
         return self.session is not None
 
     @property
-    def is_enabled(self) -> bool:
+    def uses_log(self) -> bool:
         """True if the election has a claim log, or had one until this daemon began to stop."""
-        return self._cluster.claims is not None or self.has_log
+        return self._cluster.claims is not None or self.follows_log
 
     @property
     def has_lease(self) -> bool:
@@ -168,8 +184,8 @@ class LocalClaims(RunObserver):
         return self.log is not None and self.log.term is not None
 
     @property
-    def has_term(self) -> bool:
-        """Like ``has_lease``, as of the driver's last round."""
+    def had_lease_last_round(self) -> bool:
+        """True if this node had the lease in the driver's last round."""
         return self.session is not None and self.session.term is not None
 
     @property
@@ -180,7 +196,10 @@ class LocalClaims(RunObserver):
     @property
     def open_log(self) -> OpenLog | None:
         """The log, while this node leads and has read the log and the handover notes of its current term."""
-        return None if (session := self.open_session) is None else OpenLog(session)
+        session = self.session
+        if session is None or not (session.is_open and session.handover.has_read_notes):
+            return None
+        return OpenLog(session) if self.may_work(session) else None
 
     @property
     def admission_log(self) -> AdmissionLog | None:
@@ -188,8 +207,8 @@ class LocalClaims(RunObserver):
         session = self.session
         return AdmissionLog(session) if session and session.is_open and session.handover.has_read_notes else None
 
-    def follows(self, view: TermView) -> bool:
-        """Return False once a reload has moved this node away from the log of ``view``."""
+    def follows_log_of(self, view: TermView) -> bool:
+        """Return True if this node still follows the log of ``view``. A reload can move it to another."""
         return view.session is self.session
 
     def may_work(self, session: Session) -> bool:
@@ -234,14 +253,6 @@ class LocalClaims(RunObserver):
         return clocks.measure_lead(session.state, self._clock.now()) if session and session.is_open else None
 
     @property
-    def open_session(self) -> Session | None:
-        """The session behind ``open_log``."""
-        session = self.session
-        if session is None or not (session.is_open and session.handover.has_read_notes):
-            return None
-        return session if self.may_work(session) else None
-
-    @property
     def window(self) -> Seconds:
         """How far back the sweep catches up, or 0 without a claim log."""
         return self.session.horizon.window if self.session is not None else 0.0
@@ -253,136 +264,15 @@ class LocalClaims(RunObserver):
 
     def is_settled(self, job: str, at: EpochSeconds) -> bool:
         """Return True if this node leads, and knows that the first attempt of an occurrence needs no more decision."""
-        return (session := self.open_session) is not None and session.is_settled(job, at)
+        return (log := self.open_log) is not None and log.session.is_settled(job, at)
 
-    # -- gaps ---------------------------------------------------------------------------------------------------------
+    # -- time ----------------------------------------------------------------------------------------------------------
 
     @property
     def wall(self) -> float:
         """The wall time by which claimed jobs are decided. It differs from this node's if ``clock_ahead`` is set."""
         now = self._clock.now()
         return (now if self.session is None else self.session.correct(now)).wall
-
-    @property
-    def gaps(self) -> tuple[Gap, ...]:
-        """The gaps that this leader has to settle now. The log is not trimmed while a gap is open.
-
-        A gap disappears when it is closed or the term ends. A longer or shorter one may also replace it.
-        """
-        session = self.open_session
-        if session is None or not session.gaps.open:
-            return ()
-        growing = session.gaps.growing if session.state.full else None
-        return tuple(gap for gap in session.gaps.open if gap != growing and gap.until + 1 <= self.wall)
-
-    def list_ranges(self, gap: Gap, job: str) -> list[TimeRange]:
-        """Return the parts of an open gap in which ``job`` was in force, and has no decision and no backlog.
-
-        For a new log, the parts also reach back to before the job existed.
-        """
-        session = self.session
-        if session is None or job not in session.jobs or gap not in session.gaps.open:
-            return []
-        waiting = map(TimeRange.of, session.waits.list_times(job))
-        return session.gaps.list_ranges(gap, job, session.state, (*self.pending.list_unclaimed(job), *waiting))
-
-    def take_leftovers(self) -> list[Leftover]:
-        """Return, once, the undecided times of the jobs that a reload has removed, disabled or rescheduled."""
-        if self.session is None:
-            return []
-        found, self.session.withdrawn.leftovers = self.session.withdrawn.leftovers, []
-        unclaimed = self.pending.list_unclaimed
-        return [replace(each, ranges=subtract(each.ranges, unclaimed(each.job.name))) for each in found]
-
-    def close_gap(self, gap: Gap) -> None:
-        """Log that each occurrence in ``gap`` has a row or is in the backlog. Call it only if it was open all along."""
-        if self.session is not None:
-            self.session.gaps.close(gap, self.session.state.ledger)
-            self.wake()
-
-    @property
-    def backlog(self) -> Mapping[str, tuple[EpochSeconds, ...]]:
-        """The logged occurrences that this leader has to catch up with ``Cause.MISSED``, by job, oldest first."""
-        if (session := self.open_session) is None:
-            return {}
-        wall, logged = self.wall, read_backlog(session.state.ledger)
-        due = ((job, tuple(at for at in times if at <= wall)) for job, times in logged.items())
-        return {job: times for job, times in due if times}
-
-    def add_to_backlog(self, job: str, times: Iterable[EpochSeconds]) -> bool:
-        """Add occurrences of an open gap to the backlog. Return False if it is full, or the term has ended.
-
-        The caller must know that they have never started.
-        """
-        if (session := self.open_session) is None:
-            return False
-        self.wake()
-        return session.gaps.add_to_backlog(job, times, session.state.ledger)
-
-    def follow_catch_up(self, is_behind: Callable[[Job, EpochSeconds], bool]) -> None:
-        """Have the sweep ask ``is_behind`` whether a due occurrence belongs in the backlog."""
-        self.pending.backlog_checks.append(is_behind)
-
-    def skip_in_backlog(self, job: str, at: EpochSeconds, reason: Reason, detail: str = "") -> None:
-        """Take an occurrence out of the backlog by logging a skip. It stays in ``backlog`` until that is written."""
-        if (session := self.open_session) is not None:
-            session.gaps.skip(job, at, reason, detail)
-            self.wake()
-
-    # -- claimed runs -------------------------------------------------------------------------------------------------
-
-    def is_claimed(self, run_id: str) -> bool:
-        """Return True if this active run has a claim in the log."""
-        return run_id in self.runs.running
-
-    def owns_claim(self, run_id: str) -> bool:
-        """Return True if this daemon has started or adopted a claimed run, and has not logged its end."""
-        return self.runs.knows(run_id)
-
-    def is_open(self, run_id: str) -> bool:
-        """Return True if the run's claim was open when this node last read the log."""
-        return self.session is not None and run_id in self.session.state.ledger.open
-
-    def adopt(self, run_id: str) -> None:
-        """Take responsibility for a run that another process claimed, until it has a history row."""
-        self.runs.begin(run_id)
-
-    def confirm(self, run_id: str) -> None:
-        """Log that an engine has confirmed the start of a claimed run."""
-        self.runs.confirmed[run_id] = self.boot
-        if len(self.runs.confirmed) == 1:
-            self.wake()
-
-    def on_started(self, job: Job, run: LiveRun) -> None:
-        if self.session is not None and self.pending.record_spawn(self.session, run.key.run_id, self._clock.now()):
-            self.wake()
-
-    def end_run(self, record: RunRecord) -> None:
-        """Have the end of a claimed run logged, which closes its claim. Other runs are ignored."""
-        run_id, session = record.key.run_id, self.session
-        if not self.is_claimed(run_id):
-            return
-        due = math.inf if session is None else self.runs.compute_flush_time(session.state)
-        self.runs.end(run_id, RunResult.from_record(record))
-        if session is not None and self.runs.compute_flush_time(session.state) < due:
-            self.wake()
-
-    def hold_end(self, run_id: str) -> bool:
-        """Keep an end that is not logged yet out of the log, until ``release_end``. Return True if it is held."""
-        is_held = self.runs.hold(run_id)
-        if self.runs.holds_all:
-            # The driver may be about to log the last starts on their own.
-            self.wake()
-        return is_held
-
-    def release_end(self, run_id: str, *, is_urgent: bool) -> None:
-        """Let a held end be logged. An urgent one does not wait for others."""
-        self.runs.release(run_id, is_urgent=is_urgent)
-        self.wake()
-
-    def on_left(self, job: Job, key: RunKey) -> None:
-        self.runs.running.pop(key.run_id, None)
-        self.wake()
 
     @property
     def boot(self) -> float:

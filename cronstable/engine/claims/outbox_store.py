@@ -44,7 +44,7 @@ class OutboxStore:
             return False
         if self._fits_log(size, TOTAL_BYTES if is_failure else SUCCESS_BYTES):
             return True
-        may_list = not self._claims.has_log or (is_failure and self._lists.can_replace_claim)
+        may_list = not self._claims.follows_log or (is_failure and self._lists.can_replace_claim)
         return may_list and sum(self._listed.values()) + size <= LIST_BYTES
 
     def _fits_log(self, size: int, capacity: int) -> bool:
@@ -58,7 +58,7 @@ class OutboxStore:
     def put(self, key: str, value: Mapping[str, Json]) -> None:
         """Add the entry of a row or a report. If it fits the log, it gets there no later than the end of its run."""
         size = measure(OUTBOX + key, dict(value))
-        must_log = self._claims.has_log and (self.find_fence(key) is not None or not self._lists.is_lasting)
+        must_log = self._claims.follows_log and (self.find_fence(key) is not None or not self._lists.is_lasting)
         if must_log or self._fits_log(size, TOTAL_BYTES):
             self._logged[key] = size
             self.put_in_log(key, value)
@@ -68,7 +68,7 @@ class OutboxStore:
 
     def put_in_log(self, key: str, value: Mapping[str, Json]) -> None:
         """Add an entry that only a leader can inherit, such as a retry. Without a claim log, nothing happens."""
-        if self._claims.is_enabled:
+        if self._claims.uses_log:
             self._own.add(key, dict(value))
             self._claims.wake()
 
@@ -95,9 +95,9 @@ class OutboxStore:
 
     def is_offered(self, key: str) -> bool:
         """Return True if this node leads, and the log or a handover note has the entry."""
-        if (session := self._claims.open_session) is None:
+        if (log := self._claims.open_log) is None:
             return False
-        return bool(session.handover.outbox.get(OUTBOX + key)) or self.find_fence(key) is not None
+        return bool(log.session.handover.outbox.get(OUTBOX + key)) or self.find_fence(key) is not None
 
     def list_logged(self, prefix: str) -> dict[str, Mapping[str, Json]]:
         """Return the entries in the log whose keys begin with ``prefix``."""

@@ -139,7 +139,7 @@ class LogWriter:
                 # The previous leader's runs may block some jobs, and its notes have not been read yet.
                 await self._back_off(answered=False)
                 return True
-            if session.durable and self._claims.open_session is None:
+            if session.durable and self._claims.open_log is None:
                 return False
             self._held = self._take_over()
             self._check_abandoned(session)

@@ -12,6 +12,7 @@ from attrs import define
 from cronstable.config.current import Current
 from cronstable.engine.admission.lookups import OccurrenceReader
 from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.run_claims import RunClaims
 from cronstable.engine.commands.rerunning import Rerunning
 from cronstable.engine.commands.rules.reruns import list_occurrences
 from cronstable.engine.gate.gate import Gate
@@ -45,6 +46,7 @@ class LateSuccesses(RunObserver):
     _current: Current
     _gate: Gate
     _claims: LocalClaims
+    _run_claims: RunClaims
     _state: StateClient
     _once: OncePerCluster
     _occurrences: OccurrenceReader
@@ -60,7 +62,7 @@ class LateSuccesses(RunObserver):
     def on_finished(self, job: Job, record: RunRecord) -> None:
         if (at := self._find_awaited_time(record)) is None or not self._state.shared:
             return
-        has_kept_claim = self._claims.open_log is not None and self._claims.is_open(record.key.run_id)
+        has_kept_claim = self._claims.open_log is not None and self._run_claims.is_open(record.key.run_id)
         if self._claims.needs_claim(job) and not has_kept_claim:
             self._tasks.start_soon(self._check_own_run, record.key, at)
 

@@ -69,7 +69,7 @@ class RunObserver(Observer):
         """Handle history rows that were read from the state store."""
 
     def on_gap(self) -> None:
-        """Handle a change of this leader's ``LocalClaims.gaps`` or ``LocalClaims.backlog``."""
+        """Handle a change of this leader's ``OpenGaps.ready`` or ``OpenGaps.backlog``."""
 
     def on_inherited(self, key: str, entry: Mapping[str, Json]) -> None:
         """Handle an outbox entry that another daemon has left. Acknowledge it with ``OutboxStore.remove``."""

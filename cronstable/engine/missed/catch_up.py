@@ -15,6 +15,7 @@ from attrs import define
 
 from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.open_gaps import OpenGaps
 from cronstable.engine.claims.open_log import OpenLog
 from cronstable.engine.claims.values import is_exclusive
 from cronstable.engine.dispatcher import Dispatcher
@@ -53,6 +54,7 @@ class CatchUp(RunObserver):
     _gate: Gate
     _pauses: Pauses
     _claims: LocalClaims
+    _open_gaps: OpenGaps
     _due: DueQueue
     _snapshots: JobSetSnapshots
     _checkpoints: Checkpoints
@@ -73,13 +75,14 @@ class CatchUp(RunObserver):
         self._logged: Mapping[str, Sequence[EpochSeconds]] = {}  # a copy of the backlog in the log of `_term`
         self._term: OpenLog | None = None
         self._workers = 0
-        self._claims.follow_catch_up(self.is_behind)
+        self._open_gaps.follow_catch_up(self.is_behind)
 
     # -- the backlog --------------------------------------------------------------------------------------------------
 
     def list_backlog(self, job: Job) -> Sequence[EpochSeconds]:
         """Return the job's backlog, oldest first."""
-        return (self._claims.backlog if self._claims.needs_claim(job) else self._checkpoints.backlog).get(job.name, ())
+        backlog = self._open_gaps.backlog if self._claims.needs_claim(job) else self._checkpoints.backlog
+        return backlog.get(job.name, ())
 
     def may_start(self, job: Job, at: EpochSeconds) -> bool:
         """Return True if an occurrence is in the backlog, or has just been taken from it."""
@@ -88,7 +91,7 @@ class CatchUp(RunObserver):
     def add_to_backlog(self, job: Job, times: Sequence[EpochSeconds]) -> bool:
         """Add to the job's backlog. Return False if the claim log has no capacity for it."""
         if self._claims.needs_claim(job):
-            return self._claims.add_to_backlog(job.name, times)
+            return self._open_gaps.add_to_backlog(job.name, times)
         self._checkpoints.set_backlog(job, {*self.list_backlog(job), *times})
         return True
 
@@ -96,7 +99,7 @@ class CatchUp(RunObserver):
         """Take occurrences out of the job's backlog, and record their skip."""
         if self._claims.needs_claim(job):
             for at in times:
-                self._claims.skip_in_backlog(job.name, at, reason)
+                self._open_gaps.skip_in_backlog(job.name, at, reason)
         elif times:
             self._checkpoints.set_backlog(job, set(self.list_backlog(job)).difference(times))
             for at in times:
@@ -118,7 +121,7 @@ class CatchUp(RunObserver):
         if job.options.on_missed is not OnMissed.RUN_ALL:
             return False
         if (log := self._claims.open_log) is not None and not log.has_same_term(self._term):
-            self._term, self._logged = log, self._claims.backlog
+            self._term, self._logged = log, self._open_gaps.backlog
         name = job.name
         backlog = self._logged.get(name) or self._checkpoints.backlog.get(name, ())
         runs = () if job.options.concurrency_policy is ConcurrencyPolicy.ALLOW else self._active.list_runs(name)
@@ -173,7 +176,7 @@ class CatchUp(RunObserver):
             self.wake()
 
     def on_gap(self) -> None:
-        self._logged = self._claims.backlog
+        self._logged = self._open_gaps.backlog
         self.wake()
 
     async def run(self) -> None:
@@ -196,7 +199,7 @@ class CatchUp(RunObserver):
 
     def _select_ready(self) -> Seconds:
         """Queue the jobs that may catch up now. Return the seconds until the next look."""
-        boot, logged, delay = self._clock.now().boot, self._claims.backlog, math.inf
+        boot, logged, delay = self._clock.now().boot, self._open_gaps.backlog, math.inf
         known, self._ready_at = self._ready_at, {}
         for name in (*logged, *self._checkpoints.backlog):
             job = self._gate.jobs.get(name)
@@ -224,7 +227,7 @@ class CatchUp(RunObserver):
             return True
         obsolete = [at for at in times if schedule is None or schedule.next_after(at - 1) != at]
         for at in obsolete:
-            self._claims.skip_in_backlog(name, at, Reason.DISABLED)
+            self._open_gaps.skip_in_backlog(name, at, Reason.DISABLED)
         return bool(obsolete)
 
     async def _work(self) -> None:

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from cronstable.config.zones import find_zone
 from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.open_gaps import OpenGaps
 from cronstable.engine.claims.open_log import OpenLog
 from cronstable.engine.claims.values import CatchUpMode, Gap, GapKind, Leftover, is_exclusive
 from cronstable.engine.gate.gate import Gate
@@ -83,6 +84,7 @@ class LogGaps(RunObserver):
 
     _state: StateClient
     _claims: LocalClaims
+    _open_gaps: OpenGaps
     _gate: Gate
     _pauses: Pauses
     _history: RunHistory
@@ -118,20 +120,20 @@ class LogGaps(RunObserver):
                 await self._clock.sleep(IDLE_INTERVAL)
                 continue
             self._missed.summarise()
-            idle = time_until_next_tick(IDLE_INTERVAL, self._clock.now()) if self._claims.has_log else math.inf
+            idle = time_until_next_tick(IDLE_INTERVAL, self._clock.now()) if self._claims.follows_log else math.inf
             await self._woken.wait(idle if is_done else POLL_INTERVAL)
 
     async def _step(self) -> bool:
         """Follow a change of the term, adopt checkpoints and decide the open gaps. Return False if work is left."""
         claims = self._claims
-        if (claims.open_log or not claims.has_lease) and (leftovers := claims.take_leftovers()):
+        if (claims.open_log or not claims.has_lease) and (leftovers := self._open_gaps.take_leftovers()):
             await for_each(leftovers, partial(self._decide_leftover, await self._history_reader.read_runs()))
         log = claims.open_log
         if self._term is not None and not self._term.log.has_same_term(log):
             for name in self._term.found:
                 self._checkpoints.release(name)
             self._term = None
-        if self._led is not None and not claims.follows(self._led):
+        if self._led is not None and not claims.follows_log_of(self._led):
             # A reload has moved this node to another election.
             self._led = None
             await self._last_leader.finish()
@@ -150,7 +152,8 @@ class LogGaps(RunObserver):
         is_done &= await self._adopt_checkpoints(term)
         boot = self._clock.now().boot
         term.work = {
-            gap: term.work.get(gap) or _Work(list(log.jobs), boot + STORE_TIMEOUT, boot) for gap in claims.gaps
+            gap: term.work.get(gap) or _Work(list(log.jobs), boot + STORE_TIMEOUT, boot)
+            for gap in self._open_gaps.ready
         }
         for gap, work in term.work.items():
             is_done &= await self._decide_gap(term, gap, work)
@@ -161,7 +164,7 @@ class LogGaps(RunObserver):
         """Log the schedules for the next leader, as soon as no gap needs those of the last."""
         jobs, week = term.log.jobs, int(self._claims.wall) // WEEK
         is_recorded = term.recorded[0] is jobs and term.recorded[1] == week
-        if is_recorded or self._claims.gaps or not term.log.has_same_term(self._claims.open_log):
+        if is_recorded or self._open_gaps.ready or not term.log.has_same_term(self._claims.open_log):
             return
         term.recorded = (jobs, week)
         found = Schedules.record(jobs.values(), self._claims.wall, LOGGED_BYTES - BYTES_PER_LISTED_JOB * len(jobs))
@@ -230,7 +233,7 @@ class LogGaps(RunObserver):
                 return False
             # The sweep decides what is in the window.
             others = [TimeRange(int(self._claims.wall - self._claims.window), span(left).until)]
-            others += map(TimeRange.of, self._claims.backlog.get(job.name, ()))
+            others += map(TimeRange.of, self._open_gaps.backlog.get(job.name, ()))
             gaps = subtract((part for gap in left for part in past.find_open(gap, is_proven=True)), others)
         if not self._checkpoints.is_held(job.name) or (held := await self._checkpoints.read(job)) is None:
             return False
@@ -251,7 +254,7 @@ class LogGaps(RunObserver):
         )
         if may_wait and not (is_ready and (gap.kind is not GapKind.UNKNOWN or self._last_leader.is_read)):
             return False
-        backlog = sum(map(len, self._claims.backlog.values()))
+        backlog = sum(map(len, self._open_gaps.backlog.values()))
         if backlog < work.backlog or not work.is_full:
             work.shrunk_at = boot
         work.backlog, work.is_full = backlog, False
@@ -265,11 +268,11 @@ class LogGaps(RunObserver):
             return False
         await self._history.wait_stored(STORE_TIMEOUT if self._state.is_open else 0.0)
         if self._is_open(term, gap):
-            self._claims.close_gap(gap)
+            self._open_gaps.close(gap)
         return True
 
     def _is_open(self, term: _Term, gap: Gap) -> bool:
-        return term.log.has_same_term(self._claims.open_log) and gap in self._claims.gaps
+        return term.log.has_same_term(self._claims.open_log) and gap in self._open_gaps.ready
 
     async def _visit(self, term: _Term, gap: Gap, work: _Work, runs: RunsSnapshot, name: str) -> None:
         job = self._gate.jobs.get(name)
@@ -312,7 +315,7 @@ class LogGaps(RunObserver):
         return Presence(0, former=former, edited_at=self._snapshots.find_edit_time(job) or loaded_at)
 
     def _list_ranges(self, gap: Gap, job: Job) -> list[TimeRange]:
-        return [each for each in self._claims.list_ranges(gap, job.name) if has_occurrence(job.schedule, each)]
+        return [each for each in self._open_gaps.list_ranges(gap, job.name) if has_occurrence(job.schedule, each)]
 
     def _decide(self, job: Job, gaps: Sequence[TimeRange], window: Window | None, must_give_up: bool) -> bool:
         if self._missed.catch_up_or_skip(job, gaps, Reason.OUTSIDE_WINDOW, self._claims.wall, window):

@@ -79,7 +79,7 @@ class LeaderCalls:
     @property
     def _has_log(self) -> bool:
         # An election that has not started yet may turn out to have a claim log.
-        return self._claims.is_enabled or (self._cluster.elects and not self._cluster.is_running)
+        return self._claims.uses_log or (self._cluster.elects and not self._cluster.is_running)
 
     def is_here(self, name: str) -> bool:
         """Return True if this node answers the requests about a job. Only a leader answers for an unknown one."""

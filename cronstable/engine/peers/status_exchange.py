@@ -200,7 +200,7 @@ class StatusExchange:
         if self._is_quick:
             return boot >= self._read_at + QUICK_INTERVAL / 2
         # A leader's claims driver reads the entries, which makes a second read unnecessary.
-        return not self._claims.has_term and boot >= self._read_at + POLL_INTERVAL / 2
+        return not self._claims.had_lease_last_round and boot >= self._read_at + POLL_INTERVAL / 2
 
     @property
     def _is_quick(self) -> bool:

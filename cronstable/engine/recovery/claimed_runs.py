@@ -10,6 +10,7 @@ from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.claims.open_log import OpenLog
+from cronstable.engine.claims.run_claims import RunClaims
 from cronstable.engine.claims.values import should_start_unclaimed
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.observer import RunObserver
@@ -39,6 +40,7 @@ class ClaimedRuns(RunObserver):
     _runs: DurableRuns
     _launcher: Launcher
     _claims: LocalClaims
+    _run_claims: RunClaims
     _cluster: ClusterManager
     _gate: Gate
     _runners: RunnerFactories
@@ -51,12 +53,12 @@ class ClaimedRuns(RunObserver):
         self._probe = SharedRead(self._reach_store)
 
     def on_started(self, job: Job, run: LiveRun) -> None:
-        if self._runners.is_durable(job) and self._claims.is_claimed(run.key.run_id):
+        if self._runners.is_durable(job) and self._run_claims.is_claimed(run.key.run_id):
             self._runs.register(run.key.run_id, self)
 
     def sync(self) -> frozenset[str]:
         """Adopt or leave runs to match the leadership. Return the jobs whose occurrences have to wait."""
-        if not self._claims.has_term:
+        if not self._claims.had_lease_last_round:
             for run in self._list_own():
                 if self._gate.has_moved(run.request.job):
                     self._runs.leave(run)
@@ -74,7 +76,7 @@ class ClaimedRuns(RunObserver):
         self._term = log.nonce
         self._unlogged &= self._runs.active.keys()
         for run in self._list_own():
-            if self._claims.is_open(run.id):
+            if self._run_claims.is_open(run.id):
                 continue
             if log.may_lack_records:
                 self._unlogged.add(run.id)
@@ -90,7 +92,7 @@ class ClaimedRuns(RunObserver):
             if is_kept:
                 held.append(job)
             else:
-                self._claims.adopt(found.key.run_id)
+                self._run_claims.adopt(found.key.run_id)
                 self._adopted_at[found.key.run_id] = boot
                 self._launcher.adopt(self._runs.prepare_adoption(job, found, self))
         recent = self._adopted_at.items()
@@ -117,7 +119,7 @@ class ClaimedRuns(RunObserver):
         return log is not None and await log.entries() is not None
 
     def confirm(self, run_id: str) -> None:
-        self._claims.confirm(run_id)
+        self._run_claims.confirm(run_id)
 
     def give_up(self, job: Job, run: OpenRun, *, has_row: bool) -> None:
         if (log := self._claims.open_log) is not None:

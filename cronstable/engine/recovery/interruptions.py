@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from cronstable.config.current import Current
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.claims.outbox_store import OutboxStore
+from cronstable.engine.claims.run_claims import RunClaims
 from cronstable.engine.ending import RunEnding
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import Observers, RunObserver
@@ -39,6 +40,7 @@ class Interruptions:
     _survivors: Survivors
     _once: OncePerCluster
     _claims: LocalClaims
+    _run_claims: RunClaims
     _outbox: OutboxStore
     _journal: Journal
     _ending: RunEnding
@@ -178,7 +180,7 @@ class Interruptions:
         """Return True if the leader resolves a listed run through its claim. Only the log shows if it has ended."""
         if not (run.claimed and self._state.shared and job is not None and self._claims.needs_claim(job)):
             return False
-        return self._claims.open_log is None or self._claims.is_open(run.key.run_id)
+        return self._claims.open_log is None or self._run_claims.is_open(run.key.run_id)
 
     async def _may_be_unreported(self, run: OpenRun, row: RunRecord, *, from_claim_log: bool) -> bool:
         """Return True if the run failed, and its daemon was lost before it had reported that or passed it on."""
@@ -201,7 +203,7 @@ class Interruptions:
                 return False
             self._lists.add(adopted)
         if run.claimed:
-            self._claims.adopt(run.key.run_id)
+            self._run_claims.adopt(run.key.run_id)
         return True
 
     def _record(self, record: RunRecord) -> None:

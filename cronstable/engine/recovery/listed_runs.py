@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.run_claims import RunClaims
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.recovery.durable_runs import DurableRun, DurableRuns
@@ -44,6 +45,7 @@ class ListedRuns(RunObserver):
     _lists: RunLists
     _once: OncePerCluster
     _claims: LocalClaims
+    _run_claims: RunClaims
     _cluster: ClusterManager
     _gate: Gate
     _runners: RunnerFactories
@@ -57,7 +59,7 @@ class ListedRuns(RunObserver):
         """The adopted runs that cannot be followed, by run id. ``RunListWatch`` resolves and removes them."""
 
     def on_started(self, job: Job, run: LiveRun) -> None:
-        if self._runners.is_durable(job) and not self._claims.is_claimed(run.key.run_id):
+        if self._runners.is_durable(job) and not self._run_claims.is_claimed(run.key.run_id):
             self._runs.register(run.key.run_id, self)
 
     def has_moved(self, run: OpenRun) -> bool:
@@ -94,7 +96,7 @@ class ListedRuns(RunObserver):
             return True
         if run.claimed and self._cluster.elects:
             # The leader finds the run in the claim log, and reads only its handle here.
-            return not is_shared if self._claims.open_log is None else not self._claims.is_open(run_id)
+            return not is_shared if self._claims.open_log is None else not self._run_claims.is_open(run_id)
         is_mine = not is_shared or (run.key.scheduled_at is None and self._lists.is_inherited(run))
         if (is_mine or self._is_owner(job)) and self._lists.get_own(run_id) is None:
             self._wanted[_make_key(run)] = (job, run)

@@ -18,6 +18,7 @@ from msgspec import Struct, field
 from cronstable.config.current import Current
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.claims.outbox_store import OutboxStore
+from cronstable.engine.claims.run_claims import RunClaims
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
@@ -62,6 +63,7 @@ class Outbox(RunObserver):
 
     _current: Current
     _claims: LocalClaims
+    _run_claims: RunClaims
     _state: StateClient
     _history: RunHistory
     _store: OutboxStore
@@ -122,7 +124,7 @@ class Outbox(RunObserver):
     def is_handed_on(self, record: RunRecord) -> bool:
         """Return True if the next leader would learn the result from the claim log, or if the log is full."""
         result = self._pending.get(entries.identify(record))
-        if result is None or not self._claims.has_log or result in self._unsaved:
+        if result is None or not self._claims.follows_log or result in self._unsaved:
             return True
         return self._store.find_fence(ROW + result.name) is not None
 
@@ -134,17 +136,17 @@ class Outbox(RunObserver):
 
     def close_claim(self, record: RunRecord) -> None:
         """Have the end of a run logged as soon as the loss of this daemon would lose neither its row nor a report."""
-        self._claims.end_run(record)
+        self._run_claims.end_run(record)
         result = self._pending.get(entries.identify(record))
         # Only a shared store shows the next leader that a run with an open claim has succeeded.
         if result is not None and (self._state.shared or self._state.info is None or result.is_failure):
-            result.holds_claim = self._claims.hold_end(record.key.run_id)
+            result.holds_claim = self._run_claims.hold_end(record.key.run_id)
             self._update(result)
 
     def _release(self, result: _PendingResult) -> None:
         if result.holds_claim:
             result.holds_claim = False
-            self._claims.release_end(result.record.key.run_id, is_urgent=result.is_failure)
+            self._run_claims.release_end(result.record.key.run_id, is_urgent=result.is_failure)
 
     def _release_stored(self) -> None:
         while self._stored:
@@ -197,8 +199,9 @@ class Outbox(RunObserver):
     def _update(self, result: _PendingResult) -> None:
         """Save or remove the result's entries, and release its claim once a crash would lose no failure."""
         is_pending = result.awaits_row or bool(result.recipients)
+        is_claimed = self._run_claims.is_claimed(result.record.key.run_id)
         # Without an open claim, nothing else would make another daemon look at the run.
-        if (result.recipients or result.record.interrupted) and not self._claims.is_claimed(result.record.key.run_id):
+        if (result.recipients or result.record.interrupted) and not is_claimed:
             result.due_at = -math.inf
         if is_pending and result.due_at > -math.inf:
             self._recent[result] = None
@@ -225,11 +228,11 @@ class Outbox(RunObserver):
 
     def _replace_entries(self, result: _PendingResult) -> bool:
         """Replace the result's entries by those for what is still pending. Return False if one does not fit."""
-        has_log = self._claims.has_log
+        follows_log = self._claims.follows_log
         wanted: dict[str, Collection[Recipient]] = {}
-        if result.recipients and (has_log or self._state.configured):
+        if result.recipients and (follows_log or self._state.configured):
             wanted[entries.make_report_key(result.name, result.recipients)] = result.recipients
-        if result.awaits_row and (has_log or wanted or ROW + result.name in result.entries):
+        if result.awaits_row and (follows_log or wanted or ROW + result.name in result.entries):
             wanted[ROW + result.name] = ()
         had_reports = any(key.startswith(REPORT) for key in result.entries)
         for key in sorted(result.entries - wanted.keys()):

@@ -16,6 +16,7 @@ from attrs import define
 
 from cronstable.config.current import Current
 from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.run_claims import RunClaims
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.reporting.alerts import Alerts
 from cronstable.engine.reporting.outbox import Outbox
@@ -57,6 +58,7 @@ class Outcomes(RunObserver):
     _tasks: TaskGroup
     _current: Current
     _claims: LocalClaims
+    _run_claims: RunClaims
     _state: StateClient
     _history: RunHistory
     _once: OncePerCluster
@@ -80,7 +82,7 @@ class Outcomes(RunObserver):
     def report_result(self, job: Job, record: RunRecord, *, will_retry: bool) -> None:
         """Report a run of this daemon that has just ended."""
         if record.interrupted and needs_rerun(job, record.key):
-            will_retry = self._claims.is_claimed(record.key.run_id) or self._state.is_lasting
+            will_retry = self._run_claims.is_claimed(record.key.run_id) or self._state.is_lasting
         if record.outcome is not Outcome.UNKNOWN or record.key.run_id not in self._taken:
             self._publish(job, record, select_hooks(record.outcome, will_retry=will_retry), has_just_ended=True)
 
@@ -94,7 +96,7 @@ class Outcomes(RunObserver):
 
     def report_given_up(self, job: Job, record: RunRecord) -> None:
         """Report a failure as permanent, because its planned retry will not happen."""
-        if not self._claims.owns_claim(record.key.run_id) and self._get_fence(record) is not None:
+        if not self._run_claims.owns_claim(record.key.run_id) and self._get_fence(record) is not None:
             self.take(GIVEN_UP + record.key.run_id)
         self._publish(job, record, ("onPermanentFailure",))
 
@@ -119,7 +121,7 @@ class Outcomes(RunObserver):
         is_in_doubt = False
         if recipients:
             self._outbox.add_reports(record, recipients)
-            is_in_doubt = has_just_ended and self._claims.owns_claim(record.key.run_id) and self._may_be_shared
+            is_in_doubt = has_just_ended and self._run_claims.owns_claim(record.key.run_id) and self._may_be_shared
         if is_in_doubt or (reports and job.name in self._turns):
             turn, before = anyio.Event(), self._turns.get(job.name)
             self._turns[job.name] = turn
@@ -148,7 +150,7 @@ class Outcomes(RunObserver):
     def _get_fence(self, record: RunRecord | None = None) -> int | None:
         """Return the fence of the term that this node leads, if that term has the run's claim open."""
         log = self._claims.open_log
-        is_open = record is None or self._claims.is_open(record.key.run_id)
+        is_open = record is None or self._run_claims.is_open(record.key.run_id)
         return log.lease_fence if log is not None and is_open else None
 
     async def _publish_later(
@@ -199,7 +201,7 @@ class Outcomes(RunObserver):
         self._acknowledge(report.record, [(report.event, reporter)])
 
     def _acknowledge(self, record: RunRecord, recipients: Collection[Recipient]) -> None:
-        if self._outbox.acknowledge(record, recipients) and self._claims.has_log and self._state.shared:
+        if self._outbox.acknowledge(record, recipients) and self._claims.follows_log and self._state.shared:
             self._reported.add((record.key.run_id, entries.identify(record)))
             if not self._is_marking:
                 self._is_marking = True
@@ -214,7 +216,7 @@ class Outcomes(RunObserver):
     async def _mark_unlogged(self, reported: list[tuple[str, str]]) -> None:
         """Note in the state store the deliveries that the claim log has not taken, so that no leader repeats them."""
         whole = (run for run, _ in reported if run in self._taken or GIVEN_UP + run not in self._taken)
-        keys = [mark_reported(run_id) for run_id in whole if self._claims.is_open(run_id)]
+        keys = [mark_reported(run_id) for run_id in whole if self._run_claims.is_open(run_id)]
         keys += self._outbox.list_unlogged_deliveries(name for _, name in reported)
         if keys:
             await self._once.win_all(keys)

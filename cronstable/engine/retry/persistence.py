@@ -160,7 +160,7 @@ class SavedRetries:
             before.over = True
             if make_entry_key(before.pending) != make_entry_key(pending):
                 self._remove_from_outbox(before)
-        if self._claims.covers(job) and not (entry.is_stored and self._scopes.can_move_retry(job)):
+        if self._claims.uses_log_for(job) and not (entry.is_stored and self._scopes.can_move_retry(job)):
             self._outbox.put_in_log(make_entry_key(pending), encode_entry(job.name, pending))
         if self.enabled:
             self._background.start(partial(self._write_pending, entry))
@@ -193,7 +193,7 @@ class SavedRetries:
                     entry.is_stored = await self._retry_log.append(name, entry.pending)
             if not (entry.is_stored or entry.taken or entry.over):
                 await self._clock.sleep(STORE_RETRY_DELAY)
-        if not (entry.is_stored and self._claims.covers(entry.job)):
+        if not (entry.is_stored and self._claims.uses_log_for(entry.job)):
             return
         if not self._scopes.can_move_retry(entry.job):
             await self._mark_as_logged(entry)
@@ -214,7 +214,7 @@ class SavedRetries:
     def _is_logged(self, entry: _SavedRetry) -> bool:
         """Return True if another leader may have found the attempt in the claim log."""
         fence = entry.pending.logged_in or self._outbox.find_fence(make_entry_key(entry.pending))
-        return self._claims.covers(entry.job) and (entry.adopted or fence is not None)
+        return self._claims.uses_log_for(entry.job) and (entry.adopted or fence is not None)
 
     def _remove_from_outbox(self, entry: _SavedRetry) -> None:
         self._outbox.remove(make_entry_key(entry.pending))
@@ -306,7 +306,7 @@ class SavedRetries:
             entry.over = True
             self._remove_from_outbox(entry)
             entry = _SavedRetry(entry.job, again)
-        if self._claims.covers(entry.job) and not (entry.is_stored and self._scopes.can_move_retry(entry.job)):
+        if self._claims.uses_log_for(entry.job) and not (entry.is_stored and self._scopes.can_move_retry(entry.job)):
             self._outbox.release(make_entry_key(entry.pending), encode_entry(name, entry.pending))
         if self._scopes.get_retry_rule(entry.job) is OtherRetry.INHERIT and not entry.job.schedule.reboot:
             self._left.append(entry)
@@ -325,7 +325,7 @@ class SavedRetries:
         )
         self._ends.pop(record.planned.identity, None)
         entry.over = True
-        if self._claims.covers(entry.job):
+        if self._claims.uses_log_for(entry.job):
             # The outbox entry tells the leader at once. Its next scan may be a minute away.
             self._remove_from_outbox(entry)
             self._outbox.release(make_entry_key(record), encode_entry(name, record))
@@ -373,7 +373,7 @@ class SavedRetries:
             await self._background.finish(LOCK_RETRY_DELAY)
         for entry, report in self._unsaved.items():
             entry.over = True
-            if not (entry.is_stored or self._claims.covers(entry.job)):
+            if not (entry.is_stored or self._claims.uses_log_for(entry.job)):
                 report()
                 closing = self._retry_log.make_closing_record(SettleReason.CANCELLED, entry.pending.planned)
                 self._retry_log.write(entry.job.name, closing)

@@ -268,7 +268,7 @@ class Retries(RunObserver):
             self._give_way_early(self._jobs[name])
 
     def _give_way_early(self, job: Job) -> None:
-        if self._claims.covers(job) and not self._scopes.can_move_retry(job) and self._has_moved(job):
+        if self._claims.uses_log_for(job) and not self._scopes.can_move_retry(job) and self._has_moved(job):
             self._give_way(job)
 
     def _leave(self, name: str) -> None:
@@ -277,7 +277,7 @@ class Retries(RunObserver):
             self._log.info("job %s: retry %d is left to the next daemon", name, self._get_next_attempt(name))
             self._saved.leave(name, self._make_report(name))
             self._step(name, SequenceEnded())
-        elif self._claims.covers(self._jobs[name]):
+        elif self._claims.uses_log_for(self._jobs[name]):
             self._abandon(name, STOPPING)
         else:
             self._ends.announce(name, self._get_next_attempt(name), STOPPING)

@@ -316,7 +316,7 @@ class RetryScan(RunObserver):
         """Warn of an attempt that only another node can make, or end it if that node is gone for good."""
         job, planned = self._gate.jobs.get(name), record.planned
         # With a claim log, the leader has inherited such an attempt and reports it.
-        is_told = job is not None and self._claims.covers(job)
+        is_told = job is not None and self._claims.uses_log_for(job)
 
         def report() -> None:
             self._ends.abandon(name, planned.scheduled_at, planned.attempt, NODE_GONE)
@@ -466,7 +466,7 @@ class RetryScan(RunObserver):
         if job is None or found is None or found[0].failed is None or self._is_known(name, found[0]):
             return None
         planned, now = found[0], anyio.current_time()
-        if can_move and not (self._claims.covers(job) and job.options.cluster_policy is ClusterPolicy.LEADER):
+        if can_move and not (self._claims.uses_log_for(job) and job.options.cluster_policy is ClusterPolicy.LEADER):
             return None
         if (can_move and self._claims.open_log is None) or (runs := await self._history.read_latest(name)) is None:
             return RETRY_DELAY

@@ -10,6 +10,7 @@ from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.admission.lookups import POLL_INTERVAL
 from cronstable.engine.admission.rules.statuses import STATUSES
 from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.open_gaps import OpenGaps
 from cronstable.model.admission import ActiveAttempt, JobRules, OccurrenceStatus
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Decision, DecisionRing, Verdict
@@ -95,7 +96,13 @@ class SimAdmissions:
         self._woken = FiberWakeup(process.node)
         log = logging.getLogger("cronstable.simulate")
         self.component = Admissions(
-            daemon=daemon, claims=claims, stored=_NoWaitStore(), woken=self._woken, lookup_wakeup=self._woken, log=log
+            daemon=daemon,
+            claims=claims,
+            open_gaps=OpenGaps(claims),
+            stored=_NoWaitStore(),
+            woken=self._woken,
+            lookup_wakeup=self._woken,
+            log=log,
         )
 
     def run(self, is_open: Callable[[str, EpochSeconds], bool]) -> Steps[None]:

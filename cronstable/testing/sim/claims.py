@@ -5,6 +5,7 @@ from __future__ import annotations
 from cronstable.engine.claims.driver import STOP_TIMEOUT
 from cronstable.engine.claims.launch import ClaimLauncher
 from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.open_gaps import OpenGaps
 from cronstable.engine.claims.rules.gaps import GapKind
 from cronstable.engine.claims.rules.handover import Handover
 from cronstable.engine.claims.rules.session import SWEEP_INTERVAL, Session
@@ -55,6 +56,7 @@ class SimClaims:
         self._checker = network.checker
         self._lease = lease
         self._claims = claims
+        self._open_gaps = OpenGaps(claims)
         self._runs = runs
         self._is_in_round = True
         rng, clock = process.rng.fork("claims"), FiberClock(node)
@@ -107,14 +109,13 @@ class SimClaims:
 
     def _settle_gaps(self) -> None:
         """Skip the occurrences that have left the window. ``onMissed`` is not simulated."""
-        claims = self._claims
-        for gap in claims.gaps:
+        for gap in self._open_gaps.ready:
             for job in self._world.jobs.values() if gap.kind is GapKind.MISSED else ():
-                for part in claims.list_ranges(gap, job.name):
+                for part in self._open_gaps.list_ranges(gap, job.name):
                     after, until = part.after, part.until
                     times = job.schedule.fires(max(after, int(self._world.setup.start)), until, until - after)
                     self._checker.record_gap(self._node, job.name, times)
-            claims.close_gap(gap)
+            self._open_gaps.close(gap)
 
     def _resolve_abandoned(self, session: Session) -> None:
         """Record abandoned claims as interrupted at once, because there is no state store or process table to ask."""

@@ -11,6 +11,7 @@ from msgspec import Struct, field
 from cronstable.election.rules import gate
 from cronstable.engine.admission.admissions import AdmittingLauncher
 from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.run_claims import RunClaims
 from cronstable.engine.gate.gate import CHECKS, make_final
 from cronstable.engine.journal.deferred_ends import DeferredEnds
 from cronstable.engine.occurrences.due import BACKWARD_LIMIT, DueOccurrence, DueQueue, Missed
@@ -66,6 +67,7 @@ class SimScheduler:
         self._checker = checker
         self._lease = lease
         self._claims = claims
+        self._run_claims = RunClaims(claims, FiberClock(process.node))
         self._node = process.node
         self._rng = process.rng.fork("runs")
         self._runs: dict[str, list[_ActiveRun]] = {}
@@ -241,7 +243,7 @@ class SimScheduler:
         if refusal is None:
             self.record(run.job, run.key.scheduled_at, decision)
             self._checker.check_start(self._process, run.job, run.key, None if claim is None else claim.fence)
-            self._claims.on_started(run.job, run.as_live())
+            self._run_claims.on_started(run.job, run.as_live())
             self._world.on_moment(self._node, Moment.STARTED)
             yield from self._wait_for_exit(run)
         else:
@@ -251,7 +253,7 @@ class SimScheduler:
         if refusal is None:
             self._checker.record_result(run.key)
             row = RunRecord(run.key, self._draw_outcome(run), None, None, self._process.now().wall, None)
-            self._claims.end_run(row)
+            self._run_claims.end_run(row)
             self._admissions.on_recorded(row)
             self._on_run_ended(row)
         else:

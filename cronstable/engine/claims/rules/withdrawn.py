@@ -32,7 +32,7 @@ class Withdrawn:
     def __init__(self) -> None:
         self._reloads: list[tuple[float, list[tuple[Job, float]]]] = []  # boot times of the reload and of each load
         self.leftovers: list[Leftover] = []
-        """The undecided times that this node has to record. ``LocalClaims.take_leftovers`` empties the list."""
+        """The undecided times that this node has to record. ``OpenGaps.take_leftovers`` empties the list."""
 
     def add(self, jobs: Mapping[str, Job], before: JobSet, after: JobSet, now: Instant) -> None:
         """Remember those ``jobs`` of the set ``before`` that have been due, and that ``after`` lacks."""

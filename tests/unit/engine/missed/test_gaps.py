@@ -455,7 +455,7 @@ async def test_a_job_that_the_log_lacks_keeps_its_gap(limit, is_new, state, caug
             await world.live(100, 5)
         if is_cut_short:
             with monkeypatch.context() as patch:
-                patch.setattr("cronstable.engine.claims.local.LocalClaims.gaps", ())
+                patch.setattr("cronstable.engine.claims.open_gaps.OpenGaps.ready", ())
                 async with world.life(1330, 31) as node:
                     await anyio.sleep(30)
                     await node.stop()

@@ -1,0 +1,95 @@
+"""Checks the table in the docstring of ``LocalClaims`` against whole daemons in each phase."""
+
+import re
+
+import anyio
+import pytest
+
+from cronstable.engine.claims.driver import ClaimsDriver
+from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.writer import LogWriter
+from tests.daemons import Fleet, make_job, virtual
+
+JOB = make_job()
+
+
+def read_table():
+    """Return the members that are true in each phase."""
+    _, header, body, _ = re.split(r"(?m)^ *=[= ]+$", LocalClaims.__doc__)
+    _, *phases = re.split(r" {2,}", header.strip())
+    rows = [line.split() for line in body.strip().splitlines()]
+    return {phase: {row[0]: row[column] == "x" for row in rows} for column, phase in enumerate(phases, 1)}
+
+
+TABLE = read_table()
+
+
+def ask(claims, member):
+    name, _, argument = member.rstrip(")").partition("(")
+    value = getattr(claims, name)
+    if argument == "session":
+        return claims.session is not None and value(claims.session)
+    return value(JOB) if argument else bool(value)
+
+
+class Samples(dict):
+    """The answers of the newest daemon's ``LocalClaims``, by phase. The first sample of a phase counts."""
+
+    def take(self, phase):
+        self.setdefault(phase, {member: ask(self.claims, member) for member in TABLE[phase]})
+
+
+@pytest.fixture
+def samples(monkeypatch):
+    """Sample the three phases that last only until the driver's next step."""
+    samples, run, run_round, lead = Samples(), ClaimsDriver.run, LogWriter.run_round, LogWriter._lead
+
+    async def sample_run(driver):
+        samples.claims = driver._claims
+        samples.pop("starting", None)
+        samples.take("starting")
+        await run(driver)
+
+    async def sample_round(writer):
+        if "follower" in samples and writer._claims is samples.claims and writer.log.term is not None:
+            samples.take("won")
+        return await run_round(writer)
+
+    async def sample_lead(writer):
+        if "won" in samples:
+            samples.take("opening")
+        return await lead(writer)
+
+    monkeypatch.setattr(ClaimsDriver, "run", sample_run)
+    monkeypatch.setattr(LogWriter, "run_round", sample_round)
+    monkeypatch.setattr(LogWriter, "_lead", sample_lead)
+    return samples
+
+
+@virtual
+async def test_the_table_shows_what_each_member_answers_in_each_phase(samples):
+    async with Fleet(JOB, election="lease").running() as fleet:
+        await fleet.start("a", wait=2)
+        samples.take("no log")
+
+    async with Fleet(JOB, election="claims", lasts=600).running() as fleet:
+        first = await fleet.start("a", wait=2)
+        node = await fleet.start("b", wait=2)
+        samples.take("follower")
+        await first.stop()
+        await fleet.wait_until(10)
+        samples.take("leading")
+        node.cut_off = True
+        await anyio.sleep(20)
+        samples.take("cut off")
+        node.heal()
+        await anyio.sleep(20)
+        node.request_stop()
+        samples.take("stopping")
+        await anyio.sleep(10)
+        assert node.is_running
+        samples.take("left")
+
+    assert samples.keys() == TABLE.keys()
+    wrong = [(phase, member) for phase, row in TABLE.items() for member in row if samples[phase][member] != row[member]]
+    assert wrong == []
