@@ -84,30 +84,10 @@ def certify(module: ModuleType | str, *, capabilities: Iterable[Capability] = ()
 
     Raises ``NotCertified`` if a test of the kit is changed or skipped, or if a capability has no suite.
     """
-    if isinstance(module, str):
-        module = sys.modules[module]
-    suites: list[type[ContractKit]] = [
-        cls
-        for _, cls in inspect.getmembers(module, inspect.isclass)
-        if issubclass(cls, ContractKit) and cls.__module__ == module.__name__ and cls.__name__.startswith("Test")
-    ]
-    problems = [
-        f"{suite.__name__}: {problem}"
-        for suite in suites
-        for problem in (*find_overridden(suite), *find_skip_marks(suite))
-    ]
-    if problems:
-        raise NotCertified("tests of the contract kit are changed or skipped: " + "; ".join(problems))
+    suites = _find_suites(sys.modules[module] if isinstance(module, str) else module)
     declared = frozenset(capabilities)
-    for capability in sorted(declared):
-        missing = ", ".join(
-            kit.__name__ for kit in SUITES_BY_CAPABILITY.get(capability, ()) if not _has_suite(suites, kit)
-        )
-        if missing:
-            raise NotCertified(f"the capability {capability.name} has no proof: there is no test of {missing}")
-    expiring = [suite.expires_itself for suite in suites if issubclass(suite, LeaseFaultContract)]
-    if expiring and any(expiring) is not (Capability.EXPIRES_ITSELF in declared):
-        raise NotCertified("expires_itself of the fault suite and the capability EXPIRES_ITSELF disagree")
+    _require_unchanged(suites)
+    _require_proofs(suites, declared)
     level = Level.NONE
     for step in (Level.SAFETY, Level.LIVENESS, Level.CLAIMS, Level.FAULTS):
         if not all(_has_suite(suites, kit) for kit in SUITES_BY_LEVEL[step]):
@@ -118,6 +98,39 @@ def certify(module: ModuleType | str, *, capabilities: Iterable[Capability] = ()
     present = [kit for kit in known if _has_suite(suites, kit)]
     tests = sum(len(kit.kit_tests()) for kit in present)
     return Certificate(level, tuple(kit.__name__ for kit in present), tests, _list_missing(level, present, declared))
+
+
+def _find_suites(module: ModuleType) -> list[type[ContractKit]]:
+    """Return the contract suites that ``module`` defines and pytest collects."""
+    return [
+        cls
+        for _, cls in inspect.getmembers(module, inspect.isclass)
+        if issubclass(cls, ContractKit) and cls.__module__ == module.__name__ and cls.__name__.startswith("Test")
+    ]
+
+
+def _require_unchanged(suites: list[type[ContractKit]]) -> None:
+    """Raise ``NotCertified`` if a suite changes or skips a test of the kit."""
+    problems = [
+        f"{suite.__name__}: {problem}"
+        for suite in suites
+        for problem in (*find_overridden(suite), *find_skip_marks(suite))
+    ]
+    if problems:
+        raise NotCertified("tests of the contract kit are changed or skipped: " + "; ".join(problems))
+
+
+def _require_proofs(suites: list[type[ContractKit]], declared: frozenset[Capability]) -> None:
+    """Raise ``NotCertified`` unless the suites test each declared capability."""
+    for capability in sorted(declared):
+        missing = ", ".join(
+            kit.__name__ for kit in SUITES_BY_CAPABILITY.get(capability, ()) if not _has_suite(suites, kit)
+        )
+        if missing:
+            raise NotCertified(f"the capability {capability.name} has no proof: there is no test of {missing}")
+    expiring = [suite.expires_itself for suite in suites if issubclass(suite, LeaseFaultContract)]
+    if expiring and any(expiring) is not (Capability.EXPIRES_ITSELF in declared):
+        raise NotCertified("expires_itself of the fault suite and the capability EXPIRES_ITSELF disagree")
 
 
 def _list_missing(level: Level, present: list[type[ContractKit]], declared: frozenset[Capability]) -> tuple[str, ...]:

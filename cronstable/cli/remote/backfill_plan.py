@@ -109,22 +109,32 @@ class Planner:
         open_times = [at for at in open_times if at not in covered]
         blocked, needless = dict[EpochSeconds, str](), self._needless.setdefault(job.name, set())
         for name, when in _list_parents(job) if checks_parents and open_times else ():
-            parent = self._histories.get(name) or self.read(name)
-            known = sorted({*parent.evidence.list_times(), *self.planned.get(name, ()), *self._needless.get(name, ())})
-            for at in open_times:
-                due = self._find_parent_time(name, known, at)
-                result = None if due is None else parent.evidence.get_result(due)
-                has_succeeded = is_done(result) or due in self.planned.get(name, ())
-                has_failed = result is not None and result.outcome in (Outcome.FAILURE, Outcome.UNKNOWN)
-                if (when == "failure" and has_succeeded) or due in self._needless.get(name, ()):
-                    needless.add(at)
-                elif not (has_failed if when == "failure" else has_succeeded):
-                    blocked.setdefault(
-                        at, f"its parent {name} has not {'failed' if when == 'failure' else 'succeeded'}"
-                    )
+            unmet, made_needless = self._check_parent(name, when, open_times)
+            needless.update(made_needless)
+            for at in unmet:
+                blocked.setdefault(at, f"its parent {name} has not {'failed' if when == 'failure' else 'succeeded'}")
         blocked = {at: why for at, why in sorted(blocked.items()) if at not in needless}
         todo = [at for at in open_times if at not in blocked and at not in needless]
         return Left(todo, sorted(covered), blocked)
+
+    def _check_parent(
+        self, name: str, when: str, times: Sequence[EpochSeconds]
+    ) -> tuple[list[EpochSeconds], list[EpochSeconds]]:
+        """Return the ``times`` at which the parent lacks the result ``when``, and those that it makes needless."""
+        parent = self._histories.get(name) or self.read(name)
+        planned, needless_for_parent = self.planned.get(name, set()), self._needless.get(name, set())
+        known = sorted({*parent.evidence.list_times(), *planned, *needless_for_parent})
+        unmet, needless = [], []
+        for at in times:
+            due = self._find_parent_time(name, known, at)
+            result = None if due is None else parent.evidence.get_result(due)
+            has_succeeded = is_done(result) or due in planned
+            has_failed = result is not None and result.outcome in (Outcome.FAILURE, Outcome.UNKNOWN)
+            if (when == "failure" and has_succeeded) or due in needless_for_parent:
+                needless.append(at)
+            elif not (has_failed if when == "failure" else has_succeeded):
+                unmet.append(at)
+        return unmet, needless
 
     def _find_parent_time(self, name: str, known: Sequence[EpochSeconds], at: EpochSeconds) -> EpochSeconds | None:
         """Return the parent's newest occurrence at or before ``at``, or None if it has no row."""

@@ -14,7 +14,7 @@ from cronstable.cli.remote.client import NodeClient, to_rows
 from cronstable.cli.remote.node_options import EPILOG, node_options, require_config
 from cronstable.cli.terminal import is_terminal, sanitize, show_json
 from cronstable.cron.exclusions import NamedCalendar
-from cronstable.model.definition import define_calendars, definitions, get_default, seal, sealing_key
+from cronstable.model.definition import Definition, define_calendars, definitions, get_default, seal, sealing_key
 from cronstable.model.fingerprint import REDACTED
 from cronstable.model.job import JOB_KEYS, InId, Job, Json
 
@@ -146,16 +146,7 @@ def compare(
     changed: list[tuple[Job, tuple[KeyChange, ...]]] = []
     not_compared: dict[str, tuple[str, ...]] = {}
     for job, definition in definitions(job for job in wanted if job.name in before):
-        old = _to_mapping(before[job.name].get("keys"))
-        seals, unknown = _to_mapping(before[job.name].get("hidden")), []
-        old_source = str(before[job.name].get("source"))
-        changes = [one for one in _find_changes(old, definition.keys) if not _is_copied(one, old_source, job.source)]
-        for name in [name for name in definition.hidden if name in seals]:
-            previous = seals[name]
-            if previous is None or key is None or _find_masked(old, name) != _find_masked(definition.keys, name):
-                unknown.append(name)
-            elif previous != seal(key, job.name, name, definition.hidden[name]):
-                changes.append(KeyChange((name,), REDACTED, REDACTED, hidden=True))
+        changes, unknown = _compare_job(before[job.name], job, definition, key)
         if changes:
             changed.append((job, tuple(changes)))
         if unknown:
@@ -166,6 +157,23 @@ def compare(
     other = running.get("job_set_id") != job_set_id and not (added or removed or changed)
     calendars = dict(_compare_calendars(_to_mapping(running.get("calendars")), define_calendars(defined)))
     return Difference(added, removed, tuple(changed), not_compared, other, calendars)
+
+
+def _compare_job(
+    running: Mapping[str, Json], job: Job, definition: Definition, key: bytes | None
+) -> tuple[list[KeyChange], list[str]]:
+    """Return the job's changed keys, and the masked keys that cannot be compared. ``key`` seals masked values."""
+    old, seals = _to_mapping(running.get("keys")), _to_mapping(running.get("hidden"))
+    old_source = str(running.get("source"))
+    changes = [one for one in _find_changes(old, definition.keys) if not _is_copied(one, old_source, job.source)]
+    unknown = []
+    for name in [name for name in definition.hidden if name in seals]:
+        previous = seals[name]
+        if previous is None or key is None or _find_masked(old, name) != _find_masked(definition.keys, name):
+            unknown.append(name)
+        elif previous != seal(key, job.name, name, definition.hidden[name]):
+            changes.append(KeyChange((name,), REDACTED, REDACTED, hidden=True))
+    return changes, unknown
 
 
 def _compare_calendars(old: Mapping[str, Json], new: Mapping[str, Json]) -> Iterator[tuple[str, CalendarChange]]:

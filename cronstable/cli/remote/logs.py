@@ -6,12 +6,14 @@ import json
 import sys
 import threading
 from collections import deque
-from collections.abc import Collection, Generator, Mapping, Sequence
+from collections.abc import Collection, Generator, Iterable, Mapping, Sequence
 from contextlib import closing
+from datetime import datetime
 from http import HTTPStatus
 from typing import Final
 
 import click
+from msgspec import Struct
 
 from cronstable.cli.registry import FAILED
 from cronstable.cli.remote.client import (
@@ -43,6 +45,59 @@ class _JobRemoved(Exception):
     """The followed job is not in the node's configuration, and its last run has ended."""
 
 
+class _RunPrinter(Struct, kw_only=True):
+    """Prints the messages of one run's log stream. The fields without a comment are the command's arguments."""
+
+    node: NodeClient
+    job: str
+    ran_on: str | None
+    run_id: str | None
+    follow: bool
+    times: bool
+    as_json: bool
+    summary: Mapping[str, Json]  # the node's, or empty with ``follow``
+    is_first: bool  # False for the later runs that ``follow`` shows
+    shown: str = ""  # the id of the run, once the stream has named it
+    in_cluster: bool = False
+    _cutoff: datetime | None = None
+
+    def print_all(self, messages: Iterable[Message]) -> None:
+        """Print the messages. Without ``follow``, stop at the first line that is newer than the command."""
+        # The node's clock gives the time. Without this limit, a run that keeps writing would never let us exit.
+        self._cutoff = parse_time(self.summary.get("generated_at"))
+        for message in messages:
+            if message.event == "line":
+                written = parse_time(message.data.get("at"))
+                if self._cutoff is not None and written is not None and written > self._cutoff:
+                    return
+                _show(message, self.times, self.as_json)
+            elif message.event == "run":
+                self._begin(message.data)
+            elif message.event == "gap":
+                _print_notice(f"lines {message.data.get('from')} to {message.data.get('to')} are not kept any more")
+            elif message.event == "end":
+                self._end(message.data)
+
+    def _begin(self, run: dict[str, Json]) -> None:
+        self.shown, self.in_cluster = str(run.get("run_id") or ""), "node" in run
+        if (note := run.get("note")) and self.is_first and not self.run_id:
+            _print_notice(sanitize(note))
+        other = None if run.get("node") == self.summary.get("node_name") else run.get("node")
+        if self.shown:
+            history = [] if self.follow else self.node.get_runs(self.job, build_query(node=self.ran_on))
+            _print_heading(history, self.shown, other)
+        # The other node's clock may be ahead, which must not cut off a finished run.
+        if other is not None and self._cutoff is not None and _is_over(self.node, self.job, self.shown):
+            self._cutoff = None
+
+    def _end(self, end: dict[str, Json]) -> None:
+        if self.run_id and end.get("reason") == "no-output":
+            require_run(self.node, self.job, self.run_id)
+        _explain_end(end, self.shown)
+        if self.shown and end.get("detail") and not self.follow:
+            raise click.exceptions.Exit(FAILED)
+
+
 @click.command("logs", epilog=EPILOG)
 @click.argument("job", type=JOB)
 @node_options
@@ -68,47 +123,32 @@ def logs_command(
     2 for wrong usage, 130 after Ctrl-C.
     """
     run_id = run_id and expand_run_id(node, job, run_id)
-    # Stop at lines written after now, by the node's clock. Otherwise a run that keeps writing would never let us exit.
     summary = {} if follow else node.get("/summary")
-    cutoff = parse_time(summary.get("generated_at"))
     wanted, earlier = run_id, deque[str](maxlen=100)
     while True:
-        shown, in_cluster = "", False
+        printer = _RunPrinter(
+            node=node,
+            job=job,
+            ran_on=ran_on,
+            run_id=run_id,
+            follow=follow,
+            times=times,
+            as_json=as_json,
+            summary=summary,
+            is_first=not earlier,
+        )
         with closing(_stream_log(node, job, wanted, ran_on, follow)) as messages:
-            for message in messages:
-                if message.event == "line":
-                    written = parse_time(message.data.get("at"))
-                    if cutoff is not None and written is not None and written > cutoff:
-                        return
-                    _show(message, times, as_json)
-                elif message.event == "run":
-                    shown, in_cluster = str(message.data.get("run_id") or ""), "node" in message.data
-                    if (note := message.data.get("note")) and not (earlier or run_id):
-                        _print_notice(sanitize(note))
-                    other = None if message.data.get("node") == summary.get("node_name") else message.data.get("node")
-                    if shown:
-                        _print_heading([] if follow else node.get_runs(job, build_query(node=ran_on)), shown, other)
-                    if other is not None:
-                        # The other node's clock may be ahead, which must not cut off a finished run.
-                        cutoff = None if cutoff is None or _is_over(node, job, shown) else cutoff
-                elif message.event == "gap":
-                    _print_notice(f"lines {message.data.get('from')} to {message.data.get('to')} are not kept any more")
-                elif message.event == "end":
-                    if run_id and message.data.get("reason") == "no-output":
-                        require_run(node, job, run_id)
-                    _explain_end(message.data, shown)
-                    if shown and message.data.get("detail") and not follow:
-                        raise click.exceptions.Exit(FAILED)
+            printer.print_all(messages)
         if not follow or run_id is not None:
             return
-        earlier.append(shown)
+        earlier.append(printer.shown)
         try:
-            newest = _wait_for_next(node, job, earlier, ran_on, in_cluster)
+            newest = _wait_for_next(node, job, earlier, ran_on, printer.in_cluster)
         except _JobRemoved:
             _print_notice(sanitize(f"the job {job} was removed"))
             return
         # In a cluster, the default may be an older run that failed on another node.
-        wanted = newest if in_cluster else None
+        wanted = newest if printer.in_cluster else None
 
 
 def _print_heading(history: Sequence[Mapping[str, Json]], run_id: str, other: Json) -> None:

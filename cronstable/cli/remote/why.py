@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from datetime import datetime, tzinfo
+from datetime import datetime
 from typing import Final, TypeAlias
 
 import click
@@ -66,6 +66,42 @@ class Decisions(Struct, frozen=True):
         return {"channel": self.channel, "nodes": [dict(node) for node in self.nodes]} if self.nodes else {}
 
 
+class _JobFacts(Struct, frozen=True):
+    """What a node knows about a job. ``entry`` is its document, and ``answer`` includes the attempts that wait."""
+
+    node: NodeClient
+    job: str
+    now: float
+    entry: Row
+    answer: Decisions
+    waiting: Sequence[Row]
+
+    @property
+    def per_node(self) -> bool:
+        """True if each node runs the job's occurrences on its own."""
+        return self.entry.get("clusterPolicy") == "EveryNode" or "nodes" in self.entry
+
+    @property
+    def has_calendars(self) -> bool:
+        """True if calendars exclude some of the job's times."""
+        return " except " in str(self.entry.get("schedule"))
+
+
+class _Found(Struct, frozen=True):
+    """The records about the time in question.
+
+    - ``decided``: the decisions that the nodes remember. ``matches``: the same, completed from the history.
+    - ``history``: the job's finished runs. ``runs``: its active runs and then the history.
+    - ``excluded``: the ``--json`` key about a later time that a calendar has excluded.
+    """
+
+    decided: list[Row]
+    matches: list[Row]
+    history: list[Row]
+    runs: list[Row]
+    excluded: Row = {}
+
+
 @click.command("why")
 @click.argument("job", type=JOB)
 @click.argument("when", metavar="[T]", required=False)
@@ -85,81 +121,110 @@ def why_command(context: click.Context, job: str, when: str | None, node: NodeCl
     Exit code: 0 on success, 1 if the request fails or no decision is remembered, 2 for wrong usage.
     """
     moment = None if when is None else parse_moment(when)
-    now = read_clock(context)
+    facts = _fetch_facts(node, job, read_clock(context))
+    found = _find_latest(facts) if moment is None else _find_at(facts, moment)
+    if moment is not None and (schedule := _check_not_due(facts, found, moment)) is not None:
+        if as_json:
+            gaps = _describe_decisions(found.matches, found.history, facts.answer)
+            show_json({"job": job, "decisions": gaps, "schedule": dict(schedule), **facts.answer.fleet})
+        else:
+            _print_lines(_format_not_due_answer(facts, found, moment, schedule))
+        return
+    conditions = _fetch_conditions(node)
+    notes = list(_format_notes(facts, found, conditions))
+    if not found.matches and not found.excluded:
+        raise NodeError("\n".join([_explain_no_match(facts, moment), *notes]))
+    if as_json:
+        show_json(_describe_answer(facts, found, conditions))
+    else:
+        _print_lines(_format_answer(facts, found))
+        _print_lines(notes)
+
+
+def _fetch_facts(node: NodeClient, job: str, now: float) -> _JobFacts:
     entry = node.get(build_job_path(job, "?removed=true"))
     answer, waiting = _fetch_decisions(node, job), to_rows(entry.get("waiting", []))
-    answer = structs.replace(answer, rows=add_waiting(answer.rows, waiting))
-    per_node = entry.get("clusterPolicy") == "EveryNode" or "nodes" in entry
+    return _JobFacts(node, job, now, entry, structs.replace(answer, rows=add_waiting(answer.rows, waiting)), waiting)
+
+
+def _find_latest(facts: _JobFacts) -> _Found:
+    """Fetch the records about the latest occurrence or manual run."""
+    decided = [row for group in _group_by_time(facts.answer.rows)[:1] for row in group]
+    history = _fetch_history(facts.node, facts.job, decided)
+    runs = _add_active(facts.entry, history)
+    matches = find_latest(decided, runs, per_node=facts.per_node)
+    if not facts.has_calendars:
+        return _Found(decided, matches, history, runs)
+    latest = max((last for row in matches for _, last in _get_covered_range(row)), default=0)
+    excluded = fetch_latest_exclusion(facts.node, facts.job, latest, int(facts.now))
+    return _Found(decided, matches, history, runs, excluded)
+
+
+def _find_at(facts: _JobFacts, moment: TimeArgument) -> _Found:
+    """Fetch the records about the occurrences at ``moment``."""
+    zone = get_job_zone(facts.entry)
+    in_gap = moment.is_in_dst_gap(facts.now, zone)
+    spans = [] if in_gap and moment.instant is None else moment.get_spans(facts.now, zone)
+    decided = _filter_by_time(facts.answer.rows, spans)
+    history = _fetch_history(facts.node, facts.job, decided, spans[0][0]) if spans else []
+    runs = _add_active(facts.entry, history)
+    return _Found(decided, add_history(decided, runs, spans, per_node=facts.per_node), history, runs)
+
+
+def _add_active(entry: Row, history: list[Row]) -> list[Row]:
+    """Put the active runs before the history. A run that ended between the two requests is listed once."""
+    ended = {row["run_id"] for row in history}
     active: list[Row] = [
         {**run, "outcome": "still running", "duration": None, "fail_reason": None}
         for run in to_rows(entry.get("running_on", []))
+        if run["run_id"] not in ended
     ]
-    has_calendars = " except " in str(entry.get("schedule"))
-    excluded: dict[str, Json] = {}
-    if moment is None:
-        decided = [row for group in _group_by_time(answer.rows)[:1] for row in group]
-        history = _fetch_history(node, job, decided)
-        runs = _add_active(active, history)
-        matches = find_latest(decided, runs, per_node=per_node)
-        if has_calendars:
-            latest = max((last for row in matches for _, last in _get_covered_range(row)), default=0)
-            excluded = fetch_latest_exclusion(node, job, latest, int(now))
-    else:
-        zone = get_job_zone(entry)
-        in_gap = moment.is_in_dst_gap(now, zone)
-        spans = [] if in_gap and moment.instant is None else moment.get_spans(now, zone)
-        decided = _filter_by_time(answer.rows, spans)
-        history = _fetch_history(node, job, decided, spans[0][0]) if spans else []
-        runs = _add_active(active, history)
-        matches = add_history(decided, runs, spans, per_node=per_node)
-        # A gap also covers the times between its occurrences.
-        is_due = any(row.get("source") != HISTORY or "count" not in _get_evidence(row) for row in matches)
-        schedule = None if is_due else _check_not_due(node, job, moment, now, zone, has_calendars=has_calendars)
-        if schedule is not None:
-            start = moment.get_spans(now, zone)[0][0]
-            asked = moment.text if in_gap or moment.day else format_rfc3339(start)
-            if as_json:
-                gaps = _describe_decisions(matches, history, answer)
-                show_json({"job": job, "decisions": gaps, "schedule": dict(schedule), **answer.fleet})
-                return
-            _print_lines(
-                format_not_due(job, asked, schedule, in_gap=in_gap, is_day=bool(moment.day), is_future=start > now)
-            )
-            for row in matches:
-                _print_lines(
-                    ["  the occurrences around that time:", *_format_decision(row, [], answer, is_settled=False)]
-                )
-            return
-    conditions = _fetch_conditions(node)
-    notes = [f"now on this node: {sanitize(row.get('message'))}" for row in conditions]
-    if others := [row for row in waiting if not any(match.get("waiting") == row for match in matches)]:
-        notes.append(_format_also_waiting(others))
-    if retry := format_retry(entry, now):
-        notes.append(f"pending: {retry}; `cronstable rerun` starts it now, and `cronstable cancel` drops it")
-    if entry.get("runs_source") == "none":
-        notes.append("the nodes share no history, so this answer lacks the results of other nodes")
-    if not matches and not excluded:
-        raise NodeError("\n".join([_explain_no_match(node, job, moment, answer, entry, now), *notes]))
-    if as_json:
-        added = [row for row in matches if row.get("source") == HISTORY]
-        entries = _describe_decisions(decided, history, answer) + _describe_decisions(added, runs, answer)
-        problems: dict[str, Json] = {"conditions": [*conditions]} if conditions else {}
-        problems |= {"retry": entry["retry"]} if retry else {}
-        show_json({"job": job, "decisions": entries, **answer.fleet, **problems, **excluded})
-        return
-    _print_lines(f"{job}, {line}" for line in format_exclusion(excluded.get("excluded")))
-    groups = _group_by_time(matches)
+    return [*active, *history]
+
+
+def _format_not_due_answer(facts: _JobFacts, found: _Found, moment: TimeArgument, schedule: Row) -> Iterator[str]:
+    """Yield the lines that say why the job was not due at ``moment``, and the gap that contains that time."""
+    zone = get_job_zone(facts.entry)
+    in_gap, start = moment.is_in_dst_gap(facts.now, zone), moment.get_spans(facts.now, zone)[0][0]
+    asked = moment.text if in_gap or moment.day else format_rfc3339(start)
+    yield from format_not_due(
+        facts.job, asked, schedule, in_gap=in_gap, is_day=bool(moment.day), is_future=start > facts.now
+    )
+    for row in found.matches:
+        yield "  the occurrences around that time:"
+        yield from _format_decision(row, [], facts.answer, is_settled=False)
+
+
+def _format_answer(facts: _JobFacts, found: _Found) -> Iterator[str]:
+    for line in format_exclusion(found.excluded.get("excluded")):
+        yield f"{facts.job}, {line}"
+    groups = _group_by_time(found.matches)
     for group in groups[:MAX_TIMES_SHOWN]:
-        _print_lines(_format_group(job, group, runs, answer, per_node=per_node))
+        yield from _format_group(facts, group, found.runs)
     if len(groups) > MAX_TIMES_SHOWN:
-        click.echo(f"and {format_count(len(groups) - MAX_TIMES_SHOWN, 'earlier one')}; --json shows all")
-    _print_lines([*_format_unanswered(answer), *notes])
+        yield f"and {format_count(len(groups) - MAX_TIMES_SHOWN, 'earlier one')}; --json shows all"
+    yield from _format_unanswered(facts.answer)
 
 
-def _add_active(active: list[Row], history: list[Row]) -> list[Row]:
-    """Put the active runs before the history. A run that ended between the two requests is listed once."""
-    ended = {row["run_id"] for row in history}
-    return [*(run for run in active if run["run_id"] not in ended), *history]
+def _format_notes(facts: _JobFacts, found: _Found, conditions: Iterable[Row]) -> Iterator[str]:
+    """Yield the lines about the present state of the node and the job."""
+    for row in conditions:
+        yield f"now on this node: {sanitize(row.get('message'))}"
+    if others := [row for row in facts.waiting if not any(match.get("waiting") == row for match in found.matches)]:
+        yield _format_also_waiting(others)
+    if retry := format_retry(facts.entry, facts.now):
+        yield f"pending: {retry}; `cronstable rerun` starts it now, and `cronstable cancel` drops it"
+    if facts.entry.get("runs_source") == "none":
+        yield "the nodes share no history, so this answer lacks the results of other nodes"
+
+
+def _describe_answer(facts: _JobFacts, found: _Found, conditions: list[dict[str, Json]]) -> dict[str, Json]:
+    """Return the object that ``--json`` prints."""
+    answer, added = facts.answer, [row for row in found.matches if row.get("source") == HISTORY]
+    entries = _describe_decisions(found.decided, found.history, answer) + _describe_decisions(added, found.runs, answer)
+    problems: dict[str, Json] = {"conditions": [*conditions]} if conditions else {}
+    problems |= {"retry": facts.entry["retry"]} if format_retry(facts.entry, facts.now) else {}
+    return {"job": facts.job, "decisions": entries, **answer.fleet, **problems, **found.excluded}
 
 
 def _describe_decisions(rows: Iterable[Row], history: list[Row], answer: Decisions) -> list[Json]:
@@ -227,16 +292,18 @@ def _fetch_history(node: NodeClient, job: str, matches: Sequence[Row], at: float
     )
 
 
-def _check_not_due(
-    node: NodeClient, job: str, moment: TimeArgument, now: float, zone: tzinfo | None, *, has_calendars: bool
-) -> Mapping[str, Json] | None:
+def _check_not_due(facts: _JobFacts, found: _Found, moment: TimeArgument) -> Row | None:
     """Fetch the reason why the job was not due at ``moment``.
 
     Return None if it was due, or if the time is in the future and no calendar excludes it.
     """
+    # A gap also covers the times between its occurrences, so it does not show that the job was due.
+    if any(row.get("source") != HISTORY or "count" not in _get_evidence(row) for row in found.matches):
+        return None
+    node, job, now, zone = facts.node, facts.job, facts.now, get_job_zone(facts.entry)
     spans = moment.get_spans(now, zone)
     if spans[0][0] > now:
-        reason = fetch_not_due_reason(node, job, *spans[0]) if has_calendars else None
+        reason = fetch_not_due_reason(node, job, *spans[0]) if facts.has_calendars else None
         return reason if reason is not None and reason.get("excluded") else None
     if moment.instant is None and moment.is_in_dst_gap(now, zone):
         # A skipped time maps to an hour earlier and later. Occurrences at those times are irrelevant.
@@ -303,11 +370,10 @@ def _find_runs(row: Row, history: list[Row], answer: Decisions) -> list[Row]:
     return [] if is_skip else [run for run in reversed(local) if run["run_id"] is not None]
 
 
-def _explain_no_match(
-    node: NodeClient, job: str, moment: TimeArgument | None, answer: Decisions, entry: Mapping[str, Json], now: float
-) -> str:
+def _explain_no_match(facts: _JobFacts, moment: TimeArgument | None) -> str:
     """Return the error message for a query that matched no decision."""
-    rows = answer.filter_local(answer.rows)
+    node, job, entry, now = facts.node, facts.job, facts.entry, facts.now
+    rows = facts.answer.filter_local(facts.answer.rows)
     wait = entry.get("scheduled_in")
     due = f"; it is due next at {format_rfc3339(round(now + wait))}" if isinstance(wait, int | float) else ""
     if entry.get("enabled") is False:
@@ -329,9 +395,7 @@ def _explain_no_match(
     return f"{node.label} remembers no decision about {job!r} at {format_rfc3339(start)}{since}{due}"
 
 
-def _format_group(
-    job: str, group: Sequence[Row], history: list[Row], answer: Decisions, *, per_node: bool
-) -> Iterator[str]:
+def _format_group(facts: _JobFacts, group: Sequence[Row], history: list[Row]) -> Iterator[str]:
     """Yield the lines that describe all nodes' decisions about one scheduled time."""
     due = group[0]["scheduled_at"]
     started = {row["run_id"] for row in group}
@@ -340,23 +404,35 @@ def _format_group(
         for run in reversed(history)
         if run["run_id"] is not None and (run["run_id"] in started or (due is not None and run["scheduled_at"] == due))
     ]
-    yield f"{job}, {_describe_cause(group[0], left)}"
+    yield f"{facts.job}, {_describe_cause(group[0], left)}"
+    for row, runs in _assign_runs(group, left, per_node=facts.per_node):
+        yield from _format_decision(row, runs, facts.answer, is_settled=group[0]["verdict"] == "run")
+    is_complete = due is None or any(row.get("source") == HISTORY or "waiting" in row for row in group)
+    if not is_complete:
+        yield from _format_undecided(group, facts.answer)
+
+
+def _assign_runs(group: Sequence[Row], runs: list[Row], *, per_node: bool) -> Iterator[tuple[Row, list[Row]]]:
+    """Yield the decisions to show, each with its runs. Retries and repeats go with the first one that fits them."""
+    started = {row["run_id"] for row in group}
     for row in group:
         if is_detail(row, group):
             continue
-        # Retries and repeats go with the first decision that they can belong to.
         others = started - {row["run_id"]}
-        candidates = [] if "waiting" in row else left
+        candidates = [] if "waiting" in row else runs
         own = [
             run
             for run in candidates
             if run["run_id"] not in others and (not per_node or run.get("node") == row["node"])
         ]
-        left = [run for run in left if run not in own]
-        yield from _format_decision(row, own, answer, is_settled=group[0]["verdict"] == "run")
+        runs = [run for run in runs if run not in own]
+        yield row, own
+
+
+def _format_undecided(group: Sequence[Row], answer: Decisions) -> Iterator[str]:
+    """Yield a line for each node that answered, but has no decision in ``group``."""
     decided = {row["node"] for row in group}
-    is_complete = due is None or any(row.get("source") == HISTORY or "waiting" in row for row in group)
-    for node in () if is_complete else answer.nodes:
+    for node in answer.nodes:
         if node["answered"] is True and node["node"] not in decided:
             rows = [row for row in answer.rows if row["node"] == node["node"]]
             since = (
@@ -376,23 +452,46 @@ def _describe_cause(row: Row, runs: Sequence[Row]) -> str:
 
 
 def _format_decision(row: Row, runs: list[Row], answer: Decisions, *, is_settled: bool) -> Iterator[str]:
-    verdict, reason = str(row["verdict"]), str(row["reason"])
-    cause = "" if row["reason"] is None else f": {sanitize(explain_skip(reason, _get_words(row)))}"
+    """Yield the lines about one decision and its runs. ``is_settled``: some node has started the occurrence."""
     if isinstance(waiting := row.get("waiting"), dict):
-        attempt, deadline = name_attempt(waiting), waiting.get("deadline")
-        yield f"  {f'{attempt} is ' if attempt else ''}held back on {row['node']}{cause}"
-        end = f"missed if it still waits at {_format_time(deadline)}" if deadline else "no deadline"
-        yield f"    since {_format_time(row['decided_at'])}; {end}"
+        yield from _format_held_back(row, waiting)
         return
-    # A provisional skip has cost nothing if another node started the occurrence.
-    missed = verdict == "skip" and is_missed(reason) and not (is_settled and row.get("provisional"))
-    is_routine = verdict == "run" and (row["reason"] is None or reason in ROUTINE_STARTS)
-    if is_routine and len(runs) == 1 and runs[0]["run_id"] == row["run_id"]:
+    verdict = str(row["verdict"])
+    if _is_routine(row) and len(runs) == 1 and runs[0]["run_id"] == row["run_id"]:
         yield f"  ran on {row['node']}: {_format_outcome(runs[0])}"
         yield f"    run {row['run_id']}{_format_origin(runs[0], row)}"
         return
-    cause = "" if is_routine else cause
-    yield f"  {'missed' if missed else VERDICT_TEXTS.get(verdict, verdict)} on {row['node']}{cause}"
+    # A provisional skip has cost nothing if another node started the occurrence.
+    missed = verdict == "skip" and is_missed(str(row["reason"])) and not (is_settled and row.get("provisional"))
+    yield f"  {'missed' if missed else VERDICT_TEXTS.get(verdict, verdict)} on {row['node']}{_format_reason(row)}"
+    yield from _format_runs(row, runs, answer)
+    if evidence := _format_all_evidence(row):
+        yield f"    {evidence}"
+    yield f"    decided {_format_time(row['decided_at'])}"
+    if verdict == "skip" and not is_settled and (other := _find_node_to_ask(row, answer)):
+        yield f"    ask {other} what it did"
+
+
+def _is_routine(row: Row) -> bool:
+    """Return True if the decision is a start that needs no explanation."""
+    return row["verdict"] == "run" and (row["reason"] is None or str(row["reason"]) in ROUTINE_STARTS)
+
+
+def _format_reason(row: Row) -> str:
+    if row["reason"] is None or _is_routine(row):
+        return ""
+    return f": {sanitize(explain_skip(str(row['reason']), _get_words(row)))}"
+
+
+def _format_held_back(row: Row, waiting: Row) -> Iterator[str]:
+    attempt, deadline = name_attempt(waiting), waiting.get("deadline")
+    yield f"  {f'{attempt} is ' if attempt else ''}held back on {row['node']}{_format_reason(row)}"
+    end = f"missed if it still waits at {_format_time(deadline)}" if deadline else "no deadline"
+    yield f"    since {_format_time(row['decided_at'])}; {end}"
+
+
+def _format_runs(row: Row, runs: list[Row], answer: Decisions) -> Iterator[str]:
+    """Yield a line for each of the ``runs``, and one for the decision's own run if it is not among them."""
     if row["run_id"] is not None and row["run_id"] not in [run["run_id"] for run in runs]:
         here = row.get("source") == HISTORY or bool(answer.filter_local([row]))
         yield f"    run {row['run_id']}: " + (
@@ -400,16 +499,22 @@ def _format_decision(row: Row, runs: list[Row], answer: Decisions, *, is_settled
         )
     for run in runs:
         yield f"    run {run['run_id']}{_format_origin(run, row)}: {_format_outcome(run)}"
-    evidence, hidden = _get_evidence(row), INTERNAL_KEYS | ({"detail"} if _get_words(row) else set())
-    facts = [(k, v) for k, v in evidence.items() if k not in hidden]
-    if facts and not is_routine:
-        yield f"    {', '.join(f'{name}: {_format_evidence(name, value)}' for name, value in facts)}"
-    yield f"    decided {_format_time(row['decided_at'])}"
-    if verdict == "skip" and not is_settled:
-        other = evidence.get("owner") or evidence.get("leader")
-        answered = {node["node"] for node in answer.nodes if node["answered"] is True}
-        if other and other != row["node"] and other not in answered:
-            yield f"    ask {other} what it did"
+
+
+def _format_all_evidence(row: Row) -> str:
+    if _is_routine(row):
+        return ""
+    hidden = INTERNAL_KEYS | ({"detail"} if _get_words(row) else set())
+    shown = ((name, value) for name, value in _get_evidence(row).items() if name not in hidden)
+    return ", ".join(f"{name}: {_format_evidence(name, value)}" for name, value in shown)
+
+
+def _find_node_to_ask(row: Row, answer: Decisions) -> Json:
+    """Return the node to which a skip left the occurrence, or None if that node has answered itself."""
+    evidence = _get_evidence(row)
+    other = evidence.get("owner") or evidence.get("leader")
+    answered = {node["node"] for node in answer.nodes if node["answered"] is True}
+    return other if other and other != row["node"] and other not in answered else None
 
 
 def _format_unanswered(answer: Decisions) -> Iterator[str]:

@@ -32,21 +32,28 @@ class OrderChecker:
         self._active = {run: each for run, each in self._active.items() if not each[0].over}
         self._active[key.run_id] = (process, key, is_claimed)
         seen = [run for owner, run, claimed in self._active.values() if (claimed if is_claimed else owner is process)]
-        for pool in self._rules.list_pools(job.name):
-            names, limit = (
-                [run.job for run in seen if pool in self._rules.list_pools(run.job)],
-                self._rules.limits[pool],
-            )
-            if limit is not None and len(names) > limit:
-                yield "A1", f"pool {pool} has {len(names)} runs, and its limit is {limit}: {', '.join(names)}"
+        yield from self._check_pools(job, seen)
         if key.attempt or key.scheduled_at is None or (self._world.elects and not is_claimed and _is_elected(job)):
             return
-        owner = None if is_claimed else process.number
-        if (child := self._followed.pop((job.name, key.scheduled_at, owner), None)) is not None:
+        yield from self._check_parents(job, key.scheduled_at, None if is_claimed else process.number, seen)
+
+    def _check_pools(self, job: Job, seen: list[RunKey]) -> Iterator[tuple[str, str]]:
+        """Yield A1 for each of the job's pools in which the runs ``seen`` exceed the limit."""
+        for pool in self._rules.list_pools(job.name):
+            names = [run.job for run in seen if pool in self._rules.list_pools(run.job)]
+            limit = self._rules.limits[pool]
+            if limit is not None and len(names) > limit:
+                yield "A1", f"pool {pool} has {len(names)} runs, and its limit is {limit}: {', '.join(names)}"
+
+    def _check_parents(
+        self, job: Job, due: EpochSeconds, owner: int | None, seen: list[RunKey]
+    ) -> Iterator[tuple[str, str]]:
+        """Yield A2 if the occurrence starts after a child, or while a parent is among the runs ``seen``."""
+        if (child := self._followed.pop((job.name, due, owner), None)) is not None:
             yield "A2", f"{job.name} started after its child {child}"
         for name in (parent for scope in self._rules.scopes.get(job.name, ()) for parent in scope.parents):
             parent = self._world.jobs.get(name)
-            at = None if parent is None else parent.schedule.prev_before(key.scheduled_at + 1)
+            at = None if parent is None else parent.schedule.prev_before(due + 1)
             self._followed[name, at, owner] = job.name
             if any((run.job, run.scheduled_at) == (name, at) for run in seen):
                 yield "A2", f"{job.name} started while its parent {name} was running"

@@ -450,13 +450,22 @@ def _describe_optional_fields(snapshot: HostSnapshot, job: Job) -> dict[str, Jso
     if options.calendars:
         entry["except"] = [*options.calendars]
     if options.raw.get("concurrencyScope") == "cluster":
-        slot = snapshot.slots.get(job.name)
         entry["concurrencyScope"] = "cluster"
-        entry["slot"] = {
-            "held": slot is not None and slot.held,
-            "holder": None if slot is None else slot.holder,
-            "refs": 0 if slot is None else slot.refs,
-        }
+        entry["slot"] = _describe_slot(snapshot, job)
+    return entry | _describe_definition(job) | _describe_placement(snapshot, job)
+
+
+def _describe_slot(snapshot: HostSnapshot, job: Job) -> Json:
+    slot = snapshot.slots.get(job.name)
+    if slot is None:
+        return {"held": False, "holder": None, "refs": 0}
+    return {"held": slot.held, "holder": slot.holder, "refs": slot.refs}
+
+
+def _describe_definition(job: Job) -> dict[str, Json]:
+    """Return the job's description, parameters, and runner or priority, where it has them."""
+    options = job.options
+    entry: dict[str, Json] = {}
     if options.description:
         entry["description"] = options.description
     if options.params:
@@ -466,13 +475,18 @@ def _describe_optional_fields(snapshot: HostSnapshot, job: Job) -> dict[str, Jso
         entry["runner"] = job.runner
     elif options.priority != "normal":
         entry["priority"] = options.priority
-    if snapshot.election_configured:
-        entry["clusterPolicy"] = options.cluster_policy.value
-        view = snapshot.cluster
-        spread = view is not None and view.distribution == SPREAD
-        if view is not None and spread and options.cluster_policy is not ClusterPolicy.EVERY_NODE:
-            prefer = options.cluster_policy is ClusterPolicy.PREFER_LEADER
-            entry["clusterOwner"] = hrw_owner(job.name, view.available_owners if prefer else view.owners)
+    return entry
+
+
+def _describe_placement(snapshot: HostSnapshot, job: Job) -> dict[str, Json]:
+    """Return the job's policy in a cluster, and its owner if the cluster spreads the jobs."""
+    if not snapshot.election_configured:
+        return {}
+    policy, view = job.options.cluster_policy, snapshot.cluster
+    entry: dict[str, Json] = {"clusterPolicy": policy.value}
+    if view is not None and view.distribution == SPREAD and policy is not ClusterPolicy.EVERY_NODE:
+        owners = view.available_owners if policy is ClusterPolicy.PREFER_LEADER else view.owners
+        entry["clusterOwner"] = hrw_owner(job.name, owners)
     return entry
 
 
