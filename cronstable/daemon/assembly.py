@@ -1,14 +1,15 @@
-"""Builds a daemon from its layers, and lists its run observers and the calls of each phase."""
+"""Builds a daemon from its components, and lists its run observers and the calls of each phase."""
 
 from __future__ import annotations
 
 from functools import partial
 
 from cronstable.config import Config, LoadResult
+from cronstable.daemon.components.build import build_components
+from cronstable.daemon.components.components import Components
 from cronstable.daemon.daemon import Daemon, Phases, Step
 from cronstable.daemon.dependencies import Dependencies
 from cronstable.daemon.host import DaemonAccess
-from cronstable.daemon.layers import Layers
 from cronstable.daemon.reload import Reloader
 from cronstable.daemon.services import Services
 from cronstable.engine.commands.commands import Commands
@@ -19,215 +20,220 @@ from cronstable.engine.journal.observer import RunObserver
 
 def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
     """Build a daemon for ``config``. Call this on the event loop that will run the daemon."""
-    layers = Layers(config, deps)
-    base, log = layers.base, deps.log
+    parts = build_components(config, deps)
+    log = deps.log
     services = Services(
-        tasks=base.tasks, providers=deps.plugins.services, make=deps.make_service, host=base.host, log=log
+        tasks=parts.tasks, providers=deps.plugins.services, make=deps.make_service, host=parts.daemon_host, log=log
     )
-    reloader = Reloader(first=first, load=deps.load, clock=base.clock, threads=deps.seams.threads, log=log)
-    daemon = Daemon(deps, layers, list_phases(layers), services, reloader)
-    keys = KeyStores(base.current, base.cluster, base.state)
+    reloader = Reloader(first=first, load=deps.load, clock=parts.clock, threads=deps.seams.threads, log=log)
+    daemon = Daemon(deps, parts, list_phases(parts), services, reloader)
+    keys = KeyStores(parts.current, parts.cluster_manager, parts.state_client)
     commands = Commands(
-        current=base.current,
-        gate=layers.admitting.gate,
-        dispatcher=layers.dispatching.dispatcher,
-        permits=layers.control.permits,
-        repairs=layers.repairing.repairs,
-        rerunning=layers.repairing.rerunning,
-        pausing=layers.control.pausing,
-        draining=layers.control.draining,
-        cancelling=layers.monitoring.sharing.cancelling,
-        pinned=layers.monitoring.pinned,
-        active=base.active,
+        current=parts.current,
+        gate=parts.gate,
+        dispatcher=parts.dispatcher,
+        permits=parts.pool_permits,
+        repairs=parts.repairs,
+        rerunning=parts.rerunning,
+        pausing=parts.pausing,
+        draining=parts.draining,
+        cancelling=parts.run_sharing.cancelling,
+        pinned=parts.pinned_jobs,
+        active=parts.active_runs,
         idempotent=IdempotentStarts(
-            choose_store=keys.choose, background=base.background, clock=base.clock, ids=base.ids, log=log
+            choose_store=keys.choose, background=parts.background_tasks, clock=parts.clock, ids=parts.ids, log=log
         ),
         shutdown=daemon.request_stop,
-        ids=base.ids,
+        ids=parts.ids,
         log=log,
     )
-    base.observers.subscribe(*list_observers(layers), commands)
-    history, decisions = layers.storage.history, layers.storage.journal.decisions
-    base.host.bind(
-        DaemonAccess(daemon.snapshot, commands.do, decisions, history.runs, base.state.names, base.claims.get_window)
+    parts.observers.subscribe(*list_observers(parts), commands)
+    access = DaemonAccess(
+        daemon.snapshot,
+        commands.do,
+        parts.journal.decisions,
+        parts.run_history.runs,
+        parts.state_client.names,
+        parts.local_claims.get_window,
     )
+    parts.daemon_host.bind(access)
     return daemon
 
 
-def list_observers(layers: Layers) -> list[RunObserver]:
+def list_observers(parts: Components) -> list[RunObserver]:
     """Return the engine's observers. Their order does not matter, and a test shuffles it."""
     return [
-        layers.base.run_claims,
-        layers.admitting.gate.rollout,
-        layers.launching.guard,
-        layers.retrying.retries,
-        layers.retrying.scan,
-        layers.admitting.admissions,
-        layers.missed.checkpoints,
-        layers.missed.early,
-        layers.missed.logged,
-        layers.missed.catch_up,
-        layers.unstored,
-        layers.storage.outbox,
-        layers.storage.archive,
-        layers.storage.lists,
-        layers.storage.slots,
-        layers.launching.lost,
-        layers.launching.durable,
-        layers.recovery.claimed,
-        layers.recovery.listed,
-        layers.dispatching.list_watch,
-        layers.missed.runs,
-        layers.monitoring.events,
-        layers.reporting.outcomes,
-        layers.base.metrics,
-        layers.reporting.alerts,
-        layers.reporting.reports,
-        layers.monitoring.lateness,
-        layers.monitoring.stuck,
-        layers.monitoring.sharing,
-        layers.succeeding.open,
-        layers.repairing.repairs,
-        layers.repairing.late_successes,
+        parts.run_claims,
+        parts.rollout,
+        parts.lease_guard,
+        parts.retries,
+        parts.retry_scan,
+        parts.admissions,
+        parts.checkpoints,
+        parts.early_starts,
+        parts.log_gaps,
+        parts.catch_up,
+        parts.unstored_runs,
+        parts.outbox,
+        parts.archive,
+        parts.run_lists,
+        parts.slots,
+        parts.lost_runs,
+        parts.durable_runs,
+        parts.claimed_runs,
+        parts.listed_runs,
+        parts.run_list_watch,
+        parts.missed_runs,
+        parts.run_events,
+        parts.outcomes,
+        parts.metrics_collector,
+        parts.alerts,
+        parts.reports,
+        parts.lateness_watch,
+        parts.stuck_runs,
+        parts.run_sharing,
+        parts.open_work_list,
+        parts.repairs,
+        parts.late_successes,
     ]
 
 
-def list_phases(layers: Layers) -> Phases:
+def list_phases(parts: Components) -> Phases:
     """Return the methods that the daemon calls in each phase of its life."""
     return Phases(
-        service_loops=_list_service_loops(layers),
+        service_loops=_list_service_loops(parts),
         on_load=[
-            layers.storage.pauses.load,
-            layers.admitting.gate.load,
-            layers.control.differences.load,
-            layers.control.status_exchange.wake,
-            layers.scheduling.scheduler.load,
-            layers.scheduling.rollout_starts.load,
-            layers.succeeding.open.load,
-            layers.succeeding.lost.wake,
-            layers.missed.checkpoints.load,
-            layers.unstored.load,
-            layers.missed.snapshots.wake,
-            layers.missed.downtime.wake,
-            layers.missed.logged.wake,
-            layers.dispatching.driver.load,
-            layers.retrying.retries.drop_changed_jobs,
-            layers.admitting.admissions.load,
-            layers.base.metrics.load,
-            layers.reporting.reports.load,
-            layers.scheduling.reboot.wake,
+            parts.pauses.load,
+            parts.gate.load,
+            parts.differences.load,
+            parts.status_exchange.wake,
+            parts.scheduler.load,
+            parts.rollout_starts.load,
+            parts.open_work_list.load,
+            parts.lost_work.wake,
+            parts.checkpoints.load,
+            parts.unstored_runs.load,
+            parts.job_set_snapshots.wake,
+            parts.downtime.wake,
+            parts.log_gaps.wake,
+            parts.claims_driver.load,
+            parts.retries.drop_changed_jobs,
+            parts.admissions.load,
+            parts.metrics_collector.load,
+            parts.reports.load,
+            parts.reboot_jobs.wake,
         ],
         restore_steps=[
-            layers.storage.pauses.wait_restored,
-            layers.storage.history.wait_restored,
-            layers.succeeding.lost.restore,
-            layers.dispatching.list_watch.restore,
-            layers.dispatching.old_streams.wait_restored,
-            layers.missed.early.restore,
-            layers.storage.counters.wait_restored,
+            parts.pauses.wait_restored,
+            parts.run_history.wait_restored,
+            parts.lost_work.restore,
+            parts.run_list_watch.restore,
+            parts.old_streams.wait_restored,
+            parts.early_starts.restore,
+            parts.counters.wait_restored,
         ],
-        scheduling_loops=_list_scheduling_loops(layers),
+        scheduling_loops=_list_scheduling_loops(parts),
         on_leadership_change=[
-            layers.base.claims.wake,
-            layers.base.state.wake,
-            layers.storage.history.wake,
-            layers.launching.guard.wake,
-            layers.scheduling.reboot.wake,
-            layers.retrying.retries.follow_leadership,
-            layers.missed.downtime.wake,
-            layers.missed.logged.wake,
-            layers.retrying.scan.wake,
-            layers.dispatching.list_watch.wake,
-            layers.succeeding.lost.wake,
+            parts.local_claims.wake,
+            parts.state_client.wake,
+            parts.run_history.wake,
+            parts.lease_guard.wake,
+            parts.reboot_jobs.wake,
+            parts.retries.follow_leadership,
+            parts.downtime.wake,
+            parts.log_gaps.wake,
+            parts.retry_scan.wake,
+            parts.run_list_watch.wake,
+            parts.lost_work.wake,
         ],
         on_stop=[
-            layers.admitting.admissions.stop,
-            layers.missed.checkpoints.stop,
-            layers.retrying.retries.stop,
-            layers.storage.outbox.stop,
-            layers.storage.slots.stop,
-            layers.recovery.survivors.leave_all,
-            layers.launching.durable.leave_all,
-            layers.control.status_exchange.stop,
+            parts.admissions.stop,
+            parts.checkpoints.stop,
+            parts.retries.stop,
+            parts.outbox.stop,
+            parts.slots.stop,
+            parts.survivors.leave_all,
+            parts.durable_runs.leave_all,
+            parts.status_exchange.stop,
         ],
-        flush_steps=_list_flush_steps(layers),
+        flush_steps=_list_flush_steps(parts),
     )
 
 
-def _list_service_loops(layers: Layers) -> list[Step]:
+def _list_service_loops(parts: Components) -> list[Step]:
     """Return the loops that run for the whole life of the daemon."""
     return [
-        layers.base.active.ends.run,
-        layers.storage.lists.run,
-        layers.dispatching.old_streams.run,
-        layers.storage.history.run,
-        layers.storage.pauses.run,
-        layers.admitting.stored.run,
-        layers.storage.counters.run,
-        layers.storage.manifests.run,
-        layers.missed.snapshots.run,
-        layers.storage.collector.run,
-        layers.storage.outbox.run,
-        layers.reporting.cluster_events.run,
-        layers.base.state.run,
-        layers.base.metrics.run,
-        layers.monitoring.sharing.run,
-        layers.monitoring.sharing.serve,
-        layers.monitoring.sharing.follow_term,
-        layers.control.status_exchange.run_during_stop,
+        parts.deferred_ends.run,
+        parts.run_lists.run,
+        parts.old_streams.run,
+        parts.run_history.run,
+        parts.pauses.run,
+        parts.stored_waits.run,
+        parts.counters.run,
+        parts.manifests.run,
+        parts.job_set_snapshots.run,
+        parts.garbage_collector.run,
+        parts.outbox.run,
+        parts.cluster_events.run,
+        parts.state_client.run,
+        parts.metrics_collector.run,
+        parts.run_sharing.run,
+        parts.run_sharing.serve,
+        parts.run_sharing.follow_term,
+        parts.status_exchange.run_during_stop,
     ]
 
 
-def _list_scheduling_loops(layers: Layers) -> list[Step]:
+def _list_scheduling_loops(parts: Components) -> list[Step]:
     """Return the loops that may start runs."""
     return [
-        layers.dispatching.driver.run,
-        layers.scheduling.rollout_starts.run,
-        layers.admitting.admissions.run,
-        layers.waiting.lookups.run,
-        layers.control.status_exchange.run,
-        layers.scheduling.reboot.run,
-        partial(layers.retrying.retries.run, layers.dispatching.dispatcher, layers.repairing.repairs.holds_retry),
-        layers.retrying.scan.run,
-        layers.monitoring.lateness.run,
-        layers.monitoring.pinned.run,
-        layers.reporting.alerts.run,
-        layers.reporting.cluster_events.watch_leader,
-        layers.reporting.store_events.run,
-        layers.monitoring.silent_nodes.run,
-        layers.storage.counters.end_restore,
-        layers.missed.downtime.resume_waits,
-        layers.missed.downtime.run,
-        layers.missed.logged.run,
-        layers.missed.catch_up.run,
-        layers.missed.early.run,
-        layers.dispatching.list_watch.run,
-        layers.succeeding.lost.run,
-        layers.scheduling.warm_up.run,
+        parts.claims_driver.run,
+        parts.rollout_starts.run,
+        parts.admissions.run,
+        parts.status_lookups.run,
+        parts.status_exchange.run,
+        parts.reboot_jobs.run,
+        partial(parts.retries.run, parts.dispatcher, parts.repairs.holds_retry),
+        parts.retry_scan.run,
+        parts.lateness_watch.run,
+        parts.pinned_jobs.run,
+        parts.alerts.run,
+        parts.cluster_events.watch_leader,
+        parts.store_events.run,
+        parts.silent_nodes.run,
+        parts.counters.end_restore,
+        parts.downtime.resume_waits,
+        parts.downtime.run,
+        parts.log_gaps.run,
+        parts.catch_up.run,
+        parts.early_starts.run,
+        parts.run_list_watch.run,
+        parts.lost_work.run,
+        parts.warm_up.run,
     ]
 
 
-def _list_flush_steps(layers: Layers) -> list[Step]:
+def _list_flush_steps(parts: Components) -> list[Step]:
     """Return the steps after the last run has ended."""
     return [
-        layers.retrying.saved.finish,
-        layers.missed.waits.finish,
-        layers.monitoring.plugins.finish,
-        layers.reporting.outcomes.finish,
-        layers.unstored.finish,
+        parts.saved_retries.finish,
+        parts.saved_waits.finish,
+        parts.plugin_observers.finish,
+        parts.outcomes.finish,
+        parts.unstored_runs.finish,
         # Alerts are flushed twice: to queue their messages, and to store that these were delivered.
-        layers.reporting.alerts.finish,
-        layers.reporting.reports.finish,
-        layers.reporting.alerts.finish,
-        layers.reporting.outcomes.finish,
-        layers.base.background.finish,
-        layers.storage.lists.finish,
-        layers.scheduling.scheduler.finish,
-        layers.missed.last_leader.finish,
-        layers.storage.counters.finish,
-        layers.repairing.repairs.finish,
-        layers.control.status_exchange.finish,
-        layers.succeeding.lost.finish,
-        layers.monitoring.sharing.finish,
-        layers.base.state.finish,
+        parts.alerts.finish,
+        parts.reports.finish,
+        parts.alerts.finish,
+        parts.outcomes.finish,
+        parts.background_tasks.finish,
+        parts.run_lists.finish,
+        parts.scheduler.finish,
+        parts.last_leader.finish,
+        parts.counters.finish,
+        parts.repairs.finish,
+        parts.status_exchange.finish,
+        parts.lost_work.finish,
+        parts.run_sharing.finish,
+        parts.state_client.finish,
     ]

@@ -18,8 +18,8 @@ from msgspec import Struct
 from cronstable import __version__
 from cronstable.config import Config, LoadResult
 from cronstable.config.format import format_advisories
+from cronstable.daemon.components.components import Components
 from cronstable.daemon.dependencies import Dependencies, Phase
-from cronstable.daemon.layers import Layers
 from cronstable.daemon.reload import Reloader
 from cronstable.daemon.services import Services
 from cronstable.engine.gate.rules.rollout import ROLLOUT_WAIT
@@ -61,19 +61,19 @@ class Daemon:
     """Starts, reloads and stops the components that ``assemble`` has connected."""
 
     def __init__(
-        self, deps: Dependencies, layers: Layers, phases: Phases, services: Services, reloader: Reloader
+        self, deps: Dependencies, parts: Components, phases: Phases, services: Services, reloader: Reloader
     ) -> None:
-        self.host = layers.base.host
+        self.host = parts.daemon_host
         self._deps = deps
-        self._layers = layers
+        self._parts = parts
         self._phases = phases
         self._services = services
         self._reloader = reloader
-        self._current = layers.base.current
-        self._cluster = layers.base.cluster
-        self._state = layers.base.state
-        self._active = layers.base.active
-        self._claims_driver = layers.dispatching.driver
+        self._current = parts.current
+        self._cluster = parts.cluster_manager
+        self._state = parts.state_client
+        self._active = parts.active_runs
+        self._claims_driver = parts.claims_driver
         self._log = deps.log
         self._clock = deps.seams.clock
         self._started_at = self._clock.now().wall
@@ -86,14 +86,14 @@ class Daemon:
 
     async def run(self) -> int:
         """Serve until a stop is requested, and return the exit code."""
-        async with self._layers.base.tasks as services:
+        async with self._parts.tasks as services:
             services.start_soon(self._handle_signals)
             services.start_soon(self._deps.reaper.run_where_needed)
             if self._deps.supervisor is not None:
                 services.start_soon(self._deps.supervisor.run, self._describe)
             # The observers come first, because a service loop may find an interrupted run.
-            await self._layers.monitoring.plugins.start()
-            async with self._layers.launching.tasks as runs:
+            await self._parts.plugin_observers.start()
+            async with self._parts.run_tasks as runs:
                 # The runs' task group must be open first, because a service loop may adopt a run at once.
                 for loop in self._phases.service_loops:
                     services.start_soon(loop)
@@ -105,9 +105,9 @@ class Daemon:
                             self._cluster.bind(election)
                             await self._schedule(election)
                             drain.start_soon(self._drain, runs.cancel_scope)
-                            await self._layers.monitoring.sharing.announce_stop()
+                            await self._parts.run_sharing.announce_stop()
                             await self._prepare_release()
-                            await self._layers.scheduling.rollout_starts.announce_stop()
+                            await self._parts.rollout_starts.announce_stop()
                             await self._cluster.stop("the daemon is stopping")
                             election.cancel_scope.cancel()
                         handover.start_soon(self._claims_driver.drain)
@@ -124,7 +124,7 @@ class Daemon:
 
     async def _schedule(self, election: TaskGroup) -> None:
         """Start the election, then schedule jobs until a stop is requested."""
-        config, scheduling = self._current.config, self._layers.scheduling
+        config = self._current.config
         self._load_jobs()
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(self._cancel_when_stopped, tasks.cancel_scope)
@@ -134,18 +134,18 @@ class Daemon:
             await self._reloader.prime()
             await self._wait_for_state()
             self._ready = True
-            scheduling.reboot.boot()
+            self._parts.reboot_jobs.boot()
             election.start_soon(self._follow_cluster)
-            election.start_soon(self._layers.launching.guard.run)
+            election.start_soon(self._parts.lease_guard.run)
             for loop in (*self._phases.scheduling_loops, self._reload, self._follow_edits):
                 tasks.start_soon(loop)
-            await scheduling.scheduler.run()
+            await self._parts.scheduler.run()
             tasks.cancel_scope.cancel()
 
     def _load_jobs(self) -> None:
         for load in self._phases.on_load:
             load()
-        self._layers.base.recent.forget({*self._current.jobs, *(job.name for job in self._active.get_jobs().values())})
+        self._parts.recent_runs.forget({*self._current.jobs, *(job.name for job in self._active.get_jobs().values())})
 
     def _announce(self, phase: Phase) -> None:
         if self._deps.supervisor is not None:
@@ -162,7 +162,7 @@ class Daemon:
         scope.cancel()
 
     async def _follow_cluster(self) -> None:
-        async for _ in self._layers.base.bus.subscribe(LeaderChanged, QuorumChanged):
+        async for _ in self._parts.event_bus.subscribe(LeaderChanged, QuorumChanged):
             for wake in self._phases.on_leadership_change:
                 wake()
 
@@ -284,7 +284,7 @@ class Daemon:
 
     def _emit_reloaded(self) -> None:
         health = self._reloader.health
-        self._layers.base.bus.emit(Reloaded(health.ok, health.error, self._current.config.job_set_id, health.at))
+        self._parts.event_bus.emit(Reloaded(health.ok, health.error, self._current.config.job_set_id, health.at))
 
     async def _retry_failed_starts(self) -> None:
         """Try again to start an election or service that failed to start."""
@@ -301,7 +301,7 @@ class Daemon:
     async def _prepare_release(self) -> None:
         """Stop claiming, and end the runs that must not outlive the lease."""
         await self._claims_driver.stop()
-        await self._layers.launching.guard.end_runs_before_release()
+        await self._parts.lease_guard.end_runs_before_release()
 
     # -- queries ------------------------------------------------------------------------------------------------------
 
@@ -310,7 +310,7 @@ class Daemon:
         running = f"{self._active.count} running"
         if self._current.stopping:
             return f"stopping, {running}"
-        facts = [format_count(len(self._layers.admitting.gate.jobs), "job"), running]
+        facts = [format_count(len(self._parts.gate.jobs), "job"), running]
         if self._cluster.elects:
             facts.append(self._describe_role())
         if not self._reloader.health.ok:
@@ -335,20 +335,19 @@ class Daemon:
             view, error = self._cluster.view(), self._cluster.error
         except Exception as failure:  # noqa: BLE001 - a plugin's view must not take the API down
             view, error = None, f"the view failed: {type(failure).__name__}"
-        layers, base = self._layers, self._layers.base
-        recent, scheduling, monitoring = base.recent, layers.scheduling, layers.monitoring
+        parts, recent = self._parts, self._parts.recent_runs
         transitions = (self._cluster.leader_transitions, self._cluster.quorum_transitions)
         # A stopping node has left its waiting attempts and its pools to the next leader.
         has_left = self._current.stopping and self._current.config.cluster is not None
-        waiting, pools = ({}, {}) if has_left else layers.admitting.admissions.describe()
+        waiting, pools = ({}, {}) if has_left else parts.admissions.describe()
         return HostSnapshot(
             version=__version__,
             node_name=self._current.node,
             at=self._clock.now().wall,
             started_at=self._started_at,
-            jobs=layers.admitting.gate.configured,
+            jobs=parts.gate.configured,
             live=self._active.get_live_runs(),
-            next_fires=monitoring.pinned.add_next_times(scheduling.scheduler.next_fires()),
+            next_fires=parts.pinned_jobs.add_next_times(parts.scheduler.next_fires()),
             history=recent.get_history(),
             last_runs=recent.get_last_runs(),
             days=recent.get_daily_counts(),
@@ -360,26 +359,26 @@ class Daemon:
             cluster=view,
             cluster_error=error,
             fleet=next(iter(self.host.fleet.values()), None),
-            reboot_pending=scheduling.reboot.pending,
-            reboot_ran=scheduling.reboot.ran,
-            paused=layers.storage.pauses.in_force,
-            retries=layers.retrying.retries.pending,
-            late=monitoring.lateness.late,
+            reboot_pending=parts.reboot_jobs.pending,
+            reboot_ran=parts.reboot_jobs.ran,
+            paused=parts.pauses.in_force,
+            retries=parts.retries.pending,
+            late=parts.lateness_watch.late,
             resources=self._active.get_usage(),
-            queued=self._active.queued | (frozenset() if has_left else layers.admitting.admissions.queued),
+            queued=self._active.queued | (frozenset() if has_left else parts.admissions.queued),
             ready=self._ready,
             stopping=self._current.stopping,
             state=self._state.status(),
-            slots=layers.storage.slots.view(),
-            tally=base.metrics.view(transitions, layers.reporting.reports.counts),
-            cluster_runs=monitoring.sharing,
-            blocked=base.claims.blocked,
-            clock_ahead=base.claims.clock_ahead,
+            slots=parts.slots.view(),
+            tally=parts.metrics_collector.view(transitions, parts.reports.counts),
+            cluster_runs=parts.run_sharing,
+            blocked=parts.local_claims.blocked,
+            clock_ahead=parts.local_claims.clock_ahead,
             drained=self._cluster.is_drained,
-            different_jobs=layers.control.differences.lasting,
+            different_jobs=parts.differences.lasting,
             certificates=self.host.expiries,
-            undelivered=layers.reporting.reports.undelivered,
-            scopes=layers.admitting.admissions.queue.rules.scopes,
+            undelivered=parts.reports.undelivered,
+            scopes=parts.admissions.queue.rules.scopes,
             waiting=waiting,
             pools=pools,
         )

@@ -1,16 +1,24 @@
 """Checks that a missing wire in the daemon's assembly is an error, and that no wire points at a later component."""
 
 import ast
+import importlib
 import inspect
+import pkgutil
+import re
 from functools import partial
 
 import pytest
 
-from cronstable.daemon import assembly, control, layers, lower_layers
+from cronstable.daemon import assembly, components
+from cronstable.daemon.components.components import Components
+from tests.daemons import Fleet, virtual
 
-MODULES = pytest.mark.parametrize(
-    "module", [assembly, control, layers, lower_layers], ids=lambda module: module.__name__
-)
+BUILDERS = [
+    importlib.import_module(f"{components.__name__}.{found.name}")
+    for found in pkgutil.iter_modules(components.__path__)
+    if found.name != "components"
+]
+MODULES = pytest.mark.parametrize("module", [assembly, *BUILDERS], ids=lambda module: module.__name__)
 
 
 @MODULES
@@ -34,3 +42,24 @@ def test_nothing_is_bound_late(module):
     functions = [node for node in ast.walk(tree) if isinstance(node, ast.FunctionDef)]
     inner = [node for function in functions for line in function.body for node in ast.walk(line)]
     assert [node.lineno for node in inner if isinstance(node, ast.Lambda | ast.FunctionDef)] == []
+
+
+def test_each_component_has_the_name_of_its_class():
+    names = {name: re.sub(r"\B(?=[A-Z])", "_", cls).lower() for name, cls in Components.__annotations__.items()}
+    assert {name for name in names if name != names[name]} == {"log", "tasks", "run_tasks"}
+
+
+@virtual
+async def test_each_component_is_built_once_and_in_the_listed_order(monkeypatch):
+    built = []
+
+    def record(parts, name, value):
+        built.append(name)
+        vars(parts)[name] = value
+
+    monkeypatch.setattr(Components, "__setattr__", record)
+    async with Fleet().running() as fleet:
+        await fleet.start()
+    assert built == list(Components.__annotations__)
+    # With a default, a builder could read a component before it exists.
+    assert [name for name in built if hasattr(Components, name)] == []

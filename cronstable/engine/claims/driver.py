@@ -63,7 +63,7 @@ class ClaimsDriver:
     _gate: Gate
     _pauses: Pauses
     _runners: RunnerFactories
-    _runs: ActiveRuns
+    _active: ActiveRuns
     _journal: Journal
     _observers: Observers
     _on_append: Callable[[Seconds, str], None]
@@ -185,7 +185,7 @@ class ClaimsDriver:
             session=session,
             claims=self._claims,
             launch=self._launch,
-            runs=self._runs,
+            active=self._active,
             admissions=self._admissions,
             is_paused=self._pauses.covers,
             sync_pauses=self._sync_pauses,

@@ -109,7 +109,7 @@ class OpenLog(TermView):
         """The time at which a job was last added or rescheduled."""
         return self._ledger.known.since
 
-    def has_pause(self, change: PauseChange) -> bool:
+    def is_pause_confirmed(self, change: PauseChange) -> bool:
         """Return True if the log has a pause or a resume, and no run that it forbids is about to start."""
         return is_confirmed(self.session.state, change)
 

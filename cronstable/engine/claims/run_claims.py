@@ -17,16 +17,16 @@ class RunClaims(RunObserver):
 
     def __init__(self, claims: LocalClaims, clock: Clock) -> None:
         self._claims = claims
-        self._runs = claims.runs
+        self._tracker = claims.runs
         self._clock = clock
 
     def is_claimed(self, run_id: str) -> bool:
         """Return True if this active run has a claim in the log."""
-        return run_id in self._runs.running
+        return run_id in self._tracker.running
 
     def owns_claim(self, run_id: str) -> bool:
         """Return True if this daemon has started or adopted a claimed run, and has not logged its end."""
-        return self._runs.knows(run_id)
+        return self._tracker.knows(run_id)
 
     def is_open(self, run_id: str) -> bool:
         """Return True if the run's claim was open when this node last read the log."""
@@ -35,12 +35,12 @@ class RunClaims(RunObserver):
 
     def adopt(self, run_id: str) -> None:
         """Take responsibility for a run that another process claimed, until it has a history row."""
-        self._runs.begin(run_id)
+        self._tracker.begin(run_id)
 
     def confirm(self, run_id: str) -> None:
         """Log that an engine has confirmed the start of a claimed run."""
-        self._runs.confirmed[run_id] = self._claims.boot
-        if len(self._runs.confirmed) == 1:
+        self._tracker.confirmed[run_id] = self._claims.boot
+        if len(self._tracker.confirmed) == 1:
             self._claims.wake()
 
     def on_started(self, job: Job, run: LiveRun) -> None:
@@ -53,24 +53,24 @@ class RunClaims(RunObserver):
         run_id, session = record.key.run_id, self._claims.session
         if not self.is_claimed(run_id):
             return
-        due = math.inf if session is None else self._runs.compute_flush_time(session.state)
-        self._runs.end(run_id, RunResult.from_record(record))
-        if session is not None and self._runs.compute_flush_time(session.state) < due:
+        due = math.inf if session is None else self._tracker.compute_flush_time(session.state)
+        self._tracker.end(run_id, RunResult.from_record(record))
+        if session is not None and self._tracker.compute_flush_time(session.state) < due:
             self._claims.wake()
 
     def hold_end(self, run_id: str) -> bool:
         """Keep an end that is not logged yet out of the log, until ``release_end``. Return True if it is held."""
-        is_held = self._runs.hold(run_id)
-        if self._runs.holds_all:
+        is_held = self._tracker.hold(run_id)
+        if self._tracker.holds_all:
             # The driver may be about to log the last starts on their own.
             self._claims.wake()
         return is_held
 
     def release_end(self, run_id: str, *, is_urgent: bool) -> None:
         """Let a held end be logged. An urgent one does not wait for others."""
-        self._runs.release(run_id, is_urgent=is_urgent)
+        self._tracker.release(run_id, is_urgent=is_urgent)
         self._claims.wake()
 
     def on_left(self, job: Job, key: RunKey) -> None:
-        self._runs.running.pop(key.run_id, None)
+        self._tracker.running.pop(key.run_id, None)
         self._claims.wake()

@@ -80,7 +80,7 @@ class LogWriter:
     session: Session
     _claims: LocalClaims
     _launch: ClaimLauncher
-    _runs: LocalRuns
+    _active: LocalRuns
     _admissions: Admitter
     _is_paused: Callable[[Job, EpochSeconds], bool]
     _sync_pauses: Callable[[Session], Mapping[str, Json]]
@@ -92,7 +92,7 @@ class LogWriter:
 
     def __attrs_post_init__(self) -> None:
         is_unread = self._claims.is_lease_lapsed
-        self.notes = HandoverNotes(self._entries, self.session, self._runs, is_unread, self._clock, self._ids)
+        self.notes = HandoverNotes(self._entries, self.session, self._active, is_unread, self._clock, self._ids)
         self._pending = self._claims.pending
         self._clock_read_at: Instant | None = None
         self._behind_at: Instant | None = None  # when this node stood down because of its clock
@@ -149,7 +149,7 @@ class LogWriter:
         now = self._clock.now()
         # This also precedes the record that opens a term, so a new leader knows the pauses before its first start.
         pauses = self._sync_pauses(session)
-        facts = LocalFacts(self._runs.is_active, self._is_paused, self._held, self._admissions)
+        facts = LocalFacts(self._active.is_active, self._is_paused, self._held, self._admissions)
         wants = self._pending.plan_append(session, facts, now)
         if pauses:
             wants = replace(wants, metadata={**wants.metadata, **pauses})

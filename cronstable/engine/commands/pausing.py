@@ -105,7 +105,7 @@ class Pausing:
             if not self._pauses.pause_set.has(change):
                 return True  # A later change has replaced it.
             if (log := self._claims.open_log) is not None:
-                return log.has_pause(change)
+                return log.is_pause_confirmed(change)
             return any(change.id in other.confirmed for other in self._status_exchange.list_statuses())
 
         self._claims.wake()

@@ -43,7 +43,7 @@ class Cancelling:
     """Executes ``CancelRun``. Its outcome names only what a node has confirmed."""
 
     _own: OwnWork
-    _runs: ClusterRuns
+    _cluster_runs: ClusterRuns
     _replica: Replica
     _messenger: Messenger
     _leader: LeaderCalls
@@ -77,9 +77,9 @@ class Cancelling:
         is_known = self._own.find_job(job) is not None
         if is_per_node and not command.all_nodes:
             if not found.confirmed:
-                await self._runs.refresh()
+                await self._cluster_runs.refresh()
                 found.spared += self._replica.table.list_running_nodes(job) - {self._replica.node}
-        elif self._runs.get_coverage().source != "local":
+        elif self._cluster_runs.get_coverage().source != "local":
             await self._cancel_elsewhere(command, by, found, may_spare=is_per_node is None and not command.all_nodes)
             if self._leader.is_remote(job) or (found.gap == NOT_CONNECTED and self._may_retry_elsewhere(job)):
                 await self._cancel_on_leader(job, by, found)
@@ -103,13 +103,13 @@ class Cancelling:
                     if found.confirmed or all(name in asked or each.status != "up" for name, each in members.items()):
                         break
                     await self._clock.sleep(delay)
-                await self._runs.refresh()
+                await self._cluster_runs.refresh()
                 for node in sorted(members.keys() - asked):
                     if (update := self._replica.get_update(node)) is not None and update.busy:
                         asked.add(node)
                         tasks.start_soon(self._cancel_on, node, job, by, found, may_spare)
         found.doubts += map(self._doubt_unasked, sorted(self._replica.list_last_running(job) - asked))
-        coverage = self._runs.get_coverage()
+        coverage = self._cluster_runs.get_coverage()
         found.gap = NOT_CONNECTED if coverage.source == "none" else coverage.note
 
     async def _cancel_on(self, node: str, job: str, by: str, found: CancelAnswers, may_spare: bool) -> None:

@@ -22,11 +22,12 @@ from cronstable.engine.peers.former_owners import FormerOwners
 from cronstable.engine.peers.open_work import OpenWorkList
 from cronstable.engine.peers.other_owners import OtherOwners
 from cronstable.engine.peers.own_work import OwnWork
+from cronstable.engine.peers.replica import Replica
 from cronstable.engine.peers.rules.fates import Losses, find_losses, list_known
 from cronstable.engine.peers.rules.merging import ROWS_KEPT
 from cronstable.engine.peers.rules.messages import AskFates, Fates, OpenWork, OrphanedRun, decode, encode, take_page
 from cronstable.engine.peers.sharing import RunSharing
-from cronstable.engine.peers.stop_notices import LAST_TIMEOUT
+from cronstable.engine.peers.stop_notices import LAST_TIMEOUT, StopNotices
 from cronstable.engine.recovery.interruptions import Interruptions
 from cronstable.engine.retry.ends import RetryEnds
 from cronstable.engine.scope import is_every_node
@@ -60,6 +61,8 @@ class LostWork:
     _own: OwnWork
     _exchange: Callable[[], PeerExchange | None]
     _sharing: RunSharing
+    _replica: Replica
+    _notices: StopNotices
     _open: OpenWorkList
     _former_owners: FormerOwners
     _other_owners: OtherOwners
@@ -72,10 +75,8 @@ class LostWork:
     _log: logging.Logger
 
     def __attrs_post_init__(self) -> None:
-        self._replica = self._sharing.replica
         self._woken = EventWakeup()
         self._asked_at = -math.inf  # about the jobs of other nodes
-        self._sharing.serve_fates(self._open.answer)
 
     def wake(self) -> None:
         """Check the open work now."""
@@ -102,7 +103,7 @@ class LostWork:
 
     async def finish(self) -> None:
         """At the stop, pass the open work on to the peers."""
-        if (exchange := self._sharing.notices.exchange) is not None:
+        if (exchange := self._notices.exchange) is not None:
             with anyio.move_on_after(LAST_TIMEOUT):
                 for question in _split(await self._list_work(0.0, 0.0)):
                     await self._ask(exchange, question)

@@ -14,6 +14,7 @@ from msgspec import Struct, structs
 from cronstable.engine.peers.messenger import describe_error
 from cronstable.engine.peers.replica import Replica
 from cronstable.engine.peers.rules.messages import AskRuns, Changed, Cursor, Update, decode, encode
+from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Clock, Seconds
 from cronstable.plugin.contract.cluster_runs import PeerExchange
 from cronstable.system.shared_call import SharedCall, Work
@@ -42,13 +43,18 @@ class PeerFeed:
 
     _exchange: Callable[[], PeerExchange | None]
     _replica: Replica
-    _carries_rows: Callable[[], bool]
+    _state: StateClient
     _clock: Clock
     _share_call: Callable[[Work], SharedCall]
 
     def __attrs_post_init__(self) -> None:
         self._peers: dict[str, _Peer] = {}
         self._replaces: dict[str, dict[str, None]] = {}  # run ids by node, until that node has been asked to end them
+
+    @property
+    def carries_rows(self) -> bool:
+        """True while no shared store is open to carry the history rows."""
+        return not (self._state.shared and self._state.is_open)
 
     def list_problems(self) -> Sequence[str]:
         """Describe each peer that is in contact but did not send its runs."""
@@ -68,7 +74,7 @@ class PeerFeed:
 
     def _lose(self, name: str) -> None:
         # A stopping node has closed its port, and sends its updates unasked.
-        if self._carries_rows() and not self._replica.is_stopping(name):
+        if self.carries_rows and not self._replica.is_stopping(name):
             self._replica.set_silent(name)
 
     def list_peers(self) -> Sequence[str]:
@@ -132,7 +138,7 @@ class PeerFeed:
 
     def list_unwanted(self, peers: Sequence[str]) -> tuple[str, ...]:
         """Return the nodes whose rows a stopping node leaves out, for a peer that has never asked for any."""
-        return (*peers, *(() if self._carries_rows() else (self._replica.node,)))
+        return (*peers, *(() if self.carries_rows else (self._replica.node,)))
 
     def _make_request(self, name: str, cursor: Cursor | None) -> AskRuns:
         """Return a request for the rows after ``cursor``, or for none."""
@@ -154,7 +160,7 @@ class PeerFeed:
 
     async def _read(self, name: str) -> None:
         while (exchange := self._exchange()) is not None and (peer := self._peers.get(name)) is not None:
-            wants_rows = self._carries_rows() or peer.has_announced
+            wants_rows = self.carries_rows or peer.has_announced
             request = self._make_request(name, peer.cursor if wants_rows else None)
             try:
                 update: Update = decode(await exchange.ask(name, encode(request)), Update)

@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import replace
-from functools import cache, partial
+from functools import partial
 from typing import Final
-from urllib.parse import urlsplit
 
 import anyio
 from anyio.abc import TaskGroup
 from attrs import define
 
-from cronstable import __version__
 from cronstable.config.current import Current
 from cronstable.engine.gate.rollout import Rollout
 from cronstable.engine.journal.active import ActiveRuns
@@ -21,11 +19,11 @@ from cronstable.engine.peers.cancelling import Cancelling
 from cronstable.engine.peers.leader_calls import LeaderCalls
 from cronstable.engine.peers.listening import AFTER_RUN, Listening
 from cronstable.engine.peers.messenger import Messenger
+from cronstable.engine.peers.open_work import OpenWorkList
 from cronstable.engine.peers.output import RunOutput
 from cronstable.engine.peers.own_work import OwnWork
 from cronstable.engine.peers.peer_feed import PeerFeed
 from cronstable.engine.peers.replica import Replica
-from cronstable.engine.peers.rules.departures import Departures
 from cronstable.engine.peers.rules.merging import ROWS_KEPT
 from cronstable.engine.peers.rules.messages import (
     AskCancel,
@@ -34,27 +32,24 @@ from cronstable.engine.peers.rules.messages import (
     AskRuns,
     AskWork,
     Changed,
-    Fates,
-    Lifetime,
     Request,
-    Sender,
     Stopping,
     decode,
     encode,
 )
-from cronstable.engine.peers.rules.waits import View, WaitLog
+from cronstable.engine.peers.self_description import SelfDescription
 from cronstable.engine.peers.status_exchange import StatusExchange
 from cronstable.engine.peers.stop_notices import StopNotices
 from cronstable.engine.peers.store_feed import BUSY_INTERVAL, StoreFeed
 from cronstable.engine.peers.store_requests import StoreRequests
 from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.client import StateClient
-from cronstable.model.clock import EpochSeconds, Seconds
+from cronstable.model.clock import Seconds
 from cronstable.model.cluster_runs import Coverage, JobRuns, Member
 from cronstable.model.daily_counts import Day
 from cronstable.model.decision import SILENT_SKIPS, DecisionRecord, Verdict
 from cronstable.model.events import LeaderChanged
-from cronstable.model.job import Job, Json
+from cronstable.model.job import Job
 from cronstable.model.runs import LiveRun, RunKey, RunRecord
 from cronstable.plugin.contract.cluster_runs import OutputPage, PeerExchange
 from cronstable.plugin.contract.host import Host
@@ -62,8 +57,6 @@ from cronstable.plugin.contract.state_store import Topology
 from cronstable.plugin.descriptors import Capability
 from cronstable.system.shared_call import MAX_WAIT, SharedCall
 
-WAITS_PER_SECOND: Final = 2000
-"""A list of more waiting attempts is read again only after a second for every so many, because that takes long."""
 PRUNE_INTERVAL: Final[Seconds] = 3600.0
 NOT_CONNECTED: Final = (
     "only this node's runs are shown, because nothing connects the nodes; "
@@ -87,50 +80,26 @@ class RunSharing(RunObserver):
     _exchange: Callable[[], PeerExchange | None]
     _statuses: StatusExchange
     _rollout: Rollout
-    _on_silent: Callable[[], None]
+    _description: SelfDescription
+    _replica: Replica
+    _peer_feed: PeerFeed
+    _notices: StopNotices
+    _open_work: OpenWorkList
 
     def __attrs_post_init__(self) -> None:
-        current, host, state, own = self._current, self._host, self._state, self._own
-        instance, started_at = cache(lambda: host.ids.token(6)), int(host.clock.now().wall)
-        departures = Departures()
-
-        def describe_self() -> Sender:
-            address = find_web_address(current.config.sections.get("web", {}).get("listen"), current.hostname)
-            lifetime = Lifetime(started_at, self._stopped_at, departures.formed_at)
-            return Sender(current.node, instance(), __version__, address, self._term, own.is_drained, lifetime)
-
-        self._stopped_at: EpochSeconds | None = None
-        self._answer_fates: Callable[[AskFates], Awaitable[Fates]] | None = None
-        self._term: int | None = None
-        self._waits: View = ({}, {}, {})
-        self._waits_read_at = 0.0
+        current, host, state, own, replica = self._current, self._host, self._state, self._own, self._replica
         clock, share_call = host.clock, partial(SharedCall, tasks=self._tasks, clock=host.clock, log=host.log)
         listening = self._listening = Listening(clock, own.is_busy)
-        replica = self.replica = Replica(
-            clock=clock,
-            current=current,
-            sender=describe_self,
-            live=self._active.get_live_runs,
-            is_busy=own.is_busy,
-            on_silent=self._on_silent,
-            has_peers=own.has_peers,
-            own_waits=WaitLog(self._read_waits),
-            departures=departures,
-        )
         self._store = StoreFeed(
             state=state,
             replica=replica,
             clock=clock,
             current=current,
             listening=listening,
-            ends=self._active.ends,
+            deferred_ends=self._active.ends,
             share_call=share_call,
         )
         self._waits_checker = share_call(self._check_waits)
-        self.peers = PeerFeed(
-            exchange=self._exchange, replica=replica, carries_rows=self._lacks_store, clock=clock, share_call=share_call
-        )
-        self.notices = StopNotices(tasks=self._tasks, feed=self.peers, own=own)
         self._requests = StoreRequests(
             tasks=self._tasks,
             host=host,
@@ -143,15 +112,18 @@ class RunSharing(RunObserver):
         messenger = Messenger(self._exchange, self._requests)
         self._output = RunOutput(host=host, state=state, replica=replica, messenger=messenger, own=own)
         self.cancelling = Cancelling(
-            own=own, runs=self, replica=replica, messenger=messenger, leader=self._leader, clock=clock, log=host.log
+            own=own,
+            cluster_runs=self,
+            replica=replica,
+            messenger=messenger,
+            leader=self._leader,
+            clock=clock,
+            log=host.log,
         )
-
-    def _lacks_store(self) -> bool:
-        return not (self._state.shared and self._state.is_open)
 
     @property
     def _uses_peers(self) -> bool:
-        return self._lacks_store() and self._exchange() is not None
+        return self._peer_feed.carries_rows and self._exchange() is not None
 
     @property
     def _uses_store(self) -> bool:
@@ -161,7 +133,7 @@ class RunSharing(RunObserver):
 
     def _takes_requests(self) -> bool:
         """Return True if another node could send a request through the store."""
-        return self._uses_store and (self._current.config.cluster is not None or bool(self.replica.members))
+        return self._uses_store and (self._current.config.cluster is not None or bool(self._replica.members))
 
     # -- this node's runs ---------------------------------------------------------------------------------------------
 
@@ -189,9 +161,9 @@ class RunSharing(RunObserver):
         self._announce(job.name)
 
     def on_recorded(self, record: RunRecord) -> None:
-        self.replica.add_rows(record.key.job, [record], share=True)
+        self._replica.add_rows(record.key.job, [record], share=True)
         if record.node not in (None, self._current.node) and self._own.has_peers():
-            self.replica.recorded_for_others.add((record.key.job, record.node or ""))
+            self._replica.recorded_for_others.add((record.key.job, record.node or ""))
         self._announce(record.key.job)
 
     def on_decided(self, record: DecisionRecord) -> None:
@@ -200,24 +172,17 @@ class RunSharing(RunObserver):
         elif record.decision.verdict is Verdict.DEFER or record.job in self._current.config.rules.by_job:
             self._waits_checker.request()
 
-    def _read_waits(self) -> View:
-        """Return this node's waiting attempts and pools."""
-        boot = self._host.clock.now().boot
-        if boot >= self._waits_read_at + (len(self._waits[0]) + len(self._waits[2])) // WAITS_PER_SECOND:
-            self._waits, self._waits_read_at = self._own.describe_waits(), boot
-        return self._waits
-
     async def _check_waits(self) -> None:
         """Notify the other nodes if the waiting attempts or the pools have changed since the last update."""
         self._statuses.share_retries({} if self._uses_peers or self._state.shared else self._own.retries)
-        if self._uses_store and self.replica.own_waits.refresh():
+        if self._uses_store and self._replica.own_waits.refresh():
             self._store.announce_waits()
-        elif self._uses_peers and self.replica.own_waits.refresh():
-            self.peers.announce()
+        elif self._uses_peers and self._replica.own_waits.refresh():
+            self._peer_feed.announce()
 
     def on_restored(self, job: str, rows: Sequence[RunRecord]) -> None:
         """Add rows that were read from the store."""
-        self.replica.add_rows(job, rows, share=not self._state.shared)
+        self._replica.add_rows(job, rows, share=not self._state.shared)
         if len(rows) >= ROWS_KEPT:
             self._store.search_streak(job)
 
@@ -225,8 +190,8 @@ class RunSharing(RunObserver):
         if self._uses_store or (self._state.configured and self._state.info is None):
             self._store.announce(job)
         if self._uses_peers:
-            self.peers.announce()
-        self.notices.wake()
+            self._peer_feed.announce()
+        self._notices.wake()
 
     async def follow_term(self) -> None:
         """Notify the other nodes whenever this one gains or loses the lease, until cancelled."""
@@ -237,12 +202,12 @@ class RunSharing(RunObserver):
     def _share_term(self) -> None:
         view = self._host.snapshot().cluster
         term = view.lease.fence if view is not None and view.is_leader and view.lease is not None else None
-        if term != self._term:
-            self._term = term
+        if term != self._description.term:
+            self._description.term = term
             if self._uses_store:
                 self._store.announce_term()
             if self._uses_peers:
-                self.peers.announce()
+                self._peer_feed.announce()
 
     async def run(self) -> None:
         """Exchange updates, expire silent members and prune the run table, until cancelled."""
@@ -254,15 +219,15 @@ class RunSharing(RunObserver):
                 self._store.tick(has_retries=bool(self._own.retries))
                 self._listening.wake()  # The store may have opened, or a member joined, during a run.
             if self._uses_peers:
-                self.peers.tick()
+                self._peer_feed.tick()
             await self._check_waits()  # Not every change comes with a decision.
             if not (self._uses_store and self._store.readable):
-                self.replica.expire_members()
+                self._replica.expire_members()
             now = clock.now()
             if jobs is not self._current.jobs or now.boot > pruned_at + PRUNE_INTERVAL:
                 pruned_at, jobs = now.boot, self._current.jobs
                 others = (name for each in self._host.snapshot().different_jobs for name in each.only_there)
-                self.replica.prune({*jobs, *others})
+                self._replica.prune({*jobs, *others})
             # Align with the daemon's other timers, so that an idle daemon wakes up less often.
             await clock.sleep(max(0.001, BUSY_INTERVAL - now.boot % BUSY_INTERVAL))
 
@@ -270,20 +235,16 @@ class RunSharing(RunObserver):
         """Answer the requests that arrive through the store, until cancelled."""
         await self._requests.run(partial(self._answer, long_poll=True))
 
-    def serve_fates(self, handler: Callable[[AskFates], Awaitable[Fates]]) -> None:
-        """Have ``handler`` answer the peers' questions about lost work."""
-        self._answer_fates = handler
-
     async def announce_stop(self) -> None:
         """Tell the peers that this node starts nothing more. Call this before its election ends."""
-        self._stopped_at = int(self._host.clock.now().wall)
+        self._description.stopped_at = int(self._host.clock.now().wall)
         if (self._own.has_peers() or self._uses_peers) and (exchange := self._exchange()) is not None:
-            await self.notices.begin(exchange)
+            await self._notices.begin(exchange)
 
     async def finish(self) -> None:
         """Complete the last answers, and notify the other nodes that this one has stopped."""
         await self._requests.finish()
-        await self.notices.finish()
+        await self._notices.finish()
         if self._uses_store and self._state.is_open:
             self._store.write_last()
 
@@ -291,12 +252,12 @@ class RunSharing(RunObserver):
 
     @property
     def version(self) -> int:
-        self.replica.copy_own_running()
-        return self.replica.table.version
+        self._replica.copy_own_running()
+        return self._replica.table.version
 
     async def refresh(self, job: str | None = None) -> None:
         if self._uses_peers:
-            await self.peers.refresh()
+            await self._peer_feed.refresh()
         elif self._uses_store:
             await self._store.reader.refresh()
             if job is not None and self._list_unknown_nodes():
@@ -304,34 +265,34 @@ class RunSharing(RunObserver):
                     await self._store.load(job)
 
     def get_job(self, job: Job, node: str | None = None) -> JobRuns:
-        self.replica.copy_own_running()
-        table, cluster = self.replica.table, self._current.config.cluster
+        self._replica.copy_own_running()
+        table, cluster = self._replica.table, self._current.config.cluster
         if node is not None:
             return table.get_on_node(job.name, node)
         if self._scopes.is_elected(job):
             return table.get(job.name)
-        others = {name for name, member in self.replica.members.items() if member.status == "up"}
+        others = {name for name, member in self._replica.members.items() if member.status == "up"}
         if cluster is None and not others:
             return table.get(job.name)
         recent = table.list_recent_nodes(job.name, self._host.clock.now().wall)
-        return table.get(job.name, set(filter(job.options.runs_on, (self.replica.node, *others, *recent))))
+        return table.get(job.name, set(filter(job.options.runs_on, (self._replica.node, *others, *recent))))
 
     def get_day(self, job: str, own: Day | None, node: str | None = None) -> Day | None:
-        return self.replica.get_day(job, own, node)
+        return self._replica.get_day(job, own, node)
 
     def get_coverage(self) -> Coverage:
         if self._uses_peers:
             missing = [f"{name} has not shared its runs" for name in self._list_unknown_nodes()]
-            return Coverage("peers", "; ".join(self.peers.list_problems() or missing) or None)
+            return Coverage("peers", "; ".join(self._peer_feed.list_problems() or missing) or None)
         if self._current.config.cluster is None and not self._state.shared:
             return Coverage("local")
         if self._state.configured and not (self._state.is_open and self._store.readable):
             return Coverage("store", "the state store does not answer, so the runs of other nodes may be missing")
-        if not (self._state.shared or (self._uses_store and self.replica.members)):
+        if not (self._state.shared or (self._uses_store and self._replica.members)):
             return Coverage("none", self._explain_isolation())
         if unknown := ", ".join(self._list_unknown_nodes()):
             return Coverage("store", f"{unknown} sent no update, so runs may appear late")
-        lacking = ", ".join(sorted(self.replica.find_lacking()))
+        lacking = ", ".join(sorted(self._replica.find_lacking()))
         return Coverage("store", f"the waiting attempts of {lacking} have not arrived yet" if lacking else None)
 
     def _explain_isolation(self) -> str:
@@ -344,37 +305,37 @@ class RunSharing(RunObserver):
         snapshot = self._host.snapshot()
         names = [] if snapshot.fleet is None else [node.get("node_name") for node in snapshot.fleet.nodes]
         names.append(None if snapshot.cluster is None else snapshot.cluster.leader)
-        return sorted({name for name in names if isinstance(name, str)} - {snapshot.node_name, *self.replica.members})
+        return sorted({name for name in names if isinstance(name, str)} - {snapshot.node_name, *self._replica.members})
 
     def _list_former_leaders(self) -> list[str]:
         """Return the nodes whose last update is from a term that has ended. A live node would have sent a new one."""
         view = self._host.snapshot().cluster
         if view is None or view.lease is None or view.lease.fence is None or not view.quorate:
             return []
-        updates = filter(None, map(self.replica.get_update, self.replica.members))
+        updates = filter(None, map(self._replica.get_update, self._replica.members))
         senders = (update.sender for update in updates if update.sender.name != view.leader)
         return [sender.name for sender in senders if sender.term is not None and sender.term < view.lease.fence]
 
     def list_members(self) -> Sequence[Member]:
-        me = self.replica.sender()
-        members = {name: Member(name, "unknown") for name in self._list_unknown_nodes()} | self.replica.members
+        me = self._replica.sender()
+        members = {name: Member(name, "unknown") for name in self._list_unknown_nodes()} | self._replica.members
         members |= {name: replace(members[name], status="silent") for name in self._list_former_leaders()}
         members[me.name] = Member(
             me.name, "up", me.address, me.version, self._host.clock.now().wall, drained=me.drained
         )
-        members = {name: self.replica.add_waits(member) for name, member in members.items()}
+        members = {name: self._replica.add_waits(member) for name, member in members.items()}
         for each in self._statuses.list_statuses():
             if each.retries and (known := members.get(each.node, Member(each.node, "unknown"))).status == "unknown":
                 members[each.node] = replace(known, status="up", retries=each.retries)
         return [members[name] for name in sorted(members)]
 
     def list_removed(self) -> Sequence[str]:
-        self.replica.copy_own_running()
-        table, jobs = self.replica.table, self._current.jobs
+        self._replica.copy_own_running()
+        table, jobs = self._replica.table, self._current.jobs
         return sorted(job for job in table.list_running_jobs() if job not in jobs and table.list_running_nodes(job))
 
     def list_changed(self, version: int) -> Sequence[tuple[str, str]]:
-        return self.replica.table.list_changed(version)
+        return self._replica.table.list_changed(version)
 
     def read_output(self, job: str, run_id: str, node: str, after: int, *, saved: bool) -> AsyncIterator[OutputPage]:
         return self._output.read(node, AskOutput(job, run_id, after, saved))
@@ -395,25 +356,13 @@ class RunSharing(RunObserver):
             case AskWork() | AskCancel():
                 return encode(await self.cancelling.answer(request))
             case AskRuns():
-                self.notices.follow(request)
-                self.peers.note_caller(request)
-                return encode(self.peers.answer(request))
+                self._notices.follow(request)
+                self._peer_feed.note_caller(request)
+                return encode(self._peer_feed.answer(request))
             case Stopping():
-                return encode(self.peers.receive(request.update))
-            case AskFates() if self._answer_fates is not None:
-                return encode(await self._answer_fates(request))
+                return encode(self._peer_feed.receive(request.update))
+            case AskFates():
+                return encode(await self._open_work.answer(request))
             case Changed():
-                self.peers.fetch(request.node)
+                self._peer_feed.fetch(request.node)
         return encode(None)
-
-
-def find_web_address(listen: Json, hostname: str) -> str | None:
-    """Return the URL in ``web.listen`` that other machines most likely reach. A wildcard becomes ``hostname``."""
-    urls = [urlsplit(text) for text in (listen if isinstance(listen, list) else [listen]) if isinstance(text, str)]
-    usable = [url for url in urls if url.scheme in ("http", "https") and url.port != 0]
-    url = min(usable, key=lambda url: url.hostname in ("localhost", "127.0.0.1", "::1"), default=None)
-    if url is None:
-        return None
-    if url.hostname in (None, "*", "0.0.0.0", "::"):
-        return f"{url.scheme}://{hostname}{f':{url.port}' if url.port else ''}"
-    return f"{url.scheme}://{url.netloc}"

@@ -253,7 +253,7 @@ class StatusExchange:
         asked = dict.fromkeys(key for other in others for key in other.asks)
         log, confirmed = self._claims.open_log, list[str]()
         if log is not None and asked:
-            confirmed = [each.id for each in pause_set.changes if each.id in asked and log.has_pause(each)]
+            confirmed = [each.id for each in pause_set.changes if each.id in asked and log.is_pause_confirmed(each)]
         # Followers that have only learnt of a change leave its announcement to the leader.
         announces = boot < self._announce_pauses_until and (log is not None or self._claims.entry is None)
         sends_pauses = announces or self._asks or any(other.pauses != self._digest for other in others)

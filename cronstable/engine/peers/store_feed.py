@@ -50,7 +50,7 @@ class StoreFeed:
     _clock: Clock
     _current: Current
     _listening: Listening
-    _ends: DeferredEnds
+    _deferred_ends: DeferredEnds
     _share_call: Callable[[Work], SharedCall]
 
     def __attrs_post_init__(self) -> None:
@@ -133,7 +133,7 @@ class StoreFeed:
         return self._replica.build_update(self._written, MISSED_UPDATES * interval, lambda job, _: job in self._ran)
 
     async def _write(self) -> None:
-        await self._ends.wait_for_release()
+        await self._deferred_ends.wait_for_release()
         self._unconfirmed = True
         while self._unconfirmed and self._state.is_open:
             if self._resends_waits:

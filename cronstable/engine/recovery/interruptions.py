@@ -19,7 +19,7 @@ from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.recovery.survivors import Survivors
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
-from cronstable.engine.state.once import OncePerCluster, make_rerun_key, mark_reported
+from cronstable.engine.state.once import OncePerCluster, make_reported_key, make_rerun_key
 from cronstable.engine.state.rules.outbox_entries import list_row_keys
 from cronstable.engine.state.rules.records import WriteKind, make_stream_name
 from cronstable.engine.state.run_lists import RunLists, StoredList
@@ -189,12 +189,12 @@ class Interruptions:
         if from_claim_log:
             return not await self._is_reported(run.key.run_id)
         is_own_command = run.daemon is not None and run.process is not None and row.node == run.node
-        return is_own_command and not run.claimed and bool(await self._once.win(mark_reported(run.key.run_id)))
+        return is_own_command and not run.claimed and bool(await self._once.win(make_reported_key(run.key.run_id)))
 
     async def _is_reported(self, run_id: str) -> bool:
         """Return True if a daemon has marked the run as reported. While the store is away, its last answer counts."""
         await self.prepare_reviews()
-        return mark_reported(run_id) in self._reported
+        return make_reported_key(run_id) in self._reported
 
     def _follow(self, job: Job, run: OpenRun) -> bool:
         if self._lists.get_own(run.key.run_id) is None:

@@ -72,6 +72,7 @@ class ListedOverlap:
     _scopes: JobScopes
     _lists: RunLists
     _listed: ListedRuns
+    _peers: PeerRuns
     _runners: RunnerFactories
     _active: ActiveRuns
     _journal: Journal
@@ -80,11 +81,6 @@ class ListedOverlap:
     def __attrs_post_init__(self) -> None:
         self._elsewhere = SharedRead(self._read_scheduled_runs)
         self._waiting: dict[str, EpochSeconds] = {}  # by job
-        self._peers: PeerRuns | None = None
-
-    def follow(self, peers: PeerRuns) -> None:
-        """Respect the runs of ``peers`` too."""
-        self._peers = peers
 
     def get_waiting(self, name: str) -> EpochSeconds | None:
         """Return the occurrence of a job that waits for another node's run."""
@@ -94,7 +90,7 @@ class ListedOverlap:
         job, at = attempt.job, attempt.scheduled_at
         if at is None or attempt.cause is not Cause.DUE:
             return False
-        if not (self._may_be_listed(job) or (self._peers is not None and self._peers.may_run(job))):
+        if not (self._may_be_listed(job) or self._peers.may_run(job)):
             return False
         self._tasks.start_soon(self._start_or_skip, job, at, launch)
         return True
@@ -157,7 +153,7 @@ class ListedOverlap:
     async def _wait_for_peers(self, job: Job, at: EpochSeconds) -> Decision | None:
         """Wait until no peer has a run of the job. Return the decision to skip the occurrence instead."""
         policy, end = job.options.concurrency_policy, self._clock.now().boot + job.options.kill_timeout + DEAD_AFTER
-        while self._peers is not None and not self._current.stopping and (run := await self._peers.fetch(job)):
+        while not self._current.stopping and (run := await self._peers.fetch(job)):
             is_overdue = policy is ConcurrencyPolicy.REPLACE and self._clock.now().boot >= end
             if is_overdue or policy is ConcurrencyPolicy.FORBID:
                 return _forbid(run)

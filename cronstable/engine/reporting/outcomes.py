@@ -23,7 +23,7 @@ from cronstable.engine.reporting.outbox import Outbox
 from cronstable.engine.reporting.reports import Reports
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
-from cronstable.engine.state.once import OncePerCluster, mark_reported
+from cronstable.engine.state.once import OncePerCluster, make_reported_key
 from cronstable.engine.state.rules import outbox_entries as entries
 from cronstable.engine.state.rules.outbox_entries import ALERT, REPORT, Recipient
 from cronstable.model.clock import Clock, Seconds
@@ -216,7 +216,7 @@ class Outcomes(RunObserver):
     async def _mark_unlogged(self, reported: list[tuple[str, str]]) -> None:
         """Note in the state store the deliveries that the claim log has not taken, so that no leader repeats them."""
         whole = (run for run, _ in reported if run in self._taken or GIVEN_UP + run not in self._taken)
-        keys = [mark_reported(run_id) for run_id in whole if self._run_claims.is_open(run_id)]
+        keys = [make_reported_key(run_id) for run_id in whole if self._run_claims.is_open(run_id)]
         keys += self._outbox.list_unlogged_deliveries(name for _, name in reported)
         if keys:
             await self._once.win_all(keys)

@@ -37,7 +37,7 @@ class PinnedJobs:
     _pauses: Pauses
     _cluster: ClusterManager
     _state: StateClient
-    _runs: ClusterRuns
+    _cluster_runs: ClusterRuns
     _alerts: Alerts
     _clock: Clock
 
@@ -61,7 +61,9 @@ class PinnedJobs:
         """Return why this node must not start a job, or None if it may."""
         if (job := self._gate.elsewhere.get(name)) is None:
             return None
-        members = [each for each in self._runs.list_members() if each.status == "up" and job.options.runs_on(each.name)]
+        members = [
+            each for each in self._cluster_runs.list_members() if each.status == "up" and job.options.runs_on(each.name)
+        ]
         if not members:
             return f"it runs only on {', '.join(job.options.on_nodes)}, and this node sees no such node up"
         places = (f"{each.name} (--url {each.address})" if each.address else each.name for each in members)
@@ -84,13 +86,13 @@ class PinnedJobs:
             await self._clock.sleep(time_until_next_tick(CHECK_INTERVAL, self._clock.now()))
 
     async def _check(self, job: Job, now: EpochSeconds) -> None:
-        self._alerts.note_runs_elsewhere(job, self._runs.get_job(job).last)
+        self._alerts.note_runs_elsewhere(job, self._cluster_runs.get_job(job).last)
         until = now - int(CHECK_INTERVAL if job.options.on_missed is OnMissed.SKIP else RESTART_TIME)
         at = job.schedule.next_after(self._checked[job.name])
         if at is None or at > until:
             return
-        await self._runs.refresh()
-        members = [each for each in self._runs.list_members() if job.options.runs_on(each.name)]
+        await self._cluster_runs.refresh()
+        members = [each for each in self._cluster_runs.list_members() if job.options.runs_on(each.name)]
         contact = int(max((each.last_contact or 0 for each in members), default=0))
         if contact >= at or any(each.status == "up" for each in members):
             self._checked[job.name] = max(self._checked[job.name], min(contact, now))

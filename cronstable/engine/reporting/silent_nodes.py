@@ -46,7 +46,7 @@ class SilentNodes:
     _current: Current
     _cluster: ClusterManager
     _state: StateClient
-    _runs: ClusterRuns
+    _cluster_runs: ClusterRuns
     _reports: Reports
     _clock: Clock
 
@@ -75,7 +75,7 @@ class SilentNodes:
 
     def _is_in_contact(self) -> bool:
         status = self._state.status()
-        if self._state.shared or self._runs.get_coverage().source == "store":
+        if self._state.shared or self._cluster_runs.get_coverage().source == "store":
             return status is not None and not (status.error or status.write_error)
         with suppress(Exception):  # The gate logs the failure of a plugin's view.
             view = self._cluster.view()
@@ -83,9 +83,9 @@ class SilentNodes:
         return False
 
     async def _check(self) -> None:
-        if any(each.status == "silent" for each in self._runs.list_members()):
-            await self._runs.refresh()
-        members = {each.name: each for each in self._runs.list_members() if each.status != "unknown"}
+        if any(each.status == "silent" for each in self._cluster_runs.list_members()):
+            await self._cluster_runs.refresh()
+        members = {each.name: each for each in self._cluster_runs.list_members() if each.status != "unknown"}
         self._outages = defaultdict(Outage, {name: self._outages[name] for name in members})
         for name, outage in self._outages.items():
             outage.check(self._clock.now().boot, is_failing=members[name].status == "silent")

@@ -26,7 +26,7 @@ class StuckRuns(RunObserver):
 
     _tasks: TaskGroup
     _current: Current
-    _runs: ClusterRuns
+    _cluster_runs: ClusterRuns
     _admissions: Admissions
     _alerts: Alerts
     _log: logging.Logger
@@ -37,12 +37,12 @@ class StuckRuns(RunObserver):
     def on_decided(self, record: DecisionRecord) -> None:
         job, reason = self._current.jobs.get(record.job), record.decision.reason
         is_held = reason in OVERLAP_SKIPS or reason is Reason.WAITING
-        if job is not None and is_held and self._runs.get_job(job).running:
+        if job is not None and is_held and self._cluster_runs.get_job(job).running:
             # The row of this decision is not recorded yet.
             self._tasks.start_soon(self._check, job)
 
     async def _check(self, job: Job) -> None:
-        runs = self._runs.get_job(job)
+        runs = self._cluster_runs.get_job(job)
         waits = [waiter.since for waiter in self._admissions.list_waiting(job.name) if waiter.queue is not None]
         stuck = runs.nodes.get(self._current.node, runs).find_stuck(waits)
         if stuck is not None and stuck.key.run_id not in self._reported:

@@ -51,7 +51,7 @@ class Scheduler:
     _early: EarlyStarts
     _snapshots: JobSetSnapshots
     _journal: Journal
-    _ends: DeferredEnds
+    _deferred_ends: DeferredEnds
     _clock: Clock
     _log: logging.Logger
 
@@ -104,12 +104,12 @@ class Scheduler:
                     deferred.append(occurrence)
                 # Yield after the last start too, so that those runs spawn before the hold ends.
                 if i % LAUNCH_BATCH_SIZE == 0 or i == len(due):
-                    self._ends.hold(self)
+                    self._deferred_ends.hold(self)
                     await anyio.lowlevel.checkpoint()
                     before, since = since, self._clock.now().boot
                     self._busy += min(since - before, MAX_BUSY_STEP)
         finally:
-            self._ends.release(self)
+            self._deferred_ends.release(self)
         return deferred
 
     def start(self, job: Job, at: EpochSeconds, *, is_last_try: bool) -> Decision:

@@ -12,7 +12,7 @@ KEYS_KEPT: Final = 4000
 WRITE_TRIES: Final = 10
 
 
-def mark_reported(run_id: str) -> str:
+def make_reported_key(run_id: str) -> str:
     """Return the key which says that a run's failure was reported, although its claim is still open."""
     return f"{run_id}/told"
 

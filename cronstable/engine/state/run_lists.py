@@ -74,14 +74,14 @@ class RunLists(RunObserver):
     _current: Current
     _is_claimed: Callable[[str], bool]
     _archive: Archive
-    _ends: DeferredEnds
+    _deferred_ends: DeferredEnds
 
     def __attrs_post_init__(self) -> None:
         self._name = PREFIX + self.me.token
         self._runs: dict[str, OpenRun] = {}
         self._to_rerun: list[OpenRun] = []  # interrupted here, and not in a list of their own yet
         self._unidentified: set[str] = set()  # run ids
-        self._outbox: dict[str, dict[str, Json]] = {}
+        self._outbox_entries: dict[str, dict[str, Json]] = {}
         self._version: str | None = None
         self._stored: frozenset[str] = frozenset()  # run ids of the last successful write
         self._may_exist = False
@@ -125,12 +125,12 @@ class RunLists(RunObserver):
 
     def add_outbox_entry(self, key: str, value: Mapping[str, Json]) -> None:
         """List an outbox entry. The daemon that finds this one dead inherits it."""
-        self._outbox[key] = dict(value)
+        self._outbox_entries[key] = dict(value)
         self._changed.set()
 
     def remove_outbox_entry(self, key: str) -> None:
         """Stop listing an outbox entry, if it is listed."""
-        if self._outbox.pop(key, None) is not None:
+        if self._outbox_entries.pop(key, None) is not None:
             self._changed.set()
 
     @property
@@ -145,7 +145,7 @@ class RunLists(RunObserver):
 
     @property
     def _is_empty(self) -> bool:
-        return not (self._runs or self._outbox or self._to_rerun)
+        return not (self._runs or self._outbox_entries or self._to_rerun)
 
     def get_own(self, run_id: str) -> OpenRun | None:
         """Return a run of this daemon's list."""
@@ -164,9 +164,9 @@ class RunLists(RunObserver):
             self._changed.clear()
             await self.write()
             await self._clock.sleep(WRITE_PAUSE)
-            if not self._outbox and all(run.claimed for run in self._runs.values()):
+            if not self._outbox_entries and all(run.claimed for run in self._runs.values()):
                 # The claim log has these runs, so a burst of starts may go first.
-                await self._ends.wait_for_release()
+                await self._deferred_ends.wait_for_release()
 
     async def finish(self) -> None:
         """Write the list at shutdown. Adopted runs and outbox entries stay in it for the next daemon."""
@@ -225,7 +225,9 @@ class RunLists(RunObserver):
         runs = list(islice(self._runs.values(), MAX_RUNS))
         share = MAX_OUTPUT // max(1, sum(bool(run.output) for run in runs))
         listed = (_with_output(run, run.output, share) for run in runs)
-        return RunList(self.me, tuple(listed), dict(self._outbox), self._current.node if self._outbox else None)
+        return RunList(
+            self.me, tuple(listed), dict(self._outbox_entries), self._current.node if self._outbox_entries else None
+        )
 
     # -- other daemons ------------------------------------------------------------------------------------------------
 

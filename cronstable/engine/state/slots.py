@@ -87,7 +87,7 @@ class Slots(RunObserver):
     _state: StateClient
     _leases: StoreLeases
     _lists: RunLists
-    _runs: ActiveRuns
+    _active: ActiveRuns
     _observers: Observers
     _background: BackgroundTasks
     _clock: Clock
@@ -313,9 +313,9 @@ class Slots(RunObserver):
             return
         self._cancelled_fences[name] = fence
         self._log.info("job %s: ended, %s wants to run it", name, by)
-        for run in self._runs.get_live_runs().get(name, ()):
+        for run in self._active.get_live_runs().get(name, ()):
             if self._job_by_run.get(run.key.run_id) == name:
-                self._runs.end(name, run.key.run_id, f"replaced by a run on {by}")
+                self._active.end(name, run.key.run_id, f"replaced by a run on {by}")
 
     async def _release(self, name: str, grant: Grant | None, run_ids: Sequence[str]) -> None:
         """Release a slot, and try again until the store answers.

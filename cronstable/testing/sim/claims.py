@@ -74,7 +74,7 @@ class SimClaims:
             launch=ClaimLauncher(
                 claims=claims, gate=runs, launcher=runs.launcher, active=runs, progress=FiberWakeup(node), clock=clock
             ),
-            runs=runs,
+            active=runs,
             admissions=runs.admissions.component,
             # Pauses and durable runs are not simulated.
             is_paused=lambda job, at: False,

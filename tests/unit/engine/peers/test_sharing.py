@@ -7,7 +7,7 @@ import pytest
 
 from cronstable.api import FleetReport, Line, Outcome, OutputPage, RunKey, RunRecord, StartRun
 from cronstable.engine.peers.rules import messages
-from cronstable.engine.peers.sharing import find_web_address
+from cronstable.engine.peers.self_description import find_web_address
 from cronstable.engine.peers.store_feed import KEPT, STREAM
 from cronstable.engine.state.rules.records import encode_run
 from cronstable.testing.clock import run_virtual

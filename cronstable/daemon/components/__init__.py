@@ -1,0 +1,1 @@
+"""The components of a daemon. Each exists in every daemon, and is idle while the configuration lacks its section."""

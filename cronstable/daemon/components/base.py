@@ -1,0 +1,149 @@
+"""Builds what all stages use: the configuration, the two stores, and the records of runs."""
+
+from __future__ import annotations
+
+import anyio
+
+from cronstable.config import Config
+from cronstable.config.current import Current
+from cronstable.daemon.components.components import Components
+from cronstable.daemon.dependencies import Dependencies
+from cronstable.daemon.host import DaemonHost
+from cronstable.election.manager import ClusterManager
+from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.open_gaps import OpenGaps
+from cronstable.engine.claims.outbox_store import OutboxStore
+from cronstable.engine.claims.run_claims import RunClaims
+from cronstable.engine.gate.pauses import Pauses
+from cronstable.engine.journal.active import ActiveRuns
+from cronstable.engine.journal.deferred_ends import DeferredEnds
+from cronstable.engine.journal.journal import Journal
+from cronstable.engine.journal.observer import Observers
+from cronstable.engine.journal.recent_output import RecentOutput
+from cronstable.engine.journal.recent_runs import RecentRuns
+from cronstable.engine.reporting.metrics import MetricsCollector
+from cronstable.engine.reporting.outbox import Outbox
+from cronstable.engine.schedule.boot_markers import BootMarkers
+from cronstable.engine.scope import JobScopes
+from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.garbage_collection import GarbageCollector
+from cronstable.engine.state.history import RunHistory
+from cronstable.engine.state.locks import StoreLeases
+from cronstable.engine.state.node_records import Counters, Manifests
+from cronstable.engine.state.once import OncePerCluster
+from cronstable.engine.state.output_archive import Archive
+from cronstable.engine.state.run_lists import RunLists
+from cronstable.engine.state.slots import Slots
+from cronstable.model.open_run import DaemonId
+from cronstable.system.background_tasks import BackgroundTasks
+from cronstable.system.event_bus import EventBus
+from cronstable.system.wakeup import EventWakeup
+
+
+def build_base(parts: Components, config: Config, deps: Dependencies) -> None:
+    """Build the configuration, the clients of the two stores, and what this node knows of its runs."""
+    parts.clock = deps.seams.clock
+    parts.log = deps.log
+    parts.ids = deps.seams.ids
+    parts.tasks = anyio.create_task_group()
+    parts.background_tasks = BackgroundTasks(parts.tasks)
+    parts.current = Current(config, deps.hostname)
+    parts.event_bus = EventBus(parts.log)
+    parts.recent_output = RecentOutput()
+    parts.daemon_host = DaemonHost(seams=deps.seams, log=parts.log, bus=parts.event_bus, hub=parts.recent_output)
+    parts.state_client = StateClient(
+        make=deps.make_store, host=parts.daemon_host, clock=parts.clock, rng=deps.seams.rng, log=parts.log
+    )
+    parts.cluster_manager = ClusterManager(
+        current=parts.current,
+        make=deps.make_election,
+        host=parts.daemon_host,
+        bus=parts.event_bus,
+        clock=parts.clock,
+        log=parts.log,
+    )
+    parts.job_scopes = JobScopes(parts.cluster_manager, parts.state_client)
+    parts.observers = Observers(parts.log)
+    parts.deferred_ends = DeferredEnds(parts.clock)
+    parts.active_runs = ActiveRuns(parts.observers, parts.deferred_ends)
+    parts.recent_runs = RecentRuns(parts.clock, parts.current)
+    parts.metrics_collector = MetricsCollector(current=parts.current, recent=parts.recent_runs, clock=parts.clock)
+    parts.local_claims = LocalClaims(
+        current=parts.current, cluster=parts.cluster_manager, woken=EventWakeup(), clock=parts.clock
+    )
+    parts.open_gaps = OpenGaps(parts.local_claims)
+    parts.run_claims = RunClaims(parts.local_claims, parts.clock)
+
+
+def build_storage(parts: Components, deps: Dependencies) -> None:
+    """Build what keeps the records of jobs and runs in the state store."""
+    parts.run_history = RunHistory(
+        current=parts.current,
+        state=parts.state_client,
+        recent=parts.recent_runs,
+        observers=parts.observers,
+        clock=parts.clock,
+        log=parts.log,
+    )
+    parts.pauses = Pauses(current=parts.current, state=parts.state_client, clock=parts.clock)
+    parts.archive = Archive(state=parts.state_client, output=parts.recent_output)
+    parts.daemon_id = DaemonId(parts.ids.token(6), deps.hostname, (deps.pid, deps.table.identify(deps.pid) or ""))
+    parts.run_lists = RunLists(
+        current=parts.current,
+        state=parts.state_client,
+        me=parts.daemon_id,
+        table=deps.table,
+        archive=parts.archive,
+        is_claimed=parts.run_claims.is_claimed,
+        deferred_ends=parts.deferred_ends,
+        clock=parts.clock,
+    )
+    parts.outbox_store = OutboxStore(parts.local_claims, parts.run_lists)
+    parts.outbox = Outbox(
+        current=parts.current,
+        claims=parts.local_claims,
+        run_claims=parts.run_claims,
+        state=parts.state_client,
+        history=parts.run_history,
+        store=parts.outbox_store,
+        clock=parts.clock,
+        log=parts.log,
+    )
+    parts.journal = Journal(
+        current=parts.current,
+        recent=parts.recent_runs,
+        store_row=parts.outbox.add_row,
+        observers=parts.observers,
+        clock=parts.clock,
+        log=parts.log,
+    )
+    parts.boot_markers = BootMarkers(
+        current=parts.current,
+        state=parts.state_client,
+        active=parts.active_runs,
+        fs=deps.seams.fs,
+        threads=deps.seams.threads,
+        clock=parts.clock,
+    )
+    parts.once_per_cluster = OncePerCluster(parts.state_client, parts.daemon_id.token)
+    parts.slots = Slots(
+        tasks=parts.tasks,
+        current=parts.current,
+        state=parts.state_client,
+        leases=StoreLeases(
+            find=parts.state_client.lease, current=parts.current, clock=parts.clock, ids=parts.ids, log=parts.log
+        ),
+        lists=parts.run_lists,
+        active=parts.active_runs,
+        observers=parts.observers,
+        background=parts.background_tasks,
+        clock=parts.clock,
+        log=parts.log,
+    )
+    parts.counters = Counters(
+        current=parts.current, state=parts.state_client, counts=parts.metrics_collector, clock=parts.clock
+    )
+    parts.manifests = Manifests(current=parts.current, state=parts.state_client, clock=parts.clock)
+    parts.garbage_collector = GarbageCollector(
+        state=parts.state_client, clock=parts.clock, rng=deps.seams.rng, log=parts.log
+    )

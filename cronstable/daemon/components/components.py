@@ -1,0 +1,282 @@
+"""Lists the components of a daemon."""
+
+from __future__ import annotations
+
+import logging
+
+from anyio.abc import TaskGroup
+
+from cronstable.config.current import Current
+from cronstable.daemon.host import DaemonHost
+from cronstable.daemon.plugin_observers import DaemonContext, PluginObservers
+from cronstable.daemon.runners import Runners
+from cronstable.election.manager import ClusterManager
+from cronstable.engine.admission.admissions import Admissions
+from cronstable.engine.admission.context import DaemonAdmissionContext
+from cronstable.engine.admission.lookups import StatusLookups
+from cronstable.engine.admission.stored import StoredWaits
+from cronstable.engine.claims.abandoned import AbandonedClaims
+from cronstable.engine.claims.driver import ClaimsDriver
+from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.open_gaps import OpenGaps
+from cronstable.engine.claims.outbox_store import OutboxStore
+from cronstable.engine.claims.run_claims import RunClaims
+from cronstable.engine.claims.skips import LoggedSkips
+from cronstable.engine.commands.draining import Draining
+from cronstable.engine.commands.late_successes import LateSuccesses
+from cronstable.engine.commands.pausing import Pausing
+from cronstable.engine.commands.pool_permits import PoolPermits
+from cronstable.engine.commands.repairs import Repairs
+from cronstable.engine.commands.rerunning import Rerunning
+from cronstable.engine.dispatcher import Dispatcher
+from cronstable.engine.ending import RunEnding
+from cronstable.engine.gate.gate import Gate
+from cronstable.engine.gate.pauses import Pauses
+from cronstable.engine.gate.rollout import Rollout
+from cronstable.engine.journal.active import ActiveRuns
+from cronstable.engine.journal.deferred_ends import DeferredEnds
+from cronstable.engine.journal.events import RunEvents
+from cronstable.engine.journal.journal import Journal
+from cronstable.engine.journal.observer import Observers
+from cronstable.engine.journal.recent_output import RecentOutput
+from cronstable.engine.journal.recent_runs import RecentRuns
+from cronstable.engine.missed.catch_up import CatchUp
+from cronstable.engine.missed.checkpoints import Checkpoints
+from cronstable.engine.missed.downtime import Downtime
+from cronstable.engine.missed.history_reader import HistoryReader
+from cronstable.engine.missed.job_snapshots import JobSetSnapshots
+from cronstable.engine.missed.last_leader import LastLeader
+from cronstable.engine.missed.log_gaps import LogGaps
+from cronstable.engine.missed.lookup import OccurrenceLookup
+from cronstable.engine.missed.missed import MissedRuns
+from cronstable.engine.missed.saved_waits import SavedWaits
+from cronstable.engine.missed.unstored_runs import UnstoredRuns
+from cronstable.engine.occurrences.due import DueQueue
+from cronstable.engine.peers.differences import Differences
+from cronstable.engine.peers.former_owners import FormerOwners
+from cronstable.engine.peers.leader_calls import LeaderCalls
+from cronstable.engine.peers.lost_work import LostWork
+from cronstable.engine.peers.open_work import OpenWorkList
+from cronstable.engine.peers.own_work import OwnWork
+from cronstable.engine.peers.peer_feed import PeerFeed
+from cronstable.engine.peers.replica import Replica
+from cronstable.engine.peers.rules.departures import Departures
+from cronstable.engine.peers.self_description import SelfDescription
+from cronstable.engine.peers.sharing import RunSharing
+from cronstable.engine.peers.status_exchange import StatusExchange
+from cronstable.engine.peers.stop_notices import StopNotices
+from cronstable.engine.recovery.claimed_runs import ClaimedRuns
+from cronstable.engine.recovery.durable_runs import DurableRuns
+from cronstable.engine.recovery.interruptions import Interruptions
+from cronstable.engine.recovery.listed_runs import ListedRuns
+from cronstable.engine.recovery.old_streams import OldStreams
+from cronstable.engine.recovery.overlap import ListedOverlap
+from cronstable.engine.recovery.run_list_watch import RunListWatch
+from cronstable.engine.recovery.survivors import Survivors
+from cronstable.engine.reporting.alerts import Alerts
+from cronstable.engine.reporting.cluster_events import ClusterEvents
+from cronstable.engine.reporting.lateness import LatenessWatch
+from cronstable.engine.reporting.metrics import MetricsCollector
+from cronstable.engine.reporting.outbox import Outbox
+from cronstable.engine.reporting.outcomes import Outcomes
+from cronstable.engine.reporting.pinned_jobs import PinnedJobs
+from cronstable.engine.reporting.reports import Reports
+from cronstable.engine.reporting.silent_nodes import SilentNodes
+from cronstable.engine.reporting.store_events import StoreEvents
+from cronstable.engine.reporting.stuck_runs import StuckRuns
+from cronstable.engine.retry.earlier_starts import EarlierStarts
+from cronstable.engine.retry.ends import RetryEnds
+from cronstable.engine.retry.lookup import RetryLookup
+from cronstable.engine.retry.persistence import SavedRetries
+from cronstable.engine.retry.record_log import RetryLog
+from cronstable.engine.retry.retries import Retries
+from cronstable.engine.retry.scan import RetryScan
+from cronstable.engine.runs.command import RunTools
+from cronstable.engine.runs.launcher import Launcher
+from cronstable.engine.runs.lease_guard import LeaseGuard
+from cronstable.engine.runs.lost_runs import LostRuns
+from cronstable.engine.runs.masking import Secrets
+from cronstable.engine.runs.output_sink import OutputSink
+from cronstable.engine.runs.remote_run import RemoteRuns
+from cronstable.engine.runs.runner_factories import RunnerFactories
+from cronstable.engine.schedule.boot_markers import BootMarkers
+from cronstable.engine.schedule.early import EarlyStarts
+from cronstable.engine.schedule.reboot import RebootJobs
+from cronstable.engine.schedule.rollout_starts import RolloutStarts
+from cronstable.engine.schedule.scheduler import Scheduler
+from cronstable.engine.schedule.warm_up import WarmUp
+from cronstable.engine.scope import JobScopes
+from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.garbage_collection import GarbageCollector
+from cronstable.engine.state.history import RunHistory
+from cronstable.engine.state.node_records import Counters, Manifests
+from cronstable.engine.state.once import OncePerCluster
+from cronstable.engine.state.output_archive import Archive
+from cronstable.engine.state.run_lists import RunLists
+from cronstable.engine.state.slots import Slots
+from cronstable.model.clock import Clock
+from cronstable.model.open_run import DaemonId
+from cronstable.plugin.contract.system import Ids
+from cronstable.system.background_tasks import BackgroundTasks
+from cronstable.system.event_bus import EventBus
+
+
+class Components:
+    """The components of one daemon, in the order in which they are built. Each has the name of its class.
+
+    No attribute has a default, so a builder that reads one too early fails at every start.
+    """
+
+    # base.build_base
+    clock: Clock
+    log: logging.Logger
+    ids: Ids
+    tasks: TaskGroup
+    """The task group for work that outlasts the last run. The daemon enters it."""
+    background_tasks: BackgroundTasks
+    current: Current
+    event_bus: EventBus
+    recent_output: RecentOutput
+    daemon_host: DaemonHost
+    state_client: StateClient
+    cluster_manager: ClusterManager
+    job_scopes: JobScopes
+    observers: Observers
+    deferred_ends: DeferredEnds
+    active_runs: ActiveRuns
+    recent_runs: RecentRuns
+    metrics_collector: MetricsCollector
+    local_claims: LocalClaims
+    open_gaps: OpenGaps
+    run_claims: RunClaims
+
+    # base.build_storage
+    run_history: RunHistory
+    pauses: Pauses
+    archive: Archive
+    daemon_id: DaemonId
+    run_lists: RunLists
+    outbox_store: OutboxStore
+    outbox: Outbox
+    journal: Journal
+    boot_markers: BootMarkers
+    once_per_cluster: OncePerCluster
+    slots: Slots
+    counters: Counters
+    manifests: Manifests
+    garbage_collector: GarbageCollector
+
+    # runs.build_admission
+    rollout: Rollout
+    gate: Gate
+    daemon_admission_context: DaemonAdmissionContext
+    stored_waits: StoredWaits
+    admissions: Admissions
+
+    # runs.build_reporting
+    reports: Reports
+    cluster_events: ClusterEvents
+    store_events: StoreEvents
+    alerts: Alerts
+    outcomes: Outcomes
+
+    # runs.build_retry
+    retry_log: RetryLog
+    retry_ends: RetryEnds
+    earlier_starts: EarlierStarts
+    saved_retries: SavedRetries
+    retries: Retries
+    retry_lookup: RetryLookup
+    retry_scan: RetryScan
+
+    # runs.build_launcher
+    run_ending: RunEnding
+    run_tasks: TaskGroup
+    """The task group of the runs. The daemon enters it."""
+    lease_guard: LeaseGuard
+    output_sink: OutputSink
+    secrets: Secrets
+    runner_factories: RunnerFactories
+    lost_runs: LostRuns
+    remote_runs: RemoteRuns
+    durable_runs: DurableRuns
+    run_tools: RunTools
+    runners: Runners
+    launcher: Launcher
+
+    # runs.build_recovery
+    survivors: Survivors
+    interruptions: Interruptions
+    claimed_runs: ClaimedRuns
+    listed_runs: ListedRuns
+
+    # peers.build_status_exchange
+    differences: Differences
+    status_exchange: StatusExchange
+    leader_calls: LeaderCalls
+
+    # peers.build_replica
+    own_work: OwnWork
+    departures: Departures
+    self_description: SelfDescription
+    replica: Replica
+    peer_feed: PeerFeed
+    stop_notices: StopNotices
+    former_owners: FormerOwners
+
+    # attempts.build_claims_driver
+    logged_skips: LoggedSkips
+    abandoned_claims: AbandonedClaims
+    claims_driver: ClaimsDriver
+
+    # attempts.build_dispatcher
+    listed_overlap: ListedOverlap
+    dispatcher: Dispatcher
+    run_list_watch: RunListWatch
+    old_streams: OldStreams
+
+    # attempts.build_missed
+    due_queue: DueQueue
+    job_set_snapshots: JobSetSnapshots
+    checkpoints: Checkpoints
+    last_leader: LastLeader
+    history_reader: HistoryReader
+    early_starts: EarlyStarts
+    catch_up: CatchUp
+    missed_runs: MissedRuns
+    saved_waits: SavedWaits
+    downtime: Downtime
+    log_gaps: LogGaps
+    unstored_runs: UnstoredRuns
+
+    # attempts.build_schedule
+    scheduler: Scheduler
+    rollout_starts: RolloutStarts
+    reboot_jobs: RebootJobs
+    warm_up: WarmUp
+
+    # attempts.build_lookups
+    occurrence_lookup: OccurrenceLookup
+    status_lookups: StatusLookups
+
+    # peers.build_sharing
+    open_work_list: OpenWorkList
+    run_sharing: RunSharing
+    lost_work: LostWork
+
+    # operators.build_monitoring
+    run_events: RunEvents
+    lateness_watch: LatenessWatch
+    silent_nodes: SilentNodes
+    stuck_runs: StuckRuns
+    pinned_jobs: PinnedJobs
+    daemon_context: DaemonContext
+    plugin_observers: PluginObservers
+
+    # operators.build_commands
+    pausing: Pausing
+    draining: Draining
+    pool_permits: PoolPermits
+    repairs: Repairs
+    rerunning: Rerunning
+    late_successes: LateSuccesses

@@ -1,0 +1,305 @@
+"""Builds what a run passes: the checks before it, its launch, and the reports and retries after it."""
+
+from __future__ import annotations
+
+import anyio
+
+from cronstable.daemon.components.components import Components
+from cronstable.daemon.dependencies import Dependencies
+from cronstable.daemon.runners import Runners
+from cronstable.engine.admission.admissions import Admissions
+from cronstable.engine.admission.context import DaemonAdmissionContext
+from cronstable.engine.admission.stored import StoredWaits
+from cronstable.engine.ending import RunEnding
+from cronstable.engine.gate.gate import Gate
+from cronstable.engine.gate.rollout import Rollout
+from cronstable.engine.recovery.claimed_runs import ClaimedRuns
+from cronstable.engine.recovery.durable_runs import DurableRuns
+from cronstable.engine.recovery.interruptions import Interruptions
+from cronstable.engine.recovery.listed_runs import ListedRuns
+from cronstable.engine.recovery.survivors import Survivors
+from cronstable.engine.reporting.alerts import Alerts
+from cronstable.engine.reporting.cluster_events import ClusterEvents
+from cronstable.engine.reporting.outcomes import Outcomes
+from cronstable.engine.reporting.reports import Reports
+from cronstable.engine.reporting.store_events import StoreEvents
+from cronstable.engine.retry.earlier_starts import EarlierStarts
+from cronstable.engine.retry.ends import RetryEnds
+from cronstable.engine.retry.lookup import RetryLookup
+from cronstable.engine.retry.persistence import SavedRetries
+from cronstable.engine.retry.record_log import RetryLog
+from cronstable.engine.retry.reservations import Reservations
+from cronstable.engine.retry.retries import Retries
+from cronstable.engine.retry.scan import RetryScan
+from cronstable.engine.runs.command import RunTools
+from cronstable.engine.runs.launcher import Launcher
+from cronstable.engine.runs.lease_guard import LeaseGuard
+from cronstable.engine.runs.lost_runs import LostRuns
+from cronstable.engine.runs.masking import Secrets
+from cronstable.engine.runs.output_sink import OutputSink
+from cronstable.engine.runs.remote_run import RemoteRuns
+from cronstable.engine.runs.runner_factories import RunnerFactories
+from cronstable.system.wakeup import EventWakeup
+
+
+def build_admission(parts: Components) -> None:
+    """Build the gate and the admission rules, which decide whether an attempt may start."""
+    parts.rollout = Rollout(
+        current=parts.current,
+        cluster=parts.cluster_manager,
+        exchange=parts.daemon_host.find_exchange,
+        clock=parts.clock,
+    )
+    parts.gate = Gate(
+        current=parts.current,
+        cluster=parts.cluster_manager,
+        rollout=parts.rollout,
+        pauses=parts.pauses,
+        history=parts.run_history,
+        clock=parts.clock,
+        log=parts.log,
+    )
+    parts.daemon_admission_context = DaemonAdmissionContext(
+        current=parts.current,
+        scopes=parts.job_scopes,
+        gate=parts.gate,
+        pauses=parts.pauses,
+        active=parts.active_runs,
+        journal=parts.journal,
+    )
+    parts.stored_waits = StoredWaits(state=parts.state_client, clock=parts.clock, ids=parts.ids)
+    parts.admissions = Admissions(
+        daemon=parts.daemon_admission_context,
+        claims=parts.local_claims,
+        open_gaps=parts.open_gaps,
+        stored=parts.stored_waits,
+        woken=EventWakeup(),
+        lookup_wakeup=EventWakeup(),
+        log=parts.log,
+    )
+
+
+def build_reporting(parts: Components, deps: Dependencies) -> None:
+    """Build what turns the results of runs into reports and alerts."""
+    parts.reports = Reports(
+        tasks=parts.tasks,
+        current=parts.current,
+        notifiers=deps.plugins.notifiers,
+        make=deps.make_notifier,
+        host=parts.daemon_host,
+        observers=parts.observers,
+    )
+    parts.cluster_events = ClusterEvents(
+        current=parts.current, cluster=parts.cluster_manager, reports=parts.reports, host=parts.daemon_host
+    )
+    parts.store_events = StoreEvents(
+        current=parts.current,
+        state=parts.state_client,
+        manifests=parts.manifests,
+        reports=parts.reports,
+        clock=parts.clock,
+    )
+    parts.alerts = Alerts(
+        tasks=parts.tasks,
+        current=parts.current,
+        recent=parts.recent_runs,
+        host=parts.daemon_host,
+        state=parts.state_client,
+        gate=parts.gate,
+        scopes=parts.job_scopes,
+        reports=parts.reports,
+    )
+    parts.outcomes = Outcomes(
+        tasks=parts.tasks,
+        current=parts.current,
+        claims=parts.local_claims,
+        run_claims=parts.run_claims,
+        state=parts.state_client,
+        history=parts.run_history,
+        once=parts.once_per_cluster,
+        outbox=parts.outbox,
+        reports=parts.reports,
+        alerts=parts.alerts,
+        observers=parts.observers,
+        clock=parts.clock,
+        log=parts.log,
+    )
+
+
+def build_retry(parts: Components) -> None:
+    """Build what plans, stores and resumes retries."""
+    parts.retry_log = RetryLog(
+        current=parts.current,
+        state=parts.state_client,
+        cluster=parts.cluster_manager,
+        scopes=parts.job_scopes,
+        clock=parts.clock,
+        ids=parts.ids,
+        log=parts.log,
+    )
+    parts.retry_ends = RetryEnds(journal=parts.journal, outcomes=parts.outcomes, clock=parts.clock, log=parts.log)
+    parts.earlier_starts = EarlierStarts(
+        claims=parts.local_claims, outbox=parts.outbox_store, history=parts.run_history, clock=parts.clock
+    )
+    parts.saved_retries = SavedRetries(
+        retry_log=parts.retry_log,
+        claims=parts.local_claims,
+        scopes=parts.job_scopes,
+        outbox=parts.outbox_store,
+        earlier=parts.earlier_starts,
+        background=parts.background_tasks,
+        clock=parts.clock,
+    )
+    parts.retries = Retries(
+        current=parts.current,
+        gate=parts.gate,
+        scopes=parts.job_scopes,
+        claims=parts.local_claims,
+        saved=parts.saved_retries,
+        reservations=Reservations(parts.admissions, parts.clock),
+        active=parts.active_runs,
+        journal=parts.journal,
+        ends=parts.retry_ends,
+        observers=parts.observers,
+        clock=parts.clock,
+        log=parts.log,
+    )
+    parts.retry_lookup = RetryLookup(retries=parts.retries, outbox=parts.outbox_store, retry_log=parts.retry_log)
+    parts.retry_scan = RetryScan(
+        retry_log=parts.retry_log,
+        saved=parts.saved_retries,
+        claims=parts.local_claims,
+        scopes=parts.job_scopes,
+        outbox=parts.outbox_store,
+        earlier=parts.earlier_starts,
+        retries=parts.retries,
+        ends=parts.retry_ends,
+        gate=parts.gate,
+        cluster=parts.cluster_manager,
+        history=parts.run_history,
+        active=parts.active_runs,
+        read_boot_id=parts.boot_markers.boot_id,
+        rng=parts.daemon_host.rng,
+        log=parts.log,
+    )
+
+
+def build_launcher(parts: Components, deps: Dependencies) -> None:
+    """Build the runners, the launcher, and the steps after a run."""
+    parts.run_ending = RunEnding(
+        journal=parts.journal,
+        retries=parts.retries,
+        scan=parts.retry_scan,
+        outcomes=parts.outcomes,
+        outbox=parts.outbox,
+        log=parts.log,
+    )
+    parts.run_tasks = anyio.create_task_group()
+    parts.lease_guard = LeaseGuard(
+        gate=parts.gate, cluster=parts.cluster_manager, active=parts.active_runs, clock=parts.clock, log=parts.log
+    )
+    parts.output_sink = OutputSink(deps.stdout, parts.recent_output, parts.clock, deps.render_output)
+    parts.secrets = Secrets(
+        list_sources=parts.current.list_secret_sources,
+        environ=deps.environ,
+        threads=deps.seams.threads,
+        start=parts.tasks.start_soon,
+        clock=parts.clock,
+    )
+    parts.runner_factories = RunnerFactories(tasks=parts.tasks, backends=deps.plugins.runners, host=parts.daemon_host)
+    parts.lost_runs = LostRuns(tasks=parts.tasks, journal=parts.journal, clock=parts.clock)
+    parts.remote_runs = RemoteRuns(
+        factories=parts.runner_factories,
+        active=parts.active_runs,
+        lost=parts.lost_runs,
+        host=parts.daemon_host,
+        sink=parts.output_sink,
+        secrets=parts.secrets,
+    )
+    parts.durable_runs = DurableRuns(
+        current=parts.current,
+        remote=parts.remote_runs,
+        lists=parts.run_lists,
+        history=parts.run_history,
+        guard=parts.lease_guard,
+        journal=parts.journal,
+        clock=parts.clock,
+        log=parts.log,
+    )
+    parts.run_tools = RunTools(
+        deps.spawner, parts.clock, deps.seams.threads, parts.output_sink, parts.secrets, parts.log, deps.environ
+    )
+    parts.runners = Runners(
+        tools=parts.run_tools, factories=parts.runner_factories, remote=parts.remote_runs, durable=parts.durable_runs
+    )
+    parts.launcher = Launcher(
+        tasks=parts.run_tasks,
+        current=parts.current,
+        gate=parts.gate,
+        active=parts.active_runs,
+        slots=parts.slots,
+        execute=parts.runners.execute,
+        ending=parts.run_ending,
+        journal=parts.journal,
+        observers=parts.observers,
+        output=parts.recent_output,
+        clock=parts.clock,
+        ids=parts.ids,
+        log=parts.log,
+    )
+
+
+def build_recovery(parts: Components, deps: Dependencies) -> None:
+    """Build what adopts the runs of other daemons, or records them as interrupted."""
+    parts.survivors = Survivors(
+        current=parts.current,
+        launcher=parts.launcher,
+        guard=parts.lease_guard,
+        lists=parts.run_lists,
+        table=deps.table,
+        sink=parts.output_sink,
+        secrets=parts.secrets,
+        threads=deps.seams.threads,
+        clock=parts.clock,
+        log=parts.log,
+    )
+    parts.interruptions = Interruptions(
+        current=parts.current,
+        state=parts.state_client,
+        lists=parts.run_lists,
+        history=parts.run_history,
+        survivors=parts.survivors,
+        outbox=parts.outbox_store,
+        ending=parts.run_ending,
+        once=parts.once_per_cluster,
+        claims=parts.local_claims,
+        run_claims=parts.run_claims,
+        journal=parts.journal,
+        observers=parts.observers,
+        clock=parts.clock,
+        log=parts.log,
+    )
+    parts.claimed_runs = ClaimedRuns(
+        current=parts.current,
+        runs=parts.durable_runs,
+        launcher=parts.launcher,
+        claims=parts.local_claims,
+        run_claims=parts.run_claims,
+        cluster=parts.cluster_manager,
+        gate=parts.gate,
+        runners=parts.runner_factories,
+        clock=parts.clock,
+    )
+    parts.listed_runs = ListedRuns(
+        runs=parts.durable_runs,
+        launcher=parts.launcher,
+        state=parts.state_client,
+        lists=parts.run_lists,
+        once=parts.once_per_cluster,
+        claims=parts.local_claims,
+        run_claims=parts.run_claims,
+        cluster=parts.cluster_manager,
+        gate=parts.gate,
+        runners=parts.runner_factories,
+        clock=parts.clock,
+    )
