@@ -9,6 +9,7 @@ from typing import Final
 
 from anyio.abc import TaskGroup
 from attrs import define
+from msgspec import Struct
 
 from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
@@ -18,13 +19,14 @@ from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.recovery.interruptions import Interruptions
 from cronstable.engine.recovery.listed_runs import ListedRuns
+from cronstable.engine.recovery.rules.heartbeats import Heartbeats
 from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.client import MAX_RETRY_DELAY, StateClient
 from cronstable.engine.state.once import OncePerCluster, make_rerun_key
 from cronstable.engine.state.run_lists import DEAD_AFTER, REFRESH_INTERVAL, RunLists, StoredList
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
-from cronstable.model.cluster_view import SPREAD
+from cronstable.model.cluster_view import SPREAD, ClusterView
 from cronstable.model.decision import SILENT_SKIPS, Reason, Verdict
 from cronstable.model.job import ConcurrencyPolicy, Job
 from cronstable.model.open_run import Fate, OpenRun, needs_rerun
@@ -35,6 +37,24 @@ VIEW_INTERVAL: Final[Seconds] = 5.0
 """How often the cluster view, which is in memory, is checked for changes."""
 RESCAN_AFTER: Final[Seconds] = 30.0
 """The shortest time between two scans that are caused by this node's own runs."""
+
+
+class _Situation(Struct, frozen=True):
+    """The facts whose change is a reason to read the run lists again."""
+
+    generation: int  # of the open state store
+    imported: int  # the number of runs that were imported from old streams
+    is_leader: bool
+    members: object  # the owners of jobs and the statuses of the peers, on a node that is in charge
+
+
+class _ListScan(Struct, frozen=True):
+    """The result of one read of the other daemons' run lists."""
+
+    lists: Sequence[StoredList]
+    dead: Sequence[StoredList]  # those among them whose daemon is gone
+    live_runs: set[str]  # the run ids in the other lists
+    live_outbox: set[str]  # the keys of the outbox entries in the other lists
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -61,13 +81,12 @@ class RunListWatch(RunObserver):
 
     def __attrs_post_init__(self) -> None:
         self._wake = EventWakeup()
-        self._situation: object = None
+        self._situation: _Situation | None = None  # at the last scan
         self._imported = 0  # the number of imported runs
-        self._has_searched = False  # for surviving processes that are in no list
+        self._has_searched = False  # whether `adopt_unlisted` has succeeded
         self._scanned_at = -math.inf
-        self._failed_at = -math.inf
-        self._watched: set[str] = set()  # run ids, and keys of outbox entries
-        self._seen_at: dict[tuple[str, str], float] = {}  # by name and version of a list
+        self._watched: set[str] = set()  # the run ids and outbox keys for which the lists are polled
+        self._heartbeats = Heartbeats(dead_after=DEAD_AFTER, reopen_time=MAX_RETRY_DELAY)
 
     def wake(self) -> None:
         """Check the cluster view now."""
@@ -131,62 +150,106 @@ class RunListWatch(RunObserver):
             await self._wake.wait(REFRESH_INTERVAL if self._watched else idle)
 
     async def _step(self, generation: int) -> None:
+        """Read the run lists if there is a reason to, and recover the runs of the daemons that are gone."""
         view = self._cluster.view()
-        leads = view is None or not view.elect_leader or view.is_leader or view.distribution == SPREAD
-        leads = leads or not self._state.shared
-        members = (view.owners, [peer.status for peer in view.peers]) if view is not None and leads else None
-        situation = (generation, self._imported, view is not None and view.is_leader, members)
-        is_new = situation != self._situation or (leads and self._lists.scan_wanted)
-        if self._has_searched and not (is_new or self._watched or self._listed.gone):
+        is_in_charge = self._is_in_charge(view)
+        situation = self._describe_situation(generation, view)
+        is_new = situation != self._situation or (is_in_charge and self._lists.scan_wanted)
+        if not (is_new or self._has_work_left) or (scan := await self._scan()) is None:
             return
+        self._situation, self._lists.scan_wanted = situation, False
+        if not is_in_charge:
+            self._watched = set()
+        elif is_new:
+            self._watched = scan.live_runs | scan.live_outbox
+        else:
+            # Runs that have started since are left out, so that the polling ends.
+            self._watched = (self._watched & scan.live_runs) | scan.live_outbox
+        await self._recover_all(scan)
+        self._has_searched = self._has_searched or await self._interruptions.adopt_unlisted()
+        self._scanned_at = self._clock.now().boot
+
+    def _is_in_charge(self, view: ClusterView | None) -> bool:
+        """Return True if this node polls the lists. Only the follower of a single leader on a shared store does not."""
+        if view is None or not view.elect_leader:
+            return True
+        return view.is_leader or view.distribution == SPREAD or not self._state.shared
+
+    def _describe_situation(self, generation: int, view: ClusterView | None) -> _Situation:
+        if view is None:
+            return _Situation(generation, self._imported, is_leader=False, members=None)
+        members = (view.owners, [peer.status for peer in view.peers]) if self._is_in_charge(view) else None
+        return _Situation(generation, self._imported, view.is_leader, members)
+
+    @property
+    def _has_work_left(self) -> bool:
+        """True if something is watched or waits to be resolved, or if the search for processes is still to be done."""
+        return bool(self._watched or self._listed.gone) or not self._has_searched
+
+    async def _scan(self) -> _ListScan | None:
+        """Read the other daemons' lists, and find the dead ones. Return None if the store did not answer."""
         asked_at = self._clock.now().boot
         lists = await self._lists.read_others()
         now = self._clock.now().boot
-        if lists is None or (self._watched and now > self._scanned_at + DEAD_AFTER):
-            self._failed_at = now
+        is_poll_overdue = bool(self._watched) and now > self._scanned_at + DEAD_AFTER
+        if lists is None or is_poll_overdue:
+            self._heartbeats.record_outage(now)
         if lists is None:
-            return
-        self._situation, self._lists.scan_wanted = situation, False
-        self._seen_at = {(s.name, s.version): self._seen_at.get((s.name, s.version), now) for s in lists}
-        dead = [stored for stored in lists if self._is_dead(stored, asked_at)]
-        alive = {run.key.run_id for stored in lists if stored not in dead for run in stored.runs}
-        unsent = {key for stored in lists if stored not in dead for key in stored.outbox}
-        self._watched = set() if not leads else (alive if is_new else self._watched & alive) | unsent
-        durable = await self._offer_orphans(lists, dead)
+            return None
+        self._heartbeats.record_read(((stored.name, stored.version) for stored in lists), now)
+        dead, live_runs, live_outbox = list[StoredList](), set[str](), set[str]()
+        for stored in lists:
+            if stored.is_inherited or self._heartbeats.has_stopped(stored.name, stored.version, asked_at):
+                dead.append(stored)
+            else:
+                live_runs.update(run.key.run_id for run in stored.runs)
+                live_outbox.update(stored.outbox)
+        return _ListScan(lists, dead, live_runs, live_outbox)
+
+    async def _recover_all(self, scan: _ListScan) -> None:
+        """Have the durable runs taken over, and then recover the other runs of the dead daemons."""
+        durable = await self._offer_orphans(scan.lists, scan.dead)
         self._watched.update(run_id for run_id, is_done in durable.items() if not is_done)
         for run_id, run in tuple(self._listed.gone.items()):
             if await self._recover(run) or run_id not in self._watched:
                 del self._listed.gone[run_id]
-        for stored in dead:
-            self._interruptions.inherit(stored)
-            # A run that is also in a live list has been adopted.
-            runs = {run.key.run_id: run for run in stored.runs}
-            done = [durable[i] if i in durable else i in alive or await self._recover(run) for i, run in runs.items()]
-            if all(done) and await self._lists.write():
-                await self._state.flush()
-                await self._state.delete(stored.name, stored.version)
-        self._has_searched = self._has_searched or await self._interruptions.adopt_unlisted()
-        self._scanned_at = self._clock.now().boot
+        for stored in scan.dead:
+            await self._recover_list(stored, scan, durable)
 
-    def _is_dead(self, stored: StoredList, now: float) -> bool:
-        if stored.is_inherited:
-            return True
-        # After an outage, the other daemon needs time to reopen the store.
-        return now >= max(self._seen_at[stored.name, stored.version], self._failed_at + MAX_RETRY_DELAY) + DEAD_AFTER
+    async def _recover_list(self, stored: StoredList, scan: _ListScan, durable: Mapping[str, bool]) -> None:
+        """Take over the outbox entries and runs of a dead daemon, and delete its list once no run needs it."""
+        self._interruptions.inherit(stored)
+        is_done = True
+        for run_id, run in {run.key.run_id: run for run in stored.runs}.items():
+            if run_id in durable:
+                is_done &= durable[run_id]
+            elif run_id not in scan.live_runs:  # A run that is also in a live list has been adopted.
+                is_done &= await self._recover(run)
+        # This daemon's own list and the new rows are stored first, so that a crash loses nothing.
+        if is_done and await self._lists.write():
+            await self._state.flush()
+            await self._state.delete(stored.name, stored.version)
 
     async def _recover(self, run: OpenRun) -> bool:
         """Resolve a run and start its rerun. Return False if something is left for later or for another node."""
         fate = await self._interruptions.resolve(run)
         job = self._current.jobs.get(run.key.job)
-        if fate is not None:
-            if fate is not Fate.INTERRUPTED or job is None or run.claimed or not needs_rerun(job, run.key):
-                return True
-            is_foreign = not self._scopes.get(job).all_runs and run.node != self._current.node
-            decision = self._gate.check_ownership(job)
-            if is_foreign or decision.reason in SILENT_SKIPS:
-                return False
-            if decision.reason is Reason.PAUSED or (decision.verdict is Verdict.RUN and await self._rerun(job, run)):
-                return True
+        if fate is None:
+            self._watched.add(run.key.run_id)
+            return False
+        # The claim log decides on the rerun of a claimed run.
+        if fate is not Fate.INTERRUPTED or job is None or run.claimed or not needs_rerun(job, run.key):
+            return True
+        return await self._decide_rerun(job, run)
+
+    async def _decide_rerun(self, job: Job, run: OpenRun) -> bool:
+        """Start the rerun, or drop it in a pause. Return False if it is another node's to start, or has to wait."""
+        is_foreign = not self._scopes.get(job).all_runs and run.node != self._current.node
+        decision = self._gate.check_ownership(job)
+        if is_foreign or decision.reason in SILENT_SKIPS:
+            return False
+        if decision.reason is Reason.PAUSED or (decision.verdict is Verdict.RUN and await self._rerun(job, run)):
+            return True
         self._watched.add(run.key.run_id)
         return False
 
