@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 import anyio
@@ -14,7 +14,16 @@ from msgspec.structs import replace
 from cronstable.config.current import Current
 from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.admission.lookups import OccurrenceReader, StatusLookups, explain_skip
-from cronstable.engine.commands.rules.repairs import AskHold, WorkFacts, explain_repeat, explain_retrying, list_warnings
+from cronstable.engine.commands.rules.repairs import (
+    AskHold,
+    OpenWork,
+    PastWork,
+    WorkFacts,
+    explain_repeat,
+    explain_retrying,
+    list_warnings,
+    sum_up_work,
+)
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.journal.recent_runs import RecentRuns
 from cronstable.engine.peers.leader_calls import ANSWER_TIMEOUT, LeaderCalls
@@ -37,8 +46,6 @@ from cronstable.plugin.contract.commands import Refused, StartRun
 REPORT_TRIES: Final = 60
 """How often a success is sent to a leader that does not answer. The tries take about ten minutes."""
 CHECK_INTERVAL: Final[Seconds] = 0.05
-STORE_AWAY: Final = "whether that time has succeeded, because the state store does not answer"
-NO_HISTORY: Final = "whether that time has succeeded on another node, because the nodes share no state store"
 
 
 class ReportSuccess(Struct, frozen=True, tag="repaired"):
@@ -178,30 +185,40 @@ class Repairs(RunObserver):
         waiting = [first for first in await self._planned.list_waiting(job) if request.covers(first)]
         sequences = [*waiting, *filter(request.covers, self._planned.list_planned(job))]
         at = sequences[0].nominal_time if sequences else request.at
-        work, runs = replace(request, at=at).key, self._get_runs(job)
-        active = [(node, run.key) for node, run in runs.running if stands_for(run.key, work) and at is not None]
-        is_retrying = at is not None and self._retries.is_retrying(work)
-        is_retrying |= any(key.trigger is Trigger.RETRY for _, key in active)
+        runs = self._get_runs(job)
         if at is None:
             return WorkFacts(None, has_retry=bool(waiting))
-        is_open = not request.params and self._calls.is_here(job.name) and self._lookups.is_in_progress(job, at)
+        open_work = self._find_open_work(job, request, at, runs, waiting)
+        return sum_up_work(request, at, open_work, await self._read_past_work(job, request, at, runs))
+
+    def _find_open_work(
+        self, job: Job, request: AskHold, at: EpochSeconds, runs: JobRuns, waiting: Sequence[RunKey]
+    ) -> OpenWork:
+        """Find the attempts for ``at`` that have not ended. ``waiting`` has the first run of each waiting retry."""
+        work = replace(request, at=at).key
+        triggers = {run.key.trigger for _, run in runs.running if stands_for(run.key, work)}
+        has_active_retry = self._retries.is_retrying(work) or Trigger.RETRY in triggers
+        is_in_progress = not request.params and self._calls.is_here(job.name) and self._lookups.is_in_progress(job, at)
         others = (each for each in self._list_holds(job.name) if each.run_id != request.run_id)
-        is_repaired = any(each.covers(work) for each in others)
+        return OpenWork(
+            has_waiting_retry=bool(waiting),
+            has_active_retry=has_active_retry,
+            has_active_run=bool(triggers),
+            has_manual_run=any(each.covers(work) for each in others),
+            is_in_progress=is_in_progress,
+        )
+
+    async def _read_past_work(self, job: Job, request: AskHold, at: EpochSeconds, runs: JobRuns) -> PastWork:
+        """Read the result for ``at`` from the stored history and from the rows that the nodes share."""
         rows = await self._occurrences.read_rows(job, at, is_thorough=True)
         defaults = tuple(job.options.fill_params(()).items())
         result = find_result((*(rows or ()), *runs.history), at, request.given, defaults)
         is_ruled_out = result is not None and result.skip_reason in (Reason.NOT_ADMITTED, Reason.MISSED_BY_RULE)
-        is_blind = self._scopes.is_elected(job) and self._runs.get_coverage().source == "none"
-        doubt = STORE_AWAY if rows is None else NO_HISTORY if is_blind and not (waiting or is_done(result)) else None
-        return WorkFacts(
-            at,
-            # The claim log may still list a retry that has started or ended.
-            has_retry=bool(waiting) and not (is_retrying or is_done(result)),
-            is_retrying=is_retrying,
-            is_open=is_repaired or (not request.takes_time and (bool(active) or (is_open and not waiting))),
-            success=result.key.run_id if result is not None and is_done(result) else None,
+        return PastWork(
+            result,
             skip=explain_skip(result) if result is not None and is_ruled_out else None,
-            unchecked=doubt,
+            is_store_away=rows is None,
+            lacks_other_nodes=self._scopes.is_elected(job) and self._runs.get_coverage().source == "none",
         )
 
     def _get_runs(self, job: Job) -> JobRuns:

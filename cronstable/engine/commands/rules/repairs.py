@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.occurrence import format_scheduled_at
-from cronstable.model.results import stands_for
-from cronstable.model.runs import Params, RunKey
+from cronstable.model.results import is_done, stands_for
+from cronstable.model.runs import Params, RunKey, RunRecord
+
+STORE_AWAY: Final = "whether that time has succeeded, because the state store does not answer"
+NO_HISTORY: Final = "whether that time has succeeded on another node, because the nodes share no state store"
 
 
 class AskHold(Struct, frozen=True, omit_defaults=True, tag="hold"):
@@ -58,6 +62,51 @@ class WorkFacts(Struct, frozen=True, omit_defaults=True):
     def merge(self, own: WorkFacts) -> WorkFacts:
         """Add to the leader's facts what only the asking node may know, which are its own runs."""
         return replace(self, success=self.success or own.success, is_open=self.is_open or own.is_open)
+
+
+class OpenWork(Struct, frozen=True):
+    """The attempts that have not ended, for the work that a manual run asks about."""
+
+    has_waiting_retry: bool
+    has_active_retry: bool
+    has_active_run: bool  # on any node, and with any trigger
+    has_manual_run: bool  # another manual run does the work, or is about to
+    is_in_progress: bool  # this node starts the job, and has an attempt of the occurrence that waits or runs
+
+
+class PastWork(Struct, frozen=True):
+    """What the history says about the work that a manual run asks about."""
+
+    result: RunRecord | None
+    skip: str | None  # why an admission rule has skipped it
+    is_store_away: bool
+    lacks_other_nodes: bool  # other nodes may have run the job, and this one cannot see their rows
+
+
+def sum_up_work(request: AskHold, at: EpochSeconds, open_work: OpenWork, past: PastWork) -> WorkFacts:
+    """Return the answer to ``request``, for the work of the time ``at``."""
+    success = past.result.key.run_id if past.result is not None and is_done(past.result) else None
+    # The claim log may still list a retry that has started or ended.
+    has_retry = open_work.has_waiting_retry and not open_work.has_active_retry and success is None
+    # A waiting retry also keeps its occurrence in progress, but counts as no other run.
+    has_other_run = open_work.has_active_run or (open_work.is_in_progress and not open_work.has_waiting_retry)
+    return WorkFacts(
+        at,
+        has_retry=has_retry,
+        is_retrying=open_work.has_active_retry,
+        is_open=open_work.has_manual_run or (has_other_run and not request.takes_time),
+        success=success,
+        skip=past.skip,
+        unchecked=_explain_unchecked(open_work, past),
+    )
+
+
+def _explain_unchecked(open_work: OpenWork, past: PastWork) -> str | None:
+    """Return why it is not known whether the work has succeeded, or None if that is known."""
+    if past.is_store_away:
+        return STORE_AWAY
+    is_known = open_work.has_waiting_retry or is_done(past.result)
+    return NO_HISTORY if past.lacks_other_nodes and not is_known else None
 
 
 def explain_retrying(found: WorkFacts) -> str | None:
