@@ -43,6 +43,15 @@ class Rewind(Struct, frozen=True):
     metadata: dict[str, Json]
 
 
+class _DecidedTimes(Struct, frozen=True):
+    """The times that count as decided after a rewind, and the idle ranges that are left."""
+
+    floor: EpochSeconds
+    through: EpochSeconds
+    early: list[EarlyRange]
+    idle: list[IdleRange]
+
+
 def estimate_store_time(state: ClaimState, now: Instant) -> float | None:
     """Return what the store's clock shows now, or None if the store has not reported it."""
     return None if state.store_clock is None else state.store_clock.wall + now.boot - state.store_clock.boot
@@ -97,29 +106,53 @@ def plan_rewind(state: ClaimState, now: Instant) -> Rewind | None:
     ledger, store = state.ledger, estimate_store_time(state, now) or now.wall
     if not is_far_ahead(ledger, max(now.wall, store)) or store > now.wall + MAX_CLOCK_LEAD:
         return None
-    idle, floor, through = read_idle_ranges(ledger), ledger.floor, ledger.through
+    times = _keep_floor(ledger, now) if measure_lag(ledger, now) is None else _move_floor_back(state, now)
+    if times is None:
+        return None
+    listed = _group([at for at in sorted(ledger.decisions) if at > now.wall + MAX_CLOCK_LEAD], state.window)
+    return Rewind(times.floor, times.through, _plan_metadata(ledger, replace(times, early=times.early + listed)))
+
+
+def _keep_floor(ledger: Ledger, now: Instant) -> _DecidedTimes:
+    """Return the times for a log in which only single decisions are far ahead."""
     early = [each for each in ledger.early if each.until > now.wall]
-    if measure_lag(ledger, now) is not None:
-        ahead = [each for each in idle if each.until > now.wall]
-        if not ahead or ahead[0].after > now.wall:
-            return None
-        if ahead[0].after:
-            floor = through = max(ahead[0].after, int(now.wall - state.window))
-        elif ledger.decided < ahead[0].until + NEW_LOG_TRUSTED_AFTER:
-            floor = through = int(now.wall) + CLOCK_TOLERANCE
-        else:
-            return None
-        early = [each for each in ledger.early if each.until > floor] + _list_decided(ahead, ledger.decided)
-        idle = [*idle[: -len(ahead)], replace(ahead[0], until=floor)]
-    early += _group([at for at in sorted(ledger.decisions) if at > now.wall + MAX_CLOCK_LEAD], state.window)
-    if len(early) > EARLY_RANGES_KEPT:
-        early.sort(key=lambda each: each.after)
-        rest = early[EARLY_RANGES_KEPT - 1 :]
-        early[EARLY_RANGES_KEPT - 1 :] = [EarlyRange(rest[0].after, max(each.until for each in rest))]
-    metadata: dict[str, Json] = {EARLY: to_builtins(early) or None, IDLE: to_builtins(idle) or None}
+    return _DecidedTimes(ledger.floor, ledger.through, early, read_idle_ranges(ledger))
+
+
+def _move_floor_back(state: ClaimState, now: Instant) -> _DecidedTimes | None:
+    """Return the times with the floor in the idle range that holds the present, or None if that is not safe."""
+    ledger, idle = state.ledger, read_idle_ranges(state.ledger)
+    ahead = [each for each in idle if each.until > now.wall]
+    if not ahead or ahead[0].after > now.wall:
+        return None
+    present = ahead[0]
+    if present.after:
+        floor = max(present.after, int(now.wall - state.window))
+    elif ledger.decided < present.until + NEW_LOG_TRUSTED_AFTER:
+        # This range holds the times before the log was created.
+        floor = int(now.wall) + CLOCK_TOLERANCE
+    else:
+        return None
+    early = [each for each in ledger.early if each.until > floor] + _list_decided(ahead, ledger.decided)
+    return _DecidedTimes(floor, floor, early, [*idle[: -len(ahead)], replace(present, until=floor)])
+
+
+def _plan_metadata(ledger: Ledger, times: _DecidedTimes) -> dict[str, Json]:
+    """Return the metadata changes of a rewind. The range of lost records is cut off at the new floor."""
+    early, floor = _limit_ranges(times.early), times.floor
+    metadata: dict[str, Json] = {EARLY: to_builtins(early) or None, IDLE: to_builtins(times.idle) or None}
     if (unknown := read_unknown(ledger)) is not None and unknown[1] > floor:
         metadata[UNKNOWN] = [unknown[0], floor] if unknown[0] < floor else None
-    return Rewind(floor, through, metadata)
+    return metadata
+
+
+def _limit_ranges(early: list[EarlyRange]) -> list[EarlyRange]:
+    """Return at most ``EARLY_RANGES_KEPT`` ranges. The latest ones are merged into one that covers all jobs."""
+    if len(early) <= EARLY_RANGES_KEPT:
+        return early
+    ordered = sorted(early, key=lambda each: each.after)
+    kept, rest = ordered[: EARLY_RANGES_KEPT - 1], ordered[EARLY_RANGES_KEPT - 1 :]
+    return [*kept, EarlyRange(rest[0].after, max(each.until for each in rest))]
 
 
 def find_blocking_lag(state: ClaimState, now: Instant) -> Seconds | None:

@@ -38,6 +38,41 @@ class _LoggedSnapshot(Struct, array_like=True):
     added_after: int | None = None
 
 
+class _JobMatch(Struct, frozen=True, gc=False):
+    """What the log says about one loaded job."""
+
+    is_logged: bool  # the logged job set has the job, with the same definition
+    is_old: bool  # the snapshot lists it among the jobs that have not changed recently
+    may_be_left_out: bool  # the snapshot does not list it, but perhaps only for lack of room
+
+
+class _LoggedJobs:
+    """The job set that the log has in force, as far as its snapshot and this process's own job sets show it."""
+
+    def __init__(self, state: ClaimState) -> None:
+        logged = state.ledger.known
+        snapshot = read_metadata(state.ledger, JOB_SNAPSHOT, _LoggedSnapshot)
+        if snapshot is None or snapshot.digest != logged.digest:
+            snapshot = _LoggedSnapshot(logged.digest, b"", b"", is_complete=not logged.digest)
+        self.snapshot = snapshot
+        self._old, self._new = _split_hashes(snapshot.old), _split_hashes(snapshot.new)
+        # If this process has loaded the same set, it knows all jobs of that set without the snapshot.
+        self._same_set = next((job_set for job_set in state.sets if job_set.digest == logged.digest), None)
+        has_recent_change = max((logged.since, *logged.changed.values())) > state.ledger.decided
+        self._needs_hashes = self._same_set is None or has_recent_change
+
+    def match(self, job: str, definition: str) -> _JobMatch:
+        """Look up a loaded job."""
+        mark = _hash_job(job, definition) if self._needs_hashes else b""
+        is_old = mark in self._old
+        is_listed = is_old or mark in self._new
+        may_be_left_out = not (is_listed or self.snapshot.is_complete)
+        if self._same_set is None:
+            return _JobMatch(is_listed, is_old, may_be_left_out)
+        is_logged = self._same_set.definitions.get(job) == definition
+        return _JobMatch(is_logged, is_old, may_be_left_out and is_logged and bool(self._old))
+
+
 def _hash_job(job: str, definition: str) -> bytes:
     return hashlib.sha256(f"{len(job)}:{job} {definition}".encode("utf-8", "surrogatepass")).digest()[:HASH_BYTES]
 
@@ -48,7 +83,7 @@ def _split_hashes(data: bytes) -> frozenset[bytes]:
 
 def load_job_set(state: ClaimState, event: JobsLoaded, now: Instant) -> ClaimState:
     """Record a newly loaded job set. Unchanged jobs keep their original load time."""
-    before, definitions = state.sets[0] if state.sets else JobSet(), event.definitions
+    before, definitions = _get_current(state), event.definitions
     text = "\n".join(f"{len(job)}:{job} {definition}" for job, definition in sorted(definitions.items()))
     digest = hashlib.sha256(text.encode("utf-8", "surrogatepass")).hexdigest()[:16]
     if digest == before.digest:
@@ -77,38 +112,40 @@ def compare_with_log(state: ClaimState, now: Instant, others: Iterable[tuple[flo
     A job that the log's job set lacks counts from its load, but not from before the last time that another leader
     decided without it. ``others`` has the terms that this node has watched, as in ``Term``.
     """
-    # An idle leader decides without a record. One that has not even opened its term has decided nothing.
-    opened = (until for since, until in others if to_wall(since, now) <= state.ledger.written_at + OPENING_TOLERANCE)
-    led_until = max(opened, default=None)
-    current, logged = state.sets[0] if state.sets else JobSet(), state.ledger.known
-    snapshot = read_metadata(state.ledger, JOB_SNAPSHOT, _LoggedSnapshot)
-    if snapshot is None or snapshot.digest != logged.digest:
-        snapshot = _LoggedSnapshot(logged.digest, b"", b"", is_complete=not logged.digest)
-    old, new = _split_hashes(snapshot.old), _split_hashes(snapshot.new)
-    twin = next((job_set for job_set in state.sets if job_set.digest == logged.digest), None)
-    reach, decided = _find_reach(state.ledger, now), state.ledger.decided
-    is_recent = max((logged.since, *logged.changed.values())) > decided
-    passed = reach if led_until is None else max(reach, to_wall(led_until, now))
+    ledger, current, logged = state.ledger, _get_current(state), _LoggedJobs(state)
+    last_decision = _find_last_decision(ledger, now, others)
     since: dict[str, int] = {}
     added: dict[str, int] = {}
     unsure: list[str] = []
     for job, definition in current.definitions.items():
-        mark = _hash_job(job, definition) if twin is None or is_recent else b""
-        is_logged = mark in old or mark in new if twin is None else twin.definitions.get(job) == definition
-        loaded = current.loaded[job]
-        if not is_logged:
-            since[job], added[job] = max(passed, to_wall(loaded, now)), passed
+        found = logged.match(job, definition)
+        if not found.is_logged:
+            since[job], added[job] = max(last_decision, to_wall(current.loaded[job], now)), last_decision
         elif job in current.back:
-            since[job] = to_wall(loaded, now)
-        elif mark not in old:
-            since[job] = logged.get_since(job)
-            if snapshot.has_unsure:
+            since[job] = to_wall(current.loaded[job], now)
+        elif not found.is_old:
+            # The job may have changed recently, so what the last leader knew about such jobs still applies.
+            since[job] = ledger.known.get_since(job)
+            if logged.snapshot.has_unsure:
                 unsure.append(job)
-            elif snapshot.added_after is not None:
-                added[job] = snapshot.added_after
-        if not snapshot.is_complete and (twin is None or (is_logged and old)) and mark not in old and mark not in new:
+            elif logged.snapshot.added_after is not None:
+                added[job] = logged.snapshot.added_after
+        if found.may_be_left_out:
             unsure.append(job)
-    return _adopt(state, since, frozenset(job for job in unsure if since[job] > decided), added)
+    return _adopt(state, since, frozenset(job for job in unsure if since[job] > ledger.decided), added)
+
+
+def _get_current(state: ClaimState) -> JobSet:
+    """Return the job set that was loaded last."""
+    return state.sets[0] if state.sets else JobSet()
+
+
+def _find_last_decision(ledger: Ledger, now: Instant, others: Iterable[tuple[float, float]]) -> int:
+    """Return the latest time that an earlier leader has decided on, according to the log and the terms ``others``."""
+    # An idle leader decides without a record. One that has not even opened its term has decided nothing.
+    opened = (until for since, until in others if to_wall(since, now) <= ledger.written_at + OPENING_TOLERANCE)
+    reach, led_until = _find_reach(ledger, now), max(opened, default=None)
+    return reach if led_until is None else max(reach, to_wall(led_until, now))
 
 
 def summarise(state: ClaimState, now: Instant) -> KnownSince:
@@ -156,7 +193,7 @@ def _find_reach(ledger: Ledger, now: Instant) -> int:
 
 def _adopt(state: ClaimState, since: Mapping[str, int], unsure: frozenset[str], added: Mapping[str, int]) -> ClaimState:
     """Put the current job set in force. Times up to which the log has decided everything need not be kept."""
-    current, ledger = state.sets[0] if state.sets else JobSet(), state.ledger
+    current, ledger = _get_current(state), state.ledger
     latest = max(since.values(), default=0)
     since = {job: at for job, at in since.items() if at > ledger.decided and job in current.definitions}
     added = {job: after for job, after in added.items() if since.get(job, after) > after and job not in unsure}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import Final, TypeVar
 
 from msgspec import Struct, ValidationError, convert
@@ -154,6 +154,14 @@ def _set_item(metadata: dict[str, MetadataItem], key: str, value: Json, number: 
         metadata[key] = MetadataItem(value, number, measure(key, value))
 
 
+class _KnownEntries(Struct, frozen=True):
+    """The outbox entries that a leader knows of from the log and the handover notes, by key."""
+
+    logged: Mapping[str, MetadataItem]
+    offered: Mapping[str, Json]  # those that a handover note lists with their value
+    finished: Collection[str]  # by this process, or according to a handover note
+
+
 class LoggedOutbox:
     """This process's outbox entries, such as unsent reports. If the process goes away, the next leader inherits them.
 
@@ -220,31 +228,45 @@ class LoggedOutbox:
         logged = {key: item for key, item in ledger.metadata.items() if key.startswith(OUTBOX)}
         if self.is_idle and not (logged or handover.outbox):
             return {}
-        offered = {key: value for key, value in handover.outbox.items() if value is not None}
-        finished = {key for key, value in (*handover.outbox.items(), *self._ended.items()) if value is None}
+        known = _KnownEntries(
+            logged,
+            offered={key: value for key, value in handover.outbox.items() if value is not None},
+            finished={key for key, value in (*handover.outbox.items(), *self._ended.items()) if value is None},
+        )
+        removals = self._plan_removals(known)
+        self._forget_passed_on(known, removals.keys())
+        added = self._plan_additions(known, removals.keys())
+        self._shared.update(self._own.keys() & (added.keys() | logged.keys()))
+        return removals | added
+
+    def _plan_removals(self, known: _KnownEntries) -> dict[str, Json]:
+        """Return the changes that take finished entries out of the log. One that is still offered becomes ``DONE``."""
         changes: dict[str, Json] = {}
-        for key, item in logged.items():
-            if key in self._own or not (key in finished or item.value is DONE):
+        for key, item in known.logged.items():
+            if key in self._own or not (key in known.finished or item.value is DONE):
                 continue
-            if key not in offered:
+            if key not in known.offered:
                 changes[key] = None
             elif item.value is not DONE:
                 changes[key] = DONE
-        unannounced = changes.keys() | self._noted
+        return changes
+
+    def _forget_passed_on(self, known: _KnownEntries, removed: Collection[str]) -> None:
+        """Forget the finished entries that no other process can still find, and the released ones that are logged."""
+        unannounced = {*removed, *self._noted}
         self._ended = {
             key: value
             for key, value in self._ended.items()
-            if (key in unannounced if value is None else key not in logged)
+            if (key in unannounced if value is None else key not in known.logged)
         }
-        self._declined &= logged.keys() | self._ended.keys()
-        wanted = {
-            **self._own,
-            **{key: value for key, value in {**offered, **self._ended}.items() if key not in finished},
-        }
-        capacity = OUTBOX_BYTES - sum(item.size for key, item in logged.items() if key not in changes)
-        added = take_fitting({key: value for key, value in wanted.items() if key not in logged}, capacity)
-        self._shared.update(self._own.keys() & (added.keys() | logged.keys()))
-        return changes | added
+        self._declined &= known.logged.keys() | self._ended.keys()
+
+    def _plan_additions(self, known: _KnownEntries, removed: Collection[str]) -> dict[str, Json]:
+        """Return the unfinished entries that the log lacks, as far as they fit. This process's own come first."""
+        others = {key: value for key, value in {**known.offered, **self._ended}.items() if key not in known.finished}
+        missing = {key: value for key, value in {**self._own, **others}.items() if key not in known.logged}
+        used = sum(item.size for key, item in known.logged.items() if key not in removed)
+        return take_fitting(missing, OUTBOX_BYTES - used)
 
     def inherit(self, ledger: Ledger, handover: Handover) -> dict[str, Json]:
         """Take over the logged outbox entries that no live process works on, and return them."""

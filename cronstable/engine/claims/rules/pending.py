@@ -216,27 +216,8 @@ class PendingClaims:
         )
 
     def _sweep(self, session: Session, facts: LocalFacts, now: Instant, opened_at: float) -> SweepResult:
-        jobs = session.jobs
-
-        def is_blocked(name: str) -> bool:
-            forbids = jobs[name].options.concurrency_policy is ConcurrencyPolicy.FORBID
-            return (forbids and facts.occupied(name)) or session.handover.is_blocked(jobs[name], now.boot)
-
-        def is_held(name: str) -> bool:
-            """Return True if it is not known yet whether the job's last run is still going."""
-            return name in facts.held or session.handover.is_awaiting_refresh(jobs[name], now.boot)
-
-        local = LocalChecks(
-            paused=lambda name, at: facts.paused(jobs[name], at),
-            blocked=lambda name: not is_held(name) and is_blocked(name),
-            waits=lambda name: is_held(name) or session.handover.is_awaiting_cancel(jobs[name], now.boot),
-            started=self._has_run_unclaimed,
-            has_rules=lambda name: facts.admissions.may_hold(jobs[name]),
-            is_waiting=session.waits.has,
-            is_behind=lambda name, at: any(check(jobs[name], at) for check in self.backlog_checks),
-            has_gap=lambda name: session.gaps.holds(jobs[name], session.state),
-            has_starts_left=not all(start.late for start in session.left.starts),
-        )
+        """Sweep the due occurrences, and add the attempts that were admitted or requested."""
+        local = self._make_checks(session, facts, now)
         rules = CatchUpRules(session.mode, session.limit, session.rerun)
         state, horizon = session.state, session.horizon
         known = KnownSince() if state.known is None else state.known.since
@@ -253,16 +234,47 @@ class PendingClaims:
             wants = structs.replace(wants, starts=(*admitted[:ahead], *wants.starts, *admitted[ahead:]))
         if not self._requested:
             return wants
-        claimed = {make_claim_key(claim.start) for claim in session.state.pending}
         # A retry waits until the failed attempt's claim is resolved. Its own claim would close that one, and the
         # failure might never be reported.
         unresolved = session.runs.list_unresolved(state)
-        ready = (key for key in self._list_requested(Cause.RETRY) if key not in claimed and key[:2] not in unresolved)
-        retries = tuple(Start(*key) for key in ready)
-        older = (key for key in self._list_requested(Cause.MISSED) if key not in claimed and key[0] in jobs)
-        overdue = (key for key in older if not (key[0] in facts.held or is_blocked(key[0])))
-        overdue = (key for key in overdue if not facts.admissions.is_paused(jobs[key[0]]))
-        return structs.replace(wants, starts=(*retries, *(Start(*key, late=True) for key in overdue), *wants.starts))
+        retries = [Start(*key) for key in self._list_open_requests(session, Cause.RETRY) if key[:2] not in unresolved]
+        missed = self._list_missed_starts(session, facts, now)
+        return structs.replace(wants, starts=(*retries, *missed, *wants.starts))
+
+    def _make_checks(self, session: Session, facts: LocalFacts, now: Instant) -> LocalChecks:
+        """Return the answers to the sweep's questions about this process and the handover notes."""
+        jobs = session.jobs
+
+        def is_held(name: str) -> bool:
+            """Return True if it is not known yet whether the job's last run is still going."""
+            return name in facts.held or session.handover.is_awaiting_refresh(jobs[name], now.boot)
+
+        return LocalChecks(
+            paused=lambda name, at: facts.paused(jobs[name], at),
+            blocked=lambda name: not is_held(name) and _is_blocked(jobs[name], session, facts, now),
+            waits=lambda name: is_held(name) or session.handover.is_awaiting_cancel(jobs[name], now.boot),
+            started=self._has_run_unclaimed,
+            has_rules=lambda name: facts.admissions.may_hold(jobs[name]),
+            is_waiting=session.waits.has,
+            is_behind=lambda name, at: any(check(jobs[name], at) for check in self.backlog_checks),
+            has_gap=lambda name: session.gaps.holds(jobs[name], session.state),
+            has_starts_left=not all(start.late for start in session.left.starts),
+        )
+
+    def _list_open_requests(self, session: Session, cause: Cause) -> list[ClaimKey]:
+        """Return the requested attempts with this cause that have no claim yet."""
+        claimed = {make_claim_key(claim.start) for claim in session.state.pending}
+        return [key for key in self._list_requested(cause) if key not in claimed]
+
+    def _list_missed_starts(self, session: Session, facts: LocalFacts, now: Instant) -> list[Start]:
+        """Return the requested catch-ups that can be claimed now. The others wait for a run or a pause to end."""
+        starts = []
+        for name, at, attempt in self._list_open_requests(session, Cause.MISSED):
+            if (job := session.jobs.get(name)) is None or name in facts.held:
+                continue
+            if not (_is_blocked(job, session, facts, now) or facts.admissions.is_paused(job)):
+                starts.append(Start(name, at, attempt, late=True))
+        return starts
 
     # -- launching ----------------------------------------------------------------------------------------------------
 
@@ -436,6 +448,12 @@ class PendingClaims:
         for job, at in covered:
             del self._due[job.name, at]
         return covered
+
+
+def _is_blocked(job: Job, session: Session, facts: LocalFacts, now: Instant) -> bool:
+    """Return True if a run of the job, here or on a former leader, forbids another."""
+    forbids = job.options.concurrency_policy is ConcurrencyPolicy.FORBID
+    return (forbids and facts.occupied(job.name)) or session.handover.is_blocked(job, now.boot)
 
 
 def _list_admitted(session: Session, local: LocalChecks) -> list[Start]:

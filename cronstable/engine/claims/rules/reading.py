@@ -61,13 +61,11 @@ def handle_read(state: ClaimState, number: int, data: bytes | None, now: Instant
     term = state.term
     if term is None or term.phase is not TermPhase.READ:
         return state, ()
-    is_missing = data is None and number <= term.last
-    first_miss = term.first_miss if term.first_miss is not None and term.first_miss[0] == number else (number, now.boot)
-    if is_missing and not term.has_gap and now.boot < first_miss[1] + MISSING_RECORD_TIMEOUT:
-        # A network file system can hide a new file for a while, so a record that must exist is read again.
-        return replace(state, term=replace(term, phase=TermPhase.READ_SPAN, peek=None, first_miss=first_miss)), ()
-    record, alarms = _parse_record(number, data, expected=number <= term.last)
-    # Only the first gap is waited for. The raised floor covers further gaps, and no job starts during the wait.
+    must_exist = number <= term.last
+    is_missing = data is None and must_exist
+    if is_missing and (again := _plan_reading_again(term, number, now)) is not None:
+        return replace(state, term=again), ()
+    record, alarms = _parse_record(number, data, expected=must_exist)
     term = replace(term, has_gap=term.has_gap or is_missing, unread=term.unread + 1 if record is None else 0)
     if term.peek is not None:
         if number == term.peek:
@@ -75,8 +73,26 @@ def handle_read(state: ClaimState, number: int, data: bytes | None, now: Instant
         return replace(state, term=term), alarms
     if number != term.cursor:
         return state, ()
-    if data is None and number > term.last:
+    if data is None and not must_exist:
+        # This is the end of the log.
         return replace(state, term=replace(term, phase=TermPhase.OPENING)), ()
+    return _apply_next(state, term, number, record), alarms
+
+
+def _plan_reading_again(term: Term, number: int, now: Instant) -> Term | None:
+    """Return the term that looks for a missing record once more, or None if the record counts as lost.
+
+    A network file system can hide a new file for a while. Only the first gap is waited for, because no job starts
+    during the wait. The raised floor covers further gaps.
+    """
+    first_miss = term.first_miss if term.first_miss is not None and term.first_miss[0] == number else (number, now.boot)
+    if term.has_gap or now.boot >= first_miss[1] + MISSING_RECORD_TIMEOUT:
+        return None
+    return replace(term, phase=TermPhase.READ_SPAN, peek=None, first_miss=first_miss)
+
+
+def _apply_next(state: ClaimState, term: Term, number: int, record: Record | None) -> ClaimState:
+    """Apply the record at the cursor, which is None if it is missing or damaged, and advance the cursor."""
     if record is None:
         # The record may have closed any of the open claims, and removed any metadata item.
         kept = metadata.keep_harmless(state.ledger.metadata)
@@ -93,7 +109,7 @@ def handle_read(state: ClaimState, number: int, data: bytes | None, now: Instant
         after, term = max(after, term.last), replace(term, has_jumped=True)
     raise_floor = record is None or term.has_jumped
     term = replace(term, cursor=after, last=max(term.last, number), raise_floor=raise_floor)
-    return replace(state, term=term, ledger=ledger), alarms
+    return replace(state, term=term, ledger=ledger)
 
 
 def _bound_hole(state: ClaimState, number: int, record: Record) -> EpochSeconds:

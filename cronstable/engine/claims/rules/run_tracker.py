@@ -7,6 +7,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Collection, Iterator
 from typing import Final
 
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from cronstable.engine.claims.rules.handover import Handover
@@ -14,7 +15,7 @@ from cronstable.engine.claims.rules.handover_notes import RunResult
 from cronstable.engine.claims.rules.log import FLUSH_AFTER, collect_own_runs, collect_returned
 from cronstable.engine.claims.rules.metadata import LoggedOutbox
 from cronstable.engine.claims.rules.results import Results
-from cronstable.engine.claims.rules.types import ClaimState, OpenClaim, RunKind, Start, SweepResult
+from cronstable.engine.claims.rules.types import ClaimState, Ledger, OpenClaim, RunKind, Start, SweepResult
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.open_run import Fate, OpenRun
 from cronstable.model.runs import RunKey, Trigger, is_interruption
@@ -23,6 +24,35 @@ RESULT_ANNOUNCEMENTS: Final = 30
 """The number of refreshes of a handover note that list a result. A leader reads the notes several times meanwhile."""
 LOGGED_RESULTS_KEPT: Final = 2000
 """The number of logged ends that a process can log again after a rollback."""
+
+
+class _ForeignPlan(Struct):
+    """What the next append says about the open claims of other processes. ``SweepResult`` describes the results."""
+
+    rerun_jobs: frozenset[str]  # the jobs with `onUnfinishedClaim: rerun`
+    is_busy: Callable[[str], bool]
+    take_permit: Callable[[str], bool]
+    spawned: set[str] = field(default_factory=set)
+    unresolved: set[str] = field(default_factory=set)
+    ended: list[str] = field(default_factory=list)
+    reruns: dict[str, Start] = field(default_factory=dict)  # by job
+    repeats: list[Start] = field(default_factory=list)
+
+    def add_unstarted(self, run_id: str, claim: OpenClaim, fate: Fate) -> None:
+        """Add a resolved claim that has no logged start.
+
+        A start that is known now gets logged. Otherwise the state machine itself skips or reruns the claim, and it is
+        only held back while its rerun has no permit.
+        """
+        if fate is not Fate.MAY_HAVE_STARTED:
+            self.spawned.add(run_id)
+        elif claim.job in self.rerun_jobs and not self.take_permit(claim.job):
+            self.unresolved.add(run_id)
+
+    def add_rerun(self, claim: OpenClaim) -> None:
+        """Add the next attempt of an interrupted run, unless it has to wait. A job gets one rerun per append."""
+        if claim.job not in self.reruns and not self.is_busy(claim.job) and self.take_permit(claim.job):
+            self.reruns[claim.job] = Start(claim.job, claim.at, claim.attempt + 1, late=True)
 
 
 class RunTracker:
@@ -173,13 +203,7 @@ class RunTracker:
         handled = collect_own_runs(state) | state.dropped.keys() | collect_returned(state)
         return {run: state.ledger.open[run] for run in others if run not in handled}
 
-    def _keep_unlogged_results(self, open_claims: Collection[str]) -> None:
-        """Set aside the ends that the log has, and take back those that a rollback has removed from it."""
-        self._logged.update((run, result) for run, result in self.results.items() if run not in open_claims)
-        self.results = {run: result for run, result in self.results.items() if run in open_claims}
-        self.results |= {run: self._logged.pop(run) for run in open_claims if run in self._logged}
-        while len(self._logged) > LOGGED_RESULTS_KEPT:
-            self._logged.popitem(last=False)
+    # -- the next append
 
     def extend_plan(
         self,
@@ -193,51 +217,67 @@ class RunTracker:
         """Add ends and reruns to the next append. A rerun waits while its job ``is_busy`` or cannot ``take_permit``."""
         ledger = state.ledger
         self._keep_unlogged_results(ledger.open)
-        known = handover.results | self.results
-        self._fates |= {run: Fate.INTERRUPTED for run, end in known.items() if is_interruption(end.fail_reason)}
-        self._fates = {run: fate for run, fate in self._fates.items() if run in ledger.open}
-        self.gone = {run: repeats for run, repeats in self.gone.items() if run in ledger.open}
-        self.confirmed = {
-            r: at for r, at in self.confirmed.items() if r in ledger.open and not ledger.open[r].confirmed
-        }
-        handover.forget_closed(ledger.open.keys() | ledger.metadata.keys() | handover.outbox.keys())
-        spawned = {run for run in ledger.unstarted if run in self.running or run in self.results}
-        unresolved: set[str] = set()
-        ended: list[str] = []
-        reruns: dict[str, Start] = {}
-        repeats: list[Start] = []
-        for run, claim in self._list_foreign(state).items():
-            fate = self._fates.get(run, Fate.FINISHED if _is_presumed(run, claim, handover) else None)
-            if self.has_result(run, handover):
-                fate = Fate.FINISHED
-            if fate is None or fate is Fate.FOLLOWED:
-                unresolved.add(run)
-                if self.gone.get(run):
-                    repeats.append(Start(claim.job, claim.at, claim.attempt, late=True))
-            elif run in ledger.unstarted:
-                # The state machine itself skips or reruns a claim with no known start.
-                if fate is not Fate.MAY_HAVE_STARTED:
-                    spawned.add(run)
-                elif claim.job in wants.rerun and not take_permit(claim.job):
-                    unresolved.add(run)
-            elif fate is Fate.FINISHED or claim.job not in wants.rerun or self.outcomes.has_succeeded(claim):
-                ended.append(run)
-            elif claim.job not in reruns and not is_busy(claim.job) and take_permit(claim.job):
-                reruns[claim.job] = Start(claim.job, claim.at, claim.attempt + 1, late=True)
-        is_due = any(self.iter_ends()) and boot >= self.compute_flush_time(state)
-        if is_due:
+        self._record_interruptions(handover)
+        self._forget_logged(ledger, handover)
+        own_starts = {run for run in ledger.unstarted if run in self.running or run in self.results}
+        foreign = _ForeignPlan(wants.rerun, is_busy, take_permit)
+        self._plan_foreign(foreign, state, handover)
+        are_ends_due = any(self.iter_ends()) and boot >= self.compute_flush_time(state)
+        if are_ends_due:
             self._flushed_at, self._is_urgent = boot, False
         return replace(
             wants,
-            starts=(*reruns.values(), *wants.starts),
-            spawned=wants.spawned | spawned,
-            unresolved=frozenset(unresolved),
-            ended=(*ended, *self.iter_ends()),
+            starts=(*foreign.reruns.values(), *wants.starts),
+            spawned=wants.spawned | own_starts | foreign.spawned,
+            unresolved=frozenset(foreign.unresolved),
+            ended=(*foreign.ended, *self.iter_ends()),
             confirmed=tuple(self.confirmed),
-            repeats=tuple(repeats),
+            repeats=tuple(foreign.repeats),
             metadata={**wants.metadata, **self.outbox.plan_changes(ledger, handover)},
-            urgent=is_due or bool(ended or repeats) or boot >= self._confirmations_due,
+            urgent=are_ends_due or bool(foreign.ended or foreign.repeats) or boot >= self._confirmations_due,
         )
+
+    def _keep_unlogged_results(self, open_claims: Collection[str]) -> None:
+        """Set aside the ends that the log has, and take back those that a rollback has removed from it."""
+        self._logged.update((run, result) for run, result in self.results.items() if run not in open_claims)
+        self.results = {run: result for run, result in self.results.items() if run in open_claims}
+        self.results |= {run: self._logged.pop(run) for run in open_claims if run in self._logged}
+        while len(self._logged) > LOGGED_RESULTS_KEPT:
+            self._logged.popitem(last=False)
+
+    def _record_interruptions(self, handover: Handover) -> None:
+        """Record the fate of the runs that their own daemon has interrupted, here or according to a handover note."""
+        known = handover.results | self.results
+        self._fates |= {run: Fate.INTERRUPTED for run, end in known.items() if is_interruption(end.fail_reason)}
+
+    def _forget_logged(self, ledger: Ledger, handover: Handover) -> None:
+        """Forget the claims that the log has closed, and the confirmations that it has recorded."""
+        claims = ledger.open
+        self._fates = {run: fate for run, fate in self._fates.items() if run in claims}
+        self.gone = {run: repeats for run, repeats in self.gone.items() if run in claims}
+        self.confirmed = {run: at for run, at in self.confirmed.items() if run in claims and not claims[run].confirmed}
+        handover.forget_closed(claims.keys() | ledger.metadata.keys() | handover.outbox.keys())
+
+    def _plan_foreign(self, plan: _ForeignPlan, state: ClaimState, handover: Handover) -> None:
+        """Decide for each open claim of another process whether it stays open, ends or is followed by a rerun."""
+        for run, claim in self._list_foreign(state).items():
+            fate = self._find_fate(run, claim, handover)
+            if fate is None or fate is Fate.FOLLOWED:
+                plan.unresolved.add(run)
+                if self.gone.get(run):
+                    plan.repeats.append(Start(claim.job, claim.at, claim.attempt, late=True))
+            elif run in state.ledger.unstarted:
+                plan.add_unstarted(run, claim, fate)
+            elif fate is Fate.FINISHED or claim.job not in plan.rerun_jobs or self.outcomes.has_succeeded(claim):
+                plan.ended.append(run)
+            else:
+                plan.add_rerun(claim)
+
+    def _find_fate(self, run_id: str, claim: OpenClaim, handover: Handover) -> Fate | None:
+        """Return what has become of another process's run, or None if that is not known yet."""
+        if self.has_result(run_id, handover):
+            return Fate.FINISHED
+        return self._fates.get(run_id, Fate.FINISHED if _is_presumed(run_id, claim, handover) else None)
 
 
 def _has_started(run_id: str, claim: OpenClaim, handover: Handover) -> bool:

@@ -11,7 +11,6 @@ from enum import StrEnum
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from cronstable.cron.edits import has_new_rules
 from cronstable.cron.expression import Schedule
@@ -208,6 +207,70 @@ class CatchUpRules(Struct, frozen=True):
     rerun: frozenset[str] = frozenset()
 
 
+class _SweepChoices:
+    """The starts and skips that one sweep has chosen so far."""
+
+    def __init__(self, horizon: DueOccurrences, local: LocalChecks) -> None:
+        self._horizon = horizon
+        self._local = local
+        self._starts: list[Start] = []
+        self._skips: list[Skip] = []
+        self._ruled: list[Start] = []  # left to admission rules
+        self._behind: list[Start] = []  # for the backlog
+        self._postponed: list[Start] = []  # left to a later sweep
+        self._order: dict[str, int] = {}  # the position of each job in the configuration
+        self._several: set[str] = set()  # the jobs with more than one start
+
+    def add(self, job: ClaimableJob, starts: list[Start], skips: list[Skip], *, has_backlog: bool) -> None:
+        """Add one job's skips, and choose the way that each of its starts takes."""
+        self._skips += skips
+        self._order[job.name] = job.order
+        if not starts:
+            return
+        if len(starts) > 1:
+            self._several.add(job.name)
+        if job.on_missed is OnMissed.RUN_ALL and self._local.has_gap(job.name):
+            # The older times of the gap reach the backlog first.
+            self._postponed += starts
+            return
+        count = _count_direct(job, starts, self._local, self._horizon, has_backlog=has_backlog)
+        self._behind += starts[count:]
+        if self._local.has_rules(job.name):
+            # The overlap is checked when the occurrence is admitted.
+            self._ruled += starts[:count]
+        elif self._local.blocked(job.name):
+            self._skips += [Skip(job.name, start.at, Reason.CONCURRENCY_FORBID) for start in starts[:count]]
+        else:
+            self._starts += starts[:count]
+
+    def list_kept(self) -> list[tuple[str, EpochSeconds]]:
+        """Return the occurrences that must not expire before they are logged."""
+        starts = (*self._postponed, *self._starts, *self._behind)
+        return [(start.job, start.at) for start in starts] + [(skip.job, skip.at) for skip in self._skips]
+
+    def make_result(self, rules: CatchUpRules) -> SweepResult:
+        """Put the starts in the order that ``sweep`` describes, and apply the limit on late ones."""
+        several, order = self._several, self._order
+        waiting_jobs = set(filter(self._local.waits, order))
+        held = [start for start in self._starts if start.job in waiting_jobs]
+        starts = [start for start in self._starts if start.job not in waiting_jobs]
+        starts.sort(key=lambda start: (start.late, start.job in several, start.at, order[start.job]))
+        count = sum(not start.late for start in starts) + rules.limit
+        first, later = starts[:count], tuple(starts[count:])
+        if self._local.has_starts_left:
+            first.sort(key=lambda start: not start.late or start.job in several)
+        left = [start.at for start in (*later, *held)] + [skip.at for skip in self._skips]
+        return SweepResult(
+            tuple(first),
+            tuple(self._skips),
+            waiting=min(left, default=None),
+            rerun=rules.rerun,
+            later=later,
+            ruled=tuple(self._ruled),
+            behind=tuple(self._behind),
+        )
+
+
 def sweep(
     horizon: DueOccurrences,
     ledger: Ledger,
@@ -225,47 +288,14 @@ def sweep(
     ``opened_at`` is the wall time at which this term opened. Occurrences scheduled before it are late.
     """
     horizon.advance(wall)
-    starts: list[Start] = []
-    skips: list[Skip] = []
-    ruled: list[Start] = []
-    behind: list[Start] = []
-    kept: list[tuple[str, EpochSeconds]] = []
-    order: dict[str, int] = {}
-    several: set[str] = set()
+    choices = _SweepChoices(horizon, local)
     for job, due in horizon.find_undecided(ledger, known, wall):
         backlog = list_backlog(ledger, job.name)
         undecided = [at for at in due if not (at in backlog or local.is_waiting(job.name, at))]
-        found, job_skips = _decide_job(job, undecided, rules, local, wall, opened_at)
-        if found and job.on_missed is OnMissed.RUN_ALL and local.has_gap(job.name):
-            # The older times of the gap reach the backlog first.
-            kept += [(job.name, start.at) for start in found]
-        elif found:
-            count = _count_direct(job, found, local, horizon, has_backlog=bool(backlog))
-            behind += found[count:]
-            if local.has_rules(job.name):
-                # The overlap is checked when the occurrence is admitted.
-                ruled += found[:count]
-            elif local.blocked(job.name):
-                job_skips += [Skip(job.name, start.at, Reason.CONCURRENCY_FORBID) for start in found[:count]]
-            else:
-                starts += found[:count]
-        skips += job_skips
-        order[job.name] = job.order
-        if len(found) > 1:
-            several.add(job.name)
-    horizon.keep(kept + [(each.job, each.at) for each in (*starts, *behind)] + [(skip.job, skip.at) for skip in skips])
-    waiting_jobs = set(filter(local.waits, order))
-    held = [start for start in starts if start.job in waiting_jobs]
-    starts = [start for start in starts if start.job not in waiting_jobs]
-    starts.sort(key=lambda start: (start.late, start.job in several, start.at, order[start.job]))
-    count = sum(not start.late for start in starts) + rules.limit
-    rest = [start.at for start in (*starts[count:], *held)]
-    waiting = min([*rest, *(skip.at for skip in skips)], default=None)
-    first, later = starts[:count], tuple(starts[count:])
-    if local.has_starts_left:
-        first.sort(key=lambda start: not start.late or start.job in several)
-    result = SweepResult(tuple(first), tuple(skips), waiting, rules.rerun, later=later)
-    return replace(result, ruled=tuple(ruled), behind=tuple(behind))
+        starts, skips = _decide_job(job, undecided, rules, local, wall, opened_at)
+        choices.add(job, starts, skips, has_backlog=bool(backlog))
+    horizon.keep(choices.list_kept())
+    return choices.make_result(rules)
 
 
 def _count_direct(
