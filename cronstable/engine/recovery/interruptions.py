@@ -7,6 +7,7 @@ from collections.abc import Collection, Sequence
 
 import anyio
 from attrs import define
+from msgspec import Struct
 from msgspec.structs import replace
 
 from cronstable.config.current import Current
@@ -27,6 +28,36 @@ from cronstable.model.clock import Clock
 from cronstable.model.job import Job, Json
 from cronstable.model.open_run import Fate, OpenRun, needs_rerun
 from cronstable.model.runs import Outcome, RunKey, RunRecord
+
+
+class _FoundRun(Struct, frozen=True):
+    """What is known about an open run whose daemon is gone."""
+
+    run: OpenRun
+    job: Job | None  # None if the configuration does not have it
+    stored: Sequence[RunRecord] | None  # the job's stored rows since the start, or None if the store did not answer
+    row: RunRecord | None  # the run's own row, from the store or from memory
+    is_in_outbox: bool  # the run has ended, and an outbox entry holds its row
+    is_left_to_log: bool  # the leader resolves it through its claim
+
+    @property
+    def id(self) -> str:
+        """The run id."""
+        return self.run.key.run_id
+
+    @property
+    def result(self) -> RunRecord | None:
+        """The run's row, unless that only records an interruption."""
+        return None if self.row is None or self.row.interrupted else self.row
+
+
+def _choose_fate(interruption: RunRecord) -> Fate:
+    """Return the fate of a run with an interrupted row. The row has no start time if only a claim is known."""
+    return Fate.MAY_HAVE_STARTED if interruption.started_at is None else Fate.INTERRUPTED
+
+
+def _has_failed(row: RunRecord) -> bool:
+    return row.outcome in (Outcome.FAILURE, Outcome.UNKNOWN)
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -78,58 +109,37 @@ class Interruptions:
 
     async def resolve_claim(self, run: OpenRun) -> Fate:
         """Resolve a run that the leader found in the claim log. This does not wait for a failed state store."""
-        fate = await self.resolve(run, from_claim_log=True)
-        assert fate is not None
-        return fate
-
-    async def resolve(self, run: OpenRun, *, from_claim_log: bool = False) -> Fate | None:
-        """Resolve a run whose daemon is gone. Return None if the store did not answer. Calls may be repeated."""
         async with self._resolving:
-            if (listed := await self._lists.find(run.key.run_id)) is not None:
-                # The list may belong to a daemon that has adopted the run, and not to the one that is gone.
-                run = replace(listed, daemon=run.daemon or listed.daemon)
-            name, run_id = run.key.job, run.key.run_id
-            job = self._current.jobs.get(name)
-            # The outbox is checked before the history. A row that leaves the outbox during the read has been stored.
-            is_pending = any(map(self._outbox.is_offered, list_row_keys(run_id)))
-            is_in_log = not from_claim_log and self._is_left_to_log(job, run)
-            stored = await self._history.read_since(run)
-            row = self._history.find_row(run, stored)
-            if row is not None and not row.interrupted:
-                self._presumed.discard(run_id)
-                if job is not None and await self._may_be_unreported(run, row, from_claim_log=from_claim_log):
-                    self._ending.finish_for_lost_daemon(job, row)
+            found = await self._look_up(run)
+            if (result := found.result) is not None:
+                self._presumed.discard(found.id)
+                if found.job is not None and await self._is_failure_unreported(found.run, result):
+                    self._ending.finish_for_lost_daemon(found.job, result)
                 return Fate.FINISHED
-            if job is not None and self._follow(job, run):
-                if row is not None and run_id not in self._presumed:
-                    self._ending.mark_reported(run_id)
+            if self._adopt_survivor(found):
                 return Fate.FOLLOWED
-            record = row or run.make_interrupted_record(self._clock.now().wall)
-            if run_id in self._presumed and all(each.key.run_id != run_id for each in stored or ()):
-                row = None
-            if is_pending and from_claim_log:
+            if found.is_in_outbox:
                 return Fate.FINISHED
-            if is_pending or is_in_log:
-                if job is not None and job.options.only_if_last_succeeded:
-                    # The job must not start because of an earlier success. A real result replaces this row.
-                    self._journal.recent.merge(name, [record])
-                    if row is None:
-                        self._presumed.add(run_id)
+            return await self._interrupt_claimed(found)
+
+    async def resolve(self, run: OpenRun) -> Fate | None:
+        """Resolve a run from the run list of a daemon that is gone. Calls may be repeated.
+
+        Return None if the store did not answer, or if the run's end has to come from the outbox or the claim log.
+        """
+        async with self._resolving:
+            found = await self._look_up(run)
+            if (result := found.result) is not None:
+                self._presumed.discard(found.id)
+                if found.job is not None and await self._win_failure_report(found.run, result):
+                    self._ending.finish_for_lost_daemon(found.job, result)
+                return Fate.FINISHED
+            if self._adopt_survivor(found):
+                return Fate.FOLLOWED
+            if found.is_in_outbox or found.is_left_to_log:
+                self._presume_interrupted(found)
                 return None
-            # Without a shared store, only the claim log can ensure that a claimed run is reported once.
-            log_decides = run.claimed and not self._state.shared
-            is_first: bool | None = row is None
-            if is_first and not log_decides:
-                is_first = None if stored is None else await self._once.win(run_id)
-            if is_first is None and not from_claim_log:
-                return None
-            # An open claim shows that the daemon which first resolved the run may not have reported it.
-            must_report = (is_first is not False or not await self._is_reported(run_id)) if from_claim_log else is_first
-            if row is None and (is_first is not False or from_claim_log):
-                self._record(record)
-            if job is not None and must_report and (from_claim_log or not log_decides):
-                self._observers.notify(RunObserver.on_interrupted, job, record, needs_rerun(job, run.key))
-            return Fate.MAY_HAVE_STARTED if record.started_at is None else Fate.INTERRUPTED
+            return await self._interrupt_listed(found)
 
     def resolve_unlisted(self, job: Job, run: OpenRun, *, will_rerun: bool) -> bool:
         """Resolve a run that only the peers of its lost daemon know of. Return False if its process was adopted."""
@@ -162,9 +172,9 @@ class Interruptions:
             return None if stored is None else Fate.FINISHED
         # Only a shared store shows whether that daemon has delivered its report.
         job = self._current.jobs.get(run.key.job) if self._state.shared else None
-        if job is not None and await self._may_be_unreported(run, row, from_claim_log=True):
+        if job is not None and await self._is_failure_unreported(run, row):
             if row.interrupted:
-                self._observers.notify(RunObserver.on_interrupted, job, row, needs_rerun(job, run.key))
+                self._report(job, run, row)
             else:
                 self._ending.finish_for_lost_daemon(job, row)
         return Fate.INTERRUPTED if row.interrupted else Fate.FINISHED
@@ -176,27 +186,63 @@ class Interruptions:
             for key, entry in stored.outbox.items():
                 self._observers.notify(RunObserver.on_inherited, key, entry)
 
+    # -- finding out what has become of a run -------------------------------------------------------------------------
+
+    async def _look_up(self, run: OpenRun) -> _FoundRun:
+        """Collect what the run lists, the outbox, the claim log and the history know about a run."""
+        if (listed := await self._lists.find(run.key.run_id)) is not None:
+            # The list may belong to a daemon that has adopted the run, and not to the one that is gone.
+            run = replace(listed, daemon=run.daemon or listed.daemon)
+        job = self._current.jobs.get(run.key.job)
+        # The outbox is checked before the history. A row that leaves the outbox during the read has been stored.
+        is_in_outbox = any(map(self._outbox.is_offered, list_row_keys(run.key.run_id)))
+        is_left_to_log = self._is_left_to_log(job, run)
+        stored = await self._history.read_since(run)
+        return _FoundRun(run, job, stored, self._history.find_row(run, stored), is_in_outbox, is_left_to_log)
+
     def _is_left_to_log(self, job: Job | None, run: OpenRun) -> bool:
         """Return True if the leader resolves a listed run through its claim. Only the log shows if it has ended."""
         if not (run.claimed and self._state.shared and job is not None and self._claims.needs_claim(job)):
             return False
         return self._claims.open_log is None or self._run_claims.is_open(run.key.run_id)
 
-    async def _may_be_unreported(self, run: OpenRun, row: RunRecord, *, from_claim_log: bool) -> bool:
-        """Return True if the run failed, and its daemon was lost before it had reported that or passed it on."""
-        if row.outcome not in (Outcome.FAILURE, Outcome.UNKNOWN):
+    def _is_recorded(self, found: _FoundRun) -> bool:
+        """Return True if the run has a row, other than one that ``_presume_interrupted`` has put into memory."""
+        if found.row is None:
             return False
-        if from_claim_log:
-            return not await self._is_reported(run.key.run_id)
+        return found.id not in self._presumed or any(each.key.run_id == found.id for each in found.stored or ())
+
+    # -- a run that has failed ----------------------------------------------------------------------------------------
+
+    async def _is_failure_unreported(self, run: OpenRun, row: RunRecord) -> bool:
+        """Return True if a claimed run has failed, and no daemon has marked it as reported."""
+        return _has_failed(row) and not await self._is_reported(run.key.run_id)
+
+    async def _win_failure_report(self, run: OpenRun, row: RunRecord) -> bool:
+        """Return True if a listed run has failed, and this daemon is the one to report that for its lost daemon."""
         is_own_command = run.daemon is not None and run.process is not None and row.node == run.node
-        return is_own_command and not run.claimed and bool(await self._once.win(make_reported_key(run.key.run_id)))
+        if run.claimed or not (is_own_command and _has_failed(row)):
+            return False
+        return bool(await self._once.win(make_reported_key(run.key.run_id)))
 
     async def _is_reported(self, run_id: str) -> bool:
         """Return True if a daemon has marked the run as reported. While the store is away, its last answer counts."""
         await self.prepare_reviews()
         return make_reported_key(run_id) in self._reported
 
+    # -- a run that is still going ------------------------------------------------------------------------------------
+
+    def _adopt_survivor(self, found: _FoundRun) -> bool:
+        """Adopt the run if its process still runs on this machine. Return True if this daemon now follows it."""
+        if found.job is None or not self._follow(found.job, found.run):
+            return False
+        if found.row is not None and found.id not in self._presumed:
+            # The run was reported as interrupted, so its unknown end needs no second report.
+            self._ending.mark_reported(found.id)
+        return True
+
     def _follow(self, job: Job, run: OpenRun) -> bool:
+        """Answer for the run in this daemon's run list and in the claim log. Return False if it has no process here."""
         if self._lists.get_own(run.key.run_id) is None:
             adopted = self._survivors.adopt(job, run)
             if adopted is None:
@@ -206,7 +252,63 @@ class Interruptions:
             self._run_claims.adopt(run.key.run_id)
         return True
 
+    # -- a run that was interrupted -----------------------------------------------------------------------------------
+
+    async def _interrupt_claimed(self, found: _FoundRun) -> Fate:
+        """Record the interruption unless it has a row, and report it unless another daemon is known to have done so."""
+        record, is_recorded = self._describe_interruption(found), self._is_recorded(found)
+        was_resolved = is_recorded or (not self._only_log_decides(found.run) and await self._win(found) is False)
+        # An open claim shows that the daemon which first resolved the run may not have reported it.
+        is_reported = was_resolved and await self._is_reported(found.id)
+        if not is_recorded:
+            self._record(record)
+        if found.job is not None and not is_reported:
+            self._report(found.job, found.run, record)
+        return _choose_fate(record)
+
+    async def _interrupt_listed(self, found: _FoundRun) -> Fate | None:
+        """Record and report the interruption, unless another daemon has. Return None if the store did not answer."""
+        record = self._describe_interruption(found)
+        if self._is_recorded(found):
+            return _choose_fate(record)
+        if self._only_log_decides(found.run):
+            self._record(record)  # The leader reports it.
+            return _choose_fate(record)
+        if (is_first := await self._win(found)) is None:
+            return None
+        if is_first:
+            self._record(record)
+            if found.job is not None:
+                self._report(found.job, found.run, record)
+        return _choose_fate(record)
+
+    def _presume_interrupted(self, found: _FoundRun) -> None:
+        """Keep a job with ``onlyIfLastSucceeded`` from starting because of an earlier success.
+
+        The run gets an interrupted row in memory, which its real result replaces.
+        """
+        if found.job is not None and found.job.options.only_if_last_succeeded:
+            self._journal.recent.merge(found.run.key.job, [self._describe_interruption(found)])
+            if not self._is_recorded(found):
+                self._presumed.add(found.id)
+
+    def _describe_interruption(self, found: _FoundRun) -> RunRecord:
+        """Return the run's interrupted row, or a new one."""
+        return found.row or found.run.make_interrupted_record(self._clock.now().wall)
+
+    def _only_log_decides(self, run: OpenRun) -> bool:
+        """Return True if only the claim log can ensure that the run is reported once, because no store is shared."""
+        return run.claimed and not self._state.shared
+
+    async def _win(self, found: _FoundRun) -> bool | None:
+        """Return True if this daemon is the first to resolve the run, or None if the store did not answer."""
+        return None if found.stored is None else await self._once.win(found.id)
+
+    def _report(self, job: Job, run: OpenRun, record: RunRecord) -> None:
+        self._observers.notify(RunObserver.on_interrupted, job, record, needs_rerun(job, run.key))
+
     def _record(self, record: RunRecord) -> None:
+        """Log an interruption, and add its row and its archived output to the history."""
         key, policy = record.key, self._state.policy
         self._log.warning("job %s: run %s on %s: %s", key.job, key.run_id, record.node, record.fail_reason)
         if key.run_id in self._presumed:
