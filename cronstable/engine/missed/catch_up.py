@@ -255,32 +255,54 @@ class CatchUp(RunObserver):
         job = self._gate.jobs.get(name)
         if job is None or not self._gate.may_start(job) or not (times := self.list_backlog(job)):
             return False
-        is_claimed, deadline = self._claims.needs_claim(job), job.options.starting_deadline
-        now, at = self._claims.wall if is_claimed else self._clock.now().wall, times[0]
-        if at > now or job.schedule.next_after(at - 1) != at:
+        is_claimed = self._claims.needs_claim(job)
+        now = self._claims.wall if is_claimed else self._clock.now().wall
+        if times[0] > now or job.schedule.next_after(times[0] - 1) != times[0]:
             return False
-        if deadline is not None and now - at > deadline:
-            self.drop(job, [each for each in times if now - each > deadline], Reason.STARTING_DEADLINE)
-            return not is_claimed
-        if self.is_overtaken(job, at, now):
-            self.drop(job, [at], Reason.COALESCED)
-            return not is_claimed
-        if is_claimed and not has_checkpoint(job):
-            return await self._start_window(job, times)
-        self._taken[name] = at
-        if is_exclusive(job) and self._active.is_active(name):
-            return False
-        if not (is_claimed or await self._checkpoints.take(job, at)):
-            return False
-        if not is_claimed and self._was_due_since(name, at):
+        if self._drop_outdated(job, times, now):
+            return not is_claimed  # The backlog in the claim log changes only with the next append.
+        if not is_claimed:
+            return await self._start_from_checkpoint(job, times[0])
+        return await (self._start_from_log(job, times[0]) if has_checkpoint(job) else self._start_window(job, times))
+
+    def _drop_outdated(self, job: Job, times: Sequence[EpochSeconds], now: float) -> bool:
+        """Skip the times past the starting deadline, or else an overtaken oldest one. Return True if any is skipped."""
+        deadline = job.options.starting_deadline
+        if deadline is not None and now - times[0] > deadline:
+            self.drop(job, [at for at in times if now - at > deadline], Reason.STARTING_DEADLINE)
             return True
-        if not is_claimed and self.is_overtaken(job, at, self._clock.now().wall):
+        if self.is_overtaken(job, times[0], now):
+            self.drop(job, [times[0]], Reason.COALESCED)
+            return True
+        return False
+
+    async def _start_from_log(self, job: Job, at: EpochSeconds) -> bool:
+        """Run an occurrence of the claim log's backlog, which its claim removes. Return True if it has been removed."""
+        self._taken[job.name] = at
+        if self._would_overlap(job):
+            return False
+        await self._start(job, at)
+        return at not in self.list_backlog(job)
+
+    async def _start_from_checkpoint(self, job: Job, at: EpochSeconds) -> bool:
+        """Take an occurrence out of the checkpoint's backlog, and run it. Return False if the backlog has to wait."""
+        self._taken[job.name] = at
+        if self._would_overlap(job) or not await self._checkpoints.take(job, at):
+            return False
+        if self._was_due_since(job.name, at):
+            return True
+        if self.is_overtaken(job, at, self._clock.now().wall):
+            # A newer time fell due during the write. The next call records the skip.
             self._checkpoints.put_back(job, at)
             return True
         refusal = await self._start(job, at)
-        if refusal is not None and not is_claimed and refusal.verdict is not Verdict.SKIP:
+        if refusal is not None and refusal.verdict is not Verdict.SKIP:
             self._checkpoints.put_back(job, at)
         return at not in self.list_backlog(job)
+
+    def _would_overlap(self, job: Job) -> bool:
+        """Return True if the job has an active run here, and its runs may not overlap."""
+        return is_exclusive(job) and self._active.is_active(job.name)
 
     def _was_due_since(self, name: str, at: EpochSeconds) -> bool:
         """Return True if an occurrence that a fast clock put into the backlog has since fallen due and been decided."""

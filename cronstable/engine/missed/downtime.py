@@ -10,6 +10,7 @@ from functools import partial
 from typing import Final
 
 from attrs import define
+from msgspec import Struct
 from msgspec.structs import replace
 
 from cronstable.election.manager import ClusterManager
@@ -39,6 +40,16 @@ IDLE_INTERVAL: Final[Seconds] = 15.0
 ELECTION_PERIOD: Final[Seconds] = 60.0
 """How long after the start a node checks faster. After that, it leaves the rows of its downtime to a known owner."""
 LATE_GAPS_KEPT: Final = 8
+
+
+class _StoredProgress(Struct, frozen=True):
+    """How far a job's occurrences were decided before, according to its checkpoint and the job-set snapshot."""
+
+    checkpoint: Checkpoint
+    is_held: bool  # this node already maintains the checkpoint, so it shows nothing about other daemons
+    through: EpochSeconds | None  # the time up to which another daemon has decided, if the checkpoint shows that
+    presence: Presence
+    downtime: TimeRange | None  # the undecided gap before this daemon's start, if an occurrence falls into it
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -232,53 +243,91 @@ class Downtime:
 
     async def _decide(self, job: Job, runs: RunsSnapshot) -> bool:
         """Catch up or skip the job's gaps, or leave them to its owner. Return False to be called again soon."""
-        name, is_down = job.name, job.name in (self._down or ()) and self._snapshots.is_first_store
         if self._claims.needs_claim(job):
-            self._finish_job(name)
+            self._finish_job(job.name)
             return True
-        is_ready = self._snapshots.is_read and self._pauses.is_restored and self._waits.is_restored
         if self._scopes.get(job).snapshot is StreamChoice.NONE:
             if self._state.configured and self._state.info is None:
-                return False
+                return False  # The store may still turn out to be shared.
             self._skip_unverifiable(job)
             return True
-        if not (is_ready or has_checkpoint(job) or self._scopes.is_elected(job)):
-            self._decide_late(job, self._history_reader.recall(job, runs), Presence(), None)
-        if not is_ready:
+        if not self._is_restored:
+            if not (has_checkpoint(job) or self._scopes.is_elected(job)):
+                # Only this node runs the job, and nothing is caught up, so its late gaps need no stored state.
+                self._decide_late(job, self._history_reader.recall(job, runs), Presence(), None)
             return False
-        if self._gate.check_leadership(job).verdict is not Verdict.RUN:
-            return True
-        if is_down and not self._gate.rollout.release(name, self._due.since):
+        return not self._owns(job) or await self._decide_as_owner(job, runs)
+
+    @property
+    def _is_restored(self) -> bool:
+        """True once the job-set snapshots, the pauses and the waiting attempts have been read from the store."""
+        return self._snapshots.is_read and self._pauses.is_restored and self._waits.is_restored
+
+    def _owns(self, job: Job) -> bool:
+        """Return True if the election, if there is one, lets this node start the job."""
+        return self._gate.check_leadership(job).verdict is Verdict.RUN
+
+    async def _decide_as_owner(self, job: Job, runs: RunsSnapshot) -> bool:
+        """Read the job's checkpoint and history, and then decide its gaps. Return False to be called again soon."""
+        name = job.name
+        was_down = name in (self._down or ()) and self._snapshots.is_first_store
+        if was_down and not self._gate.rollout.release(name, self._due.since):
             return False
         await self._missed.wait_for_capacity()
-        if (found := await self._checkpoints.read(job)) is None:
+        if (checkpoint := await self._checkpoints.read(job)) is None:
             return False
-        is_held, is_cluster_wide = self._checkpoints.is_held(name), self._scopes.is_cluster_wide(job)
-        through = None if is_held else self._snapshots.find_through(job, found)
-        presence = self._snapshots.find(job, through) if name in self._due else Presence()
-        down = TimeRange(presence.after, self._due.since) if is_down and presence.after is not None else None
-        down = down if down is not None and has_occurrence(job.schedule, down) else None
-        left = [] if is_held else found.list_unfinished()
-        late, earlier = self._late.get(name, ()), self._find_earlier_uptime(job, presence)
-        needs_rows = is_cluster_wide or has_checkpoint(job) or down or any(gap.after < earlier.until for gap in late)
-        wanted = [*filter(None, [down]), *left, *(late if needs_rows else ())]
-        past: KnownOccurrences | None = self._history_reader.recall(job, runs)
-        if wanted:
-            past = await self._history_reader.read(job, runs, span(wanted), is_tail_enough=wanted == [down])
-        if past is None or self._gate.jobs.get(name) is not job or self._checkpoints.is_held(name) != is_held:
+        progress = self._find_progress(job, checkpoint, was_down=was_down)
+        past = await self._read_past(job, runs, progress)
+        # A reload or an election may have happened during the reads.
+        has_changed = self._gate.jobs.get(name) is not job or self._checkpoints.is_held(name) != progress.is_held
+        if past is None or has_changed:
             return False
-        if self._gate.check_leadership(job).verdict is Verdict.RUN:
-            found = await self._checkpoints.read(job) or found if is_held else found
-            with self._checkpoints.adopt(job, found, self._due.get_loaded_at(name)):
-                if not is_held:
-                    past = self._continue(job, found, past, presence)
-                if down is not None:
-                    self._decide_downtime(job, down, past, presence, through)
-                self._decide_late(job, past, presence, through)
-            self._finish_job(name)
-            if name in self._checkpoints.backlog:
-                self._catch_up.wake_soon()
+        if self._owns(job):
+            if progress.is_held:
+                # The checkpoint may have advanced meanwhile.
+                progress = replace(progress, checkpoint=await self._checkpoints.read(job) or checkpoint)
+            self._decide_gaps(job, past, progress)
         return True
+
+    def _find_progress(self, job: Job, checkpoint: Checkpoint, *, was_down: bool) -> _StoredProgress:
+        """Compare the checkpoint with the job-set snapshot. ``was_down``: the job's downtime is not decided yet."""
+        is_held = self._checkpoints.is_held(job.name)
+        through = None if is_held else self._snapshots.find_through(job, checkpoint)
+        presence = self._snapshots.find(job, through) if job.name in self._due else Presence()
+        downtime = TimeRange(presence.after, self._due.since) if was_down and presence.after is not None else None
+        if downtime is not None and not has_occurrence(job.schedule, downtime):
+            downtime = None
+        return _StoredProgress(checkpoint, is_held, through, presence, downtime)
+
+    async def _read_past(self, job: Job, runs: RunsSnapshot, progress: _StoredProgress) -> KnownOccurrences | None:
+        """Return which times of the job's gaps have a run or a row, or None if the store did not answer."""
+        wanted = [] if progress.downtime is None else [progress.downtime]
+        if not progress.is_held:
+            wanted += progress.checkpoint.list_unfinished()
+        if self._late_gaps_need_history(job, progress):
+            wanted += self._late.get(job.name, ())
+        if not wanted:
+            return self._history_reader.recall(job, runs)
+        return await self._history_reader.read(job, runs, span(wanted), is_tail_enough=wanted == [progress.downtime])
+
+    def _late_gaps_need_history(self, job: Job, progress: _StoredProgress) -> bool:
+        """Return True if the late gaps may be caught up, or if another daemon may have handled some of their times."""
+        if has_checkpoint(job) or self._scopes.is_cluster_wide(job) or progress.downtime is not None:
+            return True
+        earlier = self._find_earlier_uptime(job, progress.presence)
+        return any(gap.after < earlier.until for gap in self._late.get(job.name, ()))
+
+    def _decide_gaps(self, job: Job, past: KnownOccurrences, progress: _StoredProgress) -> None:
+        """Decide an unfinished catch-up, the downtime and the late gaps. The checkpoint is written once, at the end."""
+        with self._checkpoints.adopt(job, progress.checkpoint, self._due.get_loaded_at(job.name)):
+            if not progress.is_held:
+                past = self._continue(job, progress.checkpoint, past, progress.presence)
+            if progress.downtime is not None:
+                self._decide_downtime(job, progress.downtime, past, progress)
+            self._decide_late(job, past, progress.presence, progress.through)
+        self._finish_job(job.name)
+        if job.name in self._checkpoints.backlog:
+            self._catch_up.wake_soon()
 
     def _continue(self, job: Job, found: Checkpoint, past: KnownOccurrences, presence: Presence) -> KnownOccurrences:
         """Take over the catch-up that the checkpoint holds. Return ``past`` with its times added."""
@@ -295,9 +344,9 @@ class Downtime:
             self._missed.catch_up_or_skip(job, gaps, Reason.DOWNTIME, now)
         return replace(past, known=(*past.known, *left))
 
-    def _decide_downtime(
-        self, job: Job, gap: TimeRange, past: KnownOccurrences, presence: Presence, through: int | None
-    ) -> None:
+    def _decide_downtime(self, job: Job, gap: TimeRange, past: KnownOccurrences, progress: _StoredProgress) -> None:
+        """Catch up or skip the times after an earlier daemon last handled the job. Skip the open times before that."""
+        presence, through = progress.presence, progress.through
         if early := self._snapshots.list_early(job):
             past = replace(past, on_time=tuple(subtract(past.on_time, early)))
             through = through if through is not None and subtract([TimeRange.of(through)], early) else None

@@ -59,6 +59,7 @@ MAX_WINDOW_RUNS: Final = 200
 class _Work(Struct):
     """The progress with one open gap. Times are boot times."""
 
+    gap: Gap
     left: list[str]
     store_deadline: float
     shrunk_at: float
@@ -76,6 +77,20 @@ class _Term(Struct):
     unread: list[str] = field(default_factory=list)
     found: dict[str, EpochSeconds | None] = field(default_factory=dict)
     work: dict[Gap, _Work] = field(default_factory=dict)
+
+
+class _JobGap(Struct, frozen=True):
+    """One job's part of an open gap, with what is known about those times."""
+
+    log: OpenLog
+    gap: Gap
+    job: Job
+    ranges: Sequence[TimeRange]  # the times that the log has not decided, and at which the job was due
+    past: KnownOccurrences
+    has_shared_history: bool  # `past` was read from a store that all nodes share
+    through: EpochSeconds | None  # the time in the job's shared checkpoint at the beginning of the term
+    presence: Presence
+    must_give_up: bool  # the backlog has been full for too long, so what does not fit is missed
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -152,11 +167,11 @@ class LogGaps(RunObserver):
         is_done &= await self._adopt_checkpoints(term)
         boot = self._clock.now().boot
         term.work = {
-            gap: term.work.get(gap) or _Work(list(log.jobs), boot + STORE_TIMEOUT, boot)
+            gap: term.work.get(gap) or _Work(gap, list(log.jobs), boot + STORE_TIMEOUT, boot)
             for gap in self._open_gaps.ready
         }
-        for gap, work in term.work.items():
-            is_done &= await self._decide_gap(term, gap, work)
+        for work in term.work.values():
+            is_done &= await self._decide_gap(term, work)
         self._record_schedules(term)
         return is_done
 
@@ -246,8 +261,8 @@ class LogGaps(RunObserver):
 
     # -- gaps ---------------------------------------------------------------------------------------------------------
 
-    async def _decide_gap(self, term: _Term, gap: Gap, work: _Work) -> bool:
-        boot = self._clock.now().boot
+    async def _decide_gap(self, term: _Term, work: _Work) -> bool:
+        gap, boot = work.gap, self._clock.now().boot
         may_wait = boot < work.store_deadline
         is_ready = (
             self._snapshots.is_read and self._pauses.is_restored and (self._state.is_open or not self._state.configured)
@@ -260,7 +275,7 @@ class LogGaps(RunObserver):
         work.backlog, work.is_full = backlog, False
         names, work.left = work.left, []
         try:
-            await for_each(names, partial(self._visit, term, gap, work, await self._history_reader.read_runs()))
+            await for_each(names, partial(self._visit, term, work, await self._history_reader.read_runs()))
         except BaseException:
             work.left = names
             raise
@@ -274,42 +289,58 @@ class LogGaps(RunObserver):
     def _is_open(self, term: _Term, gap: Gap) -> bool:
         return term.log.has_same_term(self._claims.open_log) and gap in self._open_gaps.ready
 
-    async def _visit(self, term: _Term, gap: Gap, work: _Work, runs: RunsSnapshot, name: str) -> None:
-        job = self._gate.jobs.get(name)
+    async def _visit(self, term: _Term, work: _Work, runs: RunsSnapshot, name: str) -> None:
+        """Decide one job's part of a gap, or leave the job in ``work`` for the next round."""
+        job, gap = self._gate.jobs.get(name), work.gap
         if job is None or not self._claims.needs_claim(job) or not (ranges := self._list_ranges(gap, job)):
             return
-        boot = self._clock.now().boot
-        may_wait = boot < work.store_deadline
-        waits_for_checkpoint = has_checkpoint(job) and self._state.shared and name not in term.found
-        if (work.is_full and has_checkpoint(job)) or (may_wait and waits_for_checkpoint):
+        if (found := await self._read_job_gap(term, work, runs, job, span(ranges))) is None:
             work.left.append(name)
             return
-        await self._missed.wait_for_capacity()
-        past = await self._history_reader.read(job, runs, span(ranges), is_tail_enough=gap.kind is GapKind.UNKNOWN)
-        if (past is None and may_wait) or self._gate.jobs.get(name) is not job or not self._is_open(term, gap):
-            work.left.append(name)
-            return
-        through = term.found.get(name) if self._state.shared and past is not None else None
-        presence = self._snapshots.find(job, through)
-        if gap.kind is GapKind.UNLISTED and term.log.is_new_job(name):
-            presence = self._follow_edit(term, job, presence)
-        ranges = presence.keep_due(job, self._list_ranges(gap, job))
-        must_give_up = boot >= work.shrunk_at + BACKLOG_TIMEOUT
-        if gap.kind is GapKind.UNKNOWN:
-            proof = self._find_proof(job, past, through, gap.until)
-            past = past or self._history_reader.recall(job, runs)
-            is_done = self._decide_unknown(term.log, job, gap, ranges, past, presence, (through, proof), must_give_up)
-        else:
-            past = past or self._history_reader.recall(job, runs)
-            is_done = self._decide_unclaimed(term.log, job, gap, ranges, past, presence, must_give_up)
+        is_done = self._decide_unknown(found) if gap.kind is GapKind.UNKNOWN else self._decide_unclaimed(found)
         if not is_done:
             work.is_full = True
             work.left.append(name)
 
-    def _follow_edit(self, term: _Term, job: Job, presence: Presence) -> Presence:
-        """Return the job's past by the last leader's schedule, if that was another. The state store may lack it."""
-        if (former := term.schedules.find_former(job, find_zone)) is None:
-            return presence
+    async def _read_job_gap(
+        self, term: _Term, work: _Work, runs: RunsSnapshot, job: Job, times: TimeRange
+    ) -> _JobGap | None:
+        """Read what is known of the job's ``times``. Return None if the job has to wait for the next round."""
+        gap, boot = work.gap, self._clock.now().boot
+        may_wait = boot < work.store_deadline
+        if has_checkpoint(job) and (work.is_full or (may_wait and self._lacks_checkpoint(term, job))):
+            return None
+        await self._missed.wait_for_capacity()
+        stored = await self._history_reader.read(job, runs, times, is_tail_enough=gap.kind is GapKind.UNKNOWN)
+        if (stored is None and may_wait) or self._gate.jobs.get(job.name) is not job or not self._is_open(term, gap):
+            return None
+        has_shared_history = self._state.shared and stored is not None
+        through = term.found.get(job.name) if has_shared_history else None
+        presence = self._find_presence(term, gap, job, through)
+        return _JobGap(
+            log=term.log,
+            gap=gap,
+            job=job,
+            ranges=presence.keep_due(job, self._list_ranges(gap, job)),
+            past=stored or self._history_reader.recall(job, runs),
+            has_shared_history=has_shared_history,
+            through=through,
+            presence=presence,
+            must_give_up=boot >= work.shrunk_at + BACKLOG_TIMEOUT,
+        )
+
+    def _lacks_checkpoint(self, term: _Term, job: Job) -> bool:
+        """Return True if the store is shared, and this term has not read the job's checkpoint from it yet."""
+        return self._state.shared and job.name not in term.found
+
+    def _find_presence(self, term: _Term, gap: Gap, job: Job, through: EpochSeconds | None) -> Presence:
+        """Return since when the job has been in force, and under which schedule.
+
+        The state store may lack the schedule before an edit, so the last leader's record in the log comes first.
+        """
+        is_new = gap.kind is GapKind.UNLISTED and term.log.is_new_job(job.name)
+        if not is_new or (former := term.schedules.find_former(job, find_zone)) is None:
+            return self._snapshots.find(job, through)
         loaded_at = self._due.get_loaded_at(job.name)
         # Another daemon may have had the present schedule before this one.
         return Presence(0, former=former, edited_at=self._snapshots.find_edit_time(job) or loaded_at)
@@ -324,77 +355,75 @@ class LogGaps(RunObserver):
             self._missed.skip(job, gaps, Reason.OUTSIDE_WINDOW)
         return must_give_up
 
-    def _decide_unclaimed(
-        self,
-        log: OpenLog,
-        job: Job,
-        gap: Gap,
-        ranges: Sequence[TimeRange],
-        past: KnownOccurrences,
-        presence: Presence,
-        must_give_up: bool,
-    ) -> bool:
+    def _decide_unclaimed(self, found: _JobGap) -> bool:
         """Catch up or skip the occurrences that the log shows to be unclaimed. Return False if the backlog is full."""
-        parts = [part for each in ranges for part in past.find_open(each, is_proven=True)]
+        log, job, present_after = found.log, found.job, found.presence.after
+        parts = [part for each in found.ranges for part in found.past.find_open(each, is_proven=True)]
         certain = parts
-        if gap.kind is GapKind.UNLISTED:
+        if found.gap.kind is GapKind.UNLISTED:
             loaded_at = self._due.get_loaded_at(job.name)
-            certain = clip(parts, loaded_at if presence.after is None else min(presence.after, loaded_at))
+            certain = clip(parts, loaded_at if present_after is None else min(present_after, loaded_at))
             if log.is_new_job(job.name):
                 # The job is new, unless the state store shows that an earlier daemon had it.
                 if loaded_at < self._find_load(log, job) - REPLAY_LIMIT:
                     return True  # The clock was slow at the load, so the snapshot has a wrong time too.
-                return self._decide(job, certain, self._get_window(log, job), must_give_up)
-        if not self._decide(job, certain, None, must_give_up):
+                return self._decide(job, certain, self._get_window(log, job), found.must_give_up)
+        if not self._decide(job, certain, None, found.must_give_up):
             return False
         self._missed.skip(job, subtract(parts, certain), Reason.JOB_NOT_REMEMBERED)
         return True
 
-    def _find_proof(
-        self, job: Job, past: KnownOccurrences | None, through: int | None, until: int
-    ) -> EpochSeconds | None:
-        """Return the time after which an occurrence without a row or a listed run is known not to have started."""
-        if past is None or not self._state.shared:
-            return None
-        others = subtract(past.on_time, self._due.list_handled(job.name))
-        last = max((each.until for each in others if each.until <= until), default=0)
-        return min((at for at in (through, self._last_leader.get_proof(last)) if at is not None), default=None)
+    def _decide_unknown(self, found: _JobGap) -> bool:
+        """Decide times that the log has no records of. Return False if the backlog is full.
 
-    def _decide_unknown(
-        self,
-        log: OpenLog,
-        job: Job,
-        gap: Gap,
-        ranges: Sequence[TimeRange],
-        past: KnownOccurrences,
-        presence: Presence,
-        stored: tuple[EpochSeconds | None, EpochSeconds | None],
-        must_give_up: bool,
-    ) -> bool:
-        """Decide times that the log does not cover. ``stored`` has the checkpoint's time and ``_find_proof``'s."""
-        (through, proof), after = stored, gap.after or presence.after
-        if after is None:
-            after = min(
-                [self._due.get_loaded_at(job.name), self._find_load(log, job), *(each.after for each in past.known)]
-            )
-        whole = TimeRange(after, gap.until)
-        is_proven = proof is not None
-        decided = subtract([whole], ranges)
-        holes, tail = (subtract(parts, decided) for parts in past.split(whole, through, is_proven=is_proven))
+        Only occurrences that are known not to have started are caught up. The others are skipped.
+        """
+        job, proof = found.job, self._find_proof(found)
+        whole = TimeRange(self._find_beginning(found), found.gap.until)
+        decided = subtract([whole], found.ranges)
+        without_row = found.past.split(whole, found.through, is_proven=proof is not None)
+        holes, tail = (subtract(parts, decided) for parts in without_row)
         certain = [] if proof is None else clip(tail, proof)
-        if not self._decide(job, certain, self._get_window(log, job), must_give_up):
+        if not self._decide(job, certain, self._get_window(found.log, job), found.must_give_up):
             return False
-        first_seconds = int(gap.until - FIRST_SECONDS)
-        if is_alone := not (gap.after or self._state.shared):
-            # Other nodes have the rows of the older times.
-            holes = clip(holes, max(self._find_load(log, job), first_seconds))
-        self._missed.skip(job, holes, Reason.FATE_UNKNOWN, is_expected=is_alone)
-        if unknown := subtract(tail, certain):
-            is_old = has_occurrence(job.schedule, TimeRange(unknown[0].after, first_seconds))
-            others = subtract(past.on_time, self._due.list_handled(job.name))
-            has_run = any(each.until <= gap.until for each in others)
-            self._missed.skip(job, unknown, Reason.FATE_UNKNOWN, is_expected=not (is_old or has_run or gap.after))
+        self._skip_holes(found, holes)
+        self._skip_unproven(found, subtract(tail, certain))
         return True
+
+    def _find_proof(self, found: _JobGap) -> EpochSeconds | None:
+        """Return the time after which an occurrence without a row or a listed run is known not to have started."""
+        if not found.has_shared_history:
+            return None
+        proofs = (found.through, self._last_leader.get_proof(max(self._list_foreign_starts(found), default=0)))
+        return min((at for at in proofs if at is not None), default=None)
+
+    def _list_foreign_starts(self, found: _JobGap) -> list[EpochSeconds]:
+        """Return the times up to the end of the gap at which another daemon has started the job on time."""
+        others = subtract(found.past.on_time, self._due.list_handled(found.job.name))
+        return [each.until for each in others if each.until <= found.gap.until]
+
+    def _find_beginning(self, found: _JobGap) -> EpochSeconds:
+        """Return where an unknown gap begins for the job. A new log does not say, so the job's oldest trace counts."""
+        if (after := found.gap.after or found.presence.after) is not None:
+            return after
+        loads = (self._due.get_loaded_at(found.job.name), self._find_load(found.log, found.job))
+        return min([*loads, *(each.after for each in found.past.known)])
+
+    def _skip_holes(self, found: _JobGap, holes: Sequence[TimeRange]) -> None:
+        """Skip the times without a row that lie before the job was last handled."""
+        if is_alone := not (found.gap.after or self._state.shared):
+            # Other nodes have the rows of the older times.
+            holes = clip(holes, max(self._find_load(found.log, found.job), int(found.gap.until - FIRST_SECONDS)))
+        self._missed.skip(found.job, holes, Reason.FATE_UNKNOWN, is_expected=is_alone)
+
+    def _skip_unproven(self, found: _JobGap, times: Sequence[TimeRange]) -> None:
+        """Skip the later times, which may have started. The first seconds of a new cluster are not reported."""
+        if not times:
+            return
+        job, gap = found.job, found.gap
+        is_old = has_occurrence(job.schedule, TimeRange(times[0].after, int(gap.until - FIRST_SECONDS)))
+        is_new_cluster = not (is_old or self._list_foreign_starts(found) or gap.after)
+        self._missed.skip(job, times, Reason.FATE_UNKNOWN, is_expected=is_new_cluster)
 
     def _find_load(self, log: OpenLog, job: Job) -> EpochSeconds:
         """Return when this node loaded the job. A clock that was wrong at the time does not affect the result."""
