@@ -269,7 +269,7 @@ def build_recovery(parts: Components, deps: Dependencies) -> None:
         lists=parts.run_lists,
         history=parts.run_history,
         survivors=parts.survivors,
-        outbox=parts.outbox_store,
+        outbox_store=parts.outbox_store,
         ending=parts.run_ending,
         once=parts.once_per_cluster,
         claims=parts.local_claims,
@@ -281,7 +281,7 @@ def build_recovery(parts: Components, deps: Dependencies) -> None:
     )
     parts.claimed_runs = ClaimedRuns(
         current=parts.current,
-        runs=parts.durable_runs,
+        durable_runs=parts.durable_runs,
         launcher=parts.launcher,
         claims=parts.local_claims,
         run_claims=parts.run_claims,
@@ -291,7 +291,7 @@ def build_recovery(parts: Components, deps: Dependencies) -> None:
         clock=parts.clock,
     )
     parts.listed_runs = ListedRuns(
-        runs=parts.durable_runs,
+        durable_runs=parts.durable_runs,
         launcher=parts.launcher,
         state=parts.state_client,
         lists=parts.run_lists,

@@ -37,7 +37,7 @@ class ClaimedRuns(RunObserver):
     """Implements ``Registry`` with the claim log. The protocol documents the methods."""
 
     _current: Current
-    _runs: DurableRuns
+    _durable_runs: DurableRuns
     _launcher: Launcher
     _claims: LocalClaims
     _run_claims: RunClaims
@@ -54,14 +54,14 @@ class ClaimedRuns(RunObserver):
 
     def on_started(self, job: Job, run: LiveRun) -> None:
         if self._runners.is_durable(job) and self._run_claims.is_claimed(run.key.run_id):
-            self._runs.register(run.key.run_id, self)
+            self._durable_runs.register(run.key.run_id, self)
 
     def sync(self) -> frozenset[str]:
         """Adopt or leave runs to match the leadership. Return the jobs whose occurrences have to wait."""
         if not self._claims.had_lease_last_round:
             for run in self._list_own():
                 if self._gate.has_moved(run.request.job):
-                    self._runs.leave(run)
+                    self._durable_runs.leave(run)
         if (log := self._claims.open_log) is None:
             return frozenset()
         if log.nonce != self._term:
@@ -69,22 +69,22 @@ class ClaimedRuns(RunObserver):
         return self._adopt_all(log)
 
     def _list_own(self) -> list[DurableRun]:
-        return [run for run in self._runs.active.values() if run.registry is self]
+        return [run for run in self._durable_runs.active.values() if run.registry is self]
 
     def _begin_term(self, log: OpenLog) -> None:
         """Leave the runs that another leader has closed since this node's last term."""
         self._term = log.nonce
-        self._unlogged &= self._runs.active.keys()
+        self._unlogged &= self._durable_runs.active.keys()
         for run in self._list_own():
             if self._run_claims.is_open(run.id):
                 continue
             if log.may_lack_records:
                 self._unlogged.add(run.id)
             else:
-                self._runs.leave(run)
+                self._durable_runs.leave(run)
 
     def _adopt_all(self, log: OpenLog) -> frozenset[str]:
-        boot, jobs, active = self._clock.now().boot, self._current.jobs, self._runs.active
+        boot, jobs, active = self._clock.now().boot, self._current.jobs, self._durable_runs.active
         held = []
         for found, is_kept in log.list_adoptable():
             if (job := jobs.get(found.key.job)) is None:
@@ -94,7 +94,7 @@ class ClaimedRuns(RunObserver):
             else:
                 self._run_claims.adopt(found.key.run_id)
                 self._adopted_at[found.key.run_id] = boot
-                self._launcher.adopt(self._runs.prepare_adoption(job, found, self))
+                self._launcher.adopt(self._durable_runs.prepare_adoption(job, found, self))
         recent = self._adopted_at.items()
         self._adopted_at = {run_id: at for run_id, at in recent if run_id in active and boot < at + HOLD_SECONDS}
         held += [active[run_id].request.job for run_id in self._adopted_at]

@@ -72,7 +72,7 @@ class Interruptions:
     _once: OncePerCluster
     _claims: LocalClaims
     _run_claims: RunClaims
-    _outbox: OutboxStore
+    _outbox_store: OutboxStore
     _journal: Journal
     _ending: RunEnding
     _observers: Observers
@@ -195,7 +195,7 @@ class Interruptions:
             run = replace(listed, daemon=run.daemon or listed.daemon)
         job = self._current.jobs.get(run.key.job)
         # The outbox is checked before the history. A row that leaves the outbox during the read has been stored.
-        is_in_outbox = any(map(self._outbox.is_offered, list_row_keys(run.key.run_id)))
+        is_in_outbox = any(map(self._outbox_store.is_offered, list_row_keys(run.key.run_id)))
         is_left_to_log = self._is_left_to_log(job, run)
         stored = await self._history.read_since(run)
         return _FoundRun(run, job, stored, self._history.find_row(run, stored), is_in_outbox, is_left_to_log)

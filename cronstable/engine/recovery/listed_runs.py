@@ -39,7 +39,7 @@ def _make_key(run: OpenRun) -> str:
 class ListedRuns(RunObserver):
     """Implements ``Registry`` with the run lists. The protocol documents the methods."""
 
-    _runs: DurableRuns
+    _durable_runs: DurableRuns
     _launcher: Launcher
     _state: StateClient
     _lists: RunLists
@@ -60,11 +60,11 @@ class ListedRuns(RunObserver):
 
     def on_started(self, job: Job, run: LiveRun) -> None:
         if self._runners.is_durable(job) and not self._run_claims.is_claimed(run.key.run_id):
-            self._runs.register(run.key.run_id, self)
+            self._durable_runs.register(run.key.run_id, self)
 
     def has_moved(self, run: OpenRun) -> bool:
         """Return True if this run of another daemon's list is known to have been taken over."""
-        own = self._lists.get_own(run.key.run_id) if run.key.run_id in self._runs.active else None
+        own = self._lists.get_own(run.key.run_id) if run.key.run_id in self._durable_runs.active else None
         return _make_key(run) in self._decided or (own is not None and own.takeovers >= run.takeovers)
 
     async def take_over(self, orphans: Sequence[OpenRun], followed: Sequence[OpenRun]) -> Mapping[str, bool]:
@@ -75,8 +75,8 @@ class ListedRuns(RunObserver):
         self._decided &= set(map(_make_key, orphans))
         # Of the entries of one run, the last has the most takeovers. A live daemon wins a tie.
         newest = {run.key.run_id: run for run in sorted((*orphans, *followed), key=lambda run: run.takeovers)}
-        for run_id in sorted(newest.keys() & self._runs.active.keys()):
-            if (own := self._runs.active.get(run_id)) is not None and not self.has_moved(newest[run_id]):
+        for run_id in sorted(newest.keys() & self._durable_runs.active.keys()):
+            if (own := self._durable_runs.active.get(run_id)) is not None and not self.has_moved(newest[run_id]):
                 await self._check_still_own(own)
         done: dict[str, bool] = {}
         for run in orphans:
@@ -115,7 +115,7 @@ class ListedRuns(RunObserver):
             self._decided.update(wanted)
             for key, (job, run) in wanted.items():
                 if key in won:
-                    self._launcher.adopt(self._runs.prepare_adoption(job, run, self))
+                    self._launcher.adopt(self._durable_runs.prepare_adoption(job, run, self))
                 else:
                     self._lists.remove(run.key.run_id)
         return {run.key.run_id: won is not None for _, run in wanted.values()}
@@ -128,7 +128,7 @@ class ListedRuns(RunObserver):
         # A daemon that dies between listing and winning makes its successor skip one number.
         if own is None or all(_make_key(replace(own, takeovers=own.takeovers + n)) not in keys for n in (0, 1)):
             return True
-        self._runs.leave(run)
+        self._durable_runs.leave(run)
         return False
 
     def is_findable(self, run: DurableRun) -> bool:
