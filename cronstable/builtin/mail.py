@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from email.utils import format_datetime, getaddresses
 from typing import TYPE_CHECKING, Final
@@ -80,7 +80,12 @@ class MailSettings(Struct, frozen=True):
 def cronstable_notifiers() -> Iterable[NotifierBackend]:
     """Provide the ``mail`` reporter."""
     yield NotifierBackend(
-        name="mail", factory="cronstable.builtin.mail:make", schema=SCHEMA, parse=parse, review_secret=review_password
+        name="mail",
+        factory="cronstable.builtin.mail:make",
+        schema=SCHEMA,
+        parse=parse,
+        review_secret=review_password,
+        check=check,
     )
 
 
@@ -129,6 +134,30 @@ def parse(section: Section) -> MailSettings | None:
     )
 
 
+def check(settings: MailSettings) -> Iterator[Problem]:
+    """Yield advisories for a port that contradicts the TLS mode, and for a password that is exposed or unused."""
+
+    def advise(key: str, message: str, hint: str) -> Problem:
+        return Problem((key,), message, Severity.ADVISORY, hint=hint)
+
+    port, is_encrypted = settings.port, settings.tls or settings.starttls
+    if port == 465 and not settings.tls:
+        hint = f"set `tls: true`{' in place of `starttls`' if settings.starttls else ''}"
+        yield advise("smtpPort", "port 465 expects TLS from the start, and `tls` is off", hint)
+    elif port in (25, 587) and settings.tls:
+        hint = "set `starttls: true` in place of `tls`, or `smtpPort: 465`"
+        yield advise("tls", f"port {port} does not begin with TLS", hint)
+    elif port == 587 and not is_encrypted:
+        yield advise("smtpPort", "port 587 expects STARTTLS, and `starttls` is off", "set `starttls: true`")
+    if settings.password in (None, SecretSource("")):
+        return
+    if settings.username is None:
+        yield advise("password", "has no effect without `username`", "add `username`")
+    elif not is_encrypted:
+        hint = "set `starttls: true`, or `tls: true` for port 465"
+        yield advise("password", "would be sent without encryption", hint)
+
+
 def _parse_addresses(key: str, section: Section, problems: list[Problem]) -> tuple[str, ...]:
     value = section.get(key)
     if not isinstance(value, str) or not value.strip():
@@ -145,8 +174,7 @@ def make(settings: object, host: Host) -> Notifier:
     import email.policy  # noqa: F401 - preloaded
     import html  # noqa: F401 - preloaded
 
-    import aiosmtplib  # noqa: F401 - preloaded
-
+    import cronstable.builtin.smtp_errors  # noqa: F401 - preloaded, with aiosmtplib
     from cronstable.builtin.templating import Templates
 
     assert isinstance(settings, MailSettings)
@@ -220,13 +248,16 @@ class Mail:
         import aiosmtplib
 
         from cronstable.api import NotDelivered
+        from cronstable.builtin.smtp_errors import SmtpSession
 
         settings = self._settings
         password = await settings.password.reveal_optional(self._host) if settings.password is not None else None
         # An empty password switches the login off.
         username = None if settings.password is not None and password is None else settings.username
+        login = None if username is None else (username, password or "")
+        session = SmtpSession(f"{settings.server}:{settings.port}", settings.tls, settings.starttls, login)
         try:
-            refused, _ = await aiosmtplib.send(
+            replies, _ = await aiosmtplib.send(
                 mail,
                 sender=getaddresses([settings.sender])[0][1],
                 recipients=list(settings.receivers),
@@ -242,18 +273,17 @@ class Mail:
                 # Without this, the library does a blocking DNS lookup on the event loop.
                 local_hostname=_get_domain(settings.sender),
             )
+            refused = {address: (reply.code, reply.message) for address, reply in replies.items()}
         except aiosmtplib.SMTPRecipientsRefused as error:
-            codes = sorted({refusal.code for refusal in error.recipients})
-            raise NotDelivered(f"the server refused the recipients ({codes})", retry=codes[0] < 500) from None
-        except aiosmtplib.SMTPResponseException as error:
-            # Report only the code. The server's text may echo credentials or content.
-            kind = type(error).__name__.removeprefix("SMTP")
-            raise NotDelivered(f"the server answers {error.code} ({kind})", retry=400 <= error.code < 500) from None
+            refused = {each.recipient: (each.code, each.message) for each in error.recipients}
         except (aiosmtplib.SMTPException, OSError) as error:
-            raise NotDelivered(f"{settings.server}:{settings.port}: {type(error).__name__}", retry=True) from None
+            is_final = isinstance(error, aiosmtplib.SMTPResponseException) and not 400 <= error.code < 500
+            raise NotDelivered(session.describe_error(error), retry=not is_final) from None
         if refused:
-            names = ", ".join(f"{address} ({answer.code})" for address, answer in refused.items())
-            raise NotDelivered(f"the server refuses {names}; the other recipients got the mail", partial=True)
+            reason = "; ".join(session.describe_refusal(name, *reply, "check `to`") for name, reply in refused.items())
+            if refused.keys() != set(settings.receivers):
+                raise NotDelivered(f"{reason}; the other recipients got the mail", partial=True)
+            raise NotDelivered(reason, retry=any(code < 500 for code, _ in refused.values()))
 
 
 def _create_tls_context() -> SSLContext:

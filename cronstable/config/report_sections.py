@@ -104,8 +104,9 @@ def check_reporters(
             continue
         try:
             yield from _review_secrets(provided.descriptor, section, problems)
-            if has_address:
-                parse_notifier_settings(provided.descriptor, section)
+            settings = parse_notifier_settings(provided.descriptor, section) if has_address else None
+            if settings is not None and provided.descriptor.check is not None:
+                yield from prefix_paths((*path, name), provided.descriptor.check(settings))
         except InvalidSettings as error:
             yield from prefix_paths((*path, name), error.problems)
         except Exception as error:  # noqa: BLE001 - a plugin's failure becomes a finding

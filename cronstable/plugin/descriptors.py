@@ -89,6 +89,7 @@ class NotifierBackend:
     message, and again after an idle period.
     ``review_secret(section, problem, is_empty)`` receives each problem of a secret in the section, as it is written. It
     returns the problem to report, or None if the secret is not needed.
+    ``check(settings)`` yields advisories about a section that works but is probably wrong. Paths start in the section.
     """
 
     name: str
@@ -96,6 +97,7 @@ class NotifierBackend:
     schema: JsonSchema | None = None
     parse: Callable[[Section], object] | None = None
     review_secret: Callable[[Section, Problem, bool], Problem | None] | None = None
+    check: Callable[[Any], Iterable[Problem]] | None = None
     api: tuple[int, int] = API_VERSION
 
 

@@ -151,9 +151,11 @@ def test_settings_do_not_show_the_password() -> None:
 
 
 @pytest.mark.anyio
-@pytest.mark.parametrize("greeting", [b"", b"220 mail.example.org\r\n"])
+@pytest.mark.parametrize(
+    ("greeting", "words"), [(b"", "no greeting; .* set `tls: true`"), (b"220 mail.example.org\r\n", "Timed out")]
+)
 async def test_a_hanging_server_times_out(
-    monkeypatch: pytest.MonkeyPatch, fake_host: FakeHost, make_report: MakeReport, greeting: bytes
+    monkeypatch: pytest.MonkeyPatch, fake_host: FakeHost, make_report: MakeReport, greeting: bytes, words: str
 ) -> None:
     monkeypatch.setattr(mail_reporter, "SMTP_TIMEOUT", 0.2)
     over = asyncio.Event()
@@ -166,7 +168,7 @@ async def test_a_hanging_server_times_out(
     server = await asyncio.start_server(hang, "127.0.0.1", 0)
     settings = parse({**SECTION, "smtpHost": "127.0.0.1", "smtpPort": server.sockets[0].getsockname()[1]})
     try:
-        with anyio.fail_after(20), pytest.raises(NotDelivered, match="Timeout") as caught:
+        with anyio.fail_after(20), pytest.raises(NotDelivered, match=words) as caught:
             await make(settings, fake_host).send(make_report(stderr="disk full"))
         assert caught.value.retry
     finally:

@@ -160,3 +160,28 @@ def test_a_webhook_with_its_plugin_is_checked_by_it(tmp_path: Path) -> None:
     assert "body  the template is not valid" in text
     assert "[cronstable-notify-webhook]" in text
     assert "sesame" not in text
+
+
+LOGIN = "username: cron, password: {value: sesame}"
+
+
+@pytest.mark.parametrize("section", ["notify: {report: {mail: MAIL}}", "defaults: {alert: {report: {mail: MAIL}}}"])
+@pytest.mark.parametrize(
+    ("keys", "expected"),
+    [
+        ("smtpPort: 25", []),
+        (f"smtpPort: 465, tls: true, {LOGIN}", []),
+        (f"smtpPort: 587, starttls: true, {LOGIN}", []),
+        ("smtpPort: 465", [("smtpPort", "set `tls: true`")]),
+        ("smtpPort: 465, starttls: true", [("smtpPort", "set `tls: true` in place of `starttls`")]),
+        ("smtpPort: 587", [("smtpPort", "set `starttls: true`")]),
+        ("smtpPort: 587, tls: true", [("tls", "set `starttls: true` in place of `tls`, or `smtpPort: 465`")]),
+        ("tls: true", [("tls", "set `starttls: true` in place of `tls`, or `smtpPort: 465`")]),
+        (LOGIN, [("password", "set `starttls: true`, or `tls: true` for port 465")]),
+        ("starttls: true, password: {value: sesame}", [("password", "add `username`")]),
+    ],
+)
+def test_a_likely_mistake_in_mail_is_an_advisory(read: Load, section, keys, expected) -> None:
+    result = read(section.replace("MAIL", f"{{from: a@example.org, to: b@example.org, {keys}}}") + f"\n{JOB}")
+    assert result.config is not None
+    assert [(each.line, each.path[-1], each.hint) for each in result.findings] == [(1, *each) for each in expected]
