@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import logging
 import os
+import re
 from collections.abc import Iterable, Mapping
 from importlib.util import find_spec
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from msgspec import Struct
 
@@ -24,6 +25,14 @@ if TYPE_CHECKING:
 
 SEND_TIMEOUT: Final[Seconds] = 20.0
 """Timeout for delivering one event, in seconds."""
+DEFAULT_PAUSE: Final[Seconds] = 60.0
+"""The pause after a status 429 that names none. Sentry's protocol sets it."""
+_RETRYABLE_STATUSES: Final = frozenset({408, 425, 429})
+"""HTTP statuses that are retried, in addition to 5xx."""
+_REMEDIES: Final = {401: "; check `dsn`", 403: "; check `dsn`", 404: "; check `dsn`", 413: "; lower `maxStringLength`"}
+
+_paused_until: Final[dict[str, float]] = {}
+"""By DSN, the boot time before which Sentry wants no event. Sections share a DSN, and a notifier ends when idle."""
 
 SCHEMA = reporter(
     "sentry",
@@ -69,6 +78,13 @@ class SentrySettings(Struct, frozen=True):
     fingerprint_length: int | None
     extra: tuple[str, ...]
     templates: tuple[tuple[str, str], ...]
+
+
+class _Answer(Struct, frozen=True):
+    """Sentry's answer to an event. The names of the headers are in lower case."""
+
+    status: int
+    headers: Mapping[str, str]
 
 
 @hookimpl
@@ -148,14 +164,20 @@ class Sentry:
 
         event = self.build_event(template_variables(message, os.environ))
         dsn = await self._settings.dsn.reveal(self._host)
+        clock = self._host.clock
+        if (pause := _paused_until.get(dsn, 0.0) - clock.now().boot) > 0:
+            raise NotDelivered(f"Sentry's rate limit lasts another {pause:.0f} s", retry=True, after=pause)
         try:
-            refused = await self._host.threads.run(
+            answer = await self._host.threads.run(
                 lambda: self._capture(dsn, event), timeout=SEND_TIMEOUT + 5.0, lane="sentry"
             )
         except TimeoutError:
             raise NotDelivered(f"no answer within {SEND_TIMEOUT:g} s", retry=True) from None
-        if refused is not None:
-            raise NotDelivered(refused, retry=True)
+        if pause := _find_pause(answer, clock.now().wall):
+            _paused_until[dsn] = clock.now().boot + pause
+        if not 200 <= (status := answer.status) < 300:
+            reason = f"the event was not accepted (status_{status}){_REMEDIES.get(status, '')}"
+            raise NotDelivered(reason, retry=status >= 500 or status in _RETRYABLE_STATUSES, after=pause or None)
 
     def build_event(self, variables: Mapping[str, Json]) -> Event:
         """Build the Sentry event from the template variables of a message."""
@@ -193,8 +215,8 @@ class Sentry:
         machine = environment.get("HOSTNAME") if isinstance(environment, dict) else None
         return ["cronstable", str(machine or ""), str(variables["name"])]
 
-    def _capture(self, dsn: str, event: Event) -> str | None:
-        """Deliver one event, and return the reason if the server did not accept it.
+    def _capture(self, dsn: str, event: Event) -> _Answer:
+        """Send one event, and return the answer. Raise ``NotDelivered`` if there is none.
 
         Blocks. Each event gets its own client, so the SDK's global state is not used.
         """
@@ -206,6 +228,7 @@ class Sentry:
         from cronstable.api import NotDelivered
 
         dropped: list[str] = []
+        answers: list[_Answer] = []
 
         class Transport(HttpTransport):
             TIMEOUT = 5
@@ -226,6 +249,10 @@ class Sentry:
             def on_dropped_event(self, _reason: str) -> None:
                 dropped.append(_reason)
 
+            def _update_rate_limits(self, response: Any) -> None:
+                headers = {name.lower(): value for name, value in response.headers.items()}
+                answers.append(_Answer(response.status, headers))
+
         try:
             client = sentry_sdk.Client(
                 dsn=dsn,
@@ -235,6 +262,7 @@ class Sentry:
                 default_integrations=False,
                 auto_enabling_integrations=False,
                 auto_session_tracking=False,
+                send_client_reports=False,
             )
         except BadDsn:
             raise NotDelivered("the DSN is not one that Sentry's SDK understands") from None
@@ -242,4 +270,18 @@ class Sentry:
             client.capture_event(event)
         finally:
             client.close(timeout=SEND_TIMEOUT)
-        return f"the event was not accepted ({dropped[0]})" if dropped else None
+        if not answers:
+            raise NotDelivered(f"the event was not accepted ({', '.join(dropped) or 'dropped by the SDK'})", retry=True)
+        return answers[0]
+
+
+def _find_pause(answer: _Answer, now: float) -> Seconds:
+    """Return the time for which an answer forbids further events. An accepted event can also announce a limit."""
+    from cronstable.api import parse_retry_after
+
+    # Each limit reads SECONDS:CATEGORY;CATEGORY:SCOPE. One without a category covers all.
+    limits = re.findall(r"(?:^|,)\s*([0-9]{1,9}(?:\.[0-9]+)?):([^:,]*)", answer.headers.get("x-sentry-rate-limits", ""))
+    if own := [float(seconds) for seconds, kinds in limits if {"", "error", "default"} & {*kinds.split(";")}]:
+        return max(own)
+    asked = parse_retry_after(answer.headers, now) if answer.status in (429, 503) else None
+    return asked if asked is not None else DEFAULT_PAUSE if answer.status == 429 else 0.0

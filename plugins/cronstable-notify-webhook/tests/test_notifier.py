@@ -102,7 +102,10 @@ def test_only_temporary_failures_are_retried(
     assert len(network.requests) == 1
 
 
-@pytest.mark.parametrize(("asked", "after"), [("7", 7.0), ("Wed, 21 Oct 2026", None), ("-1", None), ("\u0663", None)])
+@pytest.mark.parametrize(
+    ("asked", "after"),
+    [("7", 7.0), ("Fri, 15 Jan 2027 08:00:09 GMT", 9.0), ("Wed, 21 Oct 2026", None), ("-1", None), ("\u0663", None)],
+)
 def test_retry_after_is_passed_to_the_host(send: Send, network: Network, asked: str, after: float | None) -> None:
     network.answers = [answer(429, retry_after=asked)]
     error = send()

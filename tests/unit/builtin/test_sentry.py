@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import pytest
+import urllib3
 
 from cronstable.builtin import sentry
 from cronstable.model.job import Json
 from cronstable.plugin.contract.notifier import HealthChange, LeaderChange, Report
-from cronstable.plugin.errors import InvalidSettings
+from cronstable.plugin.errors import InvalidSettings, NotDelivered
 from cronstable.plugin.variables import template_variables
+from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost
 
 DSN: Json = {"value": "https://sesame@sentry.example.org/1"}
@@ -68,3 +70,52 @@ def test_settings_do_not_show_the_dsn() -> None:
 def test_the_end_of_a_nodes_problem_is_only_information(fake_host: FakeHost, name, level) -> None:
     found = event(fake_host, HealthChange(name, "node-a", 0.0, "", "host-1"))
     assert (found["level"], found["fingerprint"]) == (level, ["cronstable", name, "node-a"])
+
+
+@pytest.mark.parametrize(
+    ("status", "headers", "retry", "pause"),
+    [
+        (200, {}, None, 0),
+        (200, {"X-Sentry-Rate-Limits": "900:transaction:key"}, None, 0),
+        (200, {"X-Sentry-Rate-Limits": "900:transaction:key, 300:default;error:project"}, None, 300),
+        (400, {}, False, 0),
+        (401, {}, False, 0),
+        (403, {}, False, 0),
+        (413, {}, False, 0),
+        (429, {}, True, 60),
+        (429, {"Retry-After": "7"}, True, 7),
+        (429, {"Retry-After": "Fri, 15 Jan 2027 08:10:00 GMT"}, True, 600),
+        (429, {"Retry-After": "7", "X-Sentry-Rate-Limits": "2700::organization"}, True, 2700),
+        (500, {}, True, 0),
+        (503, {"Retry-After": "120"}, True, 120),
+    ],
+)
+def test_refusals_and_pauses_are_respected(monkeypatch, make_report, status, headers, retry, pause) -> None:
+    clock, times = VirtualClock(), []
+
+    def answer(*args, **options):
+        times.append(clock.now().wall)
+        return urllib3.HTTPResponse(status=status, headers=headers)
+
+    async def send():
+        # The host creates a new notifier after each idle period.
+        notifier = sentry.make(sentry.parse({"dsn": {"value": "http://sesame@127.0.0.1:1/1"}}), FakeHost(clock))
+        try:
+            await notifier.send(make_report())
+        except NotDelivered as error:
+            return error.retry, error.after
+        return None, None
+
+    async def main():
+        assert await send() == (retry, pause if retry and pause else None)
+        if pause:
+            clock.advance(pause - 1)
+            assert await send() == (True, 1)
+            clock.advance(1)
+        await send()
+
+    monkeypatch.setattr(urllib3.PoolManager, "urlopen", answer)
+    monkeypatch.setattr(urllib3.ProxyManager, "urlopen", answer)
+    monkeypatch.setattr(sentry, "_paused_until", {})
+    run_virtual(main)
+    assert times == [times[0], times[0] + pause]

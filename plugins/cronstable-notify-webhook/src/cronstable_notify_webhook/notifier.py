@@ -17,6 +17,7 @@ from cronstable.api import (
     NotDelivered,
     Notifier,
     Seconds,
+    parse_retry_after,
     template_variables,
 )
 from cronstable_notify_webhook.body import Body, BodyError, render_default
@@ -62,7 +63,7 @@ class Webhook:
             # The error's message may contain the URL.
             cause = type(error.__cause__ or error).__name__
             raise NotDelivered(f"{server} cannot be reached ({cause})", retry=True) from None
-        _check_status(server, response)
+        _check_status(server, response, self._host.clock.now().wall)
 
     def _render_body(self, variables: Mapping[str, Json]) -> bytes:
         as_json = self._settings.is_json
@@ -108,15 +109,14 @@ def _parse_hostname(url: str) -> str:
     return str(parts.hostname)
 
 
-def _check_status(server: str, response: HttpResponse) -> None:
+def _check_status(server: str, response: HttpResponse, now: float) -> None:
     status = response.status
     if 200 <= status < 300:
         return
     if 300 <= status < 400:
         raise NotDelivered(f"{server} answers {status}; redirects are not followed")
-    delay = response.headers.get("retry-after", "").strip()
     raise NotDelivered(
         f"{server} answers {status}",
         retry=status >= 500 or status in _RETRYABLE_STATUSES,
-        after=float(delay) if delay.isascii() and delay.isdigit() and len(delay) < 6 else None,
+        after=parse_retry_after(response.headers, now),
     )
