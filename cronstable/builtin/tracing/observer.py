@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from opentelemetry.trace import Span
 
 ENDPOINTS = ("OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT")
+PROTOCOLS = ("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL", "OTEL_EXPORTER_OTLP_PROTOCOL")
 IMPORT_TIMEOUT: Seconds = 60.0
 FLUSH_TIMEOUT: Seconds = 5.0
 """How long a stopping daemon waits for spans to be exported."""
@@ -36,9 +37,9 @@ async def observe(context: ObserverContext) -> AsyncIterator[Observer | None]:
 
 
 def create_tracer(environ: Mapping[str, str], log: logging.Logger) -> RunSpans | None:
-    """Create the tracer. Return None if no endpoint is set, or with a warning if the SDK is missing."""
+    """Create the tracer. Return None if tracing is off, or with a warning if the SDK is missing."""
     configured = next((name for name in ENDPOINTS if environ.get(name)), None)
-    if configured is None or environ.get("OTEL_SDK_DISABLED", "").lower() == "true":
+    if configured is None or not _is_export_wanted(environ, log):
         return None
     try:
         from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
@@ -56,15 +57,35 @@ def create_tracer(environ: Mapping[str, str], log: logging.Logger) -> RunSpans |
     return RunSpans(provider, environ)
 
 
+def _is_export_wanted(environ: Mapping[str, str], log: logging.Logger) -> bool:
+    """Apply the switches that the SDK leaves to its caller, and warn of values that cannot be followed."""
+    exporters = _read_list(environ, "OTEL_TRACES_EXPORTER") or {"otlp"}
+    if _read_list(environ, "OTEL_SDK_DISABLED") == {"true"} or "none" in exporters:
+        return False
+    if exporters.isdisjoint(("otlp", "otlp_proto_http", "otlp_proto_grpc")):
+        log.warning("OTEL_TRACES_EXPORTER lacks otlp, which is the only supported exporter: runs are not traced")
+        return False
+    name = next((name for name in PROTOCOLS if environ.get(name)), PROTOCOLS[0])
+    if _read_list(environ, name) - {"http/protobuf"}:
+        log.warning("%s has no effect: spans are sent as http/protobuf, which collectors take on port 4318", name)
+    return True
+
+
+def _read_list(environ: Mapping[str, str], name: str) -> set[str]:
+    return set(environ.get(name, "").lower().replace(",", " ").split())
+
+
 class RunSpans(Observer):
     """Opens a span for each run. Spans are children of the daemon's own ``TRACEPARENT``, if it has one."""
 
     def __init__(self, provider: TracerProvider, environ: Mapping[str, str]) -> None:
+        from opentelemetry.propagators.composite import CompositePropagator
         from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
         self._provider = provider
         self._tracer = provider.get_tracer("cronstable")
-        self._propagator = TraceContextTextMapPropagator()
+        is_off = "none" in _read_list(environ, "OTEL_PROPAGATORS")
+        self._propagator = CompositePropagator([] if is_off else [TraceContextTextMapPropagator()])
         own = {name.lower(): environ[name] for name in ("TRACEPARENT", "TRACESTATE") if name in environ}
         self._parent = self._propagator.extract(own)
         self._spans: dict[str, Span] = {}

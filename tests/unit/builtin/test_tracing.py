@@ -101,6 +101,33 @@ def test_without_an_endpoint_there_are_no_spans(environ: dict[str, str]) -> None
     assert create_tracer(environ, LOG) is None
 
 
+@pytest.mark.parametrize(
+    ("name", "value", "spans", "has_context", "is_warned"),
+    [
+        ("OTEL_SDK_DISABLED", " TRUE ", 0, False, False),
+        ("OTEL_SDK_DISABLED", "false", 1, True, False),
+        ("OTEL_TRACES_EXPORTER", "none", 0, False, False),
+        ("OTEL_TRACES_EXPORTER", "None ", 0, False, False),
+        ("OTEL_TRACES_EXPORTER", "", 1, True, False),
+        ("OTEL_TRACES_EXPORTER", "console, otlp", 1, True, False),
+        ("OTEL_TRACES_EXPORTER", "zipkin", 0, False, True),
+        ("OTEL_EXPORTER_OTLP_PROTOCOL", "http/protobuf", 1, True, False),
+        ("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc", 1, True, True),
+        ("OTEL_PROPAGATORS", "none", 1, False, False),
+    ],
+)
+def test_the_standard_switches_are_followed(monkeypatch, caplog, name, value, spans, has_context, is_warned) -> None:
+    exporter, variables = InMemorySpanExporter(), {}
+    module = SimpleNamespace(OTLPSpanExporter=lambda: exporter)
+    monkeypatch.setitem(sys.modules, "opentelemetry.exporter.otlp.proto.http.trace_exporter", module)
+    if tracer := create_tracer({"OTEL_EXPORTER_OTLP_ENDPOINT": "unused", name: value}, LOG):
+        tracer.on_starting(JOB, KEY, variables)
+        tracer.on_ended(JOB, KEY, None)
+        tracer.close()
+    found = (len(exporter.get_finished_spans()), "TRACEPARENT" in variables, name in caplog.text)
+    assert found == (spans, has_context, is_warned)
+
+
 def test_an_endpoint_without_the_otel_extra_is_logged(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
