@@ -89,7 +89,7 @@ class Etcd:
         self._command = [binary, "--data-dir", str(directory / "etcd"), "--name", "demo", "--log-level", "warn"]
         self._command += ["--listen-client-urls", self._url, "--advertise-client-urls", self._url]
         self._command += ["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer]
-        self._command += ["--initial-cluster", f"demo={peer}"]
+        self._command += ["--initial-cluster", f"demo={peer}", "--auto-compaction-retention=1h"]
         self._process: subprocess.Popen[bytes] | None = None
         self.hint = f"who leads: etcdctl --endpoints {self._url} get --prefix cronstable/leader   log {self._log}"
 

@@ -47,7 +47,7 @@ class EtcdElection(LeaseBackend):
         self._tls = TlsLoader(settings.tls, host, "cluster.etcd")
         credentials = Credentials.of(settings.username, settings.password)
         gateway = Gateway(host, settings.endpoints, post_timeout=post_timeout, tls=self._tls, credentials=credentials)
-        self._quota = QuotaCheck(gateway)
+        self._quota = QuotaCheck(gateway, host.clock)
         self._etcd = EtcdLeaseStore(host, gateway, settings.election, ttl=settings.ttl, watch=timing.watch)
         super().__init__(
             self._etcd, context, host, timing=timing, capabilities=CAPABILITIES, describe=self._describe_election

@@ -111,7 +111,7 @@ class EtcdStateStore:
         self._prefix = prefix
         self._location = location
         self._client = Client(host, gateway)
-        self._quota = QuotaCheck(gateway)
+        self._quota = QuotaCheck(gateway, host.clock)
         self._layout = Layout.of(prefix)
         self._ends: dict[str, _StreamEnd] = {}
 

@@ -531,7 +531,8 @@ async def test_a_user_without_the_root_role_can_measure_etcd(
 ) -> None:
     await shared_users_etcd.as_root("/v3/kv/range", {"key": "eA=="})
     monkeypatch.setattr("cronstable_etcd.quota.IN_USE_LIMIT", 0)
-    warning = await QuotaCheck(real(shared_users_etcd.urls, credentials=cron()).gateway).run()
+    one = real(shared_users_etcd.urls, credentials=cron())
+    warning = await QuotaCheck(one.gateway, one.host.clock).run()
     assert "0% of its quota of 2048 MiB" in str(warning)
 
 
