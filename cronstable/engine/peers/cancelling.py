@@ -40,7 +40,10 @@ ONLY_LEADER: Final = "only this node and the leader were asked, because nothing 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class Cancelling:
-    """Executes ``CancelRun``. Its outcome names only what a node has confirmed."""
+    """The handler of ``CancelRun``, on the node that was asked and on the others.
+
+    Its outcome names only what a node has confirmed.
+    """
 
     _own: OwnWork
     _cluster_runs: ClusterRuns
@@ -55,7 +58,7 @@ class Cancelling:
         self._leader.serve(AskCancel, self.answer, acts=True)
 
     async def answer(self, request: AskWork | AskCancel) -> Work | Cancelled:
-        """Answer another node."""
+        """Name a job's runs on this node, or cancel those that were named, for another node."""
         if isinstance(request, AskWork):
             return self._own.describe(request.job)
         cancelled = await self._cancel_here(request.job, frozenset(request.ids), request.by)
@@ -91,11 +94,13 @@ class Cancelling:
         return Refused(found.explain_refusal(self._replica.node), temporary=is_unsure)
 
     def _may_retry_elsewhere(self, name: str) -> bool:
+        """Return True if the job has retries, and another node that can be asked would hold them."""
         job = self._own.find_job(name)
         has_retries = job is not None and read_retry_policy(job.options.raw).allows(1)
         return has_retries and self._leader.is_connected and not self._leader.is_here(name)
 
     async def _cancel_elsewhere(self, command: CancelRun, by: str, found: CancelAnswers, *, may_spare: bool) -> None:
+        """Ask each busy node. If none confirms, look once more, because a new run may not be published yet."""
         job, members, asked = command.job, self._replica.members, set[str]()
         async with anyio.create_task_group() as tasks:
             for delay in (0.0, UPDATE_DELAY):
@@ -113,7 +118,10 @@ class Cancelling:
         found.gap = NOT_CONNECTED if coverage.source == "none" else coverage.note
 
     async def _cancel_on(self, node: str, job: str, by: str, found: CancelAnswers, may_spare: bool) -> None:
-        """Ask one node. With ``may_spare``, this node does not know the job, so that node's policy decides."""
+        """Ask one node to name the runs, and then to cancel them.
+
+        ``may_spare`` is set if this node does not know the job. The runs then stay if each node runs it for itself.
+        """
         try:
             work = await self._messenger.ask(node, AskWork(job), Work, ANSWER_TIMEOUT)
         except OSError as error:

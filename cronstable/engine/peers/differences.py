@@ -30,7 +30,10 @@ SHORT_ID: Final = 16
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class Differences:
-    """Compares job sets. It hashes single jobs only while some node has another job-set ID."""
+    """The comparison of this node's jobs with those of the other nodes.
+
+    It hashes single jobs only while some node has another job-set ID.
+    """
 
     _current: Current
     _cluster: ClusterManager
@@ -60,7 +63,7 @@ class Differences:
             self._summary, self._missing = None, {}
 
     def get_details(self) -> tuple[Sketch | None, dict[str, Names]]:
-        """Return what the nodes with other jobs need to name the difference."""
+        """Return a summary of this node's jobs, and the jobs that each other job set lacks, for the node status."""
         return None if self._summary is None else self._summary[1], dict(self._missing)
 
     async def update(self, received: Sequence[ReceivedStatus]) -> None:

@@ -13,7 +13,10 @@ from cronstable.model.open_run import OpenRun
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class FormerOwners:
-    """Implements ``PeerRuns`` in ``engine/recovery/overlap.py``, which documents the methods."""
+    """The peers' runs that a new start of their job must not overlap.
+
+    It implements ``PeerRuns`` in ``engine/recovery/overlap.py``, which documents ``may_run`` and ``fetch``.
+    """
 
     _own: OwnWork
     _replica: Replica
@@ -23,7 +26,7 @@ class FormerOwners:
         self._fetched_for: object = None  # the last roles under which this node has fetched the peers' runs
 
     async def prepare(self) -> None:
-        """Fetch the peers' runs if the roles have changed, so that the next start need not wait for that."""
+        """Fetch the peers' runs if a job may have come to this node, so that its next start need not wait."""
         if self._fetched_for != (roles := self._own.describe_roles()):
             await self._feed.refresh()
             self._fetched_for = roles
@@ -44,15 +47,16 @@ class FormerOwners:
         return run
 
     def holds_up_catch_up(self, job: Job) -> bool:
-        """Return True if a late start of the job would overlap a run that its policy respects."""
+        """Return True if the job catches up, and must first wait for a peer's run."""
         return job.options.on_missed is not OnMissed.SKIP and self._applies(job) and self._find(job) is not None
 
     def _applies(self, job: Job) -> bool:
+        """Return True if the peers elect the job's owner, and its ``concurrencyPolicy`` forbids an overlap."""
         is_exclusive = job.options.concurrency_policy is not ConcurrencyPolicy.ALLOW
         return is_exclusive and self._own.has_peers() and not self._own.is_per_node(job.name)
 
     def _find(self, job: Job) -> OpenRun | None:
-        """Return a run of a stopping peer, or a scheduled run of one in contact. A dead node's run holds up nothing."""
+        """Return a run of a stopping peer, or a scheduled run of a peer in contact. A dead node's run is ignored."""
         for node, run in self._replica.table.list_running(job.name):
             is_scheduled = run.key.scheduled_at is not None
             if self._replica.is_stopping(node) or (is_scheduled and node in self._feed.list_peers()):

@@ -18,6 +18,7 @@ from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.gate.gate import Gate
+from cronstable.engine.peers.rules.node_status import ReceivedStatus
 from cronstable.engine.peers.status_exchange import StatusExchange
 from cronstable.engine.scope import is_every_node
 from cronstable.model.clock import Clock, Seconds
@@ -46,7 +47,7 @@ class _Handler(Struct, frozen=True):
 
 
 class _ReceivedCall(Struct):
-    """A call that this node has read. ``fence`` is that of its open term at the time, if it had one."""
+    """A request that this node has read. ``fence`` is that of the term which it led then, or None."""
 
     fence: int | None
     is_begun: bool = False
@@ -54,7 +55,7 @@ class _ReceivedCall(Struct):
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class LeaderCalls:
-    """Asks the leader, and answers as the leader. A request is a tagged ``Struct`` with a ``job``.
+    """Both ends of a request to the leader. A request is a tagged ``Struct`` with a ``job``.
 
     After a failover the next leader may get the same request, so a second execution must change nothing.
     """
@@ -96,7 +97,7 @@ class LeaderCalls:
 
     @property
     def is_connected(self) -> bool:
-        """False if it is known that a request would reach no other node."""
+        """True if a request may reach another node: there is a transport, and the lease store answers."""
         return self._status_exchange.find_transport() is not None and not self._claims.has_lost_store
 
     def find_name(self) -> str | None:
@@ -125,7 +126,10 @@ class LeaderCalls:
             self._status_exchange.wake()
 
     async def wait(self, key: str, job: str, kind: type[T], *, outlasts_stop: bool = False) -> T | None:
-        """Return the answer to a published request, or None if this node leads. Raise ``OSError`` after a timeout."""
+        """Return the answer to a published request, or None if this node has become the one to answer it.
+
+        Raise ``OSError`` after a timeout. Unless ``outlasts_stop`` is set, also raise it when the daemon stops.
+        """
         # The boot clock goes on while the machine is suspended, so an old answer is not used.
         deadline = self._clock.now().boot + ANSWER_TIMEOUT
         with self._status_exchange.ask(key):
@@ -143,13 +147,17 @@ class LeaderCalls:
     # -- answering ----------------------------------------------------------------------------------------------------
 
     def serve(self, kind: type[R], answer: Callable[[R], Awaitable[object]], *, acts: bool) -> None:
-        """Answer the requests of one type. One that ``acts`` is executed only once its sender is seen to be alive."""
+        """Have ``answer`` handle the requests of one type.
+
+        ``acts`` is set if they change something. Such a request is executed only once its sender is seen to be alive.
+        """
         self._handlers[kind] = _Handler(answer, acts)
 
     def list_published(self, kind: type[R]) -> Iterator[tuple[R, bool]]:
-        """Yield the other nodes' requests of one type. Each comes with a flag.
+        """Yield the other nodes' requests of one type, each with a flag.
 
-        The flag is set if the sender still awaits the answer, and this node first read the request in its current term.
+        The flag is True if the sender still awaits the answer, and this node first read the request in its current
+        term.
         """
         fence = self._get_fence()
         for status in self._status_exchange.list_statuses():
@@ -163,18 +171,25 @@ class LeaderCalls:
         return None if log is None else log.lease_fence
 
     def _handle_calls(self) -> None:
+        """Forget the requests that no node awaits any more, and begin to answer the new ones."""
         received, fence = self._status_exchange.list_received(), self._get_fence()
         calls = {key: each for each in received for key in each.status.asks if key in each.status.calls}
         self._calls = {key: self._calls.get(key) or _ReceivedCall(fence) for key in calls}
         self._status_exchange.answers = {
             key: answer for key, answer in self._status_exchange.answers.items() if key in calls
         }
-        for key, sender in calls.items() if fence is not None or not self._has_log else ():
-            for kind, handler in self._handlers.items():
-                request = None if self._calls[key].is_begun else decode_as(kind, sender.status.calls[key])
-                if request is not None and (sender.is_alive or not handler.acts) and self.is_here(request.job):
-                    self._calls[key].is_begun = True
-                    self._tasks.start_soon(self._answer, key, handler, request)
+        if fence is not None or not self._has_log:
+            for key, sender in calls.items():
+                self._begin_answer(key, sender)
+
+    def _begin_answer(self, key: str, sender: ReceivedStatus) -> None:
+        """Start the handler of a request, unless it has begun or another node answers it."""
+        call = self._calls[key]
+        for kind, handler in self._handlers.items():
+            request = None if call.is_begun else decode_as(kind, sender.status.calls[key])
+            if request is not None and (sender.is_alive or not handler.acts) and self.is_here(request.job):
+                call.is_begun = True
+                self._tasks.start_soon(self._answer, key, handler, request)
 
     async def _answer(self, key: str, handler: _Handler, request: Request) -> None:
         if not self.is_here(request.job):

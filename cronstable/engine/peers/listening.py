@@ -17,7 +17,10 @@ AFTER_REQUEST: Final[Seconds] = 30.0
 
 
 class Listening:
-    """A node listens while ``is_busy`` says that it has active runs or waiting retries, and a little longer."""
+    """The times at which this node polls the store for requests.
+
+    It does so while ``is_busy`` says that it has active runs or waiting retries, and a little longer.
+    """
 
     def __init__(self, clock: Clock, is_busy: Callable[[], bool]) -> None:
         self.is_busy = is_busy

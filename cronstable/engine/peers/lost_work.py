@@ -1,4 +1,4 @@
-"""Tells the work that a cluster without a claim log has lost, from what its nodes saw. See docs/design/lost-work.md."""
+"""Finds and reports the work that a cluster without a claim log has lost. See docs/design/lost-work.md."""
 
 from __future__ import annotations
 
@@ -54,7 +54,10 @@ NODE_LOST: Final = "its node was lost"
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class LostWork:
-    """Asks the peers about open work. If none knows its fate, the job's owner records and reports the loss."""
+    """The task that asks the peers what became of the open work in ``OpenWorkList``.
+
+    If no node knows, the job's owner records and reports the loss.
+    """
 
     _state: StateClient
     _gate: Gate
@@ -83,7 +86,10 @@ class LostWork:
         self._woken.set()
 
     async def restore(self) -> None:
-        """Before a local store's run lists are resolved, learn which of their runs the peers have reported."""
+        """Fetch this node's interrupted runs that a peer has reported, so that a restart does not report them again.
+
+        Call this before the run lists of a local store are resolved.
+        """
         if self._own.has_peers() and not self._state.shared:
             await self._sharing.refresh()
             table, node = self._replica.table, self._replica.node
@@ -130,6 +136,7 @@ class LostWork:
         self._downtime.end_lost()
 
     async def _list_work(self, occurrence_age: Seconds, orphan_age: Seconds) -> list[OpenWork]:
+        """Return the open occurrences and orphans that are at least so many seconds old."""
         now, found = self._clock.now(), []
 
         async def visit(name: str) -> None:
@@ -140,7 +147,7 @@ class LostWork:
         return [work for work in found if work is not None]
 
     def _find_owned(self, name: str) -> Job | None:
-        """Return the job if this node tells its losses. For an ``EveryNode`` job, the leader does."""
+        """Return the job if this node reports its losses, or else None. For an ``EveryNode`` job, the leader does."""
         if (job := self._gate.jobs.get(name)) is None:
             return None
         led = (
@@ -151,7 +158,7 @@ class LostWork:
         return job if self._gate.check_leadership(led).verdict is Verdict.RUN else None
 
     async def _ask(self, exchange: PeerExchange, question: AskFates) -> list[Fates] | None:
-        """Close what the peers know, and return their answers. Return None if a peer in contact has not answered."""
+        """Ask all peers, and close the work that one of them knows. Return the answers, or None if one is missing."""
         updates = {name: self._replica.get_last_update(name) for name in exchange.list_peers()}
         names = [name for name, update in updates.items() if update is None or update.sender.lifetime is not None]
         answers: list[Fates] = []
@@ -171,6 +178,7 @@ class LostWork:
     # -- the owner ----------------------------------------------------------------------------------------------------
 
     async def _settle(self, question: AskFates, answers: Sequence[Fates], asked_in: ClusterView) -> None:
+        """Record the losses of this node's jobs, unless the election has changed since the view ``asked_in``."""
         owned = tuple(work for work in question.work if self._find_owned(work.job))
         if owned and self._state.shared and self._state.is_open:
             runs = await self._history_reader.read_runs()
@@ -187,26 +195,26 @@ class LostWork:
             own = self._open.tell(AskFates((work,)), is_own=True)
             members = [own.node, *(peer.node_name for peer in view.peers if peer.status is not PeerStatus.SELF)]
             if (losses := find_losses(self._open.narrow(work), (own, *answers), members)) is not None:
-                self._tell_missed(job, losses)
+                self._report_missed(job, losses)
                 for orphan in losses.orphans:
-                    self._tell_orphan(job, orphan)
+                    self._report_orphan(job, orphan)
 
     async def _read_store(self, runs: RunsSnapshot, read: list[OpenWork], work: OpenWork) -> None:
-        """Close what a lost node has stored and not shared. Add the work to ``read`` if the store has answered."""
+        """Close the work for which the store has a row or a run. Add ``work`` to ``read`` if the store has answered."""
         job = self._gate.jobs.get(work.job)
         rows = await self._history_reader.read_rows(job, ROWS_KEPT) if job and runs.has_lists else None
         if rows is not None:
             self._open.close(work.job, list_known(rows, (run.key for run in runs.listed.get(work.job, ()))))
             read.append(work)
 
-    def _tell_missed(self, job: Job, losses: Losses) -> None:
+    def _report_missed(self, job: Job, losses: Losses) -> None:
         times = (*losses.unstarted, *losses.unknown)
         if not times or (losses.unstarted and self._former_owners.holds_up_catch_up(job)):
             return
         if self._downtime.decide_lost(job, losses.unstarted, losses.unknown):
             self._open.close(job.name, subtract(times, self._open.list_held(job.name)))
 
-    def _tell_orphan(self, job: Job, orphan: OrphanedRun) -> None:
+    def _report_orphan(self, job: Job, orphan: OrphanedRun) -> None:
         key = orphan.key
         self._open.close(job.name, (), [orphan])
         if orphan.has_failed:

@@ -14,7 +14,10 @@ T = TypeVar("T")
 
 
 class Messenger:
-    """Prefers the peer exchange, which is faster. The store also reaches a node that has left the exchange."""
+    """The way of a request to one other node.
+
+    It prefers the peer exchange, which is faster. The store also reaches a node that has left the exchange.
+    """
 
     def __init__(self, exchange: Callable[[], PeerExchange | None], store: StoreRequests) -> None:
         self._exchange = exchange

@@ -1,4 +1,4 @@
-"""Keeps the occurrences that this node has left to another, until it knows their fate. See docs/design/lost-work.md."""
+"""Keeps the work that this node has left to another, until it knows the result. See docs/design/lost-work.md."""
 
 from __future__ import annotations
 
@@ -42,7 +42,11 @@ LONGEST_DEFERRAL: Final[Seconds] = 300.0
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class OpenWorkList(RunObserver):
-    """Holds each job's open and known times, and answers the other nodes from them. The replica holds the orphans."""
+    """The work of other nodes of which this node has seen no result.
+
+    An occurrence is *open* from the moment this node leaves it to another. It is *known* once some node has a run or a
+    row for it. An *orphan* is a run or a retry of a daemon that has fallen silent. ``Departures`` holds the orphans.
+    """
 
     _state: StateClient
     _scopes: JobScopes
@@ -77,7 +81,7 @@ class OpenWorkList(RunObserver):
         self._known = {n: times for n, times in self._known.items() if n in self._jobs or times[-1].until > oldest}
 
     def find_quorum(self) -> ClusterView | None:
-        """Return the view if this node has a quorum. Note when it first has one with its present jobs."""
+        """Return the view if this node has a quorum, or else None. Also note the first quorum with each job set."""
         view = self._own.get_view()
         if view is None or not view.quorate or view.conflict:
             return None
@@ -119,7 +123,10 @@ class OpenWorkList(RunObserver):
             self._set_open(name, add_times(self._open.get(name, ()), times))
 
     def _shares_runs(self, node: str) -> bool:
-        """Return False for a daemon or a plugin from before 2.2. What is left to it would never become known."""
+        """Return True if ``node`` sends updates.
+
+        A daemon or a plugin from before 2.2 does not, so what is left to it would never become known.
+        """
         last = self._replica.get_last_update(node)
         return last is not None and not (last.sender.is_stopping and self._has_older_daemon(node))
 
@@ -147,7 +154,7 @@ class OpenWorkList(RunObserver):
         return [*dict.fromkeys((*self._open, *self._departures.orphans))]
 
     def close(self, name: str, times: Sequence[TimeRange], orphans: Iterable[OrphanedRun] = ()) -> None:
-        """Note that ``times`` have a run or a row, and that nothing is left to tell of ``orphans``."""
+        """Note that ``times`` have a run or a row, and that ``orphans`` need no report any more."""
         self._departures.drop(name, orphans)
         if times:
             job = self._jobs.get(name)
@@ -163,7 +170,7 @@ class OpenWorkList(RunObserver):
             self._open.pop(name, None)
 
     def update(self, name: str) -> None:
-        """Close the job's work that the shared runs account for, or that does not count."""
+        """Close the job's work for which the replica has a run or a row, and the times that do not count as missed."""
         table, departures = self._replica.table, self._departures
         rows, orphans = table.list_rows(name), departures.orphans.get(name, ())
         running = [run.key for node, run in table.list_running(name) if node != self._replica.node]
@@ -183,6 +190,7 @@ class OpenWorkList(RunObserver):
                 yield from (TimeRange(0, each.until) for each in list_known(self._replica.table.get_rows(name, node)))
 
     def _is_over(self, orphan: OrphanedRun, rows: Sequence[RunRecord], running: Sequence[RunKey]) -> bool:
+        """Return True if an orphan needs no report: its daemon has spoken since, or its result or retry is known."""
         key, update = orphan.key, self._replica.get_last_update(orphan.node)
         # A later update no longer lists the work, or makes it an orphan of its own when its daemon falls silent.
         is_outdated = update is not None and update.sender.instance == orphan.instance and update.at > orphan.seen_at
@@ -195,7 +203,7 @@ class OpenWorkList(RunObserver):
         return is_over(orphan, rows, (*running, *self._own.list_keys(key.job)))
 
     def describe(self, name: str, until: EpochSeconds, found_by: float) -> OpenWork | None:
-        """Return the job's open times up to ``until``, and the orphans that were found by a boot time."""
+        """Return the job's open times up to ``until``, and its orphans from before the boot time ``found_by``."""
         if (job := self._jobs.get(name)) is None or not (name in self._open or name in self._departures.orphans):
             return None
         times = subtract(intersect(self._open.get(name, ()), [TimeRange(0, until)]), self.list_held(name))
@@ -236,7 +244,10 @@ class OpenWorkList(RunObserver):
             self.update(job.name)
 
     def tell(self, question: AskFates, *, is_own: bool) -> Fates:
-        """Return what this node knows. Another node never tells the losses of a job that this one owns."""
+        """Return what this node knows of the work in ``question``. ``is_own`` is set if this node asks itself.
+
+        Another node is told that the work of this node's jobs is held, so that only the owner reports a loss.
+        """
         jobs: dict[str, JobFates] = {}
         for work in question.work:
             job, left = self._jobs.get(work.job), self._departures.orphans.get(work.job, ())
@@ -252,5 +263,6 @@ class OpenWorkList(RunObserver):
         return Fates(self._replica.node, watched, absences, jobs)
 
     def _is_in_contact(self, orphan: OrphanedRun) -> bool:
+        """Return True if the orphan's daemon sends updates again."""
         update = self._replica.get_update(orphan.node)
         return update is not None and update.sender.instance == orphan.instance

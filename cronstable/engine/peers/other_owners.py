@@ -16,9 +16,10 @@ from cronstable.system.concurrency import for_each
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class OtherOwners:
-    """Ends a retry that another node has reported as lost, and the alert of a job that has succeeded elsewhere.
+    """A watch on the other nodes' rows, for the jobs that have a retry or an alert on this node.
 
-    An alert that stayed open would keep this node from telling the job's next loss.
+    It ends a retry that another node has reported as lost, and the alert of a job that has succeeded elsewhere. An
+    alert that stayed open would keep this node from reporting the job's next loss.
     """
 
     _state: StateClient

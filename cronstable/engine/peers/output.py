@@ -53,7 +53,7 @@ class _Archived(Struct, rename="camel"):
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class RunOutput:
-    """Reads output page by page, for this node's clients and for other nodes."""
+    """The reader of any run's output, page by page. It serves this node's clients and the other nodes."""
 
     _host: Host
     _state: StateClient
@@ -73,7 +73,7 @@ class RunOutput:
         return _fill(page, lines)
 
     async def wait_own(self, ask: AskOutput) -> OutputPage:
-        """Act like ``read_own``, but wait a while for new lines. That spares the store many empty pages."""
+        """Return a page of this node's output, after a short wait for new lines. That saves many empty pages."""
         with anyio.move_on_after(0 if ask.saved else LINE_WAIT):
             async for _ in self._host.output(ask.run, ask.after):
                 break

@@ -29,7 +29,10 @@ WAITING_UNTIL: Final = "waiting:"
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class OwnWork:
-    """Lists and cancels what a job has on this node. The job need not be in the configuration."""
+    """The runs, retries and waiting attempts of this node, as other nodes may list or cancel them.
+
+    Their job need not be in the configuration.
+    """
 
     _current: Current
     _cluster: ClusterManager
@@ -42,7 +45,7 @@ class OwnWork:
         self._had_peers = False
 
     def has_peers(self) -> bool:
-        """Return True if the nodes elect among themselves, as with gossip. This outlasts a stop of the election."""
+        """Return True if the nodes elect among themselves, as with gossip. It stays True after the election stops."""
         if not self._cluster.elects or self._cluster.claims is not None:
             self._had_peers = False
             return False
@@ -90,13 +93,16 @@ class OwnWork:
         return self._current.jobs.get(name) or next((run.job for run in self._active.list_runs(name)), None)
 
     def is_per_node(self, name: str) -> bool | None:
-        """Return True if each node runs the job for itself, or None if this node does not know the job."""
+        """Return True if each node runs the job for itself, False if not, and None if this node cannot know."""
         if (job := self.find_job(name)) is None:
             return None if self._cluster.elects else True
         return not self._scopes.is_elected(job) and job.options.runs_on(self._current.node)
 
     def describe(self, name: str) -> Work:
-        """Name the job's active runs, waiting retry and waiting attempts. A retry has the id of its first attempt."""
+        """Return the ids of the job's active runs, waiting retry and waiting attempts.
+
+        A retry has the id of its first attempt.
+        """
         self._active.ends.flush(name)
         ids = {run.first_run_id or run.key.run_id for run in self._active.list_runs(name)}
         if (first := self._retries.get_first_run(name)) is not None and (ids or name in self._retries.pending):
@@ -114,13 +120,13 @@ class OwnWork:
         return self._admissions.has_unlogged_skips(name)
 
     def end_replaced(self, ids: Collection[str]) -> None:
-        """End the runs that the job's new owner replaces."""
+        """End the runs with these ids, because their job's new owner replaces them."""
         for run in self._active.list_all() if ids else ():
             if run.key.run_id in ids:
                 run.cancellation.request("replaced")
 
     def cancel(self, name: str, ids: Collection[str] | None, by: str) -> Cancelled:
-        """Cancel the runs that ``describe`` has named and their retries. None stands for all runs of the job."""
+        """Cancel the job's work with these ``ids``, which come from ``describe``. With None, cancel all its work."""
         # Record deferred run ends first, so that those runs count as finished.
         self._active.ends.flush(name)
         until = math.inf if ids is None else _find_waiting_until(ids)

@@ -35,10 +35,10 @@ class _Peer(Struct):
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class PeerFeed:
-    """Fetches each peer's updates in its own task, so that a silent peer does not delay the others.
+    """The replica's connection to the peers. Each has its own task, so that a silent one does not delay the others.
 
-    Unless it ``carries_rows``, the store does. A fetch then brings only the peer's active runs and waits, unless that
-    peer has announced a change.
+    While a shared store carries the history rows, a fetch brings only the peer's active runs and waiting attempts. A
+    peer that has announced a change is asked for its rows too, because it cannot use the store.
     """
 
     _exchange: Callable[[], PeerExchange | None]
@@ -112,7 +112,7 @@ class PeerFeed:
             peer.reader.request()
 
     def note_caller(self, request: AskRuns) -> None:
-        """Fetch from a caller that has restarted. A quick restart does not show in the list of peers."""
+        """Fetch the caller's update if it has restarted. A quick restart does not show in the list of peers."""
         if (sender := request.sender) is not None:
             self._replica.departures.note_sender(sender)
             last = self._replica.get_last_update(sender.name)
@@ -137,11 +137,11 @@ class PeerFeed:
         return [*self._replaces.pop(update.sender.name, ())]
 
     def list_unwanted(self, peers: Sequence[str]) -> tuple[str, ...]:
-        """Return the nodes whose rows a stopping node leaves out, for a peer that has never asked for any."""
+        """Return the nodes whose rows a stopping node omits from its update to a peer that has never fetched one."""
         return (*peers, *(() if self.carries_rows else (self._replica.node,)))
 
     def _make_request(self, name: str, cursor: Cursor | None) -> AskRuns:
-        """Return a request for the rows after ``cursor``, or for none."""
+        """Return a request for the rows after ``cursor``. Without a cursor, it asks for no rows."""
         without = [other for other in self._peers if other != name]
         if cursor is None:
             last = self._replica.get_last_update(name)

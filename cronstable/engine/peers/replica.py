@@ -29,9 +29,11 @@ MAX_OVERTAKING: Final[Seconds] = 30.0
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class Replica:
-    """Holds the run ``table``, the other ``members`` by name, and the log of this node's ``own_waits``.
+    """This node's copy of what all nodes have shared.
 
-    If the nodes elect among themselves, ``departures`` keeps what the daemons that are gone have left.
+    ``table`` has the runs, and ``members`` the other nodes by name. ``own_waits`` has the changes of this node's
+    waiting attempts. If the nodes elect among themselves, ``departures`` has what the daemons that are gone have left
+    behind.
     """
 
     _clock: Clock
@@ -63,7 +65,10 @@ class Replica:
         return self._current.node
 
     def add_rows(self, job: str, rows: Sequence[RunRecord], *, share: bool) -> None:
-        """Add history rows without their output. A row that names no node is this node's."""
+        """Add history rows without their output. With ``share``, this node's updates pass them on.
+
+        A row that names no node is this node's.
+        """
         by_node: dict[str, list[RunRecord]] = {}
         for row in rows:
             node = row.node or self.node
@@ -122,7 +127,7 @@ class Replica:
         self.table.set_running(self._own_name, self.live())
 
     def build_update(self, cursor: Cursor, valid_for: Seconds, is_wanted: Callable[[str, str], bool]) -> Update:
-        """Return the next update for the reader at ``cursor``, with the runs of each (job, node) that it wants."""
+        """Return the next update for the reader at ``cursor``. ``is_wanted`` selects the rows by job and node."""
         sender = self.sender()
         start = cursor if cursor.instance == sender.instance else Cursor()
         changes, more = take_page(self.table.iter_changes(start, is_wanted))
@@ -154,7 +159,7 @@ class Replica:
         self._apply_waits(update)
 
     def _is_overtaken(self, update: Update) -> bool:
-        """Return True for an update from the store, if a later one of its daemon has come over the peer exchange."""
+        """Return True if a later update of the same daemon has already come over the peer exchange."""
         latest = self._updates.get(update.sender.name)
         is_same = latest is not None and latest.sender.instance == update.sender.instance
         return latest is not None and is_same and 0 < latest.at - update.at < MAX_OVERTAKING and self._has_peers()
@@ -186,7 +191,7 @@ class Replica:
         return self._waits[node].version if node in self._waits else 0
 
     def find_lacking(self) -> dict[str, str]:
-        """Return the instance of each member that is up and whose waiting attempts this node lacks, by name."""
+        """Return the members that are up and whose waiting attempts this node lacks: their instances, by name."""
         return {node: copy.instance for node, copy in self._waits.items() if copy.has_gap and self.get_update(node)}
 
     def is_waiting(self, job: str, scheduled_at: EpochSeconds) -> bool:
@@ -203,7 +208,7 @@ class Replica:
         return self._updates.get(node)
 
     def is_stopping(self, node: str) -> bool:
-        """Return True if ``node`` has said lately that it waits for its runs and then stops."""
+        """Return True if the latest update of ``node`` is still valid, and says that it is stopping."""
         update = self.get_update(node)
         return update is not None and update.sender.is_stopping and self._clock.now().boot <= self._deadlines[node]
 
@@ -219,7 +224,10 @@ class Replica:
         }
 
     def _place_future_rows(self, job: str, new: Sequence[RunRecord], now: float) -> None:
-        """Sort future-dated rows before the job's next rows. The store delivers updates in the order of writing."""
+        """Sort the rows that were dated in the future before the job's ``new`` ones.
+
+        The store delivers updates in the order of writing, so those rows are in fact older.
+        """
         future = self._future_rows.pop(job, [])
         if any(row.order > now for row in new):
             self._future_rows[job] = [row for row in (*future, *new) if row.order > now][-KEPT_FROM_FUTURE:]

@@ -1,4 +1,4 @@
-"""Implements ``ClusterRuns``: chooses between the store and the peer exchange, and answers queries."""
+"""Shares runs with the other nodes, through the state store or the peer exchange."""
 
 from __future__ import annotations
 
@@ -67,7 +67,11 @@ NO_PEERS: Final = "only this node's runs are shown, because it is not in contact
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class RunSharing(RunObserver):
-    """Implements ``cronstable.api.ClusterRuns``, which documents the queries."""
+    """The runs of the whole cluster, as the web API and plugins see them.
+
+    It announces this node's runs, and passes the requests of other nodes to their handlers. It implements
+    ``cronstable.api.ClusterRuns``, which documents the queries.
+    """
 
     _tasks: TaskGroup
     _current: Current
@@ -123,11 +127,15 @@ class RunSharing(RunObserver):
 
     @property
     def _uses_peers(self) -> bool:
+        """True if updates go over the peer exchange, because no shared store is open."""
         return self._peer_feed.carries_rows and self._exchange() is not None
 
     @property
     def _uses_store(self) -> bool:
-        """True for a shared store. A cluster without peers also tries a local one, as its nodes may share a machine."""
+        """True if updates go through the state store.
+
+        A cluster without peers also tries a local store, because its nodes may share a machine.
+        """
         is_local = self._state.info is not None and self._state.info.topology is Topology.SINGLE_NODE
         return self._state.shared or (is_local and self._current.config.cluster is not None and not self._uses_peers)
 
@@ -236,7 +244,10 @@ class RunSharing(RunObserver):
         await self._requests.run(partial(self._answer, long_poll=True))
 
     async def announce_stop(self) -> None:
-        """Tell the peers that this node starts nothing more. Call this before its election ends."""
+        """Tell the peers that this node starts nothing more, and which runs it has.
+
+        Call this before its election ends.
+        """
         self._description.stopped_at = int(self._host.clock.now().wall)
         if (self._own.has_peers() or self._uses_peers) and (exchange := self._exchange()) is not None:
             await self._notices.begin(exchange)

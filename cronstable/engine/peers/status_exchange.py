@@ -52,7 +52,10 @@ from cronstable.system.wakeup import EventWakeup
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class StatusExchange:
-    """Publishes a ``NodeStatus`` after a change, during a request, or while nodes disagree. Otherwise it only reads."""
+    """The task that reads the other nodes' ``NodeStatus``, and publishes this node's.
+
+    It publishes after a change, during a request, or while nodes disagree. Otherwise it only reads.
+    """
 
     _current: Current
     _cluster: ClusterManager
@@ -108,7 +111,7 @@ class StatusExchange:
         return [each.status for each in self.list_received()]
 
     def list_received(self) -> list[ReceivedStatus]:
-        """Return the same statuses, with what this node has observed about them."""
+        """Return the recent statuses of the other processes, each with the time at which it last changed."""
         boot = self._boot()
         return [each for each in self._received.values() if boot < each.changed_at + VALID_FOR]
 
@@ -163,7 +166,7 @@ class StatusExchange:
             await self._woken.wait(self._compute_delay(transport))
 
     def stop(self) -> None:
-        """Keep the status during the stop if it has calls, because they describe runs that go on."""
+        """Keep this node's status published during the stop if it has calls. They describe runs that go on."""
         if self.calls and self._claims.entry is not None:
             self._claims.entry.outlasts_election = True
             self._outlasts_stop.set()
@@ -204,6 +207,7 @@ class StatusExchange:
 
     @property
     def _is_quick(self) -> bool:
+        """True while some node waits for an answer, so that statuses are read more often."""
         return bool(self._asks) or self._boot() < self._quick_until
 
     def _compute_delay(self, transport: Transport | None) -> Seconds:
@@ -277,6 +281,7 @@ class StatusExchange:
 
     def _should_publish(self, status: NodeStatus) -> bool:
         # Only an entry can be withdrawn. Elsewhere, a status without the calls has to replace the last one.
+        """Return True if the status has something that another node needs."""
         had_calls = self._claims.entry is None and self._published is not None and bool(self._published.calls)
         has_details = status.pause_set is not None or status.sketch is not None or bool(status.calls) or had_calls
         announces = self._boot() < max(self._announce_until, self._announce_pauses_until)

@@ -1,4 +1,8 @@
-"""Sends the updates of a stopping node to its peers. They cannot fetch them, because its port is closed."""
+"""Sends the updates of a stopping node to its peers. They cannot fetch them, because its port is closed.
+
+``RolloutStarts`` sends a stop notice too, with another purpose. It hands over the undecided occurrences once, as the
+last step before the election ends. These updates list the active runs, and go on until the last of them has ended.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +29,10 @@ LAST_TIMEOUT: Final[Seconds] = 2.0
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class StopNotices:
-    """Sends an update to each peer at the stop, after each change, every ``REFRESH_INTERVAL``, and at the exit."""
+    """The sender of a stopping node's updates.
+
+    Each peer gets one at the stop, after each change, every ``REFRESH_INTERVAL``, and at the exit.
+    """
 
     _tasks: TaskGroup
     _feed: PeerFeed
@@ -39,7 +46,7 @@ class StopNotices:
         self._sending = anyio.CancelScope()
 
     def follow(self, request: AskRuns) -> None:
-        """Note how much a peer has fetched, and end the runs that it replaces."""
+        """Note how much a peer has fetched, so that the notices continue there. End the runs that it replaces."""
         if request.sender is not None:
             self._requests[request.sender.name] = request
         self._own.end_replaced(request.replaces)

@@ -43,7 +43,7 @@ class _Expected(Struct):
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class StoreFeed:
-    """Appends this node's updates to the stream, and applies those of the other nodes."""
+    """The replica's connection to the state store. It appends this node's updates, and applies the others'."""
 
     _state: StateClient
     _replica: Replica
@@ -102,7 +102,7 @@ class StoreFeed:
         self._writer.request()
 
     def announce_waits(self) -> None:
-        """Write an update, unless one about a run has already carried the latest waiting attempts and pools."""
+        """Write an update, unless the last one already had the latest waiting attempts and pools."""
         if self._waits_written != self._replica.own_waits.version:
             self._writer.request()
 
@@ -167,12 +167,7 @@ class StoreFeed:
             if update.sender.instance != own:
                 # The update was written after the previous read, whatever its node's clock says.
                 age = max(0.0, min(began.wall - update.at, began.boot - self._read_at))
-                self._replica.apply(update, age, share=False)
-                if self._replica.node in update.calls and age < AFTER_REQUEST:
-                    self._listening.extend(AFTER_REQUEST)
-                if own in update.lacks:
-                    self._resends_waits = True
-                    self._writer.request()
+                self._apply(update, age, own)
                 if update.waits is not None:
                     senders.add(update.sender.instance)
                 await anyio.lowlevel.checkpoint()
@@ -188,6 +183,15 @@ class StoreFeed:
         # The stream may no longer reach back to the beginning of a wait, as after the start of this node.
         if lacks := senders.intersection(self._replica.find_lacking().values()):
             self._lacks = tuple(sorted(lacks))
+            self._writer.request()
+
+    def _apply(self, update: Update, age: Seconds, own_instance: str) -> None:
+        """Merge another daemon's update, and do what it asks of this one."""
+        self._replica.apply(update, age, share=False)
+        if self._replica.node in update.calls and age < AFTER_REQUEST:
+            self._listening.extend(AFTER_REQUEST)
+        if own_instance in update.lacks:
+            self._resends_waits = True
             self._writer.request()
 
     def _find_unreported(self) -> None:
@@ -209,6 +213,7 @@ class StoreFeed:
             self._loader.request()
 
     def _is_reported(self, job: str, expected: _Expected) -> bool:
+        """Return True if some node has shared a run, a skip or a wait for the occurrence."""
         at = expected.scheduled_at
         return self._replica.table.has_occurrence(job, at) or self._replica.is_waiting(job, at)
 
@@ -219,6 +224,7 @@ class StoreFeed:
             self._loader.request()
 
     def _has_open_streak(self, job: str) -> bool:
+        """Return True if only failures of the job are known, and its older history has not been searched."""
         return job not in self._searched and self._replica.table.has_only_failures(job)
 
     async def _load_outdated(self) -> None:

@@ -45,7 +45,10 @@ Answer: TypeAlias = Callable[[Request], Awaitable[bytes]]
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class StoreRequests:
-    """Asks other nodes, and answers them. ``is_used`` says whether another node could ask through the store."""
+    """Both ends of a request through the state store.
+
+    ``is_used`` returns True if another node could send one.
+    """
 
     _tasks: TaskGroup
     _host: Host
@@ -158,7 +161,10 @@ class StoreRequests:
             self._written.discard((name, version))
 
     async def _put(self, name: str, envelope: RequestEnvelope, body: bytes) -> str | None:
-        """Write an answer and return its version. The reader first has to delete an earlier one of that name."""
+        """Write an answer and return its version, or None if that fails.
+
+        An earlier answer of that name stays until its reader deletes it, so a conflict is tried again.
+        """
         data = to_builtins(ReplyEnvelope(envelope.id, self._clock.now().wall, body.decode("ascii")))
         for _ in range(CONFLICT_TRIES):
             if not isinstance(result := await self._state.put(name, data, None), Conflict):

@@ -26,7 +26,7 @@ OnRead: TypeAlias = Callable[[Sequence[Json]], None]
 
 
 class Transport(Protocol):
-    """Reads and writes node statuses. It passes the statuses of all nodes to a callback whenever it receives any."""
+    """A way to read and write node statuses. Whenever it receives any, it passes those of all nodes to a callback."""
 
     @property
     def refresh_interval(self) -> Seconds:
@@ -40,7 +40,7 @@ class Transport(Protocol):
 
 
 class EntryTransport:
-    """Uses each node's entry in the election's store, which also holds its handover note."""
+    """The transport through each node's entry in the election's store. The entry also holds its handover note."""
 
     def __init__(self, entry: SharedEntry) -> None:
         self.entry = entry
@@ -75,7 +75,10 @@ class _Latest:
 
 
 class PeerTransport:
-    """Sends the status to each peer, which answers with its own. Without a status, it sends nothing."""
+    """The transport over the peer exchange.
+
+    It sends the status to each peer, which answers with its own. Without a status, it sends nothing.
+    """
 
     refresh_interval = POLL_INTERVAL
 
@@ -120,7 +123,7 @@ def encode_for_peer(status: Json) -> bytes:
 
 
 class StoreTransport:
-    """Uses one stream of a shared state store."""
+    """The transport through one stream of a shared state store."""
 
     refresh_interval = POLL_INTERVAL
 

@@ -10,7 +10,10 @@ from cronstable.model.cluster_runs import Cancelled, CancelReport
 
 
 class Doubt(Struct, frozen=True):
-    """A node that has not confirmed. ``text`` says what is known. ``has_run``: it is known to have had a run."""
+    """A node that has not confirmed a cancellation.
+
+    ``text`` says what is known of it. ``has_run`` is True if it is known to have had a run.
+    """
 
     node: str
     text: str
@@ -18,7 +21,11 @@ class Doubt(Struct, frozen=True):
 
 
 class CancelAnswers(Struct):
-    """The answers so far. ``spared``: the nodes that run the job for themselves. ``gap``: why nodes may be missing."""
+    """The nodes' answers to a cancellation so far.
+
+    ``spared`` lists the nodes whose runs go on, because each node runs the job for itself. ``gap`` says why some nodes
+    may not have been asked.
+    """
 
     confirmed: list[Cancelled] = []
     doubts: list[Doubt] = []

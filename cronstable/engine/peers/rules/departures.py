@@ -16,7 +16,7 @@ UNSHARED_SECONDS: Final = 2
 
 
 class Departures:
-    """Follows the updates of the other daemons."""
+    """What the updates of the other daemons show about their stops and losses."""
 
     def __init__(self) -> None:
         self.formed_at: EpochSeconds | None = None
@@ -47,13 +47,16 @@ class Departures:
             self.absences[sender.name] = TimeRange(lifetime.stopped_at, FOR_EVER)
 
     def note_update(self, update: Update) -> None:
-        """Note the latest update of a daemon. It answers for its own runs and retries again."""
+        """Note the latest update of a daemon. Its runs and retries are no longer orphans."""
         self.note_sender(update.sender)
         for job, orphans in tuple(self.orphans.items()):
             self.drop(job, [each for each in orphans if each.instance == update.sender.instance])
 
     def note_loss(self, last: Update, retried: Iterable[Sequence[RunRecord]], boot: float) -> None:
-        """Note that a daemon has fallen silent. ``retried`` has its rows of each job for which it listed a retry."""
+        """Make orphans of the runs and retries in the ``last`` update of a daemon that has fallen silent.
+
+        ``retried`` has its rows of each job for which it listed a retry.
+        """
         node, instance = last.sender.name, last.sender.instance
         if last.sender.lifetime is None:
             # Such a daemon also falls silent when it stops in order, and then finishes its runs.
@@ -66,7 +69,7 @@ class Departures:
                 self.add(OrphanedRun(failed.key, node, instance, last.at, failed.started_at, has_failed=True), boot)
 
     def add(self, orphan: OrphanedRun, boot: float) -> None:
-        """Keep an orphan, unless it is known."""
+        """Keep an orphan that was found at the boot time ``boot``, unless it is already kept."""
         self.orphans.setdefault(orphan.key.job, {}).setdefault(orphan, boot)
 
     def drop(self, job: str, orphans: Iterable[OrphanedRun]) -> None:

@@ -56,7 +56,7 @@ def list_known(rows: Iterable[RunRecord], keys: Iterable[RunKey] = ()) -> list[T
 
 
 def is_over(orphan: OrphanedRun, rows: Iterable[RunRecord], running: Iterable[RunKey]) -> bool:
-    """Return True if the job's ``rows`` or ``running`` runs show that nothing is left to tell of an orphan."""
+    """Return True if the job's ``rows`` or ``running`` runs have the orphan's run, or the retry that it planned."""
     key = orphan.key
     if not orphan.has_failed:
         return any(each.run_id == key.run_id for each in (*running, *(row.key for row in rows)))
@@ -74,7 +74,10 @@ def is_given_up(rows: Sequence[RunRecord], own_node: str) -> bool:
 
 
 class Losses(Struct, frozen=True):
-    """The lost work of a job. Every node says that it has not started the ``unstarted`` times."""
+    """The lost work of a job.
+
+    Every node says that it has not started the ``unstarted`` times. A lost node may have started the ``unknown`` ones.
+    """
 
     unstarted: Sequence[TimeRange]
     unknown: Sequence[TimeRange]
@@ -84,7 +87,8 @@ class Losses(Struct, frozen=True):
 def find_losses(work: OpenWork, answers: Sequence[Fates], members: Iterable[str | None]) -> Losses | None:
     """Return the part of ``work`` that no node knows of, or None if a node must be asked again.
 
-    ``answers`` include this node's own. ``members`` names each node of the cluster, or is None if it never answered.
+    ``answers`` include this node's own. ``members`` has the name of each node of the cluster, or None for a node that
+    has never answered.
     """
     found = [answer.jobs.get(work.job, _SILENT) for answer in answers]
     if any(each.is_held for each in found):

@@ -24,7 +24,7 @@ class Sketch(Struct, frozen=True, array_like=True):
 
 
 class Names(Struct, frozen=True, array_like=True):
-    """Jobs of one set that another set lacks or defines differently. ``is_complete``: there are no others."""
+    """Jobs of one set that another set lacks or defines differently. ``is_complete`` is True if these are all."""
 
     jobs: tuple[str, ...] = ()
     is_complete: bool = False

@@ -30,9 +30,9 @@ class RunsChange(Struct, frozen=True):
 
 
 class Lifetime(Struct, frozen=True):
-    """A daemon starts only the occurrences that are later than ``started_at`` and not later than ``stopped_at``.
+    """When a daemon has started and stopped. It starts only occurrences after the first time and up to the second.
 
-    ``formed_at``: when the cluster first had a quorum, as far as the daemon knows.
+    ``formed_at`` is when the cluster first had a quorum, as far as the daemon knows.
     """
 
     started_at: EpochSeconds
@@ -160,7 +160,7 @@ class AskRuns(Struct, frozen=True, tag="runs"):
 
 
 class Stopping(Struct, frozen=True, tag="stopping"):
-    """The update of a node that has closed its port. The answer is like ``AskRuns.replaces``."""
+    """The update of a node that has closed its port. The answer lists the ids of the runs that it must end."""
 
     update: Update
 
@@ -231,9 +231,10 @@ class AskFates(Struct, frozen=True, tag="fates"):
 
 
 class JobFates(Struct, frozen=True, omit_defaults=True):
-    """What a node knows of some ``OpenWork``: the ``known`` times have a run or a row. Some orphans are ``over``.
+    """What a node knows of some ``OpenWork``.
 
-    ``is_held``: the node may still start some of it, or is about to learn more. The caller must ask again.
+    The ``known`` times have a run or a row. The orphans in ``over`` need no report. ``is_held`` is True if the node may
+    still start some of the work, or is about to learn more. The caller must then ask again.
     """
 
     known: tuple[TimeRange, ...] = ()
@@ -242,9 +243,10 @@ class JobFates(Struct, frozen=True, omit_defaults=True):
 
 
 class Fates(Struct, frozen=True):
-    """The answer of ``node``. Of the occurrences that it has ``watched``, it has started only the known ones.
+    """The answer of ``node`` to ``AskFates``.
 
-    ``absences``: by node, the times after its last orderly stop and before its next start.
+    Its scheduler has seen the times in ``watched``, and has started only the known ones among them. ``absences`` has,
+    by node, the times after its last orderly stop and before its next start.
     """
 
     node: str

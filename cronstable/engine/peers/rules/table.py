@@ -23,7 +23,7 @@ _NO_ROWS: Final = NodeRuns()
 
 
 class RunTable:
-    """Holds the runs of all nodes. Each change gets the next ``version``, so readers can ask for what is new."""
+    """The runs of all nodes. Each change gets the next ``version``, so readers can ask for what is new."""
 
     def __init__(self) -> None:
         self.version = 0
@@ -157,6 +157,7 @@ class RunTable:
         self._cache = {job: cached for job, cached in self._cache.items() if job in jobs}
 
     def _is_shown(self, job: str, node: str, now: float) -> bool:
+        """Return True if the node's rows still affect the history or the state that is shown for the job."""
         part, runs = self._parts.get(job, {}).get(node), self.get(job)
         if part is None or runs.last_success is None:
             return part is not None

@@ -42,7 +42,10 @@ def _list_entries(view: View) -> Iterator[Entry]:
 
 
 class WaitLog:
-    """The latest change of each of this node's entries. ``read`` returns their current state."""
+    """The changes of this node's waiting attempts, pools and retries, by version.
+
+    Each of them is an *entry*. Only its latest change is kept. ``read`` returns their current state.
+    """
 
     def __init__(self, read: Callable[[], View]) -> None:
         self._read = read
@@ -86,7 +89,10 @@ class WaitLog:
 
 
 class WaitCopy:
-    """The entries of the daemon ``instance`` up to ``version``. ``has_gap``: changes were lost, so it is empty."""
+    """A copy of the ``WaitLog`` of the daemon ``instance``, up to ``version``.
+
+    ``has_gap`` is True if changes were lost. The copy is then empty.
+    """
 
     def __init__(self, instance: str) -> None:
         self.instance = instance
