@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from cronstable.cli.simulate import simulate_command
-from cronstable.testing.sim.bugs import BUGS
+from tests.sim_bugs import BUGS
 
 JOBS = """
 jobs:

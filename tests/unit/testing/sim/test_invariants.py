@@ -8,8 +8,8 @@ from collections.abc import Callable
 import pytest
 
 from cronstable.testing.sim import FLAVOURS, Fault, FaultType, Kind, Moment, Setup, simulate
-from cronstable.testing.sim.bugs import BUGS, Bug
 from cronstable.testing.sim.faults import MOMENTS
+from tests.sim_bugs import BUGS, Bug
 
 Make = Callable[..., Setup]
 

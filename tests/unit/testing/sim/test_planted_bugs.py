@@ -11,7 +11,7 @@ from cronstable.election.rules import lease
 from cronstable.engine.claims.rules import log as claim_log
 from cronstable.engine.claims.rules import reading
 from cronstable.testing.sim import Setup, simulate
-from cronstable.testing.sim.bugs import BUGS, Bug
+from tests.sim_bugs import BUGS, Bug
 
 MAX_SEEDS = 2000
 """Seeds within which each bug has to be found."""

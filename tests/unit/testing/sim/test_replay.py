@@ -10,7 +10,7 @@ from collections.abc import Callable
 import pytest
 
 from cronstable.testing.sim import Setup, shrink, simulate
-from cronstable.testing.sim.bugs import BUGS
+from tests.sim_bugs import BUGS
 
 PROGRAM = """
 from datetime import UTC

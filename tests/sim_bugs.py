@@ -1,4 +1,4 @@
-"""Deliberate protocol bugs. The project's tests check that the simulator finds each one.
+"""Deliberate protocol bugs. The simulator must find each one.
 
 Each bug replaces one function of the rules, or the store, with a faulty version.
 """
