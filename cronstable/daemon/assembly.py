@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
-
 from cronstable.config import Config, LoadResult
 from cronstable.daemon.components.build import build_components
 from cronstable.daemon.components.components import Components
@@ -67,7 +65,8 @@ def list_observers(parts: Components) -> list[RunObserver]:
         parts.rollout,
         parts.lease_guard,
         parts.retries,
-        parts.retry_scan,
+        parts.scan_agenda,
+        parts.inherited_retries,
         parts.admissions,
         parts.checkpoints,
         parts.early_starts,
@@ -193,7 +192,7 @@ def _list_scheduling_loops(parts: Components) -> list[Step]:
         parts.status_lookups.run,
         parts.status_exchange.run,
         parts.reboot_jobs.run,
-        partial(parts.retries.run, parts.dispatcher, parts.repairs.holds_retry),
+        parts.retry_timer.run,
         parts.retry_scan.run,
         parts.lateness_watch.run,
         parts.pinned_jobs.run,
@@ -216,7 +215,7 @@ def _list_scheduling_loops(parts: Components) -> list[Step]:
 def _list_flush_steps(parts: Components) -> list[Step]:
     """Return the steps after the last run has ended."""
     return [
-        parts.saved_retries.finish,
+        parts.retry_leaving.finish,
         parts.saved_waits.finish,
         parts.plugin_observers.finish,
         parts.outcomes.finish,

@@ -13,7 +13,7 @@ from cronstable.engine.journal.journal import Journal
 from cronstable.engine.reporting.outbox import Outbox
 from cronstable.engine.reporting.outcomes import Outcomes
 from cronstable.engine.retry.retries import Retries
-from cronstable.engine.retry.scan import RetryScan
+from cronstable.engine.retry.scan.inherited import InheritedRetries
 from cronstable.model.job import Job
 from cronstable.model.runs import Outcome, RunRecord
 
@@ -24,7 +24,7 @@ class RunEnding:
 
     _journal: Journal
     _retries: Retries
-    _scan: RetryScan
+    _inherited_retries: InheritedRetries
     _outcomes: Outcomes
     _outbox: Outbox
     _log: logging.Logger
@@ -46,7 +46,7 @@ class RunEnding:
         """End a failed run whose daemon stored the row, and may have been lost before the other steps."""
         will_retry = False
         with self._step("plan the retry", job, record):
-            will_retry = self._scan.plan_for_lost_daemon(job, record)
+            will_retry = self._inherited_retries.plan_for_lost_daemon(job, record)
         with self._step("report the result", job, record):
             self._outcomes.report_for_lost_daemon(job, record, will_retry=will_retry)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from cronstable.config import Config
-from cronstable.daemon.components import attempts, base, operators, peers, runs
+from cronstable.daemon.components import attempts, base, operators, peers, retries, runs
 from cronstable.daemon.components.components import Components
 from cronstable.daemon.dependencies import Dependencies
 
@@ -15,7 +15,9 @@ def build_components(config: Config, deps: Dependencies) -> Components:
     base.build_storage(parts, deps)
     runs.build_admission(parts)
     runs.build_reporting(parts, deps)
-    runs.build_retry(parts)
+    retries.build_saved(parts)
+    retries.build_sequences(parts)
+    retries.build_scan(parts)
     runs.build_launcher(parts, deps)
     runs.build_recovery(parts, deps)
     peers.build_status_exchange(parts)
@@ -28,4 +30,5 @@ def build_components(config: Config, deps: Dependencies) -> Components:
     peers.build_sharing(parts)
     operators.build_monitoring(parts, deps)
     operators.build_commands(parts)
+    retries.build_timer(parts)
     return parts

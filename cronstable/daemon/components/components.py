@@ -86,11 +86,27 @@ from cronstable.engine.reporting.store_events import StoreEvents
 from cronstable.engine.reporting.stuck_runs import StuckRuns
 from cronstable.engine.retry.earlier_starts import EarlierStarts
 from cronstable.engine.retry.ends import RetryEnds
+from cronstable.engine.retry.job_checks import JobChecks
 from cronstable.engine.retry.lookup import RetryLookup
-from cronstable.engine.retry.persistence import SavedRetries
+from cronstable.engine.retry.outbox import RetryOutbox
 from cronstable.engine.retry.record_log import RetryLog
+from cronstable.engine.retry.reservations import Reservations
 from cronstable.engine.retry.retries import Retries
-from cronstable.engine.retry.scan import RetryScan
+from cronstable.engine.retry.saved.closing import RetryClosing
+from cronstable.engine.retry.saved.launching import RetryLaunching
+from cronstable.engine.retry.saved.leaving import RetryLeaving
+from cronstable.engine.retry.saved.saving import SavedRetries
+from cronstable.engine.retry.scan.agenda import ScanAgenda
+from cronstable.engine.retry.scan.found import FoundRetries
+from cronstable.engine.retry.scan.inherited import InheritedRetries
+from cronstable.engine.retry.scan.loop import RetryScan
+from cronstable.engine.retry.scan.lost_launches import LostLaunches
+from cronstable.engine.retry.scan.other_names import OtherNames
+from cronstable.engine.retry.scan.restore import RetryRestore
+from cronstable.engine.retry.scan.takeover import RetryTakeover
+from cronstable.engine.retry.sequence_ending import SequenceEnding
+from cronstable.engine.retry.sequences import RetrySequences
+from cronstable.engine.retry.timer import RetryTimer
 from cronstable.engine.runs.command import RunTools
 from cronstable.engine.runs.launcher import Launcher
 from cronstable.engine.runs.lease_guard import LeaseGuard
@@ -180,13 +196,32 @@ class Components:
     alerts: Alerts
     outcomes: Outcomes
 
-    # runs.build_retry
+    # retries.build_saved
     retry_log: RetryLog
-    retry_ends: RetryEnds
+    retry_outbox: RetryOutbox
     earlier_starts: EarlierStarts
     saved_retries: SavedRetries
+    retry_closing: RetryClosing
+    retry_launching: RetryLaunching
+    retry_leaving: RetryLeaving
+
+    # retries.build_sequences
+    retry_ends: RetryEnds
+    job_checks: JobChecks
+    reservations: Reservations
+    retry_sequences: RetrySequences
+    sequence_ending: SequenceEnding
     retries: Retries
     retry_lookup: RetryLookup
+
+    # retries.build_scan
+    scan_agenda: ScanAgenda
+    inherited_retries: InheritedRetries
+    found_retries: FoundRetries
+    lost_launches: LostLaunches
+    retry_restore: RetryRestore
+    retry_takeover: RetryTakeover
+    other_names: OtherNames
     retry_scan: RetryScan
 
     # runs.build_launcher
@@ -280,3 +315,6 @@ class Components:
     repairs: Repairs
     rerunning: Rerunning
     late_successes: LateSuccesses
+
+    # retries.build_timer
+    retry_timer: RetryTimer

@@ -1,4 +1,4 @@
-"""Builds what a run passes: the checks before it, its launch, and the reports and retries after it."""
+"""Builds what a run passes: the checks before it, its launch, and the reports after it."""
 
 from __future__ import annotations
 
@@ -23,14 +23,6 @@ from cronstable.engine.reporting.cluster_events import ClusterEvents
 from cronstable.engine.reporting.outcomes import Outcomes
 from cronstable.engine.reporting.reports import Reports
 from cronstable.engine.reporting.store_events import StoreEvents
-from cronstable.engine.retry.earlier_starts import EarlierStarts
-from cronstable.engine.retry.ends import RetryEnds
-from cronstable.engine.retry.lookup import RetryLookup
-from cronstable.engine.retry.persistence import SavedRetries
-from cronstable.engine.retry.record_log import RetryLog
-from cronstable.engine.retry.reservations import Reservations
-from cronstable.engine.retry.retries import Retries
-from cronstable.engine.retry.scan import RetryScan
 from cronstable.engine.runs.command import RunTools
 from cronstable.engine.runs.launcher import Launcher
 from cronstable.engine.runs.lease_guard import LeaseGuard
@@ -126,70 +118,12 @@ def build_reporting(parts: Components, deps: Dependencies) -> None:
     )
 
 
-def build_retry(parts: Components) -> None:
-    """Build what plans, stores and resumes retries."""
-    parts.retry_log = RetryLog(
-        current=parts.current,
-        state=parts.state_client,
-        cluster=parts.cluster_manager,
-        scopes=parts.job_scopes,
-        clock=parts.clock,
-        ids=parts.ids,
-        log=parts.log,
-    )
-    parts.retry_ends = RetryEnds(journal=parts.journal, outcomes=parts.outcomes, clock=parts.clock, log=parts.log)
-    parts.earlier_starts = EarlierStarts(
-        claims=parts.local_claims, outbox=parts.outbox_store, history=parts.run_history, clock=parts.clock
-    )
-    parts.saved_retries = SavedRetries(
-        retry_log=parts.retry_log,
-        claims=parts.local_claims,
-        scopes=parts.job_scopes,
-        outbox=parts.outbox_store,
-        earlier=parts.earlier_starts,
-        background=parts.background_tasks,
-        clock=parts.clock,
-    )
-    parts.retries = Retries(
-        current=parts.current,
-        gate=parts.gate,
-        scopes=parts.job_scopes,
-        claims=parts.local_claims,
-        saved=parts.saved_retries,
-        reservations=Reservations(parts.admissions, parts.clock),
-        active=parts.active_runs,
-        journal=parts.journal,
-        ends=parts.retry_ends,
-        observers=parts.observers,
-        clock=parts.clock,
-        log=parts.log,
-    )
-    parts.retry_lookup = RetryLookup(retries=parts.retries, outbox=parts.outbox_store, retry_log=parts.retry_log)
-    parts.retry_scan = RetryScan(
-        retry_log=parts.retry_log,
-        saved=parts.saved_retries,
-        claims=parts.local_claims,
-        scopes=parts.job_scopes,
-        outbox=parts.outbox_store,
-        earlier=parts.earlier_starts,
-        retries=parts.retries,
-        ends=parts.retry_ends,
-        gate=parts.gate,
-        cluster=parts.cluster_manager,
-        history=parts.run_history,
-        active=parts.active_runs,
-        read_boot_id=parts.boot_markers.boot_id,
-        rng=parts.daemon_host.rng,
-        log=parts.log,
-    )
-
-
 def build_launcher(parts: Components, deps: Dependencies) -> None:
     """Build the runners, the launcher, and the steps after a run."""
     parts.run_ending = RunEnding(
         journal=parts.journal,
         retries=parts.retries,
-        scan=parts.retry_scan,
+        inherited_retries=parts.inherited_retries,
         outcomes=parts.outcomes,
         outbox=parts.outbox,
         log=parts.log,

@@ -35,18 +35,18 @@ class Trace(Enum):
 
 
 class EarlierStarts:
-    """Looks for a run among the open claims, then in the outbox, and then in the state store."""
+    """The search for an attempt's run: among the open claims, then in the outbox, and then in the state store."""
 
-    def __init__(self, *, claims: LocalClaims, outbox: OutboxStore, history: RunHistory, clock: Clock) -> None:
+    def __init__(self, *, claims: LocalClaims, outbox_store: OutboxStore, history: RunHistory, clock: Clock) -> None:
         self._claims = claims
-        self._outbox = outbox
+        self._outbox_store = outbox_store
         self._history = history
         self._clock = clock
         self._lost_until = 0
 
     def note_full_outbox(self) -> None:
         """Remember that the outbox in the log is nearly full, because that no longer shows once it has emptied."""
-        if (log := self._claims.open_log) is not None and self._outbox.is_nearly_full:
+        if (log := self._claims.open_log) is not None and self._outbox_store.is_nearly_full:
             self._lost_until = max(self._lost_until, log.floor)
 
     def is_unclaimed(self, name: str, planned: PlannedAttempt) -> bool:
@@ -55,14 +55,18 @@ class EarlierStarts:
         can_tell = self._claims.open_log is not None and planned.scheduled_at is not None
         return can_tell and not (found.has_started or found.has_open_claim)
 
+    def is_logged_as_started(self, name: str, planned: PlannedAttempt) -> bool:
+        """Return True if the claim log lists the attempt, or a later one, as started."""
+        return self._claims.find_attempt(name, planned.scheduled_at, planned.attempt).has_started
+
     def list_unstored(self, name: str) -> list[RunRecord]:
         """Return the rows of a job that the log keeps until the state store has them."""
-        logged = {} if self._claims.open_log is None else self._outbox.list_logged(ROW)
+        logged = {} if self._claims.open_log is None else self._outbox_store.list_logged(ROW)
         rows = (unpack(key, value) for key, value in logged.items() if is_row_of(name, key, value))
         return [row for row, _ in filter(None, rows)]
 
     async def find(self, job: Job, planned: PlannedAttempt) -> Trace:
-        """Look for a start of an attempt that another process may have had."""
+        """Look for a start of an attempt that another daemon may have had."""
         name, at = job.name, planned.scheduled_at
         if at is None or not self._claims.needs_claim(job):
             return Trace.NONE

@@ -1,11 +1,11 @@
-"""Records and reports the retry sequences that end before their last attempt."""
+"""Tells the user of a retry that will not be made."""
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from types import MappingProxyType
-from typing import Final
+from typing import Final, TypeAlias
 
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.reporting.outcomes import Outcomes
@@ -16,6 +16,7 @@ from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
 from cronstable.system.bounded_dict import BoundedDict
 
 RUNS_KEPT: Final = 10_000
+OWNER_MOVED: Final = "another node owns the job now"
 STOPPING: Final = "the daemon is stopping"
 NOT_STARTED: Final = "its daemon was lost just before the start"
 NOT_LEFT: Final = "its daemon had another node name, and did not stop in order"
@@ -29,7 +30,7 @@ END_MESSAGES: Final[Mapping[SettleReason, str]] = MappingProxyType(
         SettleReason.SUPERSEDED: "a newer run has started",
         SettleReason.CANCELLED: "cancelled",
         SettleReason.EXHAUSTED: "no retries are left",
-        SettleReason.OWNER_MOVED: "another node owns the job now",
+        SettleReason.OWNER_MOVED: OWNER_MOVED,
         SettleReason.SUPERSEDED_BY_RUN: "a newer run has started",
         SettleReason.JOB_REMOVED: "the job was removed",
         SettleReason.CONFIG_CHANGED: "the job was changed",
@@ -39,9 +40,12 @@ END_MESSAGES: Final[Mapping[SettleReason, str]] = MappingProxyType(
     }
 )
 
+ReportFailure: TypeAlias = Callable[[], None]
+"""A callback that reports the failure before a retry as permanent."""
+
 
 class RetryEnds:
-    """Logs, records and reports that a retry will not run."""
+    """The log line, the history row and the failure report of a retry that will not be made."""
 
     def __init__(self, *, journal: Journal, outcomes: Outcomes, clock: Clock, log: logging.Logger) -> None:
         self._journal = journal
@@ -63,7 +67,7 @@ class RetryEnds:
         )
 
     def give_up(self, job: Job, failed: RunRecord) -> None:
-        """Report a failure as permanent, unless this process has already done so."""
+        """Report a failure as permanent, unless this daemon has already done so."""
         if self.mark_reported(failed.key.run_id):
             self._outcomes.report_given_up(job, failed)
 

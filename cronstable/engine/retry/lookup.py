@@ -15,17 +15,22 @@ from cronstable.model.runs import RunKey
 
 
 class RetryLookup:
-    """Implements ``RetryReader`` of ``engine/admission/lookups.py``."""
+    """A view of the retries of all nodes. It is the ``RetryReader`` of ``engine/admission/lookups.py``."""
 
-    def __init__(self, *, retries: Retries, outbox: OutboxStore, retry_log: RetryLog) -> None:
+    def __init__(self, *, retries: Retries, outbox_store: OutboxStore, retry_log: RetryLog) -> None:
         self._retries = retries
-        self._outbox = outbox
+        self._outbox_store = outbox_store
         self._retry_log = retry_log
 
     def is_planned(self, job: Job, at: EpochSeconds) -> bool:
+        """Return True if this node or the claim log has a retry sequence for the occurrence ``at``."""
         return any(stands_for(first, name_occurrence(job.name, at)) for first in self.list_planned(job))
 
     async def is_stored(self, job: Job, at: EpochSeconds, failed: int) -> bool:
+        """Return True if the state store has a retry of the occurrence ``at`` that follows the attempt ``failed``.
+
+        If the store does not answer, return True if the job's policy allows such a retry.
+        """
         if (stored := await self._read(job)) is None:
             return read_retry_policy(job.options.raw).allows(failed + 1)
         later = (each for each in stored if each.scheduled_at is None or each.attempt > failed)
@@ -43,7 +48,7 @@ class RetryLookup:
         return [*self._list_offered(job), *(each.make_first_key(job.name) for each in await self._read(job) or ())]
 
     def _list_offered(self, job: Job) -> list[RunKey]:
-        offers = filter(None, map(decode_entry, self._outbox.list_open(PREFIX)))
+        offers = filter(None, map(decode_entry, self._outbox_store.list_open(PREFIX)))
         return [offer.planned.make_first_key(name) for name, offer in offers if name == job.name]
 
     async def _read(self, job: Job) -> list[PlannedAttempt] | None:

@@ -15,7 +15,6 @@ from cronstable.election.manager import ClusterManager
 from cronstable.engine.retry.rules.ownership import (
     LOCK_TTL,
     REQUEST_TIMEOUT,
-    ChangeResult,
     LockRequest,
     LockResult,
     ReadTail,
@@ -29,7 +28,6 @@ from cronstable.engine.retry.rules.ownership import (
 )
 from cronstable.engine.retry.rules.records import (
     OpenRecord,
-    Pending,
     PlannedAttempt,
     RetryRecord,
     Settled,
@@ -58,7 +56,7 @@ T = TypeVar("T")
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class RetryLog:
-    """Accesses the streams ``retries/<job>``, and knows which jobs' retries can move between nodes."""
+    """The streams ``retries/<job>`` in the state store. It also runs the operations of ``rules/ownership.py``."""
 
     _current: Current
     state: StateClient
@@ -73,6 +71,8 @@ class RetryLog:
             find=self.state.lease, current=self._current, clock=self._clock, ids=self._ids, log=self._log
         )
         self._locks: dict[str, anyio.Lock] = {}
+        self.boot_id: str | None = None
+        """The id of the machine's current boot, once the scan has read it. A "pending" record carries it."""
 
     @property
     def node(self) -> str:
@@ -80,7 +80,7 @@ class RetryLog:
         return self._current.node
 
     def get_lock(self, name: str) -> anyio.Lock:
-        """Return the lock that serializes this process's store operations on one job."""
+        """Return the lock that serializes this daemon's store operations on one job."""
         return self._locks.setdefault(name, anyio.Lock())
 
     @property
@@ -132,8 +132,8 @@ class RetryLog:
         plan = plan_trim(tail.records, retention)
         for record in plan.copies:
             async with self.get_lock(name):
-                result = await self.execute(name, copy_for_trim(record, retention), lambda _: None)
-            if result not in (ChangeResult.DONE, ChangeResult.GONE):
+                result = await self.execute(name, copy_for_trim(record, retention))
+            if not result.is_final:
                 return None
         return plan.keep if len(tail.records) > plan.keep else None
 
@@ -164,10 +164,13 @@ class RetryLog:
         """Return the wall time, rounded to the precision of the records."""
         return round_to_microseconds(self._clock.now().wall)
 
-    # -- moves --------------------------------------------------------------------------------------------------------
+    # -- operations ---------------------------------------------------------------------------------------------------
 
     async def execute(
-        self, name: str, operation: Generator[StoreRequest, StoreAnswer, T], on_write: Callable[[WriteResult], object]
+        self,
+        name: str,
+        operation: Generator[StoreRequest, StoreAnswer, T],
+        on_write: Callable[[WriteResult], object] = lambda _: None,
     ) -> T:
         """Run an ownership operation against the store. ``on_write`` gets UNKNOWN before a write, then its result."""
         held: Lock | None = None
@@ -179,13 +182,7 @@ class RetryLog:
                     case LockRequest():
                         found = await self._leases.lock(make_stream_name("retry-claim", name), LOCK_TTL)
                         held = found if isinstance(found, Lock) else None
-                        answer = (
-                            LockResult.YES
-                            if held
-                            else LockResult.BUSY
-                            if isinstance(found, Busy)
-                            else LockResult.UNKNOWN
-                        )
+                        answer = _make_lock_result(found)
                     case ReadTail():
                         answer = await self.read_tail(name)
                     case WriteRequest(record, locked):
@@ -215,6 +212,7 @@ def get_retry_stream(name: str) -> str:
     return make_stream_name("retries", name)
 
 
-def list_revoked_tokens(pending: Pending, tries: Sequence[Settled]) -> tuple[str, ...]:
-    """Return the tokens of the "launched" records that must be revoked to make an attempt pending again."""
-    return (*pending.revoked_tokens, *(record.token for record in tries))
+def _make_lock_result(found: object) -> LockResult:
+    if isinstance(found, Lock):
+        return LockResult.YES
+    return LockResult.BUSY if isinstance(found, Busy) else LockResult.UNKNOWN

@@ -17,7 +17,7 @@ HOLD_INTERVAL: Final[Seconds] = 1.0
 
 
 class Reservations:
-    """Holds each job's place in the admission queue, from the time that its retry is due until it is launched."""
+    """The places of due retries in the admission queue. A retry keeps its place until it is launched."""
 
     def __init__(self, admissions: Admissions, clock: Clock) -> None:
         self._admissions = admissions

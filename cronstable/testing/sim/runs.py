@@ -16,8 +16,9 @@ from cronstable.engine.gate.gate import CHECKS, make_final
 from cronstable.engine.journal.deferred_ends import DeferredEnds
 from cronstable.engine.occurrences.due import BACKWARD_LIMIT, DueOccurrence, DueQueue, Missed
 from cronstable.engine.retry.reservations import Reservations
-from cronstable.engine.retry.rules import policy
-from cronstable.engine.retry.rules.policy import GateAnswer, Relaunch, RetryEvent, RetrySequence
+from cronstable.engine.retry.rules import sequence as retry
+from cronstable.engine.retry.rules.policy import read_retry_policy
+from cronstable.engine.retry.rules.sequence import GateAnswer, Relaunch, RetryEvent, RetrySequence
 from cronstable.engine.runs.launcher import HeldClaim
 from cronstable.engine.runs.rules.overlap import REPLACE_GRACE, Enqueue, QueueFull, Replace, SkipOverlap, decide_overlap
 from cronstable.engine.schedule.scheduler import MAX_SLEEP
@@ -218,7 +219,7 @@ class SimScheduler:
         key = attempt.make_key(attempt.run_id or self._rng.token(8))
         run = _ActiveRun(job, key, self._process.now().wall, ahead, queued)
         self._runs.setdefault(job.name, []).append(run)
-        self._step_retries(job.name, policy.Admitted(key, policy.read_retry_policy(job.options.raw)))
+        self._step_retries(job.name, retry.Admitted(key, read_retry_policy(job.options.raw)))
         self._admissions.on_admitted(job, key)
         self._process.start(self._run(run, attempt, decision, claim))
         return decision
@@ -302,30 +303,30 @@ class SimScheduler:
 
     def stop_retries(self) -> None:
         for name in tuple(self._sequences):
-            self._step_retries(name, policy.SequenceEnded())
+            self._step_retries(name, retry.SequenceEnded())
 
     def _on_run_ended(self, row: RunRecord) -> None:
         name, key = row.key.job, row.key
         if self._process.stopping and name in self._sequences:
-            self._step_retries(name, policy.SequenceEnded())
+            self._step_retries(name, retry.SequenceEnded())
         if row.outcome is Outcome.CANCELLED:
-            self._step_retries(name, policy.RunDropped(key))
+            self._step_retries(name, retry.RunDropped(key))
         elif row.outcome is Outcome.FAILURE:
-            self._step_retries(name, policy.Failed(key))
+            self._step_retries(name, retry.Failed(key))
         else:
-            self._step_retries(name, policy.Succeeded(key))
+            self._step_retries(name, retry.Succeeded(key))
 
     def _on_run_refused(self, run: _ActiveRun, decision: Decision) -> None:
         name, key = run.job.name, run.key
         if decision.reason in (Reason.STOPPING, Reason.DISABLED):
-            self._step_retries(name, policy.SequenceEnded())
+            self._step_retries(name, retry.SequenceEnded())
         elif key.trigger is Trigger.RETRY:
             answer = self._decide_retry(run.job)[0]
             self._step_retries(
-                name, policy.RetryRefused(key, GateAnswer.MOVED if answer is GateAnswer.MOVED else GateAnswer.NOT_NOW)
+                name, retry.RetryRefused(key, GateAnswer.MOVED if answer is GateAnswer.MOVED else GateAnswer.NOT_NOW)
             )
         else:
-            self._step_retries(name, policy.RunDropped(key))
+            self._step_retries(name, retry.RunDropped(key))
 
     def run_retries(self) -> Steps[None]:
         while True:
@@ -346,12 +347,12 @@ class SimScheduler:
         attempt = Attempt(job, Cause.RETRY, first.scheduled_at, number, first.run_id, on_over=on_over)
         if answer is GateAnswer.GO and not self._reservations.reserve(attempt, partial(self._on_admission, name)):
             return
-        if isinstance(self._step_retries(name, policy.RetryDue(answer)), Relaunch):
+        if isinstance(self._step_retries(name, retry.RetryDue(answer)), Relaunch):
             self._dispatch(attempt, decision)
 
     def _on_admission(self, name: str, answer: Decision) -> None:
         if answer.verdict is Verdict.SKIP:
-            self._step_retries(name, policy.SequenceEnded())
+            self._step_retries(name, retry.SequenceEnded())
         self._retry_wake.set()
 
     def _on_retry_over(self, first: RunKey, refusal: Decision | None) -> None:
@@ -359,7 +360,7 @@ class SimScheduler:
         if refusal is not None and sequence is not None and sequence.first == first:
             is_taken = refusal.reason is Reason.CLAIM_TAKEN
             self._step_retries(
-                first.job, policy.AlreadyClaimed() if is_taken else policy.RetryRefused(None, GateAnswer.NOT_NOW)
+                first.job, retry.AlreadyClaimed() if is_taken else retry.RetryRefused(None, GateAnswer.NOT_NOW)
             )
 
     def _decide_retry(self, job: Job) -> tuple[GateAnswer, Decision]:
@@ -369,9 +370,9 @@ class SimScheduler:
         gone = self._world.elects and gate.has_job_moved(job.name, self._lease.view())
         return (GateAnswer.MOVED if gone else GateAnswer.NOT_NOW), decision
 
-    def _step_retries(self, name: str, event: RetryEvent) -> policy.Action:
+    def _step_retries(self, name: str, event: RetryEvent) -> retry.Action:
         before = self._sequences.get(name)
-        sequence, action = policy.step(before, event, self._process.now().boot)
+        sequence, action = retry.step(before, event, self._process.now().boot)
         if not isinstance(action, Relaunch):
             self._reservations.cancel(name)
         if sequence is None:

@@ -64,7 +64,7 @@ class Settle(Struct, frozen=True):
 
 
 class Rearm(Struct, frozen=True):
-    """Action: resume this host's own pending attempt, which is due in ``delay`` seconds."""
+    """Action: resume this node's own pending attempt, which is due in ``delay`` seconds."""
 
     delay: Seconds
 
@@ -97,9 +97,9 @@ def decide_at_startup(record: Pending, facts: JobFacts, *, boot_id: str | None, 
 def decide_in_scan(
     record: OpenRecord, facts: JobFacts, *, grace: Seconds | None, now: float
 ) -> TakeOver | Settle | Leave:
-    """Decide what to do with an open attempt that this process does not hold, on the node that owns the job.
+    """Decide what to do with an open attempt that this daemon does not hold, on the node that owns the job.
 
-    ``grace``: how overdue the attempt must be, or None if no process holds it. ``now`` is in wall seconds.
+    ``grace``: how overdue the attempt must be, or None if no daemon holds it. ``now`` is in wall seconds.
     """
     planned = record.planned
     if (reason := _find_later_run(planned, facts, now)) is not None:
@@ -151,27 +151,30 @@ def _find_later_run(planned: PlannedAttempt, facts: JobFacts, now: float) -> Set
     """Return how a later run has ended the wait for the attempt, or None."""
     runs = [run for run in facts.runs if run.key.run_id]
     since = [run for run in runs if planned.armed_at < (run.started_at or 0) <= now + CLOCK_TOLERANCE]
-    at, current = planned.scheduled_at, facts.current
-    if any(planned.is_reached_by(run.key) for run in (runs if at else since)):
+    if any(planned.is_reached_by(run.key) for run in (runs if planned.scheduled_at else since)):
         return SettleReason.LAUNCHED
     past = (run for run in runs if run.finished_at <= now + CLOCK_TOLERANCE)
     if any(ends_sequence(run, planned.make_first_key(run.key.job), planned.armed_at) for run in past):
         return SettleReason.SUCCEEDED
-    if at is None:
-        begun = [*(run.key for run in since), *(() if current is None else (current,))]
-        is_newer = any(key.scheduled_at is not None or key.trigger is Trigger.REBOOT for key in begun)
-    else:
-        later = since if facts.policy.is_repeated(planned.attempt) else runs
-        is_newer = has_newer_occurrence(
-            [*(run.key for run in later), *(() if current is None else (current,))], at, now
-        )
-        # An occurrence that a wrong clock started early is older than one that began after the correction.
-        is_newer |= at > now + CLOCK_TOLERANCE + TAKEOVER_GRACE and current is not None
-    return SettleReason.SUPERSEDED_BY_RUN if is_newer else None
+    counts_all_runs = planned.scheduled_at is not None and not facts.policy.is_repeated(planned.attempt)
+    is_superseded = _is_superseded(planned, runs if counts_all_runs else since, facts.current, now)
+    return SettleReason.SUPERSEDED_BY_RUN if is_superseded else None
+
+
+def _is_superseded(planned: PlannedAttempt, runs: Sequence[RunRecord], current: RunKey | None, now: float) -> bool:
+    """Return True if one of ``runs``, or this node's sequence ``current``, stands for newer work than the attempt."""
+    keys = [run.key for run in runs]
+    if current is not None:
+        keys.append(current)
+    if planned.scheduled_at is None:
+        return any(key.scheduled_at is not None or key.trigger is Trigger.REBOOT for key in keys)
+    # An occurrence that a wrong clock started early is older than one that began after the correction.
+    was_early = planned.scheduled_at > now + CLOCK_TOLERANCE + TAKEOVER_GRACE
+    return has_newer_occurrence(keys, planned.scheduled_at, now) or (was_early and current is not None)
 
 
 def ends_sequence(run: RunRecord, first: RunKey, since: float) -> bool:
-    """Return True if the run has done the work of the sequence ``first`` after ``since``. One of them is manual."""
+    """Return True if ``run`` or ``first`` is manual, and ``run`` has done the work of ``first`` after ``since``."""
     is_manual = None in (run.key.scheduled_at, first.scheduled_at) and run.key.trigger is not Trigger.REBOOT
     return is_manual and is_done(run) and run.finished_at > since and stands_for(run.key, first)
 

@@ -83,11 +83,16 @@ class ChangeResult(Enum):
 
     DONE = "done"
     GONE = "gone"
-    """Another process was first."""
+    """Another daemon was first."""
     BUSY = "busy"
-    """Another process holds the lock."""
+    """Another daemon holds the lock."""
     UNKNOWN = "unknown"
     """The store did not answer. The record may have been written, or may be written later."""
+
+    @property
+    def is_final(self) -> bool:
+        """True if another try would change nothing."""
+        return self in (ChangeResult.DONE, ChangeResult.GONE)
 
 
 class LaunchVerdict(Enum):
@@ -96,23 +101,23 @@ class LaunchVerdict(Enum):
     GO = "go"
     LATER = "later"
     GONE = "gone"
-    """Another process owns, has launched or has ended the attempt. Drop it without a report or a record."""
+    """Another daemon owns, has launched or has ended the attempt. Drop it without a report or a record."""
     UNKNOWN = "unknown"
     """No store can rule out an earlier start. Give the attempt up, and report that."""
 
 
-def take_without_lock(launched: Settled, *, fail_closed: bool) -> Generator[StoreRequest, StoreAnswer, LaunchVerdict]:
+def launch_without_lock(launched: Settled, *, fail_closed: bool) -> Generator[StoreRequest, StoreAnswer, LaunchVerdict]:
     """Record an attempt as launched, without the lock. Use this when no other node can take it over."""
     written = yield WriteRequest(launched, locked=False)
     return LaunchVerdict.GO if written is WriteResult.YES or not fail_closed else LaunchVerdict.LATER
 
 
-def take(
+def launch(
     pending: Pending, launched: Settled, *, tries: Sequence[Settled], is_stored: bool, fail_closed: bool
 ) -> Generator[StoreRequest, StoreAnswer, LaunchVerdict]:
-    """Record an attempt as launched in a shared store, if this process still owns it.
+    """Record an attempt as launched in a shared store, if this daemon still owns it.
 
-    ``tries``: this process's earlier unconfirmed ``launched`` records. ``is_stored``: the store confirmed ``pending``.
+    ``tries``: this daemon's earlier unconfirmed ``launched`` records. ``is_stored``: the store confirmed ``pending``.
     Otherwise that record may be missing. If the store does not answer, the attempt runs unless ``fail_closed``.
     """
     fallback = LaunchVerdict.LATER if fail_closed else LaunchVerdict.GO
@@ -121,34 +126,35 @@ def take(
         return LaunchVerdict.LATER
     tail = yield ReadTail()
     if not isinstance(tail, Tail):
-        taken = fallback
+        verdict = fallback
     elif not _is_owned(tail, pending, tries, is_stored=is_stored):
-        taken = LaunchVerdict.GONE
+        verdict = LaunchVerdict.GONE
     else:
         match (yield WriteRequest(launched, locked=locked is LockResult.YES)):
             case WriteResult.YES:
-                taken = LaunchVerdict.GO
+                verdict = LaunchVerdict.GO
             case WriteResult.NOT_SENT:
-                taken = LaunchVerdict.LATER
+                verdict = LaunchVerdict.LATER
             case _:
-                taken = fallback
+                verdict = fallback
     if locked is LockResult.YES:
         yield UnlockRequest()
-    return taken
+    return verdict
 
 
 def _is_owned(tail: Tail, pending: Pending, tries: Sequence[Settled], *, is_stored: bool) -> bool:
+    """Return True if ``pending`` is the state of its sequence, or may be missing and no other node has the attempt."""
     latest = find_latest(tail.records, pending.planned.first_run_id, tries)
     if latest == pending:
         return True
     if is_closed(tail.records, pending.planned, tries):
         return False
-    if isinstance(latest, Pending) and (latest.claimed_from, latest.planned.attempt) == (
-        pending.host,
-        pending.planned.attempt,
-    ):
-        return False
-    return not is_stored and pending not in tail.records
+    was_taken_over = (
+        isinstance(latest, Pending)
+        and latest.claimed_from == pending.host
+        and latest.planned.attempt == pending.planned.attempt
+    )
+    return not was_taken_over and not is_stored and pending not in tail.records
 
 
 def take_over(
@@ -165,7 +171,7 @@ def take_over(
 def hand_over(
     pending: Pending, record: Handoff, tries: Sequence[Settled], *, is_stored: bool
 ) -> Generator[StoreRequest, StoreAnswer, ChangeResult]:
-    """Offer an attempt to the job's new owner, if this process still owns it. See ``take`` for the arguments."""
+    """Offer an attempt to the job's new owner, if this daemon still owns it. See ``launch`` for the arguments."""
     return _append_if(record, lambda tail: _is_owned(tail, pending, tries, is_stored=is_stored))
 
 

@@ -42,7 +42,7 @@ class SettleReason(StrEnum):
 
 
 class FailedRun(Struct, frozen=True, array_like=True):
-    """The run that an attempt follows. It is enough for a report, because the run's history row may be lost."""
+    """A summary of the run that an attempt follows. It is enough for a report, in case the history row is lost."""
 
     run_id: str
     scheduled_at: EpochSeconds | None
@@ -121,8 +121,7 @@ class Pending(Struct, frozen=True, rename="camel"):
     """A record that ``host`` is waiting to launch an attempt. ``token`` is unique to the record.
 
     ``claimed_from``: the previous owner. ``boot_id``: the host's operating system boot, if known.
-    ``revoked_tokens``: tokens of "launched" records that this record revokes, because the attempt did not start after
-    all.
+    ``revoked_tokens``: tokens of "launched" records that this record revokes, because the attempt did not start.
     ``logged_in``: the fence of a term in which the claim log had the outbox entry. Only a local store has it.
     """
 
@@ -252,6 +251,7 @@ def find_latest(tail: Sequence[RetryRecord], first_run_id: str, tries: Sequence[
 
 
 def _replaces(record: RetryRecord, earlier: RetryRecord) -> bool:
+    """Return True if ``record`` becomes the state of its sequence in place of ``earlier``."""
     number, before = (each.attempt if isinstance(each, Settled) else each.planned.attempt for each in (record, earlier))
     if number is None or before is None:
         return True
@@ -265,7 +265,7 @@ def _replaces(record: RetryRecord, earlier: RetryRecord) -> bool:
 
 
 def is_closed(tail: Sequence[RetryRecord], planned: PlannedAttempt, tries: Sequence[Settled] = ()) -> bool:
-    """Return True if the attempt was launched or has ended. ``tries`` are this process's unconfirmed launches."""
+    """Return True if the attempt was launched or has ended. ``tries`` are this daemon's unconfirmed launches."""
     latest = find_latest(tail, planned.first_run_id, tries)
     if isinstance(latest, Settled):
         return latest.attempt is None or latest.attempt >= planned.attempt

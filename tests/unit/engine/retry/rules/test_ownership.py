@@ -40,9 +40,9 @@ from cronstable.engine.retry.rules.ownership import (
     WriteResult,
     close,
     hand_over,
-    take,
+    launch,
+    launch_without_lock,
     take_over,
-    take_without_lock,
 )
 from cronstable.engine.retry.rules.policy import RetryPolicy
 from cronstable.engine.retry.rules.records import (
@@ -100,14 +100,14 @@ TAKES: list[tuple[tuple[StoreAnswer, ...], bool, LaunchVerdict]] = [
 def test_launch_requires_stored_ownership(
     answers: tuple[StoreAnswer, ...], fail_closed: bool, expected: LaunchVerdict
 ) -> None:
-    asked, taken = drive(take(OWN, LAUNCHED, tries=(), is_stored=True, fail_closed=fail_closed), *answers)
+    asked, taken = drive(launch(OWN, LAUNCHED, tries=(), is_stored=True, fail_closed=fail_closed), *answers)
     assert taken is expected
     assert (UnlockRequest() in asked) == (answers[0] is LockResult.YES)
 
 
 def test_unconfirmed_attempt_is_owned_unless_another_node_wrote_later() -> None:
     def taken(*records: RetryRecord) -> LaunchVerdict:
-        move = take(OWN, LAUNCHED, tries=(), is_stored=False, fail_closed=False)
+        move = launch(OWN, LAUNCHED, tries=(), is_stored=False, fail_closed=False)
         answers = (LockResult.YES, Tail(records), WriteResult.YES, None)
         ours = THEIRS not in records
         found = drive(move, *(answers if ours else (*answers[:2], None)))[1]
@@ -128,7 +128,7 @@ def test_unconfirmed_attempt_is_owned_unless_another_node_wrote_later() -> None:
     ],
 )
 def test_unshared_store_needs_no_lock(written: WriteResult, fail_closed: bool, expected: LaunchVerdict) -> None:
-    asked, taken = drive(take_without_lock(LAUNCHED, fail_closed=fail_closed), written)
+    asked, taken = drive(launch_without_lock(LAUNCHED, fail_closed=fail_closed), written)
     assert (asked, taken) == ([WriteRequest(LAUNCHED, locked=False)], expected)
 
 
@@ -150,7 +150,7 @@ def test_takeover_requires_an_unchanged_sequence() -> None:
 
 def test_late_write_does_not_revive_a_launched_attempt() -> None:
     assert change(take_over(OWN, THEIRS, ()), LAUNCHED, OWN) == ([], ChangeResult.GONE)
-    move = take(OWN, replace(LAUNCHED, token="a9"), tries=(), is_stored=False, fail_closed=False)
+    move = launch(OWN, replace(LAUNCHED, token="a9"), tries=(), is_stored=False, fail_closed=False)
     assert drive(move, LockResult.YES, Tail((LAUNCHED, OWN)), None)[1] is LaunchVerdict.GONE
     again = replace(OWN, token="a8", revoked_tokens=("a2",))
     assert change(take_over(again, THEIRS, ()), OWN, LAUNCHED, again)[1] is ChangeResult.DONE
@@ -312,7 +312,7 @@ class Node:
         launched = Settled(SettleReason.LAUNCHED, self.name, world.token(), store.now, own.planned.attempt, "run0")
         self.taken = True
         taken = yield from self._drive(
-            take(own, launched, tries=self.tries, is_stored=self.is_stored, fail_closed=world.fail_closed)
+            launch(own, launched, tries=self.tries, is_stored=self.is_stored, fail_closed=world.fail_closed)
         )
         self.tries = (*self.tries, launched)
         match taken:

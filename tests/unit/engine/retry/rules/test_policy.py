@@ -11,7 +11,8 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from cronstable.election.rules.gate import has_job_moved
-from cronstable.engine.retry.rules.policy import (
+from cronstable.engine.retry.rules.policy import RetryPolicy, read_retry_policy
+from cronstable.engine.retry.rules.sequence import (
     Abandon,
     Action,
     Admitted,
@@ -26,14 +27,12 @@ from cronstable.engine.retry.rules.policy import (
     Resumed,
     RetryDue,
     RetryEvent,
-    RetryPolicy,
     RetryRefused,
     RetrySequence,
     RetryWait,
     RunDropped,
     SequenceEnded,
     Succeeded,
-    read_retry_policy,
     step,
 )
 from cronstable.model.cluster_view import SPREAD, ClusterView

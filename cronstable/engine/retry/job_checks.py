@@ -1,0 +1,77 @@
+"""Tells the retries whether a job is still this node's to run, and whether a reload has changed it."""
+
+from __future__ import annotations
+
+from attrs import define
+
+from cronstable.config.current import Current
+from cronstable.election.manager import ClusterManager
+from cronstable.engine.gate.gate import Gate
+from cronstable.engine.retry.rules.sequence import EndReason, GateAnswer
+from cronstable.engine.scope import JobScopes
+from cronstable.model.decision import Reason, Verdict
+from cronstable.model.fingerprint import hash_job
+from cronstable.model.job import ClusterPolicy, Job
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class JobChecks:
+    """The questions that the retries ask the gate and the election."""
+
+    _current: Current
+    _gate: Gate
+    _cluster: ClusterManager
+    _scopes: JobScopes
+
+    def get_loaded(self, job: Job) -> Job:
+        """Return the job as the gate has it now. It must not have been removed."""
+        return self._gate.jobs[job.name]
+
+    def detect_change(self, job: Job) -> EndReason | None:
+        """Return how the configured job differs from ``job``, or None if it is the same."""
+        loaded = self._gate.jobs.get(job.name)
+        if loaded is None:
+            return EndReason.JOB_REMOVED
+        if not loaded.options.enabled:
+            return EndReason.DISABLED
+        is_same = loaded is job or hash_job(loaded) == hash_job(job)
+        return None if is_same else EndReason.CONFIG_CHANGED
+
+    def is_owner(self, job: Job) -> bool:
+        """Return True if the election lets this node run the job."""
+        return self._gate.check_leadership(job).verdict is Verdict.RUN
+
+    def has_moved(self, job: Job) -> bool:
+        """Return True if another node owns the job. A lease that still names this node after a crash does not count."""
+        decision = self._gate.check_leadership(job)
+        names_other_node = decision.evidence.get("leader", "") not in (None, self._current.node)
+        return decision.verdict is not Verdict.RUN and names_other_node and self._gate.has_moved(job)
+
+    def check_gate(self, job: Job) -> GateAnswer:
+        """Decide whether an attempt of ``job`` may start on this node now."""
+        decision = self._gate.check_ownership(job)
+        if decision.verdict is Verdict.RUN:
+            return GateAnswer.GO
+        # A handover is harmless while the lease still names this node. Abandoning the attempt is not.
+        has_moved = self._gate.has_moved(job) if self._scopes.can_move_retry(job) else self.has_moved(job)
+        return GateAnswer.MOVED if has_moved and decision.reason is not Reason.PAUSED else GateAnswer.NOT_NOW
+
+    # -- for a stored retry, whose job may have been removed ----------------------------------------------------------
+
+    def decides_about(self, name: str) -> bool:
+        """Return True if this node owns the job, or if the job was removed and this node leads."""
+        if (job := self._gate.jobs.get(name)) is not None:
+            return self.is_owner(job)
+        view = self._cluster.view()
+        return view is not None and view.is_leader
+
+    def has_other_owner(self, name: str) -> bool:
+        """Return True if the job exists, and the election has given it to another daemon."""
+        job = self._gate.jobs.get(name)
+        return job is not None and self._gate.has_moved(job)
+
+    def is_only_claimant(self, name: str) -> bool:
+        """Return True if this node holds the claim log's term, and the job's policy allows no start without a claim."""
+        job, claims = self._gate.jobs.get(name), self._cluster.claims
+        has_term = claims is not None and claims.term is not None
+        return has_term and job is not None and job.options.cluster_policy is ClusterPolicy.LEADER
