@@ -12,7 +12,7 @@ from cronstable.engine.retry.ends import ReportFailure
 from cronstable.engine.retry.outbox import RetryOutbox
 from cronstable.engine.retry.record_log import RetryLog
 from cronstable.engine.retry.rules.ownership import hand_over
-from cronstable.engine.retry.rules.records import Handoff, SettleReason
+from cronstable.engine.retry.rules.records import Handoff, Pending, SettleReason
 from cronstable.engine.retry.saved.closing import LOCK_RETRY_DELAY, RetryClosing
 from cronstable.engine.retry.saved.saving import STORE_RETRY_DELAY, SavedRetries
 from cronstable.engine.retry.saved.states import PendingWrite, RetryState, SavedRetry
@@ -43,7 +43,9 @@ class RetryLeaving:
         if (retry := self._saved.pop(name)) is None:
             return
         if retry.launches:
-            retry = self._revoke_launches(retry)
+            # The store may list it as launched, although it has not started.
+            self._retry_outbox.remove(retry.pending)
+            retry = retry.continue_as(RetryState.LEFT, self._make_revoking_record(retry))
         else:
             retry.move_to(RetryState.LEFT)
         if self._saved.must_be_logged(retry):
@@ -55,12 +57,9 @@ class RetryLeaving:
             if retry.pending.revoked_tokens:
                 self._saved.start_writing(retry)
 
-    def _revoke_launches(self, retry: SavedRetry) -> SavedRetry:
-        """Return the retry as LEFT, with a new "pending" record. The store may list it as launched."""
-        token, revoked_tokens = self._retry_log.make_token(), retry.list_revoked_tokens()
-        self._retry_outbox.remove(retry.pending)
-        pending = replace(retry.pending, token=token, revoked_tokens=revoked_tokens, logged_in=None)
-        return retry.continue_as(RetryState.LEFT, pending)
+    def _make_revoking_record(self, retry: SavedRetry) -> Pending:
+        token = self._retry_log.make_token()
+        return replace(retry.pending, token=token, revoked_tokens=retry.list_revoked_tokens(), logged_in=None)
 
     def hand_over(self, name: str, report: ReportFailure) -> None:
         """Offer the job's retry to its new owner. ``finish`` calls ``report`` if nothing can keep it."""

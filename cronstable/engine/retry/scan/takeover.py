@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import assert_never
 
 from attrs import define
@@ -19,6 +19,7 @@ from cronstable.engine.retry.rules.decisions import (
     decide_in_scan,
     is_duplicate,
 )
+from cronstable.engine.retry.rules.ownership import Tail
 from cronstable.engine.retry.rules.records import (
     Handoff,
     OpenRecord,
@@ -73,6 +74,10 @@ class RetryTakeover:
         tail = await self._retry_log.read_tail(name)
         if tail is None and (not inherited or self._retry_log.state.fail_closed):
             return RETRY_DELAY
+        return await self._check_records(name, tail, inherited)
+
+    async def _check_records(self, name: str, tail: Tail | None, inherited: Mapping[str, Handoff]) -> Seconds | None:
+        """Resolve the open retries in the stream and the offers. ``tail`` is None if the store did not answer."""
         stored = () if tail is None else tail.records
         offers = [offer for offer in inherited.values() if not is_duplicate(offer, stored)]
         records = list_open((*offers, *stored))
