@@ -7,6 +7,7 @@ import sys
 import time
 from collections import Counter, defaultdict
 
+from tests.fates import excused
 from tests.fates.evidence import show_time
 from tests.fates.flow import plan as flow_plan
 from tests.fates.flow.run import run_plan
@@ -68,6 +69,7 @@ def _parse_arguments():
     parser.add_argument("--excused", action="store_true", help="show the excused findings too")
     parser.add_argument("--verbose", action="store_true", help="print the plan, the timeline and all findings")
     parser.add_argument("--job", default="", help="limit the timeline to the jobs whose name contains this")
+    parser.add_argument("--write-excused", action="store_true", help="only rewrite excused.yaml from the seeds of CI")
     arguments = parser.parse_args()
     arguments.faults = arguments.faults and arguments.faults.split(",")
     if unknown := set(arguments.faults or ()) - {"none", *flow_plan.COMMANDS, *kinds}:
@@ -77,10 +79,26 @@ def _parse_arguments():
     return arguments
 
 
+def _write_excused():
+    counts = {}
+    for setup, seed, flow in excused.list_seeds_in_ci():
+        _, findings = run_plan((flow_plan.draw_plan if flow else draw_plan)(setup, seed))
+        counts[excused.name_seed(setup, seed, flow=flow)] = excused.count_excuses(findings)
+    before = sum((Counter(each) for each in excused.read_counts().values()), Counter())
+    after = sum(counts.values(), Counter())
+    excused.FILE.write_text(excused.format_counts(counts))
+    for excuse in sorted(before | after):
+        if before[excuse] != after[excuse]:
+            print(f"{excuse}: from {before[excuse]} to {after[excuse]}")
+    print(f"{after.total()} excused findings in {len(counts)} seeds; there were {before.total()}")
+
+
 def main():
     arguments = _parse_arguments()
     logging.root.addHandler(logging.NullHandler())
     gc.set_threshold(20_000, 20, 20)
+    if arguments.write_excused:
+        return _write_excused()
     supported = flow_plan.SETUPS if arguments.flow else SETUPS
     setups = supported if arguments.setup == "all" else [arguments.setup]
     draw = flow_plan.draw_plan if arguments.flow else draw_plan

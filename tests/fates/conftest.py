@@ -4,8 +4,7 @@ import os
 
 import pytest
 
-SEEDS_IN_CI = {"both": 12, "log": 15, "single": 30}
-"""About twenty CPU seconds for each set-up."""
+from tests.fates.excused import SEEDS_IN_CI
 
 
 def pytest_generate_tests(metafunc):

@@ -3,6 +3,19 @@
 #   python -m tests.fates --setup both --seed 17 --print-plan     # an entry for this file
 #   python -m tests.fates --case "the log is lost" --verbose      # the timeline of an entry
 
+a frozen leader returns with several results:
+  setup: log
+  seed: 0
+  machines: ab
+  jobs:
+    - {name: first, period: 30, offset: 20, lasts: 8.0}
+    - {name: second, period: 30, offset: 20, lasts: 8.0}
+    - {name: third, period: 30, offset: 20, lasts: 8.0}
+    - {name: fourth, period: 30, offset: 20, lasts: 8.0}
+    - {name: fifth, period: 30, offset: 20, lasts: 8.0}
+  faults:
+    - {kind: freeze, at: 22.0, length: 25.0}
+
 a clock jumps forward before the downtime is settled:
   setup: single
   seed: 892

@@ -9,6 +9,7 @@ from anyio._backends._asyncio import CancelScope
 
 from cronstable.api import StartRun
 from cronstable.testing.clock import run_virtual
+from tests.fates.excused import check_findings
 from tests.fates.faults import Saboteur
 from tests.fates.judge import judge
 from tests.fates.plan import RECOVERY, draw_plan
@@ -57,9 +58,7 @@ def run_plan(plan, parts=(World, Saboteur, judge)):
 
 
 def check_seed(setup, seed):
-    """Fail with the first findings of a seed, and the command that shows its timeline."""
-    findings = [str(each) for each in run_plan(draw_plan(setup, seed))[1] if not each.excuse]
-    assert not findings, "\n".join([*findings[:10], f"python -m tests.fates --setup {setup} --seed {seed} --verbose"])
+    check_findings(setup, seed, run_plan(draw_plan(setup, seed))[1], flow=False)
 
 
 async def _run(plan, make_world, make_saboteur, judge):

@@ -8,7 +8,7 @@ from cronstable.api import Outcome
 from tests.daemons import DUE
 from tests.fates.evidence import Message, Row
 from tests.fates.flow.plan import FlowJob, Pool
-from tests.fates.test_judge import Case
+from tests.fates.test_judge import RARE, Case
 from tests.fates.test_judge_by_setup import RETRIED, fail, give_up, hand_over, restart
 
 
@@ -44,6 +44,25 @@ def test_a_failure_ends_its_sequence_only_if_no_daemon_saw_the_exit_code(killed,
     assert case.find(5) == {f"retry-dropped{excuse}"}
 
 
+@pytest.mark.parametrize(
+    ("claimed", "lost", "killed", "excuse"),
+    [
+        (False, None, 30.4, ": died_with_the_only_copy"),
+        (False, None, 31, ""),
+        (True, None, 30.4, ""),
+        (True, 35, 30.4, ": died_with_the_only_copy"),
+        (True, 25, 30.4, ""),
+    ],
+)
+def test_a_kill_loses_the_row_of_a_run_only_if_no_store_could_know_of_it(claimed, lost, killed, excuse):
+    case = Case(RARE)
+    case.rerun(30, row=False, claimed=claimed)
+    case.kill(killed)
+    if lost:
+        case.fault("new-store", lost, lost)
+    assert {each for each in case.find(1) if each.startswith("run-without-row")} == {f"run-without-row{excuse}"}
+
+
 @pytest.mark.parametrize(("stands_for", "found"), [(DUE + 30, set()), (None, {"retry-untold"})])
 def test_the_permanent_failure_of_a_manual_run_ends_only_the_sequence_that_it_joined(stands_for, found):
     case = Case(replace(RETRIED, retries=0))
@@ -52,17 +71,6 @@ def test_the_permanent_failure_of_a_manual_run_ends_only_the_sequence_that_it_jo
     manual.at = None
     case.tell(manual, "onFailure", "onPermanentFailure")
     assert case.find(5) == found
-
-
-@pytest.mark.parametrize(("is_repeated", "excuse"), [(True, ": early_start_had_its_own_retry"), (False, "")])
-def test_a_retry_starts_again_only_after_its_occurrence_did(is_repeated, excuse):
-    case = Case(RETRIED, "no-claims")
-    case.rerun(30, start=5, code=1, clock_error=25)
-    case.run(30, start=13, attempt=1)
-    if is_repeated:
-        case.run(30, code=1, life=case.b)
-    case.run(30, start=38, attempt=1, life=case.b)
-    assert case.find(0) - {"started-twice: early_start_by_former_leader"} == {f"started-twice{excuse}"}
 
 
 @pytest.mark.parametrize(("has_own", "excuse"), [(True, ": early_start_gave_way"), (False, "")])

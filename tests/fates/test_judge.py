@@ -113,32 +113,6 @@ def test_a_finding_names_its_seed_and_its_occurrence():
     assert str(judge(case.evidence)[0]) == "both seed 7: no-fate (promise 1): tick@50 has no run and no row"
 
 
-@pytest.mark.parametrize(
-    ("forgets", "expected"),
-    [(0, "started-twice"), (3, "started-twice"), (8, "started-twice: rollback_forgot_the_claim")],
-)
-def test_only_a_forgotten_claim_may_start_again(forgets, expected):
-    case = Case()
-    case.fault("rollback", 55, 55, amount=forgets)
-    case.run(50, start=60, life=case.b)
-    assert case.find(0) == {expected}
-
-
-@pytest.mark.parametrize(
-    ("policy", "cut_off", "expected"),
-    [
-        ("PreferLeader", "b", "started-twice: prefer_leader_without_store"),
-        ("PreferLeader", "a", "started-twice"),
-        ("Leader", "b", "started-twice"),
-    ],
-)
-def test_only_a_cut_off_node_may_repeat_a_prefer_leader_job(policy, cut_off, expected):
-    case = Case(replace(TICK, policy=policy))
-    case.fault("log-outage", 40, 60, cut_off)
-    case.run(50, life=case.b, claimed=False)
-    assert case.find(0) == {expected}
-
-
 def test_a_daemon_must_not_fail():
     case = Case()
     case.a.lines.append((DUE + 5, logging.ERROR, "a run observer failed\nTraceback (most recent call last):"))

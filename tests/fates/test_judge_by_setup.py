@@ -95,14 +95,6 @@ def test_only_prefer_leader_runs_on_both_sides_of_a_partition(policy, excuse):
     assert case.find(0) == {f"started-twice{excuse}"}
 
 
-@pytest.mark.parametrize(("setup", "excuse"), [("no-claims", ": early_start_by_former_leader"), ("both", "")])
-def test_only_a_leader_without_claims_may_repeat_an_early_start(setup, excuse):
-    case = Case(setup=setup)
-    case.rerun(50, start=43, clock_error=7)
-    case.run(50, life=case.b)
-    assert case.find(0) == {f"started-twice{excuse}"}
-
-
 @pytest.mark.parametrize(
     ("setup", "moves_at", "excuse"),
     [

@@ -9,14 +9,14 @@ import pytest
 from cronstable.api import Outcome
 from tests.daemons import DUE
 from tests.fates.evidence import Message
-from tests.fates.excuses.missed import new_name_began_under_wrong_clock
+from tests.fates.excuses.missed import lost_log_without_state, new_name_began_under_wrong_clock
 from tests.fates.excuses.rows import only_a_peer_stored_the_skip
 from tests.fates.flow.excuses import skip_was_never_stored, took_over_a_full_log
 from tests.fates.flow.truth import was_locked_out
 from tests.fates.flow.world import FlowEvidence
 from tests.fates.judge import judge
 from tests.fates.test_judge import RARE, TICK, Case
-from tests.fates.test_judge_by_setup import RETRIED, fail, give_up, restart
+from tests.fates.test_judge_by_setup import RETRIED, fail, give_up, hand_over, restart
 
 
 @pytest.mark.parametrize(("node", "start", "excuse"), [("a", 50, ": repeat_after_fault"), ("b", 50, ""), ("a", 55, "")])
@@ -90,6 +90,19 @@ def test_a_lost_log_forgets_that_a_job_was_off_only_without_a_shared_store(setup
     case.fault("new-store", 39, 39)
     case.skip(20, "fate-unknown", 40, 11, made=45)
     assert case.find(1) == {f"two-fates{excuse}"}
+
+
+@pytest.mark.parametrize(
+    ("setup", "booted", "lost", "expected"),
+    [("log", 35, 36, True), ("log", 25, 36, False), ("log", 35, 15, False), ("both", 35, 36, False)],
+)
+def test_a_lost_log_hides_an_occurrence_only_from_a_leader_that_started_after_it(setup, booted, lost, expected):
+    case = Case(RARE, setup)
+    case.kill(20)
+    case.b.start = DUE + booted
+    hand_over(case, 20, 37)
+    case.fault("new-store", lost, lost)
+    assert lost_log_without_state(case.evidence.tracks[0], DUE + 30) is expected
 
 
 @pytest.mark.parametrize(("killed", "expected"), [(60, True), (10, False), (85, False)])

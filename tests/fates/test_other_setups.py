@@ -4,14 +4,14 @@ import os
 
 import pytest
 
+from tests.fates.excused import SEEDS_IN_CI
 from tests.fates.plan import Fault, JobSpec, Plan
 from tests.fates.run import check_seed, run_plan
 
 pytestmark = pytest.mark.slow
 
-SEEDS_IN_CI = {"single-renamed": 5, "both-renamed": 2, "no-claims": 4, "local-stores": 3}
-"""About twenty-five CPU seconds in all."""
-CASES = [(s, n) for s, count in SEEDS_IN_CI.items() for n in range(int(os.environ.get("CRONSTABLE_FATE_SEEDS", count)))]
+SETUPS = ("single-renamed", "both-renamed", "no-claims", "local-stores")
+CASES = [(s, n) for s in SETUPS for n in range(int(os.environ.get("CRONSTABLE_FATE_SEEDS", SEEDS_IN_CI[s])))]
 
 
 @pytest.mark.parametrize(("setup", "number"), CASES)

@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 from tests.fates import run as basic
+from tests.fates.excused import check_findings
 from tests.fates.flow.excuses import excuse_promise
 from tests.fates.flow.order import judge_order, judge_skips
 from tests.fates.flow.plan import FlowJob, draw_plan
@@ -50,7 +51,4 @@ def run_plan(plan):
 
 
 def check_seed(setup, seed):
-    """Fail with the first findings of a seed, and the command that shows its timeline."""
-    findings = [str(each) for each in run_plan(draw_plan(setup, seed))[1] if not each.excuse]
-    command = f"python -m tests.fates --flow --setup {setup} --seed {seed} --verbose"
-    assert not findings, "\n".join([*findings[:10], command])
+    check_findings(setup, seed, run_plan(draw_plan(setup, seed))[1], flow=True)

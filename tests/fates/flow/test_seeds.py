@@ -5,12 +5,11 @@ import os
 import pytest
 
 from tests.fates import plan as basic
+from tests.fates.excused import FLOW_SEEDS_IN_CI
 from tests.fates.flow.plan import COMMANDS, EDITS, SETUPS, WHEN, draw_plan, get_parents
 from tests.fates.flow.run import check_seed
 
-SEEDS_IN_CI = {"both": 6, "log": 6, "single": 6}
-"""About twenty-five CPU seconds in all."""
-CASES = [(s, n) for s, count in SEEDS_IN_CI.items() for n in range(int(os.environ.get("CRONSTABLE_FLOW_SEEDS", count)))]
+CASES = [(s, n) for s in SETUPS for n in range(int(os.environ.get("CRONSTABLE_FLOW_SEEDS", FLOW_SEEDS_IN_CI[s])))]
 
 
 @pytest.mark.parametrize(

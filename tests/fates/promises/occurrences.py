@@ -10,7 +10,7 @@ from tests.fates.plan import LONGEST_STOP, TTL, WINDOW
 
 
 def judge_starts(evidence):
-    """An attempt starts at most once. No daemon fails or hangs."""
+    """Promise 0: an attempt starts at most once. No daemon fails or hangs."""
     for track in evidence.tracks:
         for runs in track.attempts.values():
             for first, second in pairwise(runs):

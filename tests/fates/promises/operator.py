@@ -4,7 +4,7 @@ from tests.fates import excuses
 
 
 def judge_pauses(evidence):
-    """No scheduled ``Leader`` run starts after a confirmed pause."""
+    """Promise 10: no scheduled ``Leader`` run starts after a confirmed pause."""
     for pause in (each for each in evidence.episodes if each.kind == "confirmed-pause"):
         for run in evidence.runs:
             is_scheduled = run.job.name == pause.job and run.job.policy == "Leader" and run.at is not None
@@ -14,7 +14,7 @@ def judge_pauses(evidence):
 
 
 def judge_drains(evidence):
-    """A drained node starts only ``EveryNode`` jobs and manual runs."""
+    """Promise 11: a drained node starts only ``EveryNode`` jobs and manual runs."""
     for drain in (each for each in evidence.episodes if each.kind == "drained"):
         for run in evidence.runs:
             is_there = run.life.node == drain.nodes and run.life.start < drain.start
@@ -28,7 +28,7 @@ def judge_drains(evidence):
 
 
 def judge_cancellations(evidence):
-    """The runs that a cancellation reports have ended within three seconds of its answer.
+    """Promise 12: the runs that a cancellation reports have ended within three seconds of its answer.
 
     A run that was queued behind another never had a process, so its row shows its end.
     """
