@@ -12,7 +12,19 @@ import psutil
 import pytest
 from hypothesis import HealthCheck, settings
 
-ORDER = ("tests/live/", "tests/packaging/", "tests/browser/", "plugins/", "tests/fates/", "")
+ORDER = (
+    "tests/live/",
+    "tests/packaging/",
+    "tests/browser/",
+    "plugins/",
+    "tests/fates/",
+    "tests/ordinary/",
+    "tests/unit/testing/",
+    "tests/lost_work/",
+    "tests/scenarios/",
+    "tests/unit/engine/",
+    "",
+)
 """The order of the folders. Those with long waits or long files come first."""
 COSTLY_FILES = 25
 """The number of rows in the table of CPU time. ``pytest -v`` lists all files."""

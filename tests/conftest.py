@@ -5,7 +5,6 @@ from __future__ import annotations
 import shutil
 import signal
 import subprocess
-import sys
 from collections.abc import Callable
 from functools import cache
 from pathlib import Path
@@ -14,6 +13,7 @@ import pytest
 
 from cronstable import __version__
 from cronstable.testing.clock import VirtualLoop
+from tests.wheels import build_wheel
 
 RELEASES = {"2.0.0": "e49558c", "2.1.0": "408771c", "2.2.0": "bef17a9", "2.3.0": "88031acc"}
 """The commit of each release, oldest first."""
@@ -71,8 +71,7 @@ def build_release(export_release: Callable[[str], Path]) -> Callable[[str], dict
     def build(version: str) -> dict[str, Path]:
         tree = export_release(version)
         for project in [tree, *tree.glob("plugins/*")]:
-            command = [sys.executable, "-m", "hatchling", "build", "--target", "wheel", "--directory", tree / "dist"]
-            subprocess.run(command, cwd=project, check=True)
+            build_wheel(project, tree / "dist")
         return {wheel.name.partition("-")[0].replace("_", "-"): wheel for wheel in tree.glob("dist/*.whl")}
 
     return build

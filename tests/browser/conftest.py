@@ -11,6 +11,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
@@ -113,11 +114,11 @@ class Daemon:
                 self.process.wait(10)
 
 
-@pytest.fixture(scope="session")
-def daemons(
+@contextmanager
+def running_daemons(
     tmp_path_factory: pytest.TempPathFactory, free_ports: Callable[[int], list[int]]
 ) -> Iterator[Callable[..., Daemon]]:
-    """Start a daemon with these jobs and sections. It runs until the last test ends."""
+    """Provide a function that starts a daemon with these jobs and sections. Stop all of them at the end."""
     running: list[Daemon] = []
 
     def start(*jobs: dict[str, Any], name: str = "node-a", web: dict[str, Any] | None = None, **more: Any) -> Daemon:
@@ -130,9 +131,20 @@ def daemons(
         one.start()
         return one
 
-    yield start
-    for one in running:
-        one.stop()
+    try:
+        yield start
+    finally:
+        for one in running:
+            one.stop()
+
+
+@pytest.fixture(scope="module")
+def daemons(
+    tmp_path_factory: pytest.TempPathFactory, free_ports: Callable[[int], list[int]]
+) -> Iterator[Callable[..., Daemon]]:
+    """Start a daemon with these jobs and sections. It runs until the last test of its file ends."""
+    with running_daemons(tmp_path_factory, free_ports) as start:
+        yield start
 
 
 HOSTILE = '<img src=x onerror="window.pwned=1">'
@@ -171,11 +183,12 @@ def spring_occurrences() -> list[datetime]:
 
 
 @pytest.fixture(scope="session")
-def node(daemons: Callable[..., Daemon]) -> Daemon:
+def node(tmp_path_factory: pytest.TempPathFactory, free_ports: Callable[[int], list[int]]) -> Iterator[Daemon]:
     """A daemon that runs alone, with a job of each kind; tests change their own job only."""
-    one = daemons(*JOBS)
-    one.wait_until_ready()
-    return one
+    with running_daemons(tmp_path_factory, free_ports) as start:
+        one = start(*JOBS)
+        one.wait_until_ready()
+        yield one
 
 
 @pytest.fixture(scope="module")

@@ -17,6 +17,7 @@ from pathlib import Path
 import pytest
 
 from tests.packaging.pages import Shell
+from tests.wheels import build_source_archive, build_wheel
 
 Wheels = Mapping[str, Path]
 Run = Callable[..., "subprocess.CompletedProcess[str]"]
@@ -48,12 +49,9 @@ def wheels(projects: Mapping[str, Path], tmp_path_factory: pytest.TempPathFactor
     built = {}
     for name, project in projects.items():
         out = tmp_path_factory.mktemp(name)
-        build = [sys.executable, "-m", "hatchling", "build", "--directory", out, "--target"]
-        succeed([*build, "sdist"], cwd=project)
-        (archive,) = out.glob("*.tar.gz")
+        archive = build_source_archive(project, out)
         succeed(["tar", "-xzf", archive], cwd=out)
-        succeed([*build, "wheel"], cwd=out / archive.name.removesuffix(".tar.gz"))
-        (built[name],) = out.glob("*.whl")
+        built[name] = build_wheel(out / archive.name.removesuffix(".tar.gz"), out)
     return built
 
 
