@@ -23,7 +23,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help venv lint format typecheck test test-slow pytest bench years endurance test-kubernetes test-install dist snapshot clean
+.PHONY: help venv lint format typecheck test test-slow test-release pytest bench years endurance test-kubernetes test-install dist snapshot snapshot-excused clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 20
@@ -41,11 +41,12 @@ $(READY): pyproject.toml $(PLUGINS)
 	$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile --no-build-isolation -e . $(addprefix -e ./,$(PLUGIN_DIRS))
 	touch $@
 
-lint: $(READY) ## run ruff, mypy --strict and the import contracts
+lint: $(READY) ## run ruff, mypy --strict, the import contracts and the limit on complexity
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(MAKE) typecheck
 	$(BIN)/lint-imports
+	$(BIN)/python tests/architecture/complexity.py cronstable $(SOURCES)
 
 typecheck: $(READY) ## run mypy --strict on the sources
 	$(BIN)/mypy cronstable $(SOURCES)
@@ -59,13 +60,16 @@ pytest: $(READY) ## run tests only; select with PYTEST_ARGS="tests/unit -x"
 
 # The tests run even if lint fails, so the last line is always pytest's summary.
 # A collection beside lint compiles the tests once. Otherwise each worker would compile them.
-test: $(READY) ## run lint and the quick tests, which need no server (seven minutes)
+test: $(READY) ## run lint and the quick tests, which need no server
 	@$(BIN)/python -m pytest --collect-only >/dev/null 2>&1 & \
 	status=0; $(MAKE) lint || status=$$?; wait; \
-	$(PYTEST) -n $(QUICK_WORKERS) -m "not ($(SLOW))" $(PYTEST_ARGS) || status=$$?; exit $$status
+	$(PYTEST) -n $(QUICK_WORKERS) -m "not ($(SLOW) or release)" $(PYTEST_ARGS) || status=$$?; exit $$status
 
-test-slow: $(READY) ## run the other tests: real daemons, servers and browsers, long scenarios and more seeds
-	$(PYTEST) -n $(WORKERS) -m "$(SLOW)" $(PYTEST_ARGS)
+test-slow: $(READY) ## run the other tests of CI: real daemons, servers and browsers, long scenarios and more seeds
+	$(PYTEST) -n $(WORKERS) -m "($(SLOW)) and not release" $(PYTEST_ARGS)
+
+test-release: $(READY) ## run the tests that repeat others on more backends or with real daemons; CI leaves them out
+	$(PYTEST) -n $(WORKERS) -m release $(PYTEST_ARGS)
 
 bench: $(READY) ## print the figures of the docs (20 minutes); select with BENCH_ARGS="idle --jobs 1000"
 	@PATH="$$PATH:$(KUBERNETES)/bin" $(BIN)/python benchmarks/bench.py $(BENCH_ARGS)
@@ -147,6 +151,9 @@ test-install: $(READY) ## try every documented way of installing, and each plugi
 snapshot: $(READY) ## update the snapshot of the public API after an addition; it fails if a release's surface is broken
 	$(BIN)/python -m pytest tests/architecture/test_released_surfaces.py
 	CRONSTABLE_WRITE_SNAPSHOTS=1 $(BIN)/python -m pytest tests/architecture/test_public_surface.py
+
+snapshot-excused: $(READY) ## count the excused findings of CI's seeds again, into tests/fates/excused.yaml
+	$(BIN)/python -m tests.fates --write-excused
 
 clean: ## remove .venv, .demo, build output and caches
 	rm -rf $(VENV) $(DEMO) build dist .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache

@@ -11,7 +11,15 @@ import pytest
 
 from tests.nested import run_pytest
 
-pytestmark = pytest.mark.integration
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.release(
+        "tests/architecture/test_released_surfaces.py",
+        "tests/unit/testing/test_released_names.py",
+        "tests/unit/testing/test_unsafe_stores.py",
+        "tests/live/test_upgrade.py",
+    ),
+]
 
 RELEASED = Path(__file__).with_name("plugin-lease")
 # The kit of the release passed both of these bugs.

@@ -28,6 +28,13 @@ RUNNERS_DEMO = [sys.executable, str(REPO / "example" / "demo" / "runners.py")]
 TIMEOUT = 120.0
 ETCD = shutil.which("etcd", path=f"{os.environ.get('PATH', '')}:/usr/bin:/usr/local/bin")
 
+ON_GOSSIP = pytest.mark.release(
+    "::test_jobs_continue_on_a_new_leader_after_a_kill",
+    "tests/live/test_gossip.py",
+    "plugins/cronstable-gossip/tests/test_cluster.py",
+)
+WITH_A_FREEZE = pytest.mark.release("::test_jobs_continue_on_a_new_leader_after_a_kill", "tests/live/test_failover.py")
+
 MOVED = re.compile(r"LEADERSHIP MOVED (node-[abc]) -> (node-[abc]), ([0-9.]+) s after (.+)")
 FIRST = re.compile(r"LEADER is (node-[abc])\b(?! \()")
 RUN = re.compile(r"(node-[abc])  ran  leader-every-second\r?\n")
@@ -99,6 +106,7 @@ def test_jobs_continue_on_a_new_leader_after_a_kill(
     assert_nothing_is_left(done.stdout)
 
 
+@WITH_A_FREEZE
 def test_late_runs_are_marked_and_nothing_is_missed(frozen: subprocess.CompletedProcess[str]) -> None:
     before, _, after = frozen.stdout.partition("SIGSTOP node-")
     assert "(late)" not in before
@@ -119,6 +127,7 @@ def test_a_killed_node_restarts_and_sigterm_hands_over(killed: subprocess.Comple
     assert_nothing_is_left(done.stdout)
 
 
+@WITH_A_FREEZE
 def test_a_frozen_leader_wakes_up_as_a_follower(frozen: subprocess.CompletedProcess[str]) -> None:
     done = frozen
     first, moved = FIRST.search(done.stdout), MOVED.search(done.stdout)
@@ -130,6 +139,7 @@ def test_a_frozen_leader_wakes_up_as_a_follower(frozen: subprocess.CompletedProc
 
 
 @pytest.mark.skipif(ETCD is None, reason="etcd is not installed: apt-get install etcd-server")
+@pytest.mark.release("::test_jobs_continue_on_a_new_leader_after_a_kill", "tests/live/test_failover.py")
 def test_etcd_demo_survives_a_store_outage() -> None:
     done = run_script("wait leader; away; wait 2; back; wait leader; wait run; quit", "--backend", "etcd")
     assert done.returncode == 0, done.stderr
@@ -148,6 +158,7 @@ def test_etcd_demo_survives_a_store_outage() -> None:
     [(5, ("--spread",)), pytest.param(10, ("--spread",), marks=pytest.mark.endurance)],
     ids=["demo-grand-tour", "demo-cluster-large"],
 )
+@ON_GOSSIP
 def test_gossip_demo_survives_a_kill(count: int, options: tuple[str, ...]) -> None:
     script = "wait run; kill; wait moved; quit"
     done = run_script(script, "--backend", "gossip", "--nodes", str(count), *options)
@@ -179,6 +190,7 @@ def gossip() -> dict[str, str]:
     return dict(zip(GOSSIP_SCRIPTS, done.stdout.split("edit one node's jobs")[1:], strict=True))
 
 
+@ON_GOSSIP
 def test_a_node_with_other_jobs_is_drifted_until_restored(gossip: dict[str, str]) -> None:
     (name,) = re.findall(r"(node-[bc]) has other jobs", gossip["drift"])
     broken, restored = gossip["drift"].split(f"{name} has its jobs and its name again")
@@ -189,6 +201,7 @@ def test_a_node_with_other_jobs_is_drifted_until_restored(gossip: dict[str, str]
     assert "NOBODY LEADS" not in gossip["start"] + gossip["drift"], "two of three go on"
 
 
+@ON_GOSSIP
 def test_a_duplicate_name_blocks_leadership_until_restored(gossip: dict[str, str]) -> None:
     broken, restored = gossip["clash"].split("has its jobs and its name again")
     assert "goes by the name of node-a" in broken
@@ -197,6 +210,7 @@ def test_a_duplicate_name_blocks_leadership_until_restored(gossip: dict[str, str
     assert "LEADER is node-" in restored
 
 
+@ON_GOSSIP
 def test_one_of_three_nodes_has_no_quorum_until_the_others_restart(gossip: dict[str, str]) -> None:
     before, _, after = gossip["kill"].partition("NOBODY LEADS: no quorum")
     assert re.search(r"LEADERSHIP MOVED (node-[abc]) -> (?!\1)node-[abc], [0-9.]+ s after kill -9", before)
@@ -204,6 +218,7 @@ def test_one_of_three_nodes_has_no_quorum_until_the_others_restart(gossip: dict[
     assert "LEADER" in after
 
 
+@ON_GOSSIP
 def test_three_nodes_grow_to_five_that_all_agree(gossip: dict[str, str]) -> None:
     assert "*** 5 nodes from now on, node-d, node-e are new" in gossip["grow"]
     assert "node-e  sees  node-a agreed, node-b agreed, node-c agreed, node-d agreed\n" in gossip["grow"]
@@ -218,6 +233,7 @@ def test_a_lease_backend_refuses_gossip_commands_and_omits_their_help() -> None:
     assert "edit one node's jobs" not in done.stdout
 
 
+@pytest.mark.release("::test_jobs_continue_on_a_new_leader_after_a_kill", "tests/live/test_postgres.py")
 def test_postgres_demo_elects_a_leader_and_removes_its_server() -> None:
     done = run_script("wait leader; quit", "--backend", "postgres")
     if "is not installed" in done.stderr:
@@ -230,6 +246,7 @@ def test_postgres_demo_elects_a_leader_and_removes_its_server() -> None:
     assert_nothing_is_left(done.stdout)
 
 
+@pytest.mark.release("::test_jobs_continue_on_a_new_leader_after_a_kill", "tests/live/test_kubernetes.py")
 def test_kubernetes_demo_survives_a_store_outage() -> None:
     done = run_script("wait leader; away; wait 2; back; wait leader; wait run; quit", "--backend", "kubernetes")
     assert done.returncode == 0, done.stderr

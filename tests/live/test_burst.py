@@ -43,7 +43,12 @@ def count_claim_records(store: Store) -> int | None:
 
 
 @pytest.mark.parametrize(
-    ("fresh_store", "unfinished"), [("filesystem", "skip"), ("etcd", "rerun")], indirect=["fresh_store"]
+    ("fresh_store", "unfinished"),
+    [
+        ("filesystem", "skip"),
+        pytest.param("etcd", "rerun", marks=pytest.mark.release("tests/unit/engine/claims/test_bursts.py")),
+    ],
+    indirect=["fresh_store"],
 )
 def test_a_thousand_simultaneous_jobs_are_claimed_in_eighteen_writes(
     make_fleet: Callable[..., Fleet], fresh_store: Store, waiting: Wait, unfinished: str

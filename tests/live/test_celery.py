@@ -46,6 +46,10 @@ def to_seconds(text):
     return int(datetime.fromisoformat(text).timestamp())
 
 
+@pytest.mark.release(
+    "plugins/cronstable-celery/tests/test_runner.py",
+    "tests/integration/test_demo.py::test_the_runners_demo_shows_a_takeover_on_each_durable_runner",
+)
 def test_no_task_is_doubled_or_lost_without_a_report(broker, receiver, make_fleet, waiting):
     # A kill may lose the report of a success, but not that of a failure. The followed task therefore ends with one.
     sections = {"followed": {"args": [2, True], "resultBackend": broker.url}, "accepted": {"args": [0.01]}}

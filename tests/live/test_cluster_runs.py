@@ -11,7 +11,14 @@ from click.testing import CliRunner
 from cronstable.cli.remote.list_status import list_command, status_command
 from cronstable.cli.remote.logs import logs_command
 
-pytestmark = pytest.mark.integration
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.release(
+        "tests/live/test_operate_postgres.py",
+        "tests/live/test_operate_gossip.py",
+        "tests/live/test_operate_directory.py",
+    ),
+]
 
 JOBS = """\
   - {name: close/ledger, command: 'echo ORA-01653 >&2; exit 3', schedule: '0 0 29 2 *', archiveOutput: ARCHIVE}

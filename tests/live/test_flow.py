@@ -25,7 +25,17 @@ echo end $CRONSTABLE_JOB_NAME $CRONSTABLE_NODE $$ >> events
 """
 
 
-@pytest.fixture(params=["postgres", "etcd"])
+@pytest.fixture(
+    params=[
+        "postgres",
+        pytest.param(
+            "etcd",
+            marks=pytest.mark.release(
+                "::test_a_fan_in_completes_once_through_a_stop_and_a_kill", "tests/fates/flow/test_seeds.py"
+            ),
+        ),
+    ]
+)
 def section(request, free_ports):
     """Provide the YAML below ``cluster``. PostgreSQL is also the state store, and etcd has only its claim log."""
     if request.param == "etcd":

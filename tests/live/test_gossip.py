@@ -212,7 +212,16 @@ def test_three_that_start_at_once_elect_the_lowest_name_and_run_each_occurrence_
     assert fleet.two_leaders_at() == []
 
 
-@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
+@pytest.mark.parametrize(
+    "number",
+    [
+        signal.SIGKILL,
+        pytest.param(
+            signal.SIGTERM,
+            marks=pytest.mark.release("tests/live/test_upgrade.py::test_gossip_nodes_of_both_versions_agree"),
+        ),
+    ],
+)
 def test_a_stopped_leader_is_replaced_and_returns_without_overlap(
     fleet: Fleet, waiting: Wait, rounds: int, number: int
 ) -> None:
@@ -228,6 +237,9 @@ def test_a_stopped_leader_is_replaced_and_returns_without_overlap(
 
 
 @short_timeout
+@pytest.mark.release(
+    "plugins/cronstable-gossip/tests/test_cluster.py::test_a_suspended_leader_polls_again_before_it_leads"
+)
 def test_a_leader_frozen_while_another_took_over_starts_nothing_on_its_old_view(fleet: Fleet, waiting: Wait) -> None:
     old = fleet.wait_for_leader(30)
     waiting(lambda: any(o[0] == old.name for o in fleet.occurrences()), 10, "the leader to run something")
@@ -245,6 +257,7 @@ def test_a_leader_frozen_while_another_took_over_starts_nothing_on_its_old_view(
 
 
 @short_timeout
+@pytest.mark.release("tests/lost_work/test_cases.py::test_a_short_freeze_of_the_leader_is_caught_up")
 def test_short_stalls_cause_no_duplicate_runs(fleet: Fleet, waiting: Wait, rounds: int) -> None:
     pause = threading.Event()
     for turn in range(4 * rounds):
@@ -303,6 +316,9 @@ def test_the_fleet_shows_what_every_node_runs_in_the_documented_form(fleet: Flee
     assert summary["last"]["outcome"] == "success"
 
 
+@pytest.mark.release(
+    "plugins/cronstable-gossip/tests/test_cluster.py::test_duplicate_names_stop_leader_jobs_until_one_node_leaves"
+)
 def test_a_duplicate_name_stops_leader_jobs_until_it_leaves(fleet: Fleet, tmp_path: Path, waiting: Wait) -> None:
     twin = fleet.nodes[2]
     twin.send(signal.SIGKILL)
@@ -347,6 +363,7 @@ def test_a_node_with_a_certificate_of_another_ca_is_untrusted_and_leads_nothing(
             assert (done.returncode, cause in said, "store" in said) == (code, True, False), said
 
 
+@pytest.mark.release("tests/lost_work/test_cases.py", "tests/lost_work/test_seeds.py")
 def test_a_job_due_while_the_leader_was_stopped_runs_once(
     make_fleet: Callable[..., Fleet], make_mesh: Callable[..., Mesh], waiting: Wait
 ) -> None:
@@ -495,6 +512,10 @@ def test_one_gossip_node_returns_the_decisions_of_all(
     check_fleet_decisions(fleet, "gossip", waiting)
 
 
+@pytest.mark.release(
+    "::test_one_gossip_node_returns_the_decisions_of_all",
+    "::test_a_mesh_beside_a_lease_shows_the_fleet_and_its_edit_keeps_the_leader",
+)
 def test_a_lease_node_returns_fleet_decisions_only_with_a_mesh(
     make_fleet: Callable[..., Fleet], make_mesh: Callable[..., Mesh], waiting: Wait, tmp_path: Path
 ) -> None:
@@ -600,6 +621,9 @@ def test_one_node_becomes_a_cluster_and_one_node_again_and_no_occurrence_is_lost
     assert times == [times[0] + 3 * i for i in range(len(times))], "an occurrence was lost on the way"
 
 
+@pytest.mark.release(
+    "plugins/cronstable-gossip/tests/test_cluster.py::test_one_way_link_failures_never_give_two_leaders_among_four_nodes"
+)
 def test_one_way_links_and_bridges_never_make_two_leaders_and_a_majority_always_has_one(
     make_fleet: Callable[..., Fleet], make_mesh: Callable[..., Mesh], waiting: Wait
 ) -> None:
@@ -694,6 +718,10 @@ class Members:
         return [peer["status"] for peer in self.shown(i, "peers") or []]
 
 
+@pytest.mark.release(
+    "plugins/cronstable-gossip/tests/test_cluster.py",
+    "plugins/cronstable-gossip/tests/test_network.py::test_an_expired_certificate_fails_in_both_directions",
+)
 def test_three_grow_to_five_without_duplicates_and_an_expired_node_is_excluded(
     make_fleet: Callable[..., Fleet], make_mesh: Callable[..., Mesh], waiting: Wait
 ) -> None:
@@ -840,6 +868,7 @@ def test_restarts_in_any_order_leave_no_shared_job_without_an_owner_for_two_inte
     assert {job: gap for job, gap in longest.items() if gap[0] > 2 * SLOW} == {}
 
 
+@pytest.mark.release("plugins/cronstable-gossip/tests/test_cluster.py::test_nodes_that_come_and_go_never_lead_together")
 def test_a_replacement_node_at_a_members_address_never_leads_beside_another(
     make_fleet: Callable[..., Fleet], make_mesh: Callable[..., Mesh], waiting: Wait
 ) -> None:
@@ -891,6 +920,9 @@ def test_a_thin_bridge_gives_two_leaders_until_the_network_heals(
     waiting(lambda: fleet.leaders() == [fleet.nodes[0]], 60, "one to lead again")
 
 
+@pytest.mark.release(
+    "plugins/cronstable-gossip/tests/test_cluster.py::test_one_differing_member_is_logged_but_is_not_a_conflict"
+)
 def test_one_differing_member_is_logged_and_jobs_continue(
     make_fleet: Callable[..., Fleet], make_mesh: Callable[..., Mesh], waiting: Wait
 ) -> None:
@@ -924,6 +956,7 @@ ONCE = (
 )
 
 
+@pytest.mark.release("plugins/cronstable-gossip/tests/test_cluster.py", "tests/unit/engine/schedule/test_reboot.py")
 def test_a_prefer_leader_reboot_job_runs_once_when_nodes_start_one_after_another(
     make_fleet: Callable[..., Fleet], make_mesh: Callable[..., Mesh], waiting: Wait
 ) -> None:

@@ -12,7 +12,13 @@ import pytest
 
 from cronstable.builtin.check_ins.observer import make_run_uuid
 
-pytestmark = pytest.mark.integration
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.release(
+        "tests/scenarios/test_interrupted_runs.py",
+        "tests/live/test_upgrade.py::test_one_version_reports_and_adopts_the_runs_of_the_other",
+    ),
+]
 
 POLICIES = ("skip", "rerun")
 KILLS = int(os.environ.get("CRONSTABLE_ENDURANCE_ROUNDS", "1"))

@@ -6,7 +6,10 @@ import pytest
 
 from tests.live.operating import JOBS, Operator
 
-pytestmark = pytest.mark.integration
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.release("tests/live/test_operate_directory.py", "plugins/cronstable-consul/tests/test_contract.py"),
+]
 
 
 def test_each_command_on_each_node(make_fleet, repo, tmp_path, free_ports, waiting):

@@ -4,7 +4,10 @@ import pytest
 
 from tests.live.operating import JOBS, Operator
 
-pytestmark = pytest.mark.integration
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.release("tests/live/test_operate_postgres.py", "tests/live/test_etcd.py"),
+]
 
 
 def test_each_command_on_each_node(make_fleet, etcd, waiting):

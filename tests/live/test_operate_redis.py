@@ -7,7 +7,10 @@ import pytest
 
 from tests.live.operating import JOBS, Operator
 
-pytestmark = pytest.mark.integration
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.release("tests/live/test_operate_postgres.py", "plugins/cronstable-redis/tests/test_state.py"),
+]
 
 
 def test_each_command_on_each_node(make_fleet, tmp_path, free_ports, waiting):

@@ -104,6 +104,10 @@ def test_each_occurrence_starts_once_through_server_faults(
 
 
 @pytest.mark.skipif(not Server.find("pgbouncer"), reason="pgbouncer is not installed: apt-get install pgbouncer")
+@pytest.mark.release(
+    "::test_each_occurrence_starts_once_through_server_faults",
+    "plugins/cronstable-postgres/tests/test_server.py::test_pgbouncer_sessions_keep_no_settings_or_subscriptions",
+)
 def test_failover_and_state_commands_through_pgbouncer(
     primary, free_ports, start_fleet, wait_for_runs, expect_exact, tmp_path
 ):

@@ -11,7 +11,10 @@ from pathlib import Path
 import httpx
 import pytest
 
-pytestmark = pytest.mark.integration
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.release("tests/integration/test_http_runner.py", "tests/scenarios/test_takeover.py"),
+]
 
 KILLS = int(os.environ.get("CRONSTABLE_ENDURANCE_ROUNDS", "1"))
 EXAMPLE = Path(__file__).parents[2] / "example/plugin-runner/src"

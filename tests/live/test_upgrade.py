@@ -200,6 +200,19 @@ def expect_history(fleet):
         assert set(firsts.values()) <= {run["scheduled_at"][:19] for run in runs if run["outcome"] == "success"}
 
 
+@pytest.mark.parametrize(
+    "fresh_store",
+    [
+        "filesystem",
+        pytest.param(
+            "etcd",
+            marks=pytest.mark.release(
+                "::test_postgres_loses_no_run_and_keeps_the_history", "tests/compatibility/test_unfinished_work.py"
+            ),
+        ),
+    ],
+    indirect=True,
+)
 def test_a_store_loses_no_run_and_keeps_the_history(roll, carry_retry, fresh_store, make_fleet, tmp_path):
     url = getattr(fresh_store, "url", None)
     state = f"backend: etcd, etcd: {{endpoints: ['{url}']}}" if url else f"path: {tmp_path}/state, topology: shared"
@@ -220,6 +233,9 @@ def test_postgres_loses_no_run_and_keeps_the_history(roll, carry_retry, make_fle
 
 
 @pytest.mark.parametrize("backend", ["redis", "consul"])
+@pytest.mark.release(
+    "::test_postgres_loses_no_run_and_keeps_the_history", "tests/compatibility/test_unfinished_work.py"
+)
 def test_a_server_without_a_state_store_loses_no_run(backend, roll, make_fleet, repo, tmp_path, free_ports):
     script = repo / f"plugins/cronstable-{backend}/tests/server.py"
     with runpy.run_path(str(script))["Server"](tmp_path, free_ports, {}, durable=True) as server:
@@ -228,6 +244,9 @@ def test_a_server_without_a_state_store_loses_no_run(backend, roll, make_fleet, 
         roll(fleet, PLUGINS_SINCE_2_1)
 
 
+@pytest.mark.release(
+    "::test_postgres_loses_no_run_and_keeps_the_history", "tests/compatibility/test_unfinished_work.py"
+)
 def test_kubernetes_loses_no_run(roll, make_fleet, tmp_path, free_ports):
     server = start_stand_in(tmp_path, *free_ports(1))
     try:

@@ -11,7 +11,10 @@ from typing import Any
 
 import pytest
 
-pytestmark = pytest.mark.integration
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.release("tests/live/test_operate_directory.py", "tests/unit/cli/remote/test_why.py"),
+]
 STAMP = (
     "  - name: tick\n"
     "    command: 'echo \"$NODE $CRONSTABLE_SCHEDULED_AT $(date +%s.%N)\" >> STAMPS'\n"

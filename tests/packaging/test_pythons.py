@@ -11,8 +11,8 @@ from tests.packaging.test_pages import README, check_failover
 pytestmark = pytest.mark.integration
 
 # The versions are named, so that a new Python for which a dependency has no wheel cannot fail an unchanged checkout.
-IN_CI = ("3.14", "3.15")
-OTHERS = ("3.11", "3.12", "3.13")
+IN_CI = ("3.15",)
+OTHERS = ("3.11", "3.12", "3.13", "3.14")
 
 
 @pytest.mark.skipif(not shutil.which("micromamba"), reason="micromamba is not installed: conda install micromamba")
