@@ -14,16 +14,19 @@ from cronstable.engine.missed.catch_up import CatchUp
 from cronstable.engine.missed.checkpoints import Checkpoints
 from cronstable.engine.missed.downtime import Downtime
 from cronstable.engine.missed.history_reader import HistoryReader
+from cronstable.engine.missed.job_gaps import JobGaps
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.missed.last_leader import LastLeader
 from cronstable.engine.missed.log_gaps import LogGaps
 from cronstable.engine.missed.lookup import OccurrenceLookup
 from cronstable.engine.missed.missed import MissedRuns
 from cronstable.engine.missed.saved_waits import SavedWaits
+from cronstable.engine.missed.term_checkpoints import TermCheckpoints
 from cronstable.engine.missed.unstored_runs import UnstoredRuns
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.recovery.old_streams import OldStreams
 from cronstable.engine.recovery.overlap import ListedOverlap
+from cronstable.engine.recovery.reruns import ListedReruns
 from cronstable.engine.recovery.run_list_watch import RunListWatch
 from cronstable.engine.schedule.early import EarlyStarts
 from cronstable.engine.schedule.reboot import RebootJobs
@@ -105,19 +108,22 @@ def build_dispatcher(parts: Components) -> None:
         active=parts.active_runs,
         journal=parts.journal,
     )
-    parts.run_list_watch = RunListWatch(
-        tasks=parts.tasks,
+    parts.listed_reruns = ListedReruns(
         current=parts.current,
-        state=parts.state_client,
-        cluster=parts.cluster_manager,
         scopes=parts.job_scopes,
-        lists=parts.run_lists,
-        listed=parts.listed_runs,
-        interruptions=parts.interruptions,
         once=parts.once_per_cluster,
         gate=parts.gate,
         dispatcher=parts.dispatcher,
         active=parts.active_runs,
+    )
+    parts.run_list_watch = RunListWatch(
+        tasks=parts.tasks,
+        state=parts.state_client,
+        cluster=parts.cluster_manager,
+        lists=parts.run_lists,
+        listed=parts.listed_runs,
+        interruptions=parts.interruptions,
+        reruns=parts.listed_reruns,
         clock=parts.clock,
         log=parts.log,
     )
@@ -231,6 +237,26 @@ def build_missed(parts: Components) -> None:
         clock=parts.clock,
         log=parts.log,
     )
+    parts.term_checkpoints = TermCheckpoints(
+        state=parts.state_client,
+        claims=parts.local_claims,
+        open_gaps=parts.open_gaps,
+        gate=parts.gate,
+        pauses=parts.pauses,
+        snapshots=parts.job_set_snapshots,
+        checkpoints=parts.checkpoints,
+        history_reader=parts.history_reader,
+        missed=parts.missed_runs,
+    )
+    parts.job_gaps = JobGaps(
+        state=parts.state_client,
+        claims=parts.local_claims,
+        due=parts.due_queue,
+        last_leader=parts.last_leader,
+        history_reader=parts.history_reader,
+        missed=parts.missed_runs,
+        clock=parts.clock,
+    )
     parts.log_gaps = LogGaps(
         state=parts.state_client,
         claims=parts.local_claims,
@@ -240,7 +266,8 @@ def build_missed(parts: Components) -> None:
         history=parts.run_history,
         due=parts.due_queue,
         snapshots=parts.job_set_snapshots,
-        checkpoints=parts.checkpoints,
+        term_checkpoints=parts.term_checkpoints,
+        job_gaps=parts.job_gaps,
         last_leader=parts.last_leader,
         history_reader=parts.history_reader,
         missed=parts.missed_runs,

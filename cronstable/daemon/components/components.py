@@ -44,12 +44,14 @@ from cronstable.engine.missed.catch_up import CatchUp
 from cronstable.engine.missed.checkpoints import Checkpoints
 from cronstable.engine.missed.downtime import Downtime
 from cronstable.engine.missed.history_reader import HistoryReader
+from cronstable.engine.missed.job_gaps import JobGaps
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.missed.last_leader import LastLeader
 from cronstable.engine.missed.log_gaps import LogGaps
 from cronstable.engine.missed.lookup import OccurrenceLookup
 from cronstable.engine.missed.missed import MissedRuns
 from cronstable.engine.missed.saved_waits import SavedWaits
+from cronstable.engine.missed.term_checkpoints import TermCheckpoints
 from cronstable.engine.missed.unstored_runs import UnstoredRuns
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.peers.differences import Differences
@@ -71,6 +73,7 @@ from cronstable.engine.recovery.interruptions import Interruptions
 from cronstable.engine.recovery.listed_runs import ListedRuns
 from cronstable.engine.recovery.old_streams import OldStreams
 from cronstable.engine.recovery.overlap import ListedOverlap
+from cronstable.engine.recovery.reruns import ListedReruns
 from cronstable.engine.recovery.run_list_watch import RunListWatch
 from cronstable.engine.recovery.survivors import Survivors
 from cronstable.engine.reporting.alerts import Alerts
@@ -267,6 +270,7 @@ class Components:
     # attempts.build_dispatcher
     listed_overlap: ListedOverlap
     dispatcher: Dispatcher
+    listed_reruns: ListedReruns
     run_list_watch: RunListWatch
     old_streams: OldStreams
 
@@ -281,6 +285,8 @@ class Components:
     missed_runs: MissedRuns
     saved_waits: SavedWaits
     downtime: Downtime
+    term_checkpoints: TermCheckpoints
+    job_gaps: JobGaps
     log_gaps: LogGaps
     unstored_runs: UnstoredRuns
 

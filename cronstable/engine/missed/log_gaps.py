@@ -1,41 +1,36 @@
-"""Notices a cluster's downtime from the gaps in its claim log, and has the leader catch up or skip their runs.
-
-Where the log does not show whether an occurrence has started, the state store is consulted.
-"""
+"""Notices a cluster's downtime from the gaps in its claim log, and closes each gap once it is decided."""
 
 from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
 from attrs import define
 from msgspec import Struct, field, to_builtins
-from msgspec.structs import replace
 
 from cronstable.config.zones import find_zone
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.claims.open_gaps import OpenGaps
 from cronstable.engine.claims.open_log import OpenLog
-from cronstable.engine.claims.values import CatchUpMode, Gap, GapKind, Leftover, is_exclusive
+from cronstable.engine.claims.values import Gap, GapKind
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.gate.pauses import Pauses
 from cronstable.engine.journal.observer import RunObserver
-from cronstable.engine.missed.checkpoints import Checkpoints, has_checkpoint
+from cronstable.engine.missed.checkpoints import has_checkpoint
 from cronstable.engine.missed.history_reader import HistoryReader, RunsSnapshot
+from cronstable.engine.missed.job_gaps import JobGap, JobGaps
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots, Presence
 from cronstable.engine.missed.last_leader import LastLeader
 from cronstable.engine.missed.missed import MissedRuns
-from cronstable.engine.missed.rules.missed import Checkpoint, Window
-from cronstable.engine.missed.rules.schedules import WEEK, FormerSchedule, Schedules
-from cronstable.engine.occurrences.due import REPLAY_LIMIT, DueQueue
-from cronstable.engine.occurrences.ranges import KnownOccurrences, TimeRange, clip, has_occurrence, span, subtract
+from cronstable.engine.missed.rules.schedules import WEEK, Schedules
+from cronstable.engine.missed.term_checkpoints import TermCheckpoints
+from cronstable.engine.occurrences.due import DueQueue
+from cronstable.engine.occurrences.ranges import TimeRange, has_occurrence, span
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
 from cronstable.model.clock import Clock, EpochSeconds, Seconds, time_until_next_tick
-from cronstable.model.decision import Reason
 from cronstable.model.decoding import decode_as
 from cronstable.model.job import Job
 from cronstable.system.concurrency import for_each
@@ -47,55 +42,38 @@ STORE_TIMEOUT: Final[Seconds] = 60.0
 """How long a gap waits for a state store that is away. The log is not trimmed meanwhile."""
 BACKLOG_TIMEOUT: Final[Seconds] = 900.0
 """How long a gap waits for a full backlog that does not shrink. What does not fit is then missed."""
-FIRST_SECONDS: Final[Seconds] = 30.0
-"""Unknown occurrences of a new job count as missed only if they begin this long before the end of the gap."""
 LOGGED_BYTES: Final = 8 * 1024
 """The capacity for schedules in the claim log. The log's list of jobs takes its share first."""
 BYTES_PER_LISTED_JOB: Final = 6
-MAX_WINDOW_RUNS: Final = 200
-"""The most occurrences of a job that are caught up because they are in the window of a new log."""
 
 
-class _Work(Struct):
+class _GapProgress(Struct):
     """The progress with one open gap. Times are boot times."""
 
     gap: Gap
-    left: list[str]
-    store_deadline: float
-    shrunk_at: float
-    backlog: int = 0
-    is_full: bool = False
+    left: list[str]  # the jobs whose part is not decided
+    store_deadline: float  # until then, the gap waits for the state store
+    shrunk_at: float  # when the backlog last had room or became shorter
+    backlog: int = 0  # its length in the last round
+    is_full: bool = False  # a job's late runs did not fit into the backlog in this round
 
 
 class _Term(Struct):
-    """What this leader has learnt in its term. ``found`` has the time in each checkpoint when it was first read."""
+    """The state of ``LogGaps`` that lasts for one term of this leader."""
 
     log: OpenLog
     schedules: Schedules  # those of the last leader
-    recorded: tuple[object, int] = (None, 0)  # the jobs and the week of this leader's
-    jobs: object = None
-    unread: list[str] = field(default_factory=list)
-    found: dict[str, EpochSeconds | None] = field(default_factory=dict)
-    work: dict[Gap, _Work] = field(default_factory=dict)
-
-
-class _JobGap(Struct, frozen=True):
-    """One job's part of an open gap, with what is known about those times."""
-
-    log: OpenLog
-    gap: Gap
-    job: Job
-    ranges: Sequence[TimeRange]  # the times that the log has not decided, and at which the job was due
-    past: KnownOccurrences
-    has_shared_history: bool  # `past` was read from a store that all nodes share
-    through: EpochSeconds | None  # the time in the job's shared checkpoint at the beginning of the term
-    presence: Presence
-    must_give_up: bool  # the backlog has been full for too long, so what does not fit is missed
+    recorded: tuple[object, int] = (None, 0)  # the job set and the week for which this leader has logged its own
+    work: dict[Gap, _GapProgress] = field(default_factory=dict)
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class LogGaps(RunObserver):
-    """Decides each open gap for all claimed jobs and closes it. It also takes over their checkpoints for the term."""
+    """The leader's loop over the open gaps of the claim log.
+
+    For each gap it reads what is known of every claimed job, and passes that to ``JobGaps``. It closes the gap when
+    all jobs are decided and their rows are stored.
+    """
 
     _state: StateClient
     _claims: LocalClaims
@@ -105,7 +83,8 @@ class LogGaps(RunObserver):
     _history: RunHistory
     _due: DueQueue
     _snapshots: JobSetSnapshots
-    _checkpoints: Checkpoints
+    _term_checkpoints: TermCheckpoints
+    _job_gaps: JobGaps
     _last_leader: LastLeader
     _history_reader: HistoryReader
     _missed: MissedRuns
@@ -115,7 +94,7 @@ class LogGaps(RunObserver):
 
     def __attrs_post_init__(self) -> None:
         self._term: _Term | None = None
-        self._led: OpenLog | None = None  # of the last term
+        self._led: OpenLog | None = None  # the log in which this node last led
 
     def wake(self) -> None:
         """Look at the term and its gaps now."""
@@ -142,38 +121,43 @@ class LogGaps(RunObserver):
         """Follow a change of the term, adopt checkpoints and decide the open gaps. Return False if work is left."""
         claims = self._claims
         if (claims.open_log or not claims.has_lease) and (leftovers := self._open_gaps.take_leftovers()):
-            await for_each(leftovers, partial(self._decide_leftover, await self._history_reader.read_runs()))
+            await for_each(leftovers, partial(self._job_gaps.decide_leftover, await self._history_reader.read_runs()))
         log = claims.open_log
-        if self._term is not None and not self._term.log.has_same_term(log):
-            for name in self._term.found:
-                self._checkpoints.release(name)
-            self._term = None
-        if self._led is not None and not claims.follows_log_of(self._led):
-            # A reload has moved this node to another election.
-            self._led = None
-            await self._last_leader.finish()
+        await self._end_old_term(log)
         if log is None:
             if claims.has_lost_store:
-                await for_each(list(self._checkpoints.unwritten), self._save_unclaimed_start)
+                await self._term_checkpoints.save_unclaimed_starts()
             return not claims.has_lease
-        if self._term is None:
-            self._term, self._led = _Term(log, decode_as(Schedules, log.schedules) or Schedules()), log
-            self._last_leader.begin_term()
-            if log.may_lack_records and (wait := log.floor + 1 - self._clock.now().wall) > 0:
-                text = "cluster: no earlier runs are on record, as in a new cluster; Leader jobs start in %d s"
-                self._log.info(text, math.ceil(wait))
-        term = self._term
+        term = self._term or self._begin_term(log)
         is_done = await self._last_leader.announce()
-        is_done &= await self._adopt_checkpoints(term)
+        is_done &= await self._term_checkpoints.adopt_all()
         boot = self._clock.now().boot
         term.work = {
-            gap: term.work.get(gap) or _Work(gap, list(log.jobs), boot + STORE_TIMEOUT, boot)
+            gap: term.work.get(gap) or _GapProgress(gap, list(log.jobs), boot + STORE_TIMEOUT, boot)
             for gap in self._open_gaps.ready
         }
         for work in term.work.values():
             is_done &= await self._decide_gap(term, work)
         self._record_schedules(term)
         return is_done
+
+    async def _end_old_term(self, log: OpenLog | None) -> None:
+        """Forget the last term, unless ``log`` belongs to it."""
+        if self._term is not None and not self._term.log.has_same_term(log):
+            self._term_checkpoints.end_term()
+            self._term = None
+        if self._led is not None and not self._claims.follows_log_of(self._led):
+            # A reload has moved this node to another election.
+            self._led = None
+            await self._last_leader.finish()
+
+    def _begin_term(self, log: OpenLog) -> _Term:
+        self._term, self._led = _Term(log, decode_as(Schedules, log.schedules) or Schedules()), log
+        self._last_leader.begin_term()
+        if log.may_lack_records and (wait := log.floor + 1 - self._clock.now().wall) > 0:
+            text = "cluster: no earlier runs are on record, as in a new cluster; Leader jobs start in %d s"
+            self._log.info(text, math.ceil(wait))
+        return self._term
 
     def _record_schedules(self, term: _Term) -> None:
         """Log the schedules for the next leader, as soon as no gap needs those of the last."""
@@ -187,87 +171,12 @@ class LogGaps(RunObserver):
             term.log.record_schedules(to_builtins(found))
             self._claims.wake()
 
-    async def _decide_leftover(self, runs: RunsSnapshot, leftover: Leftover) -> None:
-        """Catch up the undecided occurrences of an old definition that the job still has, and skip the others."""
-        job = leftover.job
-        if not (ranges := [each for each in leftover.ranges if has_occurrence(job.schedule, each)]):
-            return
-        await self._missed.wait_for_capacity()
-        past = await self._history_reader.read(job, runs, span(ranges), is_tail_enough=False)
-        ranges = subtract(ranges, (past or self._history_reader.recall(job, runs)).known)
-        log = self._claims.open_log
-        if log is not None and log.nonce == leftover.term and (edited := log.jobs.get(job.name)) is not None:
-            common = FormerSchedule("", job.schedule).keep_due(edited, ranges, leftover.until)
-            self._decide(edited, common, self._get_window(log, edited), must_give_up=True)
-            ranges = subtract(ranges, common)
-        recent = clip(ranges, int(leftover.until - self._claims.window))
-        self._missed.skip(job, subtract(ranges, recent), Reason.OUTSIDE_WINDOW)
-        self._missed.skip(job, recent, Reason.DISABLED)
-
-    # -- checkpoints --------------------------------------------------------------------------------------------------
-
-    async def _save_unclaimed_start(self, name: str) -> None:
-        job = self._gate.jobs.get(name)
-        if job is not None and self._claims.needs_claim(job) and (found := await self._checkpoints.read(job)):
-            with self._checkpoints.adopt(job, found, 0):
-                pass
-            self._checkpoints.release(name)
-
-    async def _adopt_checkpoints(self, term: _Term) -> bool:
-        if term.jobs is not self._gate.jobs:
-            term.jobs = jobs = self._gate.jobs
-            tracked = (name for name, job in jobs.items() if has_checkpoint(job) and self._claims.needs_claim(job))
-            term.unread = [name for name in tracked if name not in term.found or not self._checkpoints.is_held(name)]
-        if term.unread and self._state.is_open and self._snapshots.is_read and self._pauses.is_restored:
-            names, term.unread = term.unread, []
-            await for_each(names, partial(self._adopt, term, await self._history_reader.read_runs()))
-        return not (term.unread and self._state.configured)
-
-    async def _adopt(self, term: _Term, runs: RunsSnapshot, name: str) -> None:
-        if (job := self._gate.jobs.get(name)) is None:
-            return
-        await self._missed.wait_for_capacity()
-        self._checkpoints.release(name)
-        found = await self._checkpoints.read(job)
-        if found is not None and self._gate.jobs.get(name) is job:
-            term.found.setdefault(name, self._snapshots.find_through(job, found))
-            with self._checkpoints.adopt(job, found, 0):
-                pass
-            if not found.list_unfinished() or await self._continue(job, found, runs):
-                return
-        term.unread.append(name)
-
-    async def _continue(self, job: Job, found: Checkpoint, runs: RunsSnapshot) -> bool:
-        """Move a catch-up from the checkpoint into the log. Return False if that has to wait."""
-        gaps: Sequence[TimeRange] = ()
-        absent_until = self._snapshots.find(job, found.through).absent_until
-        left = [*map(TimeRange.of, found.list_due(job, absent_until))]
-        left += clip([found.gap] if found.gap and found.is_for(job) else (), absent_until)
-        if self._state.shared and left:
-            if (past := await self._history_reader.read(job, runs, span(left), is_tail_enough=False)) is None:
-                return False
-            # The sweep decides what is in the window.
-            others = [TimeRange(int(self._claims.wall - self._claims.window), span(left).until)]
-            others += map(TimeRange.of, self._open_gaps.backlog.get(job.name, ()))
-            gaps = subtract((part for gap in left for part in past.find_open(gap, is_proven=True)), others)
-        if not self._checkpoints.is_held(job.name) or (held := await self._checkpoints.read(job)) is None:
-            return False
-        # The times leave the checkpoint first, so that no other leader finds them both there and in the log.
-        is_stored = await self._checkpoints.store(job, replace(held, gap=None, backlog=()))
-        if is_stored and self._missed.catch_up_or_skip(job, gaps, Reason.OUTSIDE_WINDOW, self._claims.wall):
-            return True
-        self._checkpoints.set_backlog(job, found.backlog, found.gap)
-        return False
-
     # -- gaps ---------------------------------------------------------------------------------------------------------
 
-    async def _decide_gap(self, term: _Term, work: _Work) -> bool:
+    async def _decide_gap(self, term: _Term, work: _GapProgress) -> bool:
+        """Visit the jobs that are left, and close the gap after the last. Return False if some are still left."""
         gap, boot = work.gap, self._clock.now().boot
-        may_wait = boot < work.store_deadline
-        is_ready = (
-            self._snapshots.is_read and self._pauses.is_restored and (self._state.is_open or not self._state.configured)
-        )
-        if may_wait and not (is_ready and (gap.kind is not GapKind.UNKNOWN or self._last_leader.is_read)):
+        if boot < work.store_deadline and not self._is_store_read(gap):
             return False
         backlog = sum(map(len, self._open_gaps.backlog.values()))
         if backlog < work.backlog or not work.is_full:
@@ -286,38 +195,44 @@ class LogGaps(RunObserver):
             self._open_gaps.close(gap)
         return True
 
+    def _is_store_read(self, gap: Gap) -> bool:
+        """Return True if the state store, if there is one, is open, and all that the gap needs has been read."""
+        if gap.kind is GapKind.UNKNOWN and not self._last_leader.is_read:
+            return False
+        is_away = self._state.configured and not self._state.is_open
+        return self._snapshots.is_read and self._pauses.is_restored and not is_away
+
     def _is_open(self, term: _Term, gap: Gap) -> bool:
+        """Return True if this node still leads in ``term``, and the gap has not been closed."""
         return term.log.has_same_term(self._claims.open_log) and gap in self._open_gaps.ready
 
-    async def _visit(self, term: _Term, work: _Work, runs: RunsSnapshot, name: str) -> None:
+    async def _visit(self, term: _Term, work: _GapProgress, runs: RunsSnapshot, name: str) -> None:
         """Decide one job's part of a gap, or leave the job in ``work`` for the next round."""
         job, gap = self._gate.jobs.get(name), work.gap
         if job is None or not self._claims.needs_claim(job) or not (ranges := self._list_ranges(gap, job)):
             return
         if (found := await self._read_job_gap(term, work, runs, job, span(ranges))) is None:
             work.left.append(name)
-            return
-        is_done = self._decide_unknown(found) if gap.kind is GapKind.UNKNOWN else self._decide_unclaimed(found)
-        if not is_done:
+        elif not self._job_gaps.decide(found):
             work.is_full = True
             work.left.append(name)
 
     async def _read_job_gap(
-        self, term: _Term, work: _Work, runs: RunsSnapshot, job: Job, times: TimeRange
-    ) -> _JobGap | None:
+        self, term: _Term, work: _GapProgress, runs: RunsSnapshot, job: Job, times: TimeRange
+    ) -> JobGap | None:
         """Read what is known of the job's ``times``. Return None if the job has to wait for the next round."""
         gap, boot = work.gap, self._clock.now().boot
         may_wait = boot < work.store_deadline
-        if has_checkpoint(job) and (work.is_full or (may_wait and self._lacks_checkpoint(term, job))):
+        if has_checkpoint(job) and (work.is_full or (may_wait and self._lacks_checkpoint(job))):
             return None
         await self._missed.wait_for_capacity()
         stored = await self._history_reader.read(job, runs, times, is_tail_enough=gap.kind is GapKind.UNKNOWN)
         if (stored is None and may_wait) or self._gate.jobs.get(job.name) is not job or not self._is_open(term, gap):
             return None
         has_shared_history = self._state.shared and stored is not None
-        through = term.found.get(job.name) if has_shared_history else None
+        through = self._term_checkpoints.get_through(job.name) if has_shared_history else None
         presence = self._find_presence(term, gap, job, through)
-        return _JobGap(
+        return JobGap(
             log=term.log,
             gap=gap,
             job=job,
@@ -329,9 +244,9 @@ class LogGaps(RunObserver):
             must_give_up=boot >= work.shrunk_at + BACKLOG_TIMEOUT,
         )
 
-    def _lacks_checkpoint(self, term: _Term, job: Job) -> bool:
+    def _lacks_checkpoint(self, job: Job) -> bool:
         """Return True if the store is shared, and this term has not read the job's checkpoint from it yet."""
-        return self._state.shared and job.name not in term.found
+        return self._state.shared and not self._term_checkpoints.is_read(job.name)
 
     def _find_presence(self, term: _Term, gap: Gap, job: Job, through: EpochSeconds | None) -> Presence:
         """Return since when the job has been in force, and under which schedule.
@@ -346,95 +261,5 @@ class LogGaps(RunObserver):
         return Presence(0, former=former, edited_at=self._snapshots.find_edit_time(job) or loaded_at)
 
     def _list_ranges(self, gap: Gap, job: Job) -> list[TimeRange]:
+        """Return the job's undecided times in the gap, without the ranges that hold no occurrence."""
         return [each for each in self._open_gaps.list_ranges(gap, job.name) if has_occurrence(job.schedule, each)]
-
-    def _decide(self, job: Job, gaps: Sequence[TimeRange], window: Window | None, must_give_up: bool) -> bool:
-        if self._missed.catch_up_or_skip(job, gaps, Reason.OUTSIDE_WINDOW, self._claims.wall, window):
-            return True
-        if must_give_up:
-            self._missed.skip(job, gaps, Reason.OUTSIDE_WINDOW)
-        return must_give_up
-
-    def _decide_unclaimed(self, found: _JobGap) -> bool:
-        """Catch up or skip the occurrences that the log shows to be unclaimed. Return False if the backlog is full."""
-        log, job, present_after = found.log, found.job, found.presence.after
-        parts = [part for each in found.ranges for part in found.past.find_open(each, is_proven=True)]
-        certain = parts
-        if found.gap.kind is GapKind.UNLISTED:
-            loaded_at = self._due.get_loaded_at(job.name)
-            certain = clip(parts, loaded_at if present_after is None else min(present_after, loaded_at))
-            if log.is_new_job(job.name):
-                # The job is new, unless the state store shows that an earlier daemon had it.
-                if loaded_at < self._find_load(log, job) - REPLAY_LIMIT:
-                    return True  # The clock was slow at the load, so the snapshot has a wrong time too.
-                return self._decide(job, certain, self._get_window(log, job), found.must_give_up)
-        if not self._decide(job, certain, None, found.must_give_up):
-            return False
-        self._missed.skip(job, subtract(parts, certain), Reason.JOB_NOT_REMEMBERED)
-        return True
-
-    def _decide_unknown(self, found: _JobGap) -> bool:
-        """Decide times that the log has no records of. Return False if the backlog is full.
-
-        Only occurrences that are known not to have started are caught up. The others are skipped.
-        """
-        job, proof = found.job, self._find_proof(found)
-        whole = TimeRange(self._find_beginning(found), found.gap.until)
-        decided = subtract([whole], found.ranges)
-        without_row = found.past.split(whole, found.through, is_proven=proof is not None)
-        holes, tail = (subtract(parts, decided) for parts in without_row)
-        certain = [] if proof is None else clip(tail, proof)
-        if not self._decide(job, certain, self._get_window(found.log, job), found.must_give_up):
-            return False
-        self._skip_holes(found, holes)
-        self._skip_unproven(found, subtract(tail, certain))
-        return True
-
-    def _find_proof(self, found: _JobGap) -> EpochSeconds | None:
-        """Return the time after which an occurrence without a row or a listed run is known not to have started."""
-        if not found.has_shared_history:
-            return None
-        proofs = (found.through, self._last_leader.get_proof(max(self._list_foreign_starts(found), default=0)))
-        return min((at for at in proofs if at is not None), default=None)
-
-    def _list_foreign_starts(self, found: _JobGap) -> list[EpochSeconds]:
-        """Return the times up to the end of the gap at which another daemon has started the job on time."""
-        others = subtract(found.past.on_time, self._due.list_handled(found.job.name))
-        return [each.until for each in others if each.until <= found.gap.until]
-
-    def _find_beginning(self, found: _JobGap) -> EpochSeconds:
-        """Return where an unknown gap begins for the job. A new log does not say, so the job's oldest trace counts."""
-        if (after := found.gap.after or found.presence.after) is not None:
-            return after
-        loads = (self._due.get_loaded_at(found.job.name), self._find_load(found.log, found.job))
-        return min([*loads, *(each.after for each in found.past.known)])
-
-    def _skip_holes(self, found: _JobGap, holes: Sequence[TimeRange]) -> None:
-        """Skip the times without a row that lie before the job was last handled."""
-        if is_alone := not (found.gap.after or self._state.shared):
-            # Other nodes have the rows of the older times.
-            holes = clip(holes, max(self._find_load(found.log, found.job), int(found.gap.until - FIRST_SECONDS)))
-        self._missed.skip(found.job, holes, Reason.FATE_UNKNOWN, is_expected=is_alone)
-
-    def _skip_unproven(self, found: _JobGap, times: Sequence[TimeRange]) -> None:
-        """Skip the later times, which may have started. The first seconds of a new cluster are not reported."""
-        if not times:
-            return
-        job, gap = found.job, found.gap
-        is_old = has_occurrence(job.schedule, TimeRange(times[0].after, int(gap.until - FIRST_SECONDS)))
-        is_new_cluster = not (is_old or self._list_foreign_starts(found) or gap.after)
-        self._missed.skip(job, times, Reason.FATE_UNKNOWN, is_expected=is_new_cluster)
-
-    def _find_load(self, log: OpenLog, job: Job) -> EpochSeconds:
-        """Return when this node loaded the job. A clock that was wrong at the time does not affect the result."""
-        if job.name not in log.jobs:
-            return self._due.get_loaded_at(job.name)
-        return log.find_load_time(job.name, self._clock.now())
-
-    def _get_window(self, log: OpenLog, job: Job) -> Window:
-        """Return the cluster's catch-up window, with the number of the job's occurrences in it that may start late."""
-        mode = log.catch_up_mode
-        limit = (
-            0 if mode is CatchUpMode.NONE else 1 if mode is CatchUpMode.LAST or is_exclusive(job) else MAX_WINDOW_RUNS
-        )
-        return Window(int(self._claims.wall - self._claims.window), limit)

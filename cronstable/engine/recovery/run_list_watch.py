@@ -1,4 +1,4 @@
-"""Finds the run lists of dead daemons, has their runs resolved, and starts the reruns that no claim log covers."""
+"""Finds the run lists of dead daemons, and has their runs recovered."""
 
 from __future__ import annotations
 
@@ -11,25 +11,18 @@ from anyio.abc import TaskGroup
 from attrs import define
 from msgspec import Struct
 
-from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
-from cronstable.engine.dispatcher import Dispatcher
-from cronstable.engine.gate.gate import Gate
-from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.recovery.interruptions import Interruptions
 from cronstable.engine.recovery.listed_runs import ListedRuns
+from cronstable.engine.recovery.reruns import ListedReruns, RerunState
 from cronstable.engine.recovery.rules.heartbeats import Heartbeats
-from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.client import MAX_RETRY_DELAY, StateClient
-from cronstable.engine.state.once import OncePerCluster, make_rerun_key
 from cronstable.engine.state.run_lists import DEAD_AFTER, REFRESH_INTERVAL, RunLists, StoredList
-from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.cluster_view import SPREAD, ClusterView
-from cronstable.model.decision import SILENT_SKIPS, Reason, Verdict
-from cronstable.model.job import ConcurrencyPolicy, Job
-from cronstable.model.open_run import Fate, OpenRun, needs_rerun
+from cronstable.model.job import Job
+from cronstable.model.open_run import Fate, OpenRun
 from cronstable.model.runs import LiveRun, RunKey
 from cronstable.system.wakeup import EventWakeup
 
@@ -59,23 +52,20 @@ class _ListScan(Struct, frozen=True):
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class RunListWatch(RunObserver):
-    """Reads the run lists at startup, when the cluster changes or a node falls silent, and when runs start.
+    """The loop that reads the other daemons' run lists.
 
-    The leader then polls until the runs that it found have ended. ``ListedRuns`` handles the durable runs.
+    It reads them at startup, when the cluster changes or a node falls silent, and when runs start. The leader then
+    polls until the runs that it found have ended. A dead daemon's durable runs go to ``ListedRuns``. Its other runs go
+    to ``Interruptions``, and from there to ``ListedReruns``.
     """
 
     _tasks: TaskGroup
-    _current: Current
     _state: StateClient
     _cluster: ClusterManager
-    _scopes: JobScopes
     _lists: RunLists
     _listed: ListedRuns
     _interruptions: Interruptions
-    _once: OncePerCluster
-    _gate: Gate
-    _dispatcher: Dispatcher
-    _active: ActiveRuns
+    _reruns: ListedReruns
     _clock: Clock
     _log: logging.Logger
 
@@ -93,6 +83,7 @@ class RunListWatch(RunObserver):
         self._wake.set()
 
     def on_left(self, job: Job, key: RunKey) -> None:
+        """Look at once at an adopted run that cannot be followed."""
         if key.run_id in self._listed.gone:
             self.wake()
 
@@ -107,7 +98,7 @@ class RunListWatch(RunObserver):
                     await self._interruptions.resolve(run)
 
     def on_started(self, job: Job, run: LiveRun) -> None:
-        # A lease does not show the death of a follower, which may have been running the same job.
+        # A follower may have died during a run of the same job. The lease would not show that.
         if self._state.shared and self._clock.now().boot >= self._scanned_at + RESCAN_AFTER:
             self._lists.request_scan()
 
@@ -123,13 +114,17 @@ class RunListWatch(RunObserver):
         self._has_searched = self._state.is_open and await self._interruptions.adopt_unlisted()
 
     async def add_imported(self, run: OpenRun) -> None:
-        """Read the lists again, because ``run`` was imported. A run of this node is resolved at once."""
+        """Take note of a run that ``OldStreams`` has listed. A run of this node is resolved at once."""
         if self._lists.is_inherited(run):
             await self._interruptions.resolve(run)
         self._imported += 1
         self.wake()
 
     async def _offer_orphans(self, lists: Sequence[StoredList], dead: Sequence[StoredList]) -> Mapping[str, bool]:
+        """Let ``ListedRuns`` take over the durable runs that a dead daemon lists, or that a stopping one has left.
+
+        Return for each of them, by run id, whether its entry is no longer needed.
+        """
         orphans, followed, names = list[OpenRun](), list[OpenRun](), {stored.name for stored in dead}
         for stored in lists:
             for run in stored.runs:
@@ -233,34 +228,8 @@ class RunListWatch(RunObserver):
     async def _recover(self, run: OpenRun) -> bool:
         """Resolve a run and start its rerun. Return False if something is left for later or for another node."""
         fate = await self._interruptions.resolve(run)
-        job = self._current.jobs.get(run.key.job)
-        if fate is None:
+        rerun = await self._reruns.settle(run) if fate is Fate.INTERRUPTED else RerunState.SETTLED
+        if fate is None or rerun is RerunState.WAITING:
             self._watched.add(run.key.run_id)
             return False
-        # The claim log decides on the rerun of a claimed run.
-        if fate is not Fate.INTERRUPTED or job is None or run.claimed or not needs_rerun(job, run.key):
-            return True
-        return await self._decide_rerun(job, run)
-
-    async def _decide_rerun(self, job: Job, run: OpenRun) -> bool:
-        """Start the rerun, or drop it in a pause. Return False if it is another node's to start, or has to wait."""
-        is_foreign = not self._scopes.get(job).all_runs and run.node != self._current.node
-        decision = self._gate.check_ownership(job)
-        if is_foreign or decision.reason in SILENT_SKIPS:
-            return False
-        if decision.reason is Reason.PAUSED or (decision.verdict is Verdict.RUN and await self._rerun(job, run)):
-            return True
-        self._watched.add(run.key.run_id)
-        return False
-
-    async def _rerun(self, job: Job, run: OpenRun) -> bool:
-        """Start the next attempt unless another node has. Return False if that has to wait."""
-        if job.options.concurrency_policy is not ConcurrencyPolicy.ALLOW and self._active.is_active(job.name):
-            return False
-        is_first = await self._once.win(make_rerun_key(run.key.run_id))
-        if is_first:
-            key = run.key
-            self._dispatcher.start(
-                Attempt(job, Cause.RERUN, key.scheduled_at, key.attempt + 1, requested_for=key.requested_for)
-            )
-        return is_first is not None
+        return rerun is RerunState.SETTLED

@@ -1,0 +1,176 @@
+"""Decides one job's part of a gap in the claim log. The state store fills in what the log does not show."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from attrs import define
+from msgspec import Struct
+
+from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.open_log import OpenLog
+from cronstable.engine.claims.values import CatchUpMode, Gap, GapKind, Leftover, is_exclusive
+from cronstable.engine.missed.history_reader import HistoryReader, RunsSnapshot
+from cronstable.engine.missed.job_snapshots import Presence
+from cronstable.engine.missed.last_leader import LastLeader
+from cronstable.engine.missed.missed import MissedRuns
+from cronstable.engine.missed.rules.missed import Window
+from cronstable.engine.missed.rules.schedules import FormerSchedule
+from cronstable.engine.occurrences.due import REPLAY_LIMIT, DueQueue
+from cronstable.engine.occurrences.ranges import KnownOccurrences, TimeRange, clip, has_occurrence, span, subtract
+from cronstable.engine.state.client import StateClient
+from cronstable.model.clock import Clock, EpochSeconds, Seconds
+from cronstable.model.decision import Reason
+from cronstable.model.job import Job
+
+FIRST_SECONDS: Final[Seconds] = 30.0
+"""How long a new cluster takes to start. Unknown occurrences in this last part of its first gap are not reported."""
+MAX_WINDOW_RUNS: Final = 200
+"""The most occurrences of a job that are caught up because they are in the window of a new log."""
+
+
+class JobGap(Struct, frozen=True):
+    """One job's part of an open gap, with what is known about those times."""
+
+    log: OpenLog
+    gap: Gap
+    job: Job
+    ranges: Sequence[TimeRange]  # the times that the log has not decided, and at which the job was due
+    past: KnownOccurrences
+    has_shared_history: bool  # `past` was read from a store that all nodes share
+    through: EpochSeconds | None  # the time in the job's shared checkpoint at the beginning of the term
+    presence: Presence
+    must_give_up: bool  # the backlog has been full for too long, so what does not fit is missed
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class JobGaps:
+    """The leader's decisions on which of a claimed job's unhandled times are certain enough to be caught up.
+
+    Those go to ``MissedRuns``, which applies ``onMissed``. The other times are skipped.
+    """
+
+    _state: StateClient
+    _claims: LocalClaims
+    _due: DueQueue
+    _last_leader: LastLeader
+    _history_reader: HistoryReader
+    _missed: MissedRuns
+    _clock: Clock
+
+    def decide(self, found: JobGap) -> bool:
+        """Give each occurrence a late run or a history row. Return False, and do neither, if the backlog is full."""
+        return self._decide_unknown(found) if found.gap.kind is GapKind.UNKNOWN else self._decide_unclaimed(found)
+
+    async def decide_leftover(self, runs: RunsSnapshot, leftover: Leftover) -> None:
+        """Decide the times that were left open when a reload removed, disabled or rescheduled a job.
+
+        Those that the job's new schedule has too are caught up. The others are skipped.
+        """
+        job = leftover.job
+        if not (ranges := [each for each in leftover.ranges if has_occurrence(job.schedule, each)]):
+            return
+        await self._missed.wait_for_capacity()
+        past = await self._history_reader.read(job, runs, span(ranges), is_tail_enough=False)
+        ranges = subtract(ranges, (past or self._history_reader.recall(job, runs)).known)
+        log = self._claims.open_log
+        if log is not None and log.nonce == leftover.term and (edited := log.jobs.get(job.name)) is not None:
+            common = FormerSchedule("", job.schedule).keep_due(edited, ranges, leftover.until)
+            self._catch_up_or_skip(edited, common, self._get_window(log, edited), must_give_up=True)
+            ranges = subtract(ranges, common)
+        recent = clip(ranges, int(leftover.until - self._claims.window))
+        self._missed.skip(job, subtract(ranges, recent), Reason.OUTSIDE_WINDOW)
+        self._missed.skip(job, recent, Reason.DISABLED)
+
+    def _decide_unclaimed(self, found: JobGap) -> bool:
+        """Catch up or skip the occurrences that the log shows to be unclaimed. Return False if the backlog is full."""
+        log, job, present_after = found.log, found.job, found.presence.after
+        parts = [part for each in found.ranges for part in found.past.find_open(each, is_proven=True)]
+        certain = parts
+        if found.gap.kind is GapKind.UNLISTED:
+            loaded_at = self._due.get_loaded_at(job.name)
+            certain = clip(parts, loaded_at if present_after is None else min(present_after, loaded_at))
+            if log.is_new_job(job.name):
+                # The job is new, unless the state store shows that an earlier daemon had it.
+                if loaded_at < self._find_load(log, job) - REPLAY_LIMIT:
+                    return True  # The clock was slow at the load, so the snapshot has a wrong time too.
+                return self._catch_up_or_skip(job, certain, self._get_window(log, job), found.must_give_up)
+        if not self._catch_up_or_skip(job, certain, None, found.must_give_up):
+            return False
+        self._missed.skip(job, subtract(parts, certain), Reason.JOB_NOT_REMEMBERED)
+        return True
+
+    def _decide_unknown(self, found: JobGap) -> bool:
+        """Decide times that the log has no records of. Return False if the backlog is full.
+
+        Only occurrences that are known not to have started are caught up. The others are skipped.
+        """
+        job, proof = found.job, self._find_proof(found)
+        whole = TimeRange(self._find_beginning(found), found.gap.until)
+        decided = subtract([whole], found.ranges)
+        without_row = found.past.split(whole, found.through, is_proven=proof is not None)
+        holes, tail = (subtract(parts, decided) for parts in without_row)
+        certain = [] if proof is None else clip(tail, proof)
+        if not self._catch_up_or_skip(job, certain, self._get_window(found.log, job), found.must_give_up):
+            return False
+        self._skip_holes(found, holes)
+        self._skip_unproven(found, subtract(tail, certain))
+        return True
+
+    def _find_proof(self, found: JobGap) -> EpochSeconds | None:
+        """Return the time after which an occurrence without a row or a listed run is known not to have started."""
+        if not found.has_shared_history:
+            return None
+        proofs = (found.through, self._last_leader.get_proof(max(self._list_foreign_starts(found), default=0)))
+        return min((at for at in proofs if at is not None), default=None)
+
+    def _list_foreign_starts(self, found: JobGap) -> list[EpochSeconds]:
+        """Return the times up to the end of the gap at which another daemon has started the job on time."""
+        others = subtract(found.past.on_time, self._due.list_handled(found.job.name))
+        return [each.until for each in others if each.until <= found.gap.until]
+
+    def _find_beginning(self, found: JobGap) -> EpochSeconds:
+        """Return where an unknown gap begins for the job. A new log does not say, so the job's oldest trace counts."""
+        if (after := found.gap.after or found.presence.after) is not None:
+            return after
+        loads = (self._due.get_loaded_at(found.job.name), self._find_load(found.log, found.job))
+        return min([*loads, *(each.after for each in found.past.known)])
+
+    def _skip_holes(self, found: JobGap, holes: Sequence[TimeRange]) -> None:
+        """Skip the times without a row that lie before the job was last handled."""
+        if is_alone := not (found.gap.after or self._state.shared):
+            # Other nodes have the rows of the older times.
+            holes = clip(holes, max(self._find_load(found.log, found.job), int(found.gap.until - FIRST_SECONDS)))
+        self._missed.skip(found.job, holes, Reason.FATE_UNKNOWN, is_expected=is_alone)
+
+    def _skip_unproven(self, found: JobGap, times: Sequence[TimeRange]) -> None:
+        """Skip the later times, which may have started. The first seconds of a new cluster are not reported."""
+        if not times:
+            return
+        job, gap = found.job, found.gap
+        is_old = has_occurrence(job.schedule, TimeRange(times[0].after, int(gap.until - FIRST_SECONDS)))
+        is_new_cluster = not (is_old or self._list_foreign_starts(found) or gap.after)
+        self._missed.skip(job, times, Reason.FATE_UNKNOWN, is_expected=is_new_cluster)
+
+    def _catch_up_or_skip(self, job: Job, gaps: Sequence[TimeRange], window: Window | None, must_give_up: bool) -> bool:
+        """Apply ``onMissed`` or the ``window``. Return False if the backlog is full, unless the gap must give up."""
+        if self._missed.catch_up_or_skip(job, gaps, Reason.OUTSIDE_WINDOW, self._claims.wall, window):
+            return True
+        if must_give_up:
+            self._missed.skip(job, gaps, Reason.OUTSIDE_WINDOW)
+        return must_give_up
+
+    def _find_load(self, log: OpenLog, job: Job) -> EpochSeconds:
+        """Return when this node loaded the job. A clock that was wrong at the time does not affect the result."""
+        if job.name not in log.jobs:
+            return self._due.get_loaded_at(job.name)
+        return log.find_load_time(job.name, self._clock.now())
+
+    def _get_window(self, log: OpenLog, job: Job) -> Window:
+        """Return the cluster's catch-up window, with the number of the job's occurrences in it that may start late."""
+        mode = log.catch_up_mode
+        limit = (
+            0 if mode is CatchUpMode.NONE else 1 if mode is CatchUpMode.LAST or is_exclusive(job) else MAX_WINDOW_RUNS
+        )
+        return Window(int(self._claims.wall - self._claims.window), limit)
