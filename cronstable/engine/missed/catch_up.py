@@ -41,15 +41,19 @@ MAX_CONCURRENT_JOBS: Final = 16
 """The most jobs that catch up at once. Each job runs its missed occurrences one after another."""
 RETRY_DELAY: Final[Seconds] = 1.0
 MAX_BEHIND: Final = 200
-"""A due occurrence does not join a backlog of this length."""
+"""The length at which a backlog takes no further due occurrence."""
 RUNS_AVERAGED: Final = 5
+"""The number of recent runs whose mean duration is compared with the job's period."""
 BLOCKED_INTERVAL: Final[Seconds] = 5.0
-"""How often a backlog is checked whose job is paused or not this node's to run."""
+"""How often a backlog is checked while its job is paused or belongs to another node."""
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class CatchUp(RunObserver):
-    """Starts each job's backlog after its jitter, oldest first and one at a time."""
+    """The loop that starts the backlog of each job, oldest first and one run at a time.
+
+    A job begins after its jitter. This class also decides how its due occurrences and its backlog are ordered.
+    """
 
     _gate: Gate
     _pauses: Pauses
@@ -67,8 +71,8 @@ class CatchUp(RunObserver):
     _log: logging.Logger
 
     def __attrs_post_init__(self) -> None:
-        self._ready_at: dict[str, float] = {}  # boot time, by job
-        self._ready: deque[str] = deque()
+        self._ready_at: dict[str, float] = {}  # by job: the boot time from which its backlog may start
+        self._ready: deque[str] = deque()  # the jobs that wait for a worker
         self._busy: set[str] = set()  # the jobs that are in `_ready` or catching up
         self._taken: dict[str, EpochSeconds] = {}  # by job: the occurrence that is being started
         self._urgent: set[str] = set()  # the jobs whose due occurrences wait for their backlog
@@ -111,12 +115,13 @@ class CatchUp(RunObserver):
         pauses = self._pauses.list_intervals(job.name)
         return [TimeRange(math.ceil(each.since) - 1, math.ceil(each.until) - 1) for each in pauses]
 
-    # -- its order ----------------------------------------------------------------------------------------------------
+    # -- the backlog and the due occurrences --------------------------------------------------------------------------
 
     def is_behind(self, job: Job, at: EpochSeconds) -> bool:
-        """Return True if ``run-all`` is catching up, so that the due occurrence ``at`` has to join the backlog.
+        """Return True if the due occurrence ``at`` has to join the backlog, because ``run-all`` is catching up.
 
-        That holds only while the job's runs are shorter than its period. Otherwise the backlog would never end.
+        The backlog is then started at once. No occurrence joins a backlog that is full, or whose runs take longer than
+        the job's period, because that backlog would never end.
         """
         if job.options.on_missed is not OnMissed.RUN_ALL:
             return False
@@ -152,26 +157,27 @@ class CatchUp(RunObserver):
         return any(has_occurrence(job.schedule, each) for each in later)
 
     def on_admitted(self, job: Job, key: RunKey) -> None:
-        """Skip what ``run-once`` has picked, if a newer time starts first."""
+        """Skip the older times that ``run-once`` was going to catch up, because a newer one starts."""
         if job.options.on_missed is not OnMissed.RUN_ONCE:
             return
         newer, has_backlog = key.scheduled_at or 0, job.name in self._ready_at or job.name in self._taken
         if has_backlog:
             self.drop(job, [at for at in self.list_backlog(job) if at < newer], Reason.COALESCED)
         for waiter in self._admissions.list_waiting(job.name):
-            # A rerun was asked for, and a child follows the order in which its parents end.
+            # Without a backlog, two kinds of waiting attempt stay: a rerun, which an operator has asked for, and a
+            # child, which starts in the order in which its parents end.
             is_picked = has_backlog or not (waiter.key.attempt or waiter.awaited)
             if is_picked and waiter.request.trigger is Trigger.CATCHUP and (waiter.key.scheduled_at or newer) < newer:
                 self._admissions.queue.dismiss(waiter, Decision(Verdict.SKIP, Reason.COALESCED))
 
-    # -- starting it --------------------------------------------------------------------------------------------------
+    # -- starting the backlog -----------------------------------------------------------------------------------------
 
     def wake(self) -> None:
         """Look at the backlog now."""
         self._woken.set()
 
     def wake_soon(self) -> None:
-        """Look at a growing backlog each time it has doubled, which keeps the work linear."""
+        """Look at the backlog if the number of its jobs has doubled. A look per job would take quadratic time."""
         if len(self._checkpoints.backlog) > 2 * len(self._ready_at):
             self.wake()
 
@@ -194,7 +200,10 @@ class CatchUp(RunObserver):
                 await self._woken.wait(delay)
 
     def _needs_worker(self, name: str) -> bool:
-        """A job with admission rules takes no worker, because it may wait for a job that needs one."""
+        """Return True if the job counts towards ``MAX_CONCURRENT_JOBS``.
+
+        An urgent job does not. Neither does one with admission rules, which may wait for a job that needs a worker.
+        """
         return not (name in self._urgent or self._admissions.covers(name))
 
     def _select_ready(self) -> Seconds:
@@ -219,7 +228,10 @@ class CatchUp(RunObserver):
         return delay
 
     def _drop_obsolete(self, name: str, job: Job | None, times: Sequence[EpochSeconds]) -> bool:
-        """Skip the logged backlog of a job that is off, paused or rescheduled. Return True if any was skipped."""
+        """Skip the times in the claim log's backlog that a removal, an edit or a pause has made obsolete.
+
+        Return True if any was skipped.
+        """
         schedule = job.schedule if job is not None and self._claims.needs_claim(job) else None
         if job and schedule and not has_checkpoint(job) and self._gate.check_ownership(job).reason is Reason.PAUSED:
             # Only the backlog of `onMissed` waits for the end of a pause.
@@ -238,6 +250,7 @@ class CatchUp(RunObserver):
             self._workers -= 1
 
     async def _catch_up(self, name: str) -> None:
+        """Run the job's backlog until it is empty or has to wait."""
         try:
             while await self._start_next(name):
                 pass
@@ -305,7 +318,10 @@ class CatchUp(RunObserver):
         return is_exclusive(job) and self._active.is_active(job.name)
 
     def _was_due_since(self, name: str, at: EpochSeconds) -> bool:
-        """Return True if an occurrence that a fast clock put into the backlog has since fallen due and been decided."""
+        """Return True if an occurrence of the backlog has since fallen due in the ordinary way, and been decided.
+
+        That happens when a clock that was ahead has put it into the backlog, and was then corrected.
+        """
         record = self._journal.decisions.get(name, at)
         if record is None or record.provisional or record.decision.reason in ELECTION_SKIPS:
             return False
@@ -315,6 +331,7 @@ class CatchUp(RunObserver):
         """Start the whole backlog of a job without ``onMissed`` at once, as a leader does after a handover.
 
         Such a job has a backlog if occurrences in the catch-up window are unknown to the log, as when the log is new.
+        Always return False, because nothing is left to start.
         """
         oldest = self._claims.wall - self._claims.window
         self.drop(job, [at for at in times if at < oldest], Reason.OUTSIDE_WINDOW)

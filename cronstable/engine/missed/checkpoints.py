@@ -30,15 +30,16 @@ PREFIX: Final = "catchup/"
 
 
 def has_checkpoint(job: Job) -> bool:
-    """Return True if ``onMissed`` may catch up occurrences of ``job``."""
+    """Return True if the job has a timed schedule, and an ``onMissed`` that catches up its occurrences."""
     return job.options.on_missed is not OnMissed.SKIP and job.schedule.timed
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class Checkpoints(RunObserver):
-    """Advances each checkpoint to the job's last decided occurrence. Without a state store, they stay in memory.
+    """The checkpoints that this node holds. Each advances to its job's last decided occurrence.
 
-    A checkpoint is written only after ``adopt``. Until then it is unread, or may belong to another node.
+    A node *holds* a checkpoint from ``adopt`` until ``release``, and advances it only then. At other times, the
+    checkpoint is unread or may belong to another node. Without a state store, checkpoints stay in memory.
     """
 
     _current: Current
@@ -50,14 +51,14 @@ class Checkpoints(RunObserver):
 
     def __attrs_post_init__(self) -> None:
         self._held: dict[str, tuple[Job, Checkpoint]] = {}
-        self._adopting: str | None = None
+        self._adopting: str | None = None  # the job whose writes wait for the end of `adopt`
         self.unwritten: dict[str, EpochSeconds] = {}
-        """By job, the last start that was made while its checkpoint was not held."""
+        """By job, the last occurrence that this node has started while it did not hold the checkpoint."""
         self.backlog: dict[str, tuple[EpochSeconds, ...]] = {}
         """The occurrences that this node has to catch up, by job, oldest first."""
 
     def is_held(self, name: str) -> bool:
-        """Return True if this node maintains the job's checkpoint."""
+        """Return True if this node has adopted the job's checkpoint, and has not released it."""
         return name in self._held
 
     def is_lost(self, job: Job, lost_streams: Collection[str]) -> bool:
@@ -83,9 +84,10 @@ class Checkpoints(RunObserver):
 
     @contextmanager
     def adopt(self, job: Job, found: Checkpoint, through: EpochSeconds) -> Iterator[None]:
-        """Maintain the checkpoint that ``read`` has ``found``, and advance it to ``through``.
+        """Hold the checkpoint that ``read`` has ``found``, and advance it to at least ``through``.
 
-        The block, which must not wait, may add to the backlog. All changes are written together at its end.
+        The body of the ``with`` statement may add to the backlog, and must not await. All changes are written together
+        at its end.
         """
         if not has_checkpoint(job):
             yield
@@ -110,12 +112,15 @@ class Checkpoints(RunObserver):
                 self._set(job, held)
 
     def release(self, name: str) -> None:
-        """Stop maintaining a checkpoint, because another node may own the job."""
+        """Stop holding a checkpoint, because another node may own the job."""
         self._held.pop(name, None)
         self.backlog.pop(name, None)
 
     def load(self) -> None:
-        """Follow a reload. A removed or disabled job loses its backlog, and an edited one the times that it lacks."""
+        """Apply a reload. A removed or disabled job loses its backlog.
+
+        An edited job keeps the times of its backlog that the new schedule has too.
+        """
         for name, (old, checkpoint) in list(self._held.items()):
             job, now = self._gate.jobs.get(name), int(self._clock.now().wall)
             is_kept = job and has_checkpoint(job) and job.options.enabled == old.options.enabled
@@ -133,7 +138,7 @@ class Checkpoints(RunObserver):
             self.record_dropped(old, checkpoint.backlog)
 
     def stop(self) -> None:
-        """Before the handover, store what calendars have excluded. The next daemon may have other dates."""
+        """At the stop, advance over the times that calendars have excluded. The next daemon may have other dates."""
         for job, checkpoint in list(self._held.values()):
             if job.schedule.calendars and not (self._scopes.is_cluster_wide(job) and self._gate.has_moved(job)):
                 self._pass_excluded(job, job.schedule, checkpoint)
@@ -146,20 +151,24 @@ class Checkpoints(RunObserver):
             self._set(job, replace(checkpoint, through=through))
 
     def backdate(self, job: Job, added_at: EpochSeconds) -> None:
-        """Move the checkpoint of a job that a fast clock has added back to the real time of its load."""
+        """Move the checkpoint back to ``added_at``, the real load time of a job added while the clock was ahead."""
         if (held := self._held.get(job.name)) is not None and not self._scopes.is_cluster_wide(job):
             self._set(job, replace(held[1], through=min(held[1].through, added_at)))
 
     def forget_early_load(self, job: Job, added_at: EpochSeconds) -> None:
-        """Move a checkpoint back to now if it has passed no occurrence since ``added_at``, a time of a fast clock."""
+        """Move a checkpoint back to now, if it lies ahead only because the job was added while the clock was ahead.
+
+        ``added_at`` is the load time by that clock. A checkpoint that has passed an occurrence since then stays.
+        """
         held = self._held.get(job.name)
         if held is not None and not has_occurrence(job.schedule, TimeRange(added_at, held[1].through)):
             self.backdate(job, int(self._clock.now().wall))
 
     async def drop_orphans(self, has_had: Callable[[str, str], bool]) -> bool:
-        """Drop the backlog of jobs that a restart has removed, or left without ``onMissed``. Return False to try again.
+        """Skip the stored backlog of the jobs that a restart has removed, or left without ``onMissed``.
 
-        ``has_had`` takes a job's name and schedule. Other daemons may share the store, and their jobs are left alone.
+        Return False if the store did not answer. ``has_had`` takes a job's name and schedule, and says whether this
+        node's last daemon had that job. Other daemons may share the store, and their jobs are left alone.
         """
         if (streams := await self._state.streams(PREFIX)) is None:
             return False
@@ -183,7 +192,7 @@ class Checkpoints(RunObserver):
         return True
 
     def record_dropped(self, job: Job, times: Iterable[EpochSeconds]) -> None:
-        """Record as skipped the backlog of a job that is not in force any more."""
+        """Record the skip of backlog times that the job has lost through a removal or an edit."""
         for at in times:
             self._journal.record(job, at, Decision(Verdict.SKIP, Reason.DISABLED))
 
@@ -202,6 +211,7 @@ class Checkpoints(RunObserver):
             self._set(job, replace(held[1], through=at))
 
     def _may_write(self, job: Job) -> bool:
+        """Return True if the checkpoint is this node's alone, or if this node owns the job."""
         return not self._scopes.is_cluster_wide(job) or self._gate.check_leadership(job).verdict is Verdict.RUN
 
     # -- the backlog --------------------------------------------------------------------------------------------------
@@ -213,7 +223,10 @@ class Checkpoints(RunObserver):
             self._set(job, replace(held[1], through=max((held[1].through, *backlog)), gap=gap, backlog=backlog))
 
     async def take(self, job: Job, at: EpochSeconds) -> bool:
-        """Remove an occurrence from the backlog before it starts. Return False unless that is stored."""
+        """Remove an occurrence from the backlog before it starts, so that a crash cannot repeat it.
+
+        Return True if the removal is stored and this node may still start the job.
+        """
         if self._state.configured and not self._state.is_open:
             return False
         if self._scopes.is_cluster_wide(job):
@@ -235,7 +248,7 @@ class Checkpoints(RunObserver):
         return is_taken and self.is_held(job.name)
 
     def put_back(self, job: Job, at: EpochSeconds) -> None:
-        """Return an occurrence that was taken and has not started."""
+        """Put an occurrence back into the backlog, because it was taken and has not started."""
         self.set_backlog(job, {at, *self.backlog.get(job.name, ())})
 
     async def store(self, job: Job, checkpoint: Checkpoint) -> bool:

@@ -38,7 +38,7 @@ POLL_INTERVAL: Final[Seconds] = 1.0
 IDLE_INTERVAL: Final[Seconds] = 15.0
 """How often a node of an election checks which jobs it owns."""
 ELECTION_PERIOD: Final[Seconds] = 60.0
-"""How long after the start a node checks faster. After that, it leaves the rows of its downtime to a known owner."""
+"""How long a new daemon waits for the election. A job's downtime is then left to its owner, if that is another node."""
 LATE_GAPS_KEPT: Final = 8
 
 
@@ -54,7 +54,12 @@ class _StoredProgress(Struct, frozen=True):
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class Downtime:
-    """Catches up or skips each job's gaps, as soon as the state store answers and this node owns the job."""
+    """The loop that decides the gaps of the jobs that need no claim.
+
+    A job has two kinds of gap. Its *downtime* lies before this daemon's start. A *late gap* holds occurrences that the
+    scheduler noticed too late, as after a suspension. Both are decided as soon as the state store answers and this node
+    owns the job.
+    """
 
     _state: StateClient
     _cluster: ClusterManager
@@ -75,10 +80,10 @@ class Downtime:
 
     def __attrs_post_init__(self) -> None:
         self._elected_by = self._clock.now().boot + ELECTION_PERIOD
-        self._down: set[str] | None = None  # the jobs whose downtime is not decided
-        self._late: dict[str, list[TimeRange]] = {}
+        self._down: set[str] | None = None  # the jobs whose downtime is not decided; None until `run` starts
+        self._late: dict[str, list[TimeRange]] = {}  # the undecided late gaps, by job
         self._waiting: dict[str, None] = {}  # the jobs to visit
-        self._seen: tuple[Mapping[str, Job], object] | None = None
+        self._seen: tuple[Mapping[str, Job], object] | None = None  # the jobs and the election when last listed
 
     def add_late(self, missed: Missed) -> None:
         """Queue a gap for the occurrences that the scheduler has noticed too late."""
@@ -93,7 +98,10 @@ class Downtime:
         self.wake()
 
     def put_behind(self, job: Job, at: EpochSeconds) -> bool:
-        """Queue a due occurrence behind the older ones that ``run-all`` catches up. Return False if it starts now."""
+        """Queue a due occurrence of a ``run-all`` job behind the older ones that are still to be caught up.
+
+        Return True if it was queued, and False if the caller has to start it.
+        """
         if (
             job.options.on_missed is not OnMissed.RUN_ALL
             or self._claims.needs_claim(job)
@@ -110,7 +118,10 @@ class Downtime:
         return is_behind and self._catch_up.add_to_backlog(job, [at])
 
     def follow_step_back(self, wall: float, step: Seconds) -> None:
-        """After the clock was set back, correct the load times that lie ahead, and queue the gaps up to ``wall``."""
+        """Handle a clock that was set back. ``step`` is negative, and the scheduler goes on from the time ``wall``.
+
+        A job that was added while the clock was ahead gets its real load time, and a late gap for the times since.
+        """
         for job in self._gate.jobs.values():
             loaded_at = self._due.get_loaded_at(job.name)
             added_at = math.ceil(loaded_at + step)
@@ -125,7 +136,10 @@ class Downtime:
         return self._down is not None and name not in self._down and name not in self._late
 
     def decide_lost(self, job: Job, unstarted: Sequence[TimeRange], unknown: Sequence[TimeRange]) -> bool:
-        """Catch up or skip occurrences that the peers know nothing of. Return False while other gaps come first."""
+        """Decide the occurrences that a lost peer has left. Return False, and do nothing, while other gaps come first.
+
+        The ``unstarted`` times are caught up or skipped. The ``unknown`` ones may have started, and are skipped.
+        """
         needs_checkpoint = has_checkpoint(job) and not self._checkpoints.is_held(job.name)
         if not self.is_decided(job.name) or (needs_checkpoint and self._scopes.is_cluster_wide(job)):
             return False
@@ -149,7 +163,7 @@ class Downtime:
         self._woken.set()
 
     async def finish(self) -> None:
-        """At the stop, store the time up to which every occurrence has a run or a history row."""
+        """At the stop, write the job-set snapshot. If all gaps are decided, it also says up to which time."""
         jobs = self._gate.jobs
         for job in filter(has_checkpoint, jobs.values()):
             if (added_at := self._snapshots.find_added_ahead(job)) is not None:
@@ -181,11 +195,13 @@ class Downtime:
             await self._woken.wait(self._compute_delay() if is_pruned else min(IDLE_INTERVAL, self._compute_delay()))
 
     async def _drop_orphans(self) -> bool:
+        """Skip the stored backlog of the jobs that the restart has removed. Return True once that is done."""
         if not self._snapshots.is_first_store:
             return True
         return self._snapshots.is_read and await self._checkpoints.drop_orphans(self._snapshots.has_had)
 
     def _compute_delay(self) -> Seconds:
+        """Return the seconds until the next round. An election without a claim log has to be polled."""
         now, must_poll = self._clock.now(), self._cluster.elects and self._cluster.claims is None
         if self._waiting or (must_poll and self._down and now.boot < self._elected_by):
             return POLL_INTERVAL if self._state.is_open or len(self._waiting) < 1000 else IDLE_INTERVAL
@@ -200,6 +216,7 @@ class Downtime:
             await for_each(jobs.values(), self._list_job)
 
     def _describe_election(self) -> object:
+        """Return a value that changes whenever this node may have gained or lost jobs."""
         is_over = self._clock.now().boot >= self._elected_by
         if self._cluster.claims is not None or not self._cluster.elects:
             return self._cluster.elects
@@ -210,6 +227,7 @@ class Downtime:
         return None
 
     async def _list_job(self, job: Job) -> None:
+        """Queue a visit if this node owns the job and has work on it. Let go of a job that is another node's."""
         name, down = job.name, self._down or set()
         if self._claims.needs_claim(job):
             self._finish_job(name)
@@ -227,6 +245,7 @@ class Downtime:
             self._finish_job(name)
 
     def _finish_job(self, name: str) -> None:
+        """Forget the job's gaps, because they are decided or are not this loop's to decide."""
         self._late.pop(name, None)
         if self._down:
             self._down.discard(name)
@@ -330,7 +349,10 @@ class Downtime:
             self._catch_up.wake_soon()
 
     def _continue(self, job: Job, found: Checkpoint, past: KnownOccurrences, presence: Presence) -> KnownOccurrences:
-        """Take over the catch-up that the checkpoint holds. Return ``past`` with its times added."""
+        """Take over the unfinished catch-up that an earlier owner has left in the checkpoint.
+
+        Return ``past`` with the times of that catch-up added, so that they are not decided again.
+        """
         left, now = found.list_unfinished(), self._clock.now().wall
         if not left:
             return past
@@ -352,13 +374,15 @@ class Downtime:
             through = through if through is not None and subtract([TimeRange.of(through)], early) else None
         holes, tail = (presence.keep_due(job, each) for each in past.split(gap, through, is_proven=presence.is_proven))
         self._missed.catch_up_or_skip(job, tail, Reason.DOWNTIME, self._clock.now().wall)
-        # A daemon was running at these times, and the row or the start was lost with it.
+        # A daemon was running at these times. It may have started them, and died before it stored their rows.
         self._missed.skip(job, holes, Reason.FATE_UNKNOWN)
 
     def _decide_late(self, job: Job, past: KnownOccurrences, presence: Presence, through: int | None) -> None:
+        """Catch up or skip the job's late gaps. Times that another daemon may have started are skipped."""
         now, earlier = self._clock.now().wall, self._find_earlier_uptime(job, presence)
         late = self._take_late(job, earlier.after)
-        # A gap that reaches back into the uptime of an earlier daemon comes from a clock that was behind.
+        # A late gap reaches back into an earlier daemon's uptime only if the clock was behind. That daemon may have
+        # started those times.
         for gap in subtract(late, clip(late, earlier.until)):
             self._missed.skip(job, past.find_open(gap, is_proven=False), Reason.FATE_UNKNOWN)
         for gap in clip(late, earlier.until):
@@ -370,7 +394,7 @@ class Downtime:
             self._missed.skip(job, holes, Reason.FATE_UNKNOWN)
 
     def _find_earlier_uptime(self, job: Job, presence: Presence) -> TimeRange:
-        """Return the times for which an earlier daemon has had the job, and may have left occurrences without a row."""
+        """Return the times at which an earlier daemon had the job, and may have started it without storing a row."""
         after, stored = presence.after or 0, self._snapshots.get_stored(job)
         if stored is None or stored.at > self._clock.now().wall:
             return TimeRange(after, after)
@@ -379,7 +403,7 @@ class Downtime:
         return TimeRange(after or until, until)
 
     def _take_late(self, job: Job, after: int) -> Sequence[TimeRange]:
-        """Take the job's late gaps, without the times before ``after`` and those that a wrong clock has added."""
+        """Remove and return the job's late gaps, without the future and the times before ``after`` or its load."""
         now = int(self._clock.now().wall)
         gaps = self._late.pop(job.name, []) if job.name in self._due else []
         return clip(
@@ -387,9 +411,9 @@ class Downtime:
         )
 
     def _skip_unverifiable(self, job: Job) -> None:
-        """Skip the late occurrences of an elected job. Without a log or a shared store, they may have run elsewhere.
+        """Skip the late gaps of an elected job. Without a log or a shared store, they may have run elsewhere.
 
-        Peers that elect among themselves can tell, so their gaps come to ``decide_lost`` instead.
+        Nodes that elect among themselves can ask each other, so their gaps come to ``decide_lost`` instead.
         """
         with suppress(Exception):  # The view comes from a plugin. The gate logs its failure.
             if (view := self._cluster.view()) is not None and view.peers:

@@ -27,19 +27,19 @@ from cronstable.model.runs import RunRecord
 
 
 class RunsSnapshot(Struct, frozen=True):
-    """The runs of other daemons and the rows in memory, by job. One snapshot serves a pass over many jobs.
+    """The other daemons' listed runs and this daemon's rows in memory, by job. One serves a pass over many jobs.
 
     The run lists are read before any history, so a run that ends in between is seen in one of them.
     """
 
     listed: Mapping[str, Sequence[OpenRun]]
     rows: Mapping[str, Sequence[RunRecord]]
-    has_lists: bool
+    has_lists: bool  # False if the store did not answer
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class HistoryReader:
-    """Reads what is known of a job's past."""
+    """A reader that combines a job's rows, listed runs and handled times into ``KnownOccurrences``."""
 
     _current: Current
     _state: StateClient
@@ -52,7 +52,7 @@ class HistoryReader:
     _clock: Clock
 
     async def read_runs(self) -> RunsSnapshot:
-        """Read the run lists, if the store answers."""
+        """Read the run lists, and take the rows that are in memory now."""
         lists = await self._lists.read_others() if self._state.configured else []
         listed: dict[str, list[OpenRun]] = {}
         for run in (run for stored in lists or () for run in stored.runs):
@@ -60,15 +60,16 @@ class HistoryReader:
         return RunsSnapshot(listed, self._journal.recent.get_history(), has_lists=lists is not None)
 
     def recall(self, job: Job, runs: RunsSnapshot) -> KnownOccurrences:
-        """Return what is known without the stored history."""
+        """Return which of the job's occurrences have a run or a row, without reading the stored history."""
         return self._combine(job, runs, (), -math.inf)
 
     async def read(
         self, job: Job, runs: RunsSnapshot, gap: TimeRange, *, is_tail_enough: bool
     ) -> KnownOccurrences | None:
-        """Return what is known of ``gap``, or None if the store did not answer.
+        """Return which occurrences in ``gap`` have a run or a row, or None if the store did not answer.
 
-        With ``is_tail_enough``, the search ends at the last start inside the gap.
+        The newest rows are read first. A second, longer read follows unless they cover the gap. With
+        ``is_tail_enough``, they only have to reach back to the last start inside the gap.
         """
         if not self._state.configured:
             return self.recall(job, runs)
@@ -76,7 +77,8 @@ class HistoryReader:
         for limit in (HISTORY_LENGTH, MAX_SEARCHED_ROWS):
             if not runs.has_lists or (rows := await self.read_rows(job, limit)) is None:
                 return None
-            # A slow clock may have dated later rows before the first.
+            # The first row shows how far back the read reaches. It may not have the lowest time, because a clock that
+            # was behind can have dated later rows.
             first = (row.finished_at for row in rows if row.finished_at <= self._clock.now().wall)
             oldest = next(first, min((row.finished_at for row in rows), default=-math.inf))
             past = self._combine(job, runs, rows, oldest if self.may_be_cut(rows, limit) else -math.inf)
@@ -86,9 +88,10 @@ class HistoryReader:
                 continue
             holes, _ = past.split(gap, None, is_proven=False)
             if self.may_be_cut(rows, limit) and any(has_occurrence(job.schedule, hole) for hole in holes):
-                # Earlier rows may fill a hole, if the first ones were dated by a slow clock or stored after an outage.
+                # An occurrence has no row. It may be among the older ones, after a slow clock or a store outage.
                 continue
-            # Rows from after the gap can push the last ones before a crash out of a short read.
+            # Rows from after the gap can push the last rows before a crash out of a short read. The last start is
+            # therefore trusted only if most rows are from before the end of the gap.
             has_tail = frontier > gap.after and 2 * sum(row.finished_at < gap.until + 1 for row in rows) > len(rows)
             if past.complete_after <= gap.after or (is_tail_enough and has_tail):
                 break
@@ -100,12 +103,12 @@ class HistoryReader:
         return None if stored is None else [row for data in stored if (row := decode_run(job.name, data)) is not None]
 
     def may_be_cut(self, rows: Sequence[RunRecord], limit: int) -> bool:
-        """Return True if older rows than those of a read with ``limit`` exist, or may have been trimmed."""
+        """Return True if the job may have had older rows than ``rows``, which a read with ``limit`` has returned."""
         kept = None if self._state.policy is None else self._state.policy.max_runs_per_job
         return len(rows) >= min(limit, kept or limit)
 
     def is_own(self, job: Job, run: RunRecord | OpenRun) -> bool:
-        """Return False for a row or a run of another node that runs the job for itself."""
+        """Return True if a row or a run counts for this node. Another node's does not, if each node runs the job."""
         if self._scopes.get(job).all_runs or run.node in (None, self._current.node):
             return True
         return self._snapshots.may_be_renamed and (run.key.nominal_time or 0) <= self._due.since

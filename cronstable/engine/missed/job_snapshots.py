@@ -47,12 +47,13 @@ RETRY_DELAY: Final[Seconds] = 1.0
 
 
 class Presence(Struct, frozen=True):
-    """What the state store knows of a job's past.
+    """What the state store knows about since when a job has been in force.
 
     ``after``: the job has been in force since this time, and earlier times need no run or row. None if unknown.
     ``absent_until``: the last time at which it is known not to have been in force, or 0.
-    ``is_proven``: no daemon is known to have run since ``after``.
-    ``former``: the schedule that the job had until ``edited_at``, if the times after ``after`` began under another.
+    ``is_proven``: an orderly stop or a checkpoint shows how far earlier daemons got. A later time without a row has
+    therefore not started, even if old rows were trimmed.
+    ``former``: the schedule that the job had until ``edited_at``, if it was edited later than ``after``.
     """
 
     after: EpochSeconds | None = None
@@ -73,7 +74,7 @@ def _find_added_at(loaded_at: EpochSeconds, stored: JobSetSnapshot | None, now: 
 
 
 def _find_set_back(stored: JobSetSnapshot | None, started_at: EpochSeconds, now: float) -> TimeRange | None:
-    """Return ``JobSetSnapshot.set_back`` for a daemon that has read ``stored``. None once the clock has passed it."""
+    """Return ``JobSetSnapshot.set_back`` for a daemon that has read ``stored``, or None if the clock has passed it."""
     if stored is None:
         return None
     found = stored.set_back or (TimeRange(started_at, int(stored.at)) if started_at < stored.began else None)
@@ -82,9 +83,10 @@ def _find_set_back(stored: JobSetSnapshot | None, started_at: EpochSeconds, now:
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class JobSetSnapshots:
-    """Reads the last snapshot. Writes one at the start, after a change of the jobs or the clock, and at the stop.
+    """The job-set snapshots in the state store: those that earlier daemons have left, and this daemon's.
 
-    All nodes write the common stream. In a shared store, each node also has its own, for the jobs that it runs alone.
+    This daemon writes its snapshot at the start, after a change of the jobs or the clock, and at the stop. All nodes
+    write the common stream. In a shared store, each node also has its own, for the jobs that it runs alone.
     """
 
     _current: Current
@@ -99,12 +101,12 @@ class JobSetSnapshots:
         self._had_store = self._current.config.state is not None
         self._common: JobSetSnapshot | None = None
         self._own: JobSetSnapshot | None = None
-        self._written: object = None
+        self._written: object = None  # the content of the last queued snapshot
         self._read = anyio.Event()
         self._changed = EventWakeup()
         self._writes: Sequence[Write | None] = ()  # of the last snapshot
         self.waits: list[SavedWait] = []
-        """The waiting attempts that the next snapshot lists. At first they are those of the last daemon."""
+        """The waiting attempts that a daemon of release 2.2 has left. Snapshots list them until ``forget_waits``."""
 
     async def forget_waits(self) -> bool:
         """Store a snapshot without ``waits``. Return False, and keep them, if that is not confirmed."""
@@ -131,12 +133,12 @@ class JobSetSnapshots:
 
     @property
     def is_first_store(self) -> bool:
-        """True if the store is the one that the daemon started with. Another says nothing about its downtime."""
+        """True if the daemon still has the store that it started with. Only that store shows its downtime."""
         return self._had_store and self._state.configured and self._state.generation <= 1
 
     @property
     def has_early(self) -> bool:
-        """True if a stored snapshot lists times that were handled early."""
+        """True if a stored snapshot lists times that were handled early, while a clock was ahead."""
         return any(stored is not None and stored.early for stored in (self._common, self._own))
 
     def get_stored(self, job: Job) -> JobSetSnapshot | None:
@@ -157,7 +159,7 @@ class JobSetSnapshots:
         return self._own is None and self._scopes.of_node.snapshot is StreamChoice.OWN_ELSE_COMMON
 
     def find(self, job: Job, checkpoint: EpochSeconds | None) -> Presence:
-        """Return the time after which the job's occurrences can count as missed.
+        """Return since when the job has been in force, and so from when its occurrences can count as missed.
 
         ``checkpoint`` is the time that the job's checkpoint stores, or None if it has no checkpoint.
         """
@@ -170,7 +172,10 @@ class JobSetSnapshots:
         return replace(self._find_since(job, since, checkpoint), former=former, edited_at=loaded_at)
 
     def find_through(self, job: Job, found: Checkpoint) -> EpochSeconds | None:
-        """Like ``Checkpoint.get_through``, but also for the schedule that the last daemon had."""
+        """Return the time up to which a checkpoint has decided the job's occurrences, or None if it does not apply.
+
+        Unlike ``Checkpoint.get_through``, this also accepts a checkpoint for the schedule that the last daemon had.
+        """
         if not found.is_for(job) and (former := self._find_former(job)) and former.definition == found.definition:
             found = replace(found, definition=identify_schedule(job))
         return found.get_through(job, self._clock.now().wall)
@@ -188,10 +193,12 @@ class JobSetSnapshots:
         )
 
     def _find_since(self, job: Job, since: EpochSeconds | None, checkpoint: EpochSeconds | None) -> Presence:
+        """Do the work of ``find``. ``since`` is the job's time in the stored snapshot, or None if that lacks it."""
         loaded_at, stored = self._due.get_loaded_at(job.name), self.get_stored(job)
         now = self._clock.now().wall
         if stored is None or since is None:
-            # A later checkpoint comes from a daemon that keeps no snapshot.
+            # Without a complete and current snapshot, only the checkpoint is known. A checkpoint that is newer than
+            # the snapshot comes from a daemon that writes no snapshots.
             if stored is None or len(stored.since) >= MAX_JOBS or (checkpoint or 0) > stored.at:
                 return Presence(checkpoint, 0, checkpoint is not None)
             added_at = _find_added_at(loaded_at, stored, now)
@@ -201,7 +208,7 @@ class JobSetSnapshots:
             after = min(stored.set_back.after, loaded_at)
         absent_until = after if stored.began < since <= now else 0
         if stored is self._own and self._scopes.get(job).checkpoint is StreamChoice.OWN_ELSE_COMMON:
-            # Earlier runs may be stored under a former name. The last daemon has dealt with those times.
+            # Earlier runs may be stored under a former node name. The last daemon has dealt with those times.
             after = max(after, min(stored.running_since, loaded_at if checkpoint is None else checkpoint))
         if checkpoint is not None and not absent_until:
             after = min(after, checkpoint)
@@ -220,7 +227,10 @@ class JobSetSnapshots:
         return min(since, loaded_at) if since > stored.began else 0
 
     def list_early(self, job: Job) -> Sequence[TimeRange]:
-        """Return the times that an earlier daemon handled early. They do not show that it still ran at those times."""
+        """Return the times that an earlier daemon handled while its clock was ahead.
+
+        Their rows do not show that the daemon was still running when those times really came.
+        """
         stored = self.get_stored(job)
         return stored.early.get(identify_job(job), ()) if stored is not None and stored.early else ()
 
@@ -231,7 +241,11 @@ class JobSetSnapshots:
         return stored is not None and any(key in stored.since for key in keys)
 
     def may_be_added_at(self, job: Job, at: EpochSeconds) -> bool:
-        """Return True if this daemon added the job, and ``at`` is not before both its start and the first snapshot."""
+        """Return True if the job is new with this daemon, and ``at`` is a possible time for its load.
+
+        Times from the store's first snapshot on are possible. For a job that a reload has added, so are the times
+        from this daemon's start on.
+        """
         stored = self.get_stored(job)
         if not self._due.is_original(job.name):
             return at >= min(self._due.since, self._due.since if stored is None else stored.began)
@@ -240,7 +254,7 @@ class JobSetSnapshots:
         return at >= stored.began and identify_job(job) not in stored.since
 
     def find_added_ahead(self, job: Job) -> EpochSeconds | None:
-        """Return the time at which the fast clock of an earlier daemon added the job, if that is still to come."""
+        """Return the job's stored load time if it lies in the future, because an earlier daemon's clock was ahead."""
         if (stored := self.get_stored(job)) is None:
             return None
         since = stored.since.get(identify_job(job), 0)
@@ -267,6 +281,7 @@ class JobSetSnapshots:
                 self.wake()
 
     async def _restore(self) -> bool:
+        """Read the stored snapshots. Return False if the store did not answer."""
         found = [await self._state.newest(stream) for stream in self._list_streams()]
         snapshots = [JobSetSnapshot.decode(newest.record) for newest in found if newest is not None]
         if len(snapshots) < len(found):
@@ -281,7 +296,10 @@ class JobSetSnapshots:
         return [COMMON_STREAM, *own]
 
     async def write(self, through: EpochSeconds | None) -> bool:
-        """Queue a changed snapshot. Return False if the queue is full. ``JobSetSnapshot`` explains ``through``."""
+        """Queue the write of a snapshot, if it has changed. Return False if the queue is full.
+
+        Only an orderly stop passes ``through``: all occurrences up to that time have a run or a row.
+        """
         if not self._read.is_set() or not self._state.configured:
             return True
         snapshot = await self._build(through)
@@ -309,7 +327,7 @@ class JobSetSnapshots:
         now, due = self._clock.now().wall, self._due
         set_back = _find_set_back(self._own or self._common, due.since, now)
         latest = now if set_back is None else set_back.until + 1  # a stored time after this comes from a fast clock
-        # A stop can outlast the times that were started early.
+        # A slow stop can last beyond times that were handled early. They stay listed if `through` lacks them.
         early_after = int(now) + 1 if through is None else min(through, int(now) + 1)
         since: dict[bytes, EpochSeconds] = {}
         early: dict[bytes, tuple[TimeRange, ...]] = {}

@@ -1,7 +1,7 @@
-"""A document in a shared state store that says whether the last leader stopped in order.
+"""Records in a shared state store whether the last leader stopped in order.
 
-If it did, all that it started has a row or is in a run list. A cluster that moves to another election store therefore
-knows what did not run, although its claim log is new.
+If it did, every run that it started has a row or is in a run list. A cluster that moves to another election store
+therefore knows what did not run, although its claim log is new.
 """
 
 from __future__ import annotations
@@ -23,7 +23,11 @@ DOCUMENT: Final = "roster/leader"
 
 
 class _Mark(Struct, frozen=True, rename="camel"):
-    """``since``: no leader has been lost after this time. ``stopped_at`` is None while ``daemon`` may start runs."""
+    """The content of the document.
+
+    ``daemon``: the token of the last leader. ``since``: no leader has been lost after this time.
+    ``stopped_at``: when ``daemon`` stopped in order, or None while it may start runs.
+    """
 
     daemon: str
     since: EpochSeconds
@@ -31,17 +35,17 @@ class _Mark(Struct, frozen=True, rename="camel"):
 
 
 class LastLeader:
-    """Replaces the document at the beginning of each term, and marks it at an orderly stop."""
+    """The document about the last leader. A leader replaces it when its term begins, and marks it when it stops."""
 
     def __init__(self, *, state: StateClient, history: RunHistory, lists: RunLists, clock: Clock) -> None:
         self._state = state
         self._history = history
         self._lists = lists
         self._clock = clock
-        self._before: _Mark | None = None  # as this term found it, unless its daemon was lost
-        self._mine: tuple[_Mark, str] | None = None  # with the version of the document
+        self._before: _Mark | None = None  # the document as this term found it; None if its leader was lost
+        self._mine: tuple[_Mark, str] | None = None  # what this daemon has written, and its version
         self._is_announced = False
-        self._dropped = 0
+        self._dropped = 0  # the number of rows that this daemon had lost when it wrote the document
 
     @property
     def is_read(self) -> bool:
@@ -49,7 +53,7 @@ class LastLeader:
         return self._is_announced or not self._state.configured or (self._state.is_open and not self._state.shared)
 
     def get_proof(self, last_start: EpochSeconds) -> EpochSeconds | None:
-        """Return the time since which every start is on record, or None if a leader was lost.
+        """Return the time since which every start has a row or a listed run, or None if a leader was lost.
 
         ``last_start`` is the job's latest occurrence that another daemon started. If it is after the recorded stop,
         there has been another leader, which did not update the document.

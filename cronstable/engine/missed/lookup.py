@@ -23,7 +23,10 @@ from cronstable.model.runs import RunRecord
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class OccurrenceLookup:
-    """Implements ``OccurrenceReader`` of ``engine/admission/lookups.py``, which documents the methods."""
+    """The view of a job's past and pending occurrences that admission rules and repairs get.
+
+    It implements ``OccurrenceReader`` of ``engine/admission/lookups.py``, which documents the methods.
+    """
 
     _state: StateClient
     _claims: LocalClaims

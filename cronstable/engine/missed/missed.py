@@ -1,6 +1,6 @@
 """Gives each occurrence of a gap a late run or a history row. One rule applies, whatever caused the gap.
 
-``downtime.py`` and ``log_gaps.py`` find the gaps, and ``catch_up.py`` starts what is picked here.
+``downtime.py`` and ``log_gaps.py`` find the gaps. ``catch_up.py`` starts the late runs that are picked here.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ QUEUE_POLL_INTERVAL: Final[Seconds] = 0.05
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class MissedRuns(RunObserver):
-    """Catches up or skips the gaps of jobs. Missed occurrences are logged and passed to the observers."""
+    """The one place that applies ``onMissed`` to a gap. It also logs missed occurrences and tells the observers."""
 
     _state: StateClient
     _gate: Gate
@@ -64,9 +64,10 @@ class MissedRuns(RunObserver):
     def catch_up_or_skip(
         self, job: Job, gaps: Sequence[TimeRange], reason: Reason, now: float, window: Window | None = None
     ) -> bool:
-        """Decide occurrences that are known not to have started. Return False if the backlog is full.
+        """Decide occurrences that are known not to have started. Return False, and do nothing, if the backlog is full.
 
-        Paused times get a row. ``onMissed``, or else the catch-up ``window``, picks what runs. The rest is missed.
+        Paused times are skipped. ``onMissed``, or else the catch-up ``window``, picks the times that run late. The
+        others are recorded as missed, with ``reason``.
         """
         is_overtaken = bool(gaps) and self._catch_up.is_overtaken(job, span(gaps).until, now)
         policy = MissedPolicy(OnMissed.SKIP if is_overtaken else job.options.on_missed, job.options.starting_deadline)
@@ -86,7 +87,7 @@ class MissedRuns(RunObserver):
     def skip(self, job: Job, gaps: Sequence[TimeRange], reason: Reason, *, is_expected: bool = False) -> None:
         """Record occurrences as skipped, whatever ``onMissed`` says.
 
-        ``is_expected`` is for the first seconds of a new cluster, which are not reported.
+        With ``is_expected``, they are not reported as missed. That is for the first seconds of a new cluster.
         """
         if gaps:
             plan = plan_gap(job.schedule, gaps, self._catch_up.list_pauses(job), MissedPolicy(), 0.0, None)
@@ -107,7 +108,7 @@ class MissedRuns(RunObserver):
     # -- reporting ----------------------------------------------------------------------------------------------------
 
     def on_recorded(self, record: RunRecord) -> None:
-        """Report a single skipped occurrence as missed, if nobody asked for the skip."""
+        """Report the row of a single missed occurrence. Rows of whole gaps are reported when they are written."""
         job = self._gate.jobs.get(record.key.job) if record.missed and record.skipped_count is None else None
         # A refused manual start is no occurrence, and its caller gets the refusal.
         if job is not None and (record.key.scheduled_at is not None or job.schedule.reboot):
@@ -121,7 +122,8 @@ class MissedRuns(RunObserver):
         self.summarise()
 
     def _note(self, job: Job, row: RunRecord) -> None:
-        # The leader of a new cluster has said already when its jobs start.
+        """Log a skip that is not reported as missed."""
+        # An unknown fate is expected only in a new cluster, whose leader has already logged when its jobs start.
         write = self._log.debug if row.skip_reason == Reason.FATE_UNKNOWN else self._log.info
         write("job %s: skipped %s (%s)", job.name, _describe(row), row.skip_reason)
 
@@ -132,7 +134,7 @@ class MissedRuns(RunObserver):
         self._observers.notify(RunObserver.on_missed, job, row)
 
     def _warn(self, text: str, *args: object) -> bool:
-        """Log a warning. Return False instead if this period has had enough of them."""
+        """Log a warning and return True, unless ``WARNINGS_PER_PERIOD`` have been logged in this period."""
         if (boot := self._clock.now().boot) >= self._period_began + WARNING_PERIOD:
             self.summarise()
             self._period_began, self._warnings = boot, 0

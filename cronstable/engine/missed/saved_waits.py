@@ -29,12 +29,15 @@ from cronstable.model.runs import Outcome, RunKey, RunRecord
 from cronstable.system.concurrency import for_each
 
 FOREIGN_WAIT_AGE: Final[Seconds] = 30 * 86_400.0
-"""The age at which a wait is deleted that only a node with another name could resume."""
+"""The age at which this node deletes a wait that only a node with another name could resume."""
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class SavedWaits:
-    """Puts the stored waits back into the admission queue at the start, and records those that a stop loses."""
+    """The attempts that were waiting for a pool or a parent when the last daemon ended.
+
+    They go back into the admission queue at the start. At a stop, those that cannot be stored are recorded as missed.
+    """
 
     _current: Current
     _gate: Gate
@@ -77,7 +80,7 @@ class SavedWaits:
         own = [each for each in documents or () if self._is_own(each)]
         rows: dict[str, Sequence[RunRecord]] = {}
         await for_each({wait.job: None for wait in (*older, *(each.wait for each in own))}, partial(self._read, rows))
-        # The store must forget them before one starts. Otherwise a crash could start it again.
+        # The snapshot must lose those waits before one of them starts. Otherwise a crash could start it again.
         while older and not await self._snapshots.forget_waits():
             await self._clock.sleep(RETRY_DELAY)
         for document in own:
@@ -91,6 +94,7 @@ class SavedWaits:
         self._is_resumed = True
 
     def _is_own(self, document: WaitDocument) -> bool:
+        """Return True if this node has to resume a stored wait. Another node's wait is deleted if it is very old."""
         wait, job = document.wait, self._gate.jobs.get(document.wait.job)
         # Other daemons may share the store, and have other jobs.
         scope = self._scopes.of_node if job is None else self._scopes.get(job)
@@ -100,13 +104,14 @@ class SavedWaits:
         return is_own
 
     async def _read(self, rows: dict[str, Sequence[RunRecord]], name: str) -> None:
+        """Put the job's newest rows into ``rows``. This waits until the store answers."""
         job = self._gate.jobs.get(name)
         while job is not None and (found := await self._history_reader.read_rows(job, HISTORY_LENGTH)) is None:
             await self._clock.sleep(RETRY_DELAY)
         rows[name] = () if job is None else [row for row in found or () if self._history_reader.is_own(job, row)]
 
     def _resume(self, wait: StoredWait, rows: Sequence[RunRecord]) -> None:
-        """Dispatch the attempt or skip it."""
+        """Dispatch a waiting attempt again. Drop it if it has a row, and skip it if its job is gone or claimed."""
         job, now = self._gate.jobs.get(wait.job), self._clock.now().wall
         drop = partial(self._stored.drop, wait.key)
         if any(row.key.scheduled_at == wait.at and row.key.attempt >= wait.attempt for row in rows):

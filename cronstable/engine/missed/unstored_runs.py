@@ -32,7 +32,11 @@ NAMED_RUNS: Final = 10
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class UnstoredRuns(RunObserver):
-    """Remembers each job's last start on time and its last retry, unless a claim keeps them from being repeated."""
+    """The last runs that the next daemon would repeat if the state store never got their starts.
+
+    These are each job's last retry and, with ``onMissed``, its last run on time. Claimed jobs are left out, because
+    the claim log prevents a second start.
+    """
 
     _current: Current
     _state: StateClient
@@ -57,7 +61,10 @@ class UnstoredRuns(RunObserver):
         self._last = {key: record for key, record in self._last.items() if key[0] in self._current.jobs}
 
     async def finish(self) -> None:
-        """Give the store a last chance, and queue the reports. Call this before the reports are flushed."""
+        """At the stop, queue a report for each run whose start the store still lacks.
+
+        Call this before the reports are flushed.
+        """
         if not self._last or not (lost := await self._state.list_lost_streams()):
             return
         names = []
@@ -73,6 +80,7 @@ class UnstoredRuns(RunObserver):
             self._reports.announce(HealthChange("state_store_failure", current.node, now, detail, current.hostname))
 
     def _may_repeat(self, job: Job, record: RunRecord, lost: Collection[str]) -> bool:
+        """Return True if the ``lost`` streams include all that would show the next daemon that the run started."""
         if record.key.trigger is Trigger.RETRY:
             return get_retry_stream(job.name) in lost
         is_row_lost = make_stream_name("runs", job.name) in lost

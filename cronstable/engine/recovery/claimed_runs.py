@@ -24,17 +24,21 @@ from cronstable.model.runs import LiveRun
 from cronstable.system.shared_read import SharedRead
 
 HOLD_SECONDS: Final[Seconds] = 5.0
-"""How long a job's occurrences wait after an adoption. The engine can say meanwhile that the run has already ended."""
+"""How long a job's occurrences wait after an adoption, so that the run's engine can say if it has already ended."""
 
 
 def _depends_on_last_run(job: Job) -> bool:
+    """Return True if a start of the job depends on whether its last run has ended, or on how it ended."""
     options = job.options
     return options.concurrency_policy is not ConcurrencyPolicy.ALLOW or options.only_if_last_succeeded
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class ClaimedRuns(RunObserver):
-    """Implements ``Registry`` with the claim log. The protocol documents the methods."""
+    """The durable runs that have a claim. The leader follows them, and the next leader finds them in the claim log.
+
+    This is a ``Registry``. That protocol documents the methods which have no docstring here.
+    """
 
     _current: Current
     _durable_runs: DurableRuns
@@ -49,7 +53,7 @@ class ClaimedRuns(RunObserver):
     def __attrs_post_init__(self) -> None:
         self._term = ""  # nonce of the term whose log was compared with the local runs
         self._unlogged: set[str] = set()  # run ids that a deleted or damaged log has lost
-        self._adopted_at: dict[str, float] = {}
+        self._adopted_at: dict[str, float] = {}  # boot times of the recent adoptions, by run id
         self._probe = SharedRead(self._reach_store)
 
     def on_started(self, job: Job, run: LiveRun) -> None:
@@ -57,7 +61,10 @@ class ClaimedRuns(RunObserver):
             self._durable_runs.register(run.key.run_id, self)
 
     def sync(self) -> frozenset[str]:
-        """Adopt or leave runs to match the leadership. Return the jobs whose occurrences have to wait."""
+        """Adopt the open durable runs if this node leads, and leave its own to the new leader if it does not.
+
+        Return the jobs whose occurrences have to wait, because their last run is just being taken over.
+        """
         if not self._claims.had_lease_last_round:
             for run in self._list_own():
                 if self._gate.has_moved(run.request.job):
@@ -84,6 +91,7 @@ class ClaimedRuns(RunObserver):
                 self._durable_runs.leave(run)
 
     def _adopt_all(self, log: OpenLog) -> frozenset[str]:
+        """Adopt the durable runs that no other daemon still follows. Return the jobs that have to wait."""
         boot, jobs, active = self._clock.now().boot, self._current.jobs, self._durable_runs.active
         held = []
         for found, is_kept in log.list_adoptable():
@@ -112,9 +120,11 @@ class ClaimedRuns(RunObserver):
         return self._leads() and await self._probe.get() and self._leads()
 
     def _leads(self) -> bool:
+        """Return True if this node leads, and has compared its runs with the log of this term."""
         return (log := self._claims.open_log) is not None and log.nonce == self._term
 
     async def _reach_store(self) -> bool:
+        """Return True if the store of the claim log answers a read."""
         log = self._cluster.claims
         return log is not None and await log.entries() is not None
 

@@ -32,6 +32,7 @@ from cronstable.plugin.errors import PluginError
 
 RECHECK_INTERVAL: Final[Seconds] = 1.0
 READERS: Final = 8
+"""The most adopted runs that are looked up in the state store at the same time."""
 FIRST_ANSWER: Final[Seconds] = 0.5
 """The shortest time for which a new run is followed. If it succeeds at once, its engine may keep no record of it."""
 
@@ -43,13 +44,16 @@ class Registry(Protocol):
         """Return True if another daemon would find the run after this one has left it."""
 
     async def may_record(self, run: DurableRun) -> bool:
-        """Return True if this daemon may record the run's end now. Otherwise the call is repeated."""
+        """Return True if this daemon may record the run's end now. After False, it asks again."""
 
     def confirm(self, run_id: str) -> None:
         """Handle the engine's confirmation that it has the run."""
 
     def give_up(self, job: Job, run: OpenRun, *, has_row: bool) -> None:
-        """Handle an adopted run that already has a history row, or else that its engine does not know."""
+        """Handle an adopted run that cannot be followed.
+
+        With ``has_row``, it already has a history row. Otherwise its engine does not know it, or its runner has failed.
+        """
 
 
 class DurableRun(Struct, eq=False):
@@ -59,10 +63,10 @@ class DurableRun(Struct, eq=False):
     registry: Registry
     origin: str | None = None  # the node from which it was taken over
     is_starting: bool = False  # its start is on the way to the engine
-    stays_until: float = -math.inf  # on the event loop's clock
+    stays_until: float = -math.inf  # it is not left before this time, on the event loop's clock
     is_instant: bool = False  # it succeeded within FIRST_ANSWER
-    must_leave: bool = False
-    waits_since: float | None = None  # boot time from which the wait to record its end counts
+    must_leave: bool = False  # it is to be left as soon as another daemon could take it over
+    waits_since: float | None = None  # the boot time since which its end has waited to be recorded
     scope: anyio.CancelScope = field(default_factory=anyio.CancelScope)
 
     @property
@@ -73,7 +77,10 @@ class DurableRun(Struct, eq=False):
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class DurableRuns(RunObserver):
-    """The durable runs of this daemon."""
+    """The durable runs that this daemon follows, whether it has started or adopted them.
+
+    Each run has a ``Registry``, which says when the run can be left and when its end may be recorded.
+    """
 
     _current: Current
     _remote: RemoteRuns
@@ -94,7 +101,7 @@ class DurableRuns(RunObserver):
         self._registries[run_id] = registry
 
     async def track(self, request: RunRequest, start: Callable[[], Awaitable[RunRecord]]) -> RunRecord:
-        """Execute a new run through ``start``. Return its record, or raise ``RunLeft``."""
+        """Execute a new run through ``start``. Return its record, or raise ``RunLeft`` if another daemon gets it."""
         run = DurableRun(request, self._registries.pop(request.key.run_id), is_starting=True)
         if (listed := self._lists.get_own(run.id)) is not None:
             self._lists.add(replace(listed, first_run_id=request.first_run_id))
@@ -114,6 +121,7 @@ class DurableRuns(RunObserver):
         return Adoption(request, live, partial(self._supervise, run, follow))
 
     async def _follow(self, run: DurableRun, found: OpenRun, started_at: float) -> RunRecord:
+        """Follow an adopted run to its end. Raise ``RunLeft`` if it already has a row, or cannot be followed."""
         job, record = run.request.job, None
         async with self._readers:
             has_row = self._history.find_row(found, await self._history.read_since(found)) is not None
@@ -137,6 +145,7 @@ class DurableRuns(RunObserver):
         return await remote.resume(handle, started_at)
 
     async def _supervise(self, run: DurableRun, work: Callable[[], Awaitable[RunRecord]]) -> RunRecord:
+        """Await ``work``, and return its record once that may be stored. Raise ``RunLeft`` if the run is left first."""
         try:
             with run.scope:
                 record = await work()
@@ -175,7 +184,7 @@ class DurableRuns(RunObserver):
             self._leave_if_due(durable)
 
     def _explain(self, run: DurableRun) -> None:
-        """Show a takeover in ``cronstable why``. It is no start, so events and metrics leave it out."""
+        """Show a takeover in ``cronstable why``. It does not count as a start, so events and metrics leave it out."""
         key, now = run.request.key, self._clock.now().wall
         decision = Decision(Verdict.RUN, Reason.TAKEN_OVER, MappingProxyType({"from": run.origin}))
         self._journal.decisions.add(
@@ -193,6 +202,10 @@ class DurableRuns(RunObserver):
             self.leave(run)
 
     def _leave_if_due(self, run: DurableRun) -> None:
+        """Stop following a run that is to be left, if another daemon could find it and record it.
+
+        A run that is being started or cancelled stays until that is over.
+        """
         if run.must_leave and self._is_movable(run) and run.registry.is_findable(run):
             is_busy = (
                 run.is_starting or run.request.cancellation.requested or self._guard.must_end_before_release(run.id)
@@ -201,7 +214,11 @@ class DurableRuns(RunObserver):
                 run.scope.deadline = run.stays_until
 
     def _is_movable(self, run: DurableRun) -> bool:
-        """Return False if only this daemon can record the run, as after a reload that removes its job or runner."""
+        """Return True if another daemon could record the run's end.
+
+        It could not after a reload has removed the job or changed its runner. At a stop, this daemon also keeps a run
+        that succeeded at once, because its engine may have no record of it.
+        """
         if run.is_instant and self._current.stopping:
             return False
         job = self._current.jobs.get(run.request.job.name)

@@ -62,7 +62,10 @@ def _has_failed(row: RunRecord) -> bool:
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class Interruptions:
-    """Finds out whether an open run has ended, still runs or was interrupted. An interruption is reported once."""
+    """The resolver of open runs. It finds out whether a run has ended, is still going or was interrupted.
+
+    It adopts a run that is still going. It records an interruption, and has one daemon of the cluster report it.
+    """
 
     _current: Current
     _state: StateClient
@@ -81,18 +84,22 @@ class Interruptions:
 
     def __attrs_post_init__(self) -> None:
         self._resolving = anyio.Lock()
-        self._inherited: set[str] = set()  # names of run lists
+        self._inherited: set[str] = set()  # the names of the run lists whose outbox entries were taken over
         self._presumed: set[str] = set()  # the runs whose interrupted row is only in memory
-        self._reported: Collection[str] = ()
+        self._reported: Collection[str] = ()  # the keys of `OncePerCluster` at the last read
 
     async def find_orphans(self) -> frozenset[str]:
-        """Return the ids of runs on this machine that have lost their daemon and that no state store lists."""
+        """Return the ids of this node's runs whose process has outlived its daemon.
+
+        With a state store, the result is empty, because the run lists have those runs.
+        """
         return frozenset(() if self._state.configured else await self._survivors.search())
 
     async def adopt_unlisted(self) -> bool:
         """Adopt this node's surviving processes that are in no run list. Return False if the store did not answer.
 
-        Another node cannot see them. If this one stays away, it records them as interrupted and deletes their list.
+        Other nodes cannot see such a process. While this node was away, one of them has recorded its run as
+        interrupted, and has deleted the list.
         """
         orphans = await self._survivors.search() if self._state.shared else {}
         for run_id, orphan in orphans.items():
@@ -151,21 +158,21 @@ class Interruptions:
         return True
 
     async def accept(self, rows: Sequence[RunRecord]) -> None:
-        """Take the rows of this node's runs that a peer has resolved, so that they are not reported or rerun again."""
+        """Take a peer's interrupted rows of this node's runs, so that those runs are not reported or rerun again."""
         for row in rows:
             self._journal.recent.merge(row.key.job, [row])
         if rows:
             await self._once.win_all([make_rerun_key(row.key.run_id) for row in rows])
 
     async def prepare_reviews(self) -> None:
-        """Read which reports were delivered, because the store may be away when ``review`` needs to know."""
+        """Read which runs are marked as reported, because the store may be away when ``review`` needs to know."""
         if self._state.shared and (keys := await self._once.read_keys()) is not None:
             self._reported = keys
 
     async def review(self, run: OpenRun) -> Fate | None:
-        """Resolve a claimed run whose daemon stopped in order. Without a row, it counts as finished.
+        """Resolve a claimed run whose daemon stopped in order, and report a failure that it has left unreported.
 
-        Return None if the store did not answer. Calls may be repeated.
+        Without a row, the run counts as finished. Return None if the store did not answer. Calls may be repeated.
         """
         stored = await self._history.read_since(run) if self._state.configured else ()
         if (row := self._history.find_row(run, stored)) is None:
@@ -201,7 +208,10 @@ class Interruptions:
         return _FoundRun(run, job, stored, self._history.find_row(run, stored), is_in_outbox, is_left_to_log)
 
     def _is_left_to_log(self, job: Job | None, run: OpenRun) -> bool:
-        """Return True if the leader resolves a listed run through its claim. Only the log shows if it has ended."""
+        """Return True if the leader resolves a listed run through its claim, which may still be open.
+
+        Only the claim log shows whether such a run has ended.
+        """
         if not (run.claimed and self._state.shared and job is not None and self._claims.needs_claim(job)):
             return False
         return self._claims.open_log is None or self._run_claims.is_open(run.key.run_id)

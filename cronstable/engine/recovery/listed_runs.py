@@ -31,13 +31,16 @@ OUTAGE_WAIT: Final[Seconds] = 30.0
 
 
 def _make_key(run: OpenRun) -> str:
-    """Return the ``OncePerCluster`` key that a daemon must win to take the run over."""
+    """Return the ``OncePerCluster`` key that a daemon must win to take the run over. Each takeover has its own."""
     return f"{run.key.run_id}/{run.takeovers}"
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class ListedRuns(RunObserver):
-    """Implements ``Registry`` with the run lists. The protocol documents the methods."""
+    """The durable runs that have no claim. The job's owner follows them, and other daemons find them in run lists.
+
+    This is a ``Registry``. That protocol documents the methods which have no docstring here.
+    """
 
     _durable_runs: DurableRuns
     _launcher: Launcher
@@ -53,8 +56,8 @@ class ListedRuns(RunObserver):
 
     def __attrs_post_init__(self) -> None:
         self._won_keys = SharedRead(self._once.read_keys)
-        self._wanted: dict[str, tuple[Job, OpenRun]] = {}  # by key; listed here, but its winner is not known
-        self._decided: set[str] = set()  # keys
+        self._wanted: dict[str, tuple[Job, OpenRun]] = {}  # by key: the takeovers that are still to be won
+        self._decided: set[str] = set()  # the keys of the takeovers that this or another daemon has won
         self.gone: dict[str, OpenRun] = {}
         """The adopted runs that cannot be followed, by run id. ``RunListWatch`` resolves and removes them."""
 
@@ -63,17 +66,18 @@ class ListedRuns(RunObserver):
             self._durable_runs.register(run.key.run_id, self)
 
     def has_moved(self, run: OpenRun) -> bool:
-        """Return True if this run of another daemon's list is known to have been taken over."""
+        """Return True if a run in another daemon's list is known to have been taken over from that daemon."""
         own = self._lists.get_own(run.key.run_id) if run.key.run_id in self._durable_runs.active else None
         return _make_key(run) in self._decided or (own is not None and own.takeovers >= run.takeovers)
 
     async def take_over(self, orphans: Sequence[OpenRun], followed: Sequence[OpenRun]) -> Mapping[str, bool]:
-        """Adopt the durable ``orphans`` that belong here. ``followed`` are the runs of live daemons.
+        """Adopt the durable runs among ``orphans`` that this node has to follow, and leave those taken from it.
 
+        ``orphans`` are the runs of dead daemons, and those that were left. ``followed`` are the other listed runs.
         Return for each durable orphan, by run id, whether its entry is no longer needed.
         """
         self._decided &= set(map(_make_key, orphans))
-        # Of the entries of one run, the last has the most takeovers. A live daemon wins a tie.
+        # Several lists can have the same run. The entry with the most takeovers counts. A live daemon wins a tie.
         newest = {run.key.run_id: run for run in sorted((*orphans, *followed), key=lambda run: run.takeovers)}
         for run_id in sorted(newest.keys() & self._durable_runs.active.keys()):
             if (own := self._durable_runs.active.get(run_id)) is not None and not self.has_moved(newest[run_id]):
@@ -90,12 +94,12 @@ class ListedRuns(RunObserver):
         return done | await self._adopt_wanted()
 
     def _consider(self, job: Job, run: OpenRun) -> bool:
-        """Add the run to the wanted ones if it belongs here. Return True if its entry is no longer needed."""
+        """Prepare to adopt an orphan if this node has to follow it. Return True if its entry is no longer needed."""
         run_id, is_shared = run.key.run_id, self._state.shared
         if self.has_moved(run):
             return True
         if run.claimed and self._cluster.elects:
-            # The leader finds the run in the claim log, and reads only its handle here.
+            # The leader adopts the run from the claim log. It needs this entry only for the run's handle.
             return not is_shared if self._claims.open_log is None else not self._run_claims.is_open(run_id)
         is_mine = not is_shared or (run.key.scheduled_at is None and self._lists.is_inherited(run))
         if (is_mine or self._is_owner(job)) and self._lists.get_own(run_id) is None:
@@ -107,6 +111,10 @@ class ListedRuns(RunObserver):
         return self._gate.check_leadership(job).verdict is Verdict.RUN
 
     async def _adopt_wanted(self) -> dict[str, bool]:
+        """Try to win the takeovers that ``_consider`` has prepared, and adopt the runs that were won.
+
+        Return for each run, by run id, whether its takeover is decided. It is not if the store did not answer.
+        """
         # The runs are listed before they are won, so that they are found again if this daemon dies in between.
         wanted = self._wanted
         won = await self._once.win_all(wanted) if wanted and await self._lists.write() else None
@@ -121,7 +129,10 @@ class ListedRuns(RunObserver):
         return {run.key.run_id: won is not None for _, run in wanted.values()}
 
     async def _check_still_own(self, run: DurableRun) -> bool | None:
-        """Leave the run and return False if another daemon has taken it. Return None if the store did not answer."""
+        """Return True if no other daemon has taken the run over, or None if the store did not answer.
+
+        If another has, this daemon leaves the run.
+        """
         keys, own = await self._won_keys.get(), self._lists.get_own(run.id)
         if keys is None:
             return None

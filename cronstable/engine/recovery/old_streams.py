@@ -67,7 +67,10 @@ def _decode_open_run(job: str, record: Mapping[str, Json]) -> OpenRun | None:
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class OldStreams:
-    """Copies each open run into a run list and closes its record. ``RunListWatch`` resolves the runs."""
+    """The importer of the open runs that versions 2.0 and 2.1 have stored.
+
+    It copies each run into a run list, and closes its old record. ``RunListWatch`` then finds the run like any other.
+    """
 
     _current: Current
     _state: StateClient
@@ -80,7 +83,7 @@ class OldStreams:
         self._restored = anyio.Event()
 
     async def wait_restored(self) -> None:
-        """Wait until the first store has been imported, and this node's surviving processes are adopted."""
+        """Wait until the runs of the first store are imported, and this node's surviving processes are adopted."""
         if self._state.configured:
             await self._restored.wait()
 
@@ -117,7 +120,7 @@ class OldStreams:
         run_id, daemon = run.key.run_id, run.daemon
         assert daemon is not None
         if await self._lists.find(run_id) is None:
-            # The record may be months old, so the run is marked as already repeated.
+            # The record may be months old. Winning the key here keeps every daemon from starting a rerun.
             if await self._once.win(make_rerun_key(run_id)) is None:
                 return False
             if not await self._lists.abandon(daemon, (run,)):

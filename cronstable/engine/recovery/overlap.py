@@ -61,9 +61,10 @@ class PeerRuns(Protocol):
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class ListedOverlap:
-    """Implements the dispatcher's ``RemoteOverlap``: looks for other nodes' runs before a scheduled start.
+    """The check before a scheduled start for whether another node still has a run of the job.
 
-    The run lists have the durable runs. ``PeerRuns`` has those of the peers.
+    The run lists show durable runs, and ``PeerRuns`` shows the runs of gossip peers. The occurrence then waits or is
+    skipped, as ``concurrencyPolicy`` says. This implements the dispatcher's ``RemoteOverlap``.
     """
 
     _tasks: TaskGroup
@@ -104,6 +105,7 @@ class ListedOverlap:
         )
 
     async def _read_scheduled_runs(self) -> dict[str, _Listing] | None:
+        """Return the other daemons' scheduled runs without a claim, by job, or None if the store did not answer."""
         if (lists := await self._lists.read_others()) is None:
             return None
         found = (_Listing(run, stored.version) for stored in lists for run in stored.runs)
@@ -126,9 +128,10 @@ class ListedOverlap:
             self._journal.record(job, at, refusal)
 
     async def _wait(self, job: Job, at: EpochSeconds) -> Decision | None:
-        """Wait until no other daemon lists a run of the job. Return the decision to skip the occurrence instead.
+        """Wait until no other daemon lists a run of the job. Return None to start, or else the decision to skip.
 
-        ``Forbid`` skips if the list changes. Otherwise it waits for the takeover, because the run may have ended.
+        With ``Forbid``, a list that changes shows that its daemon is alive, and the occurrence is skipped. While the
+        list does not change, the occurrence waits for the takeover, because the run may have ended.
         """
         policy, end = job.options.concurrency_policy, self._clock.now().boot + TAKEOVER_WAIT
         first: _Listing | None = None
@@ -136,7 +139,7 @@ class ListedOverlap:
             self._lists.scan_wanted, first = True, first or listing
             is_overdue = policy is not ConcurrencyPolicy.QUEUE and self._clock.now().boot >= end
             if is_overdue and slots.is_shared(job):
-                return None  # The slot decides. For Replace, it asks the other daemon to end its run.
+                return None  # The cluster-wide slot decides. For Replace, it asks the other daemon to end its run.
             if is_overdue or (policy is ConcurrencyPolicy.FORBID and listing.version != first.version):
                 return _forbid(listing.run)
             self._record_wait(job, at, listing.run)
@@ -145,13 +148,13 @@ class ListedOverlap:
         if listings is None and (self._state.fail_closed or doubted is not None):
             return _STORE_UNAVAILABLE
         if doubted is not None and (adopted := self._active.find(job.name, doubted.key.run_id)) is not None:
-            # The engine needs a moment to say that the run has already ended.
+            # This node has adopted the run. Its engine needs a moment to say whether it has already ended.
             with anyio.move_on_after(HOLD_SECONDS):
                 await adopted.wait_finished()
         return None
 
     async def _wait_for_peers(self, job: Job, at: EpochSeconds) -> Decision | None:
-        """Wait until no peer has a run of the job. Return the decision to skip the occurrence instead."""
+        """Wait until no peer has a run of the job. Return None to start, or else the decision to skip."""
         policy, end = job.options.concurrency_policy, self._clock.now().boot + job.options.kill_timeout + DEAD_AFTER
         while not self._current.stopping and (run := await self._peers.fetch(job)):
             is_overdue = policy is ConcurrencyPolicy.REPLACE and self._clock.now().boot >= end

@@ -32,7 +32,7 @@ from cronstable.process.process_table import Orphan, ProcessTable, is_alive
 from cronstable.process.process_tree import ProcessTree
 
 POLL_INTERVAL: Final[Seconds] = 1.0
-"""How often an adopted process, which is not our child, is polled."""
+"""How often an adopted process is polled. It is no child of this daemon, so it cannot be awaited."""
 KILL_POLL_INTERVAL: Final[Seconds] = 0.1
 SEARCH_TIMEOUT: Final[Seconds] = 2.0
 LOST = "the daemon that started it died before it ended; how it ended is not known"
@@ -75,7 +75,10 @@ class _SurvivorRunner(GroupRunner):
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class Survivors:
-    """Finds and adopts surviving processes. Only a parent learns an exit code, so their runs end as unknown."""
+    """The processes of this node's runs that are still going although their daemon is gone.
+
+    Only a parent process learns an exit code, so an adopted run ends with an unknown outcome.
+    """
 
     _current: Current
     _launcher: Launcher
@@ -118,7 +121,7 @@ class Survivors:
         return replace(run, process=process, started_at=live.started_at)
 
     def leave_all(self) -> None:
-        """Leave the runs to the next daemon, except those that ``onLeaseLost`` ends when this one stops."""
+        """At the stop, leave the adopted runs to the next daemon, except those that ``onLeaseLost`` has to end."""
         for run_id, scope in self._following.items():
             if not self._guard.must_end_before_release(run_id):
                 scope.cancel()
@@ -126,6 +129,7 @@ class Survivors:
     async def _follow(
         self, request: RunRequest, process: tuple[int, str], started_at: float, node: str | None
     ) -> RunRecord:
+        """Poll an adopted process until it ends, and return the run's record. Raise ``RunLeft`` if it is left."""
         clock, run_id, limit = self._clock, request.key.run_id, request.job.options.execution_timeout
         group = _PolledGroup(self._table, process, clock)
         runner = _SurvivorRunner(request, group, clock, self._log)

@@ -31,13 +31,13 @@ def identify_job(job: Job) -> bytes:
 
 
 def hash_definition(name: str, schedule: str, on_every_node: bool) -> bytes:
-    """Like ``identify_job``, for a job that is not loaded. ``schedule`` comes from ``identify_schedule``."""
+    """Return the hash of ``identify_job`` for a job that is not loaded. ``identify_schedule`` gives ``schedule``."""
     text = f"{name}|{schedule}|{on_every_node}"
     return hashlib.blake2b(text.encode("utf-8", "surrogatepass"), digest_size=ID_BYTES).digest()
 
 
 class SavedWait(Struct, frozen=True, array_like=True):
-    """An attempt that was waiting for an admission rule when its daemon stopped."""
+    """An attempt that was waiting for an admission rule when a daemon of release 2.2 stopped."""
 
     job: str
     at: EpochSeconds
@@ -47,6 +47,8 @@ class SavedWait(Struct, frozen=True, array_like=True):
 
 
 class _Stored(Struct, rename="camel"):
+    """The stored form of ``JobSetSnapshot``. Each entry of ``jobs`` is a time, and the joined hashes of its jobs."""
+
     at: float
     began: int
     running_since: int
@@ -66,9 +68,10 @@ class JobSetSnapshot(Struct, frozen=True):
     ``running_since``: the time since which the daemon had been scheduling without a gap.
     ``through``: set by an orderly stop. All occurrences up to it have a run or a row, and no later one has started.
     ``early``: by job, future times that were handled while the clock was ahead.
-    ``set_back``: a daemon started at ``after``, before the first snapshot, and found one written at ``until``.
-    Its clock was probably wrong, so the times in ``since`` are kept. While they lie ahead, ``after`` is used.
-    ``waits``: the attempts that the next daemon resumes. They are the exception to ``through``.
+    ``set_back``: set if a daemon's clock showed a time before ``began`` at its start. The range goes from that start to
+    the time of the snapshot that it found. The clock was probably wrong, so the times in ``since`` are kept. While
+    such a time lies in the future, the job counts from the beginning of the range.
+    ``waits``: the waiting attempts of release 2.2, which the next daemon resumes. ``through`` does not cover them.
     ``schedules``: when the jobs were due, for a next daemon that has other schedules.
     """
 

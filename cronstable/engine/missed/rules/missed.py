@@ -43,7 +43,8 @@ def compute_catch_up_delay(job: str, jitter: Seconds) -> Seconds:
 class Checkpoint(Struct, frozen=True):
     """A job's progress: all occurrences up to ``through`` are decided, except for an unfinished catch-up.
 
-    ``backlog`` lists the times of that catch-up. Version 2.1 stored the whole ``gap`` instead.
+    ``definition`` identifies the schedule that it was written for. ``backlog`` lists the times of the unfinished
+    catch-up. Version 2.1 stored the whole ``gap`` instead.
     """
 
     definition: str
@@ -64,7 +65,10 @@ class Checkpoint(Struct, frozen=True):
         return [*([] if self.gap is None else [self.gap]), *map(TimeRange.of, self.backlog)]
 
     def list_due(self, job: Job, absent_until: EpochSeconds = 0) -> tuple[EpochSeconds, ...]:
-        """Return the backlog's times that the job's schedule still has, unless the job has been absent since."""
+        """Return the times of the backlog that the job's schedule still has.
+
+        If the job was out of force after the checkpoint, until ``absent_until``, the times up to then are left out.
+        """
         after = absent_until if self.through < absent_until else 0
         return tuple(at for at in self.backlog if at > after and job.schedule.next_after(at - 1) == at)
 
@@ -90,7 +94,7 @@ NO_CHECKPOINT: Final = Checkpoint("", 0)
 class Window(Struct, frozen=True):
     """The catch-up window, for a job without ``onMissed``. The newest ``limit`` occurrences later than ``after`` run.
 
-    With a limit of 1, the others are coalesced, as in the sweep.
+    With a limit of 1, the others in the window are skipped as coalesced, and do not count as missed.
     """
 
     after: EpochSeconds
@@ -98,7 +102,7 @@ class Window(Struct, frozen=True):
 
 
 class GapPlan(Struct, frozen=True):
-    """What happens to a gap's occurrences, oldest first."""
+    """A gap's occurrences, oldest first: those that ``run`` late, and the skipped ones by their reason."""
 
     run: tuple[EpochSeconds, ...]
     paused: Sequence[Stretch]
@@ -136,6 +140,6 @@ def _list_newest(schedule: Schedule, gaps: Sequence[TimeRange], limit: int) -> l
 
 
 def list_superseded(backlog: Sequence[EpochSeconds], plan: GapPlan, policy: MissedPolicy) -> Sequence[EpochSeconds]:
-    """Return the times of an earlier backlog that exceed the policy's limit together with the newly picked ones."""
+    """Return the oldest times of ``backlog`` that have to go, so that it stays within its limit with ``plan``."""
     older = [at for at in backlog if at < plan.run[0]] if policy.limit else []
     return older[: max(0, len(older) + len(plan.run) - policy.limit)]

@@ -42,7 +42,11 @@ class FormerSchedule(Struct, frozen=True):
 
 
 class Schedules(Struct, frozen=True, omit_defaults=True, dict=True):
-    """``jobs``: the joined hashes of the job names, by schedule. ``excluded``: ranges, by calendar and zone."""
+    """The schedules of a daemon's jobs, in a compact form for the job-set snapshot and the claim log.
+
+    ``jobs``: by schedule, the joined hashes of the names of its jobs.
+    ``excluded``: by calendar and time zone, the ranges of times that the calendar excludes.
+    """
 
     jobs: dict[str, str] = {}
     excluded: dict[str, list[Annotated[list[int], Meta(min_length=2, max_length=2)]]] = {}
