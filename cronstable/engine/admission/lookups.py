@@ -206,25 +206,31 @@ class StatusLookups:
             return None
         endings = []
         for at in times:
-            log = self._claims.open_log
-            known = self._statuses.results.get(job.name, at), None if log is None else log.find_skip(job.name, at)
-            result = max(filter(None, (*known, read_result(rows, at))), key=lambda each: each.rank, default=None)
-            last = max(self.find_last_attempt(job.name, at), 0 if result is None else result.attempt)
-            status = OccurrenceStatus.UNKNOWN if result is None or result.attempt < last else STATUSES[result.outcome]
-            row = find_result(rows, at)
-            if row is not None and row.key.scheduled_at is None:
-                # A manual run has succeeded. The last attempt may have no row.
-                status = OccurrenceStatus.SUCCESS
-            is_retried = status is OccurrenceStatus.FAILURE and await self._retries.is_stored(job, at, last)
+            ending = self._find_ending(job, at, rows)
+            has_failed = ending.status is OccurrenceStatus.FAILURE
+            is_retried = has_failed and await self._retries.is_stored(job, at, ending.attempt)
             if is_retried or at in was_open or self.is_in_progress(job, at):
-                waits = (each.wait for each in self._queue.list_waiters(job.name) if each.key.scheduled_at == at)
-                endings.append(
-                    OccurrenceEnd(OccurrenceStatus.PENDING, last, next((w.reason for w in waits if w), None))
-                )
-            else:
-                is_skip = row is not None and status is OccurrenceStatus.SKIPPED
-                endings.append(OccurrenceEnd(status, last, explain_skip(row) if row and is_skip else None))
+                ending = OccurrenceEnd(OccurrenceStatus.PENDING, ending.attempt, self._explain_wait(job.name, at))
+            endings.append(ending)
         return endings
+
+    def _find_ending(self, job: Job, at: EpochSeconds, rows: Sequence[RunRecord]) -> OccurrenceEnd:
+        """Return how the last attempt of an occurrence has ended, by its ``rows``, this node's memory and the log."""
+        log = self._claims.open_log
+        known = self._statuses.results.get(job.name, at), None if log is None else log.find_skip(job.name, at)
+        result = max(filter(None, (*known, read_result(rows, at))), key=lambda each: each.rank, default=None)
+        last = max(self.find_last_attempt(job.name, at), 0 if result is None else result.attempt)
+        row = find_result(rows, at)
+        if row is not None and row.key.scheduled_at is None:
+            # A manual run has succeeded. The last attempt may have no row.
+            return OccurrenceEnd(OccurrenceStatus.SUCCESS, last, None)
+        status = OccurrenceStatus.UNKNOWN if result is None or result.attempt < last else STATUSES[result.outcome]
+        return OccurrenceEnd(status, last, explain_skip(row) if row and status is OccurrenceStatus.SKIPPED else None)
+
+    def _explain_wait(self, name: str, at: EpochSeconds) -> str | None:
+        """Return why an attempt of the occurrence waits for an admission rule, or None if none does."""
+        waits = (each.wait for each in self._queue.list_waiters(name) if each.key.scheduled_at == at)
+        return next((wait.reason for wait in waits if wait), None)
 
 
 def explain_skip(row: RunRecord) -> str:

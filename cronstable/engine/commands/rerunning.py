@@ -7,7 +7,7 @@ adds each attempt once. An occurrence with a pending retry gets no further attem
 from __future__ import annotations
 
 import logging
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
 from attrs import define
@@ -131,39 +131,57 @@ class Rerunning:
     # -- on the node that starts the attempts -------------------------------------------------------------------------
 
     async def _plan(self, request: AskPlan) -> RerunPlan:
+        """Name the attempts that would repeat an occurrence and its descendants."""
         jobs, now = self._gate.jobs, int(self._claims.wall)
         if (job := jobs.get(request.job)) is None:
             return RerunPlan(refusal="the leader does not know the job")
-        at = _find_newest(job, now if request.scheduled_at is None else min(now, request.scheduled_at))
-        if at is None:
-            return RerunPlan(refusal="the job has no such past occurrence; start it as a manual run")
-        if request.scheduled_at is not None and request.scheduled_at != at:
-            if not await self._was_due(job, request.scheduled_at):
-                hint = f"the last one before it is {format_scheduled_at(at)}"
-                return RerunPlan(refusal=f"that time is no past occurrence of the job; {hint}")
-            at = request.scheduled_at
+        if isinstance(at := await self._choose_time(job, request.scheduled_at, now), RerunPlan):
+            return at
         await self._repairs.refresh(job.name)
         found = list_occurrences(jobs, self._current.config.rules, job.name, at, now)
         if len(found) > MAX_RERUNS:
             remedy = "start a manual run for that time, and backfill the later jobs"
             return RerunPlan(refusal=f"it would repeat more than {MAX_RERUNS} occurrences; {remedy}")
-        is_claimed, by_job = self._claims.needs_claim(job), dict[str, list[EpochSeconds]]()
-        for name, time in (each for each in found if self._claims.needs_claim(jobs[each[0]]) == is_claimed):
+        is_claimed = self._claims.needs_claim(job)
+        wanted = [(name, time) for name, time in found if self._claims.needs_claim(jobs[name]) == is_claimed]
+        if (reruns := await self._describe_all(jobs, wanted)) is None:
+            return RerunPlan(refusal="nothing is repeated, because the state store does not answer", is_temporary=True)
+        if is_claimed and self._claims.open_log is None:
+            raise OSError("the leader has changed")
+        return RerunPlan(reruns, self._check_statuses(reruns, force=request.force) or self._check_gate(job))
+
+    async def _choose_time(self, job: Job, wanted: EpochSeconds | None, now: int) -> EpochSeconds | RerunPlan:
+        """Return the occurrence to repeat, by default the newest, or a refusal if ``wanted`` is no past occurrence."""
+        at = _find_newest(job, now if wanted is None else min(now, wanted))
+        if at is None:
+            return RerunPlan(refusal="the job has no such past occurrence; start it as a manual run")
+        if wanted is None or wanted == at:
+            return at
+        if await self._was_due(job, wanted):
+            return wanted
+        hint = f"the last one before it is {format_scheduled_at(at)}"
+        return RerunPlan(refusal=f"that time is no past occurrence of the job; {hint}")
+
+    async def _describe_all(
+        self, jobs: Mapping[str, Job], occurrences: Sequence[tuple[str, EpochSeconds]]
+    ) -> tuple[Rerun, ...] | None:
+        """Return the attempt that would repeat each occurrence, or None if the state store does not answer."""
+        by_job: dict[str, list[EpochSeconds]] = {}
+        for name, time in occurrences:
             by_job.setdefault(name, []).append(time)
         reruns: dict[tuple[str, EpochSeconds], Rerun] = {}
         for name, times in by_job.items():
             if (endings := await self._lookups.read_endings(jobs[name], times)) is None:
-                return RerunPlan(
-                    refusal="nothing is repeated, because the state store does not answer", is_temporary=True
-                )
+                return None
             for time, ending in zip(times, endings, strict=True):
                 reruns[name, time] = self._describe(jobs[name], time, ending)
-        if is_claimed and self._claims.open_log is None:
-            raise OSError("the leader has changed")
-        ordered = tuple(reruns[each] for each in found if each in reruns)
-        statuses = [(each.job, each.scheduled_at, each.status) for each in ordered]
-        refusal = None if self._has_free_retry(ordered[0]) else explain_refusal(statuses, force=request.force)
-        return RerunPlan(ordered, refusal or self._check_gate(job))
+        return tuple(reruns[each] for each in occurrences)
+
+    def _check_statuses(self, reruns: Sequence[Rerun], *, force: bool) -> str | None:
+        """Return why the occurrences may not be repeated in their present state, or None."""
+        if self._has_free_retry(reruns[0]):
+            return None
+        return explain_refusal([(each.job, each.scheduled_at, each.status) for each in reruns], force=force)
 
     async def _was_due(self, job: Job, at: EpochSeconds) -> bool:
         """Return True if a time has a result, which it may have from an earlier schedule."""

@@ -35,6 +35,21 @@ class _Announced(Struct, frozen=True):
     nodes: tuple[str, ...] = ()
 
 
+class _SilenceChange(Struct, frozen=True):
+    """The nodes that have ``gone`` silent or ``returned`` since the last announcement, and the record ``after`` it."""
+
+    gone: list[str]
+    returned: list[str]
+    after: _Announced
+
+
+def _find_change(before: _Announced, silent: Collection[str], back: Collection[str]) -> _SilenceChange:
+    gone = [name for name in silent if name not in before.nodes]
+    returned = [name for name in before.nodes if name in back]
+    still_silent = [name for name in before.nodes if name not in back]
+    return _SilenceChange(gone, returned, _Announced((*still_silent, *gone)[-NODES_KEPT:]))
+
+
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class SilentNodes:
     """Watches the members that ``status`` shows as silent.
@@ -102,26 +117,33 @@ class SilentNodes:
         self, members: Mapping[str, Member], silent: Collection[str], back: Collection[str], up: Collection[str]
     ) -> bool:
         """Send what has changed, if that is this node's task. Return False to be called again."""
-        me, before, version = self._current.node, self._announced, None
-        if self._state.shared:
-            if isinstance(found := await self._state.get(DOCUMENT), Unavailable):
-                return False
-            version = found.version if isinstance(found, Stored) else None
-            before = (decode_as(_Announced, found.data) if isinstance(found, Stored) else None) or _Announced()
-        gone = [name for name in silent if name not in before.nodes]
-        returned = [name for name in before.nodes if name in back]
-        after = _Announced((*(name for name in before.nodes if name not in back), *gone)[-NODES_KEPT:])
-        must_store = self._state.shared and after != before
-        if must_store and not isinstance(await self._state.put(DOCUMENT, to_builtins(after), version), Stored):
+        me = self._current.node
+        if not self._state.shared:
+            change = _find_change(self._announced, silent, back)
+        elif (stored := await self._store_change(silent, back)) is not None:
+            change = stored
+        else:
             return False
-        self._announced = after
+        self._announced = change.after
         # Without a shared store, a node that is back does not know that it was announced.
-        if self._state.shared or min((name for name in up if name not in returned), default=me) == me:
-            for name in gone:
+        if self._state.shared or min((name for name in up if name not in change.returned), default=me) == me:
+            for name in change.gone:
                 self._send("node_silence", name, _describe_silence(members[name], me))
-            for name in returned:
+            for name in change.returned:
                 self._send("node_recovery", name, "")
         return True
+
+    async def _store_change(self, silent: Collection[str], back: Collection[str]) -> _SilenceChange | None:
+        """Update the shared record. Return None if the store did not answer, or if another node was faster."""
+        if isinstance(found := await self._state.get(DOCUMENT), Unavailable):
+            return None
+        version = found.version if isinstance(found, Stored) else None
+        before = (decode_as(_Announced, found.data) if isinstance(found, Stored) else None) or _Announced()
+        change = _find_change(before, silent, back)
+        if change.after == before or not self._state.shared:
+            return change
+        written = await self._state.put(DOCUMENT, to_builtins(change.after), version)
+        return change if isinstance(written, Stored) else None
 
     def _send(self, event: HealthEvent, node: str, detail: str) -> None:
         self._reports.announce(HealthChange(event, node, self._clock.now().wall, detail, self._current.hostname))

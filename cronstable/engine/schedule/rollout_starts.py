@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import cache
 from operator import itemgetter
 from typing import Final
@@ -39,6 +39,14 @@ CHECKS_PER_SECOND: Final = 10_000
 """A longer list of open occurrences is checked less often."""
 CHECK_BATCH_SIZE: Final = 256
 STOP_NOTICE_TIMEOUT: Final[Seconds] = 1.0
+
+
+class _AskedRound(msgspec.Struct, frozen=True):
+    """The result of asking the peers about some open occurrences."""
+
+    answers: Sequence[Answer]  # including this node's own
+    decided: set[OccurrenceId]  # this node knows that they have been decided
+    free: set[OccurrenceId]  # no node has decided them or is busy with them, and all that ask for them have answered
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -119,6 +127,14 @@ class RolloutStarts:
             await self._ask_and_start([key for key in wanted[first : first + MAX_LISTED] if key in rollout.open])
 
     async def _ask_and_start(self, asked: Sequence[OccurrenceId]) -> None:
+        ready = self._pick_ready(asked, await self._ask(asked))
+        for i, (job, at) in enumerate(ready, start=1):
+            self._scheduler.start(job, at, is_last_try=True)
+            if i % LAUNCH_BATCH_SIZE == 0:
+                await anyio.lowlevel.checkpoint()
+
+    async def _ask(self, asked: Sequence[OccurrenceId]) -> _AskedRound:
+        """Ask the peers what they know of the occurrences."""
         rollout = self._rollout
         rollout.asking = set(asked)
         try:
@@ -128,25 +144,35 @@ class RolloutStarts:
             free = {key for key in free if rollout.has_heard_askers(key, answered)}
         finally:
             rollout.asking = set()
-        view, exchange = self._cluster.view(), rollout.exchange()
-        is_complete = exchange is not None and {each.node for each in answered} >= set(exchange.list_peers())
-        is_known = cache(lambda at: is_complete and view and is_accounted_for(at, answers, view.cluster_size))
-        expected = {key for answer in answers for key in answer.waiting}
-        decided, ready = set(own.decided), list[tuple[Job, int]]()
+        return _AskedRound(answers, set(own.decided), free)
+
+    def _pick_ready(self, asked: Sequence[OccurrenceId], found: _AskedRound) -> list[tuple[Job, int]]:
+        """Return the occurrences to pass to the scheduler.
+
+        These are the ones that this node may start, and the deferred ones that have been decided meanwhile.
+        """
+        rollout, is_known = self._rollout, self._make_account_check(found.answers)
+        expected = found.free & {key for answer in found.answers for key in answer.waiting}
+        ready: list[tuple[Job, int]] = []
         for key in asked:
             if (each := rollout.open.get(key)) is None:
                 continue
             job = self._get_job(each)
-            if key in decided:
+            if key in found.decided:
                 del rollout.open[key]
                 ready += [(job, key[0])] if each.is_deferred else []
-            elif key in free and key in expected and (self._is_own(each, key[0]) or is_known(key[0])):
+            elif key in expected and (self._is_own(each, key[0]) or is_known(key[0])):
                 rollout.grant(key)
                 ready.append((job, key[0]))
-        for i, (job, at) in enumerate(ready, start=1):
-            self._scheduler.start(job, at, is_last_try=True)
-            if i % LAUNCH_BATCH_SIZE == 0:
-                await anyio.lowlevel.checkpoint()
+        return ready
+
+    def _make_account_check(self, answers: Sequence[Answer]) -> Callable[[int], bool]:
+        """Return a function that is True for a time if all peers have answered, and their answers account for it."""
+        view, exchange = self._cluster.view(), self._rollout.exchange()
+        is_complete = exchange is not None and {each.sender.node for each in answers} >= set(exchange.list_peers())
+        if view is None or not is_complete:
+            return lambda at: False
+        return cache(lambda at: is_accounted_for(at, answers, view.cluster_size))
 
     def _get_job(self, each: OpenOccurrence) -> Job:
         return self._gate.jobs.get(each.job.name, each.job)

@@ -277,29 +277,38 @@ class AdmissionQueue:
         """Add the host's own reasons to wait to the rules' answer: a hold, and an active run of the same job."""
         if answer is not ADMITTED and not (isinstance(answer, Admission) and answer.pool is not None):
             return answer
-        name, policy = waiter.key.job, waiter.request.job.options.concurrency_policy
-        active = self.occupancy.list_job(name, is_local=waiter.is_local)
+        active = self.occupancy.list_job(waiter.key.job, is_local=waiter.is_local)
         waiter.overlaps = waiter.overlaps and bool(active)
         if (hold := self._find_hold(waiter)) is not None:
             # The attempt leaves its pool's queue, so that it holds up no other job. Only a pause resets its deadline.
             waiter.deadline = None if hold.timeout is None else waiter.deadline
             return hold
-        # With Replace, an attempt must not replace a newer one. So an admitted attempt is launched first.
-        is_older = any((each.scheduled_at or 0) > (waiter.key.scheduled_at or math.inf) for each in active)
-        may_replace = not (is_older or any(map(self.occupancy.is_admitted, active)))
-        if not active or policy is ConcurrencyPolicy.ALLOW or (policy is ConcurrencyPolicy.REPLACE and may_replace):
+        if not active or self._may_start_beside(waiter, active):
             return answer
+        return self._check_overlap(waiter, answer, view)
+
+    def _may_start_beside(self, waiter: Waiter, active: Sequence[ActiveAttempt]) -> bool:
+        """Return True if ``concurrencyPolicy`` lets the attempt run beside the ``active`` ones, or replace them."""
+        policy = waiter.request.job.options.concurrency_policy
+        if policy is not ConcurrencyPolicy.REPLACE:
+            return policy is ConcurrencyPolicy.ALLOW
+        # An attempt must not replace a newer one. So an admitted attempt is launched first.
+        is_older = any((each.scheduled_at or 0) > (waiter.key.scheduled_at or math.inf) for each in active)
+        return not (is_older or any(map(self.occupancy.is_admitted, active)))
+
+    def _check_overlap(self, waiter: Waiter, answer: Admission | Decision, view: View) -> Admission | Decision:
+        """Return the answer for an attempt that may not start beside an active run of its job."""
+        name, policy = waiter.key.job, waiter.request.job.options.concurrency_policy
         if policy is ConcurrencyPolicy.FORBID and (waiter.overlaps or answer is not ADMITTED):
             # The sweep or the launcher skips an occurrence that overlaps, if the run is really still going.
             return answer
+        view.reads.add((name, None))
         if waiter.overlaps and policy is ConcurrencyPolicy.QUEUE and self.has_queued(name):
             # The run may have ended already. The news takes a moment, and longer from another node.
             is_here = bool(self.occupancy.list_job(name, is_local=True))
             known_at = waiter.since + (SHORTEST_PAUSE if is_here else REMOTE_END_DELAY)
-            view.reads.add((name, None))
             return QUEUE_FULL if view.now >= known_at else replace(TURN, ask_at=known_at)
         waiter.overlaps, waiter.is_queued = False, policy is ConcurrencyPolicy.QUEUE
-        view.reads.add((name, None))
         return TURN
 
     def has_queued(self, job: str) -> bool:
