@@ -2,6 +2,7 @@
 
 import json
 import os
+import pwd
 import subprocess
 import sys
 from pathlib import Path
@@ -122,6 +123,142 @@ def test_an_enabled_instance_of_a_template_gets_its_name(convert, tmp_path):
     others = {"dump@.timer": TIMER, "dump@.service": "[Service]\nExecStart=/bin/dump %i %I\n"}
     (_, job), _ = convert(others=others)
     assert (job["name"], job["command"]) == ("dump@15-main", ["/bin/dump", "15-main", "15/main"])
+    assert "enabled" not in job
+
+
+def install(root, files):
+    """Create files below ``root``. A value that is a ``Path`` becomes the target of a link."""
+    for name, content in files.items():
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).symlink_to(content) if isinstance(content, Path) else (root / name).write_text(content)
+
+
+ETC, LIB, LINK = "etc/systemd/system", "usr/lib/systemd/system", Path("../backup.timer")
+
+
+@pytest.mark.parametrize("argument", ["", "backup.timer"])
+@pytest.mark.parametrize(
+    ("folder", "links", "is_enabled"),
+    [
+        ("copies", {}, True),
+        ("copies", {"copies/multi-user.target.wants/ssh.service": Path("../ssh.service")}, False),
+        (ETC, {}, False),
+        (ETC, {f"{ETC}/timers.target.wants/backup.timer": LINK}, True),
+        (ETC, {f"{ETC}/db.service.requires/backup.timer": LINK}, True),
+        (ETC, {f"{ETC}/other.timer": Path("backup.timer"), f"{ETC}/a.wants/other.timer": Path("../other.timer")}, True),
+        (LIB, {}, False),
+        (LIB, {f"{LIB}/timers.target.wants/backup.timer": LINK}, True),
+        (LIB, {f"{ETC}/timers.target.wants/backup.timer": Path("/elsewhere/backup.timer")}, True),
+        (LIB, {f"{LIB}/a.wants/backup.timer": LINK, f"{ETC}/a.wants/backup.timer": Path("/dev/null")}, False),
+    ],
+)
+def test_a_timer_that_is_not_enabled_stays_off(tmp_path, folder, links, is_enabled, argument):
+    install(tmp_path, {f"{folder}/backup.timer": TIMER, f"{folder}/backup.service": SERVICE, **links})
+    code, text, remarks = run_import(tmp_path / folder / argument)
+    assert (code, yaml.safe_load(text)["jobs"]) == (0, [JOB if is_enabled else {**JOB, "enabled": False}])
+    assert ("backup.timer is not enabled" not in remarks) == is_enabled
+
+
+@pytest.mark.parametrize("kind", ["timer", "service"])
+def test_a_mask_in_a_stronger_folder_leaves_the_timer_out(tmp_path, kind):
+    files = {f"{LIB}/backup.timer": TIMER, f"{LIB}/backup.service": SERVICE, f"{LIB}/a.wants/backup.timer": LINK}
+    install(tmp_path, {**files, f"{ETC}/backup.{kind}": Path("/dev/null")})
+    code, text, remarks = run_import(tmp_path / LIB)
+    assert (code, yaml.safe_load(text)["jobs"]) == (1, [])
+    assert f"backup.{kind}: the unit is masked" in remarks
+
+
+def test_the_first_unit_counts_and_an_alias_has_the_drop_ins_of_both_names(convert, tmp_path):
+    install(tmp_path, {"alias.service": Path("backup.service"), "alias.service.d/a.conf": "[Service]\nNice=19\n"})
+    others = {
+        "backup.service.d/b.conf": "[Service]\nGroup=%N\n",
+        "backup.timer.d/c.conf": "[Timer]\nUnit=\nUnit=x.service",
+    }
+    jobs, (remark,) = convert(f"[Timer]\nUnit=alias.service\n{TIMER}", others=others)
+    assert jobs == [{**JOB, "priority": "idle", "group": "alias"}]
+    assert remark.startswith("backup.timer.d/c.conf:3: this line is ignored")
+
+
+def test_specifiers_and_escapes_have_systemds_values(tmp_path):
+    service = "[Service]\nUser=daemon\nExecStart=/bin/echo %h %u %p %j %I %f \\xc3\\xbc\\u00fc\n"
+    install(tmp_path, {"a-b@.timer": "[Timer]\nOnCalendar=%i\n", "a-b@.service": service})
+    (job,) = yaml.safe_load(run_import(tmp_path / "a-b@daily.timer")[1])["jobs"]
+    assert job["command"] == ["/bin/echo", "/root", "root", "a-b", "b", "daily", "/daily", "üü"]
+    assert job["schedule"] == "0 0 * * *"
+
+
+@pytest.fixture
+def import_for_alice(tmp_path, monkeypatch):
+    """Import a user's unit from ``folder``. The account ``alice`` has the home ``home/alice``."""
+    alice = pwd.struct_passwd(("alice", "x", 4711, 0, "", f"{tmp_path}/home/alice", "/bin/sh"))
+    monkeypatch.setattr(pwd, "getpwall", lambda: [alice])
+    monkeypatch.setattr(pwd, "getpwnam", {"alice": alice}.__getitem__)
+
+    def run(folder, *options, lines=""):
+        service = f"[Service]\nExecStart=%h/bin/sync %u %U\n{lines}"
+        install(
+            tmp_path / folder,
+            {"sync.timer": TIMER, "sync.service": service, "a.wants/sync.timer": Path("../sync.timer")},
+        )
+        _, text, remarks = run_import(tmp_path / folder, *options)
+        return yaml.safe_load(text.replace(str(tmp_path), ""))["jobs"], remarks
+
+    return run
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        ["home/alice/.config/systemd/user"],
+        ["home/alice/.local/share/systemd/user"],
+        ["copy/.config/systemd/user", "--user", "alice"],
+        ["etc/systemd/user", "--user", "alice"],
+        ["dotfiles", "--user", "alice"],
+    ],
+    ids=" ".join,
+)
+def test_a_users_unit_runs_as_that_user_whoever_imports_it(import_for_alice, arguments):
+    (job,), remarks = import_for_alice(*arguments)
+    assert (job["user"], job["workingDirectory"], remarks) == ("alice", "/home/alice", "")
+    assert job["command"] == ["/home/alice/bin/sync", "alice", "4711"]
+
+
+@pytest.mark.parametrize(
+    ("home", "lines", "words"),
+    [
+        ("home/bob", "", "name the user with --user"),
+        ("home/alice", "User=root", "cannot run as another user"),
+        ("home/alice", "WorkingDirectory=%S", "%S has no fixed value"),
+    ],
+)
+def test_a_users_unit_is_refused_if_a_value_is_in_doubt(import_for_alice, home, lines, words):
+    jobs, remarks = import_for_alice(f"{home}/.config/systemd/user", lines=lines)
+    assert jobs == []
+    assert words in remarks
+
+
+def test_a_unit_for_all_users_says_whom_it_is_imported_for(import_for_alice):
+    (job,), remarks = import_for_alice("etc/systemd/user")
+    assert f"is imported for {job['user']}; --user names another" in remarks
+
+
+@pytest.mark.parametrize(
+    ("name", "start", "piece", "end", "code"),
+    [
+        ("backup.service", "MemoryMax=", "1", "%", 0),
+        ("backup.service", "MemoryMax=", "0", "%", 0),
+        ("backup.service", "TimeoutStopSec=", "1", "x", 1),
+        ("env", "", "\n", "", 0),
+        ("env", "A=''", " ", "x", 0),
+        ("env", "A=", "\\", "", 0),
+    ],
+)
+def test_a_megabyte_of_one_character_is_read(convert, tmp_path, name, start, piece, end, code):
+    """With a time that grows with the square of the size, each case would take hours."""
+    files = {"backup.service": f"{SERVICE}EnvironmentFile={tmp_path}/env\n", "env": ""}
+    files[name] += start + piece * 1_000_000 + end
+    jobs, _ = convert(others=files, code=code)
+    assert len(jobs) == 1 - code
 
 
 @pytest.mark.parametrize(
@@ -162,6 +299,18 @@ def test_the_environment_file_wins_as_in_systemd(convert, tmp_path):
     assert remarks == ["backup.service:11: this optional file is left out, because it does not exist here"]
 
 
+def test_an_environment_file_is_found_as_systemd_finds_it(convert, tmp_path):
+    files = f"EnvironmentFile={tmp_path}/*.env\nEnvironmentFile=relative\n"
+    (job,), remarks = convert(service=SERVICE + files, others={"1.env": "", "2.env": 'WORD="se\\$ame"\n'})
+    assert job["env_file"] == f"{tmp_path}/2.env"
+    assert [remark.partition(",")[0].partition(";")[0] for remark in remarks] == [
+        "backup.service:11: the wildcard is expanded only now",
+        "backup.service:12: this file is left out",
+        "backup.service:11: 1.env is left out",
+        "2.env:1: WORD keeps backslashes that systemd removes",
+    ]
+
+
 @pytest.mark.parametrize(
     ("line", "remark"),
     [
@@ -191,6 +340,7 @@ def test_a_setting_that_is_lost_gets_one_warning(convert, line, remark):
         (TIMER, '[Service]\nExecStart=/bin/echo "a\n', "bad.service:2"),
         (TIMER, "[Service]\nExecStart=/bin/date +%Y\n", "bad.service:2"),
         (TIMER, "[Service]\nUser=root\n", "bad.service"),
+        (TIMER, "[Service]\nUser=a\0\n", "bad.service:2"),
         (TIMER, "", "bad.service"),
     ],
 )

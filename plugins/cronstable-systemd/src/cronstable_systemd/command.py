@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import os
+from collections.abc import Container, Sequence
+from functools import cache, partial
 from pathlib import Path
 from typing import Final
 
 import click
 
 from cronstable.api import Json, format_config
+from cronstable_systemd.managers import Manager, UnknownUser, find_account, find_folder, find_manager, list_links
 from cronstable_systemd.services import convert
-from cronstable_systemd.units import NotConvertible, list_folders, read_unit
+from cronstable_systemd.units import NotConvertible, Unit, read_unit
 from cronstable_systemd.values import expand
 
 _DEFAULTS: Final = {
@@ -30,25 +33,34 @@ _HEAD: Final = """\
 
 @click.command("systemd")
 @click.argument("paths", metavar="FILE_OR_FOLDER...", nargs=-1, required=True, type=click.Path(path_type=Path))
-def systemd_command(paths: Sequence[Path]) -> int:
+@click.option("--user", metavar="NAME", help="Read the units as this user's. A folder in a home needs no name.")
+def systemd_command(paths: Sequence[Path], user: str | None) -> int:
     """Print .timer files, or all timers in a folder, as jobs. Their services and drop-ins are read too.
 
     \b
     cronstable import systemd /etc/systemd/system > jobs.yaml
     cronstable import systemd /lib/systemd/system/pg_dump@15-main.timer
 
-    Differences in behaviour are listed on standard error. A timer that is left out makes the exit code 1.
+    A timer that is not enabled becomes a disabled job. Differences in behaviour are listed on standard error. A timer
+    that is left out makes the exit code 1.
     """
-    folders = [path for path in paths if path.is_dir()]
+    try:
+        account = None if user is None else find_account(user)
+    except KeyError:
+        raise click.BadParameter(f"there is no user {user!r} here", param_hint="--user") from None
+    get_manager = cache(partial(find_manager, given=[path for path in paths if path.is_dir()], user=account))
     timers: dict[str, Path] = {}
     for timer in (timer for path in paths for timer in _find_timers(path)):
         timers.setdefault(timer.name, timer)
     templates = {f"{name.partition('@')[0]}@.timer" for name in timers if "@" in name and "@." not in name}
-    wanted, jobs = sorted(timers.keys() - templates), list[Json]()
+    aliases = {name for name, path in timers.items() if _is_alias(path, timers)}
+    wanted, jobs = sorted(timers.keys() - templates - aliases), list[Json]()
     for name in wanted:
         try:
-            job, remarks = _import(name, list_folders(timers[name], folders), timers[name])
+            job, remarks = _import(timers[name], get_manager(find_folder(timers[name])))
             jobs.append(job)
+        except UnknownUser as error:
+            remarks = [f"{timers[name]}: {error}; {name} is left out"]
         except NotConvertible as error:
             remarks = [f"{error}; {name} is left out"]
         for remark in remarks:
@@ -61,7 +73,7 @@ def systemd_command(paths: Sequence[Path]) -> int:
 
 def _find_timers(path: Path) -> list[Path]:
     if path.is_dir():
-        if found := [*path.glob("*.timer"), *path.glob("*.wants/*.timer")]:
+        if found := [*path.glob("*.timer"), *list_links(path)]:
             return found
         raise click.ClickException(f"{path} has no .timer file; `systemctl cat NAME.timer` shows where one is")
     if path.suffix not in (".timer", ".service"):
@@ -69,16 +81,36 @@ def _find_timers(path: Path) -> list[Path]:
     return [path.with_suffix(".timer")]
 
 
-def _import(name: str, folders: Sequence[Path], path: Path) -> tuple[Json, list[str]]:
+def _is_alias(path: Path, names: Container[str]) -> bool:
+    """Return True for a link to one of the timers in ``names`` under a second name."""
+    real = os.path.basename(os.path.realpath(path))
+    return real != path.name and "@" not in real and real in names
+
+
+def _import(path: Path, manager: Manager) -> tuple[Json, list[str]]:
+    name, folders = path.name, [*manager.folders, *([Path(os.path.realpath(path)).parent] if path.is_symlink() else [])]
     if name.endswith("@.timer"):
         raise NotConvertible(path, f"it is a template; name an instance, as in {name.replace('@', '@NAME')}")
-    if (timer := read_unit(name, folders)) is None:
+    if (timer := read_unit(name, folders, manager.user)) is None:
         raise NotConvertible(path, "there is no such file")
-    setting = timer.get("Timer", "Unit")
-    target = f"{name.removesuffix('.timer')}.service" if setting is None else expand(timer, setting, setting.value)
-    place = timer.path if setting is None else setting.place
+    service = _read_service(timer, folders)
+    job = convert(timer, service)
+    if manager.enabled is not None and timer.name not in manager.enabled:
+        job["enabled"] = False
+        timer.remarks.append(f"{timer.path}: {name} is not enabled, so its job has `enabled: false`")
+    return job, [*timer.remarks, *service.remarks]
+
+
+def _read_service(timer: Unit, folders: Sequence[Path]) -> Unit:
+    """Return the service that a timer starts."""
+    settings = timer.list_values("Timer", "Unit", resets=False)
+    for ignored in settings[1:]:
+        timer.remark(ignored, "this line is ignored, because systemd takes only the first Unit")
+    target, place = f"{timer.name.removesuffix('.timer')}.service", str(timer.path)
+    if settings:
+        target, place = expand(timer, settings[0], settings[0].value), settings[0].place
     if not target.endswith(".service") or "/" in target:
         raise NotConvertible(place, f"{target} is not the name of a service")
-    if (service := read_unit(target, folders)) is None:
+    if (service := read_unit(target, folders, timer.user)) is None:
         raise NotConvertible(place, f"{target} is not found; put it beside the timer, or name its folder too")
-    return convert(timer, service), [*timer.remarks, *service.remarks]
+    return service

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import groupby
 from typing import Final
@@ -45,7 +45,8 @@ class _Command:
 
 def convert_commands(service: Unit, environment: Mapping[str, str], *, has_user: bool) -> Json:
     """Return a list of words, or a shell script if one program with fixed arguments is not enough."""
-    commands = [command for key in _KEYS for command in _read(service, key, environment, has_user=has_user)]
+    quoted = {name for name, value in environment.items() if re.search(r"""["'\\]""", value)}
+    commands = [command for key in _KEYS for command in _read(service, key, quoted, has_user=has_user)]
     if not any(command.key == "ExecStart" for command in commands):
         raise NotConvertible(service.path, "[Service] has no ExecStart")
     umask = service.get("Service", "UMask")
@@ -59,7 +60,8 @@ def convert_commands(service: Unit, environment: Mapping[str, str], *, has_user:
     return "\n".join(lines) + "\n"
 
 
-def _read(service: Unit, key: str, environment: Mapping[str, str], *, has_user: bool) -> Iterator[_Command]:
+def _read(service: Unit, key: str, quoted: Container[str], *, has_user: bool) -> Iterator[_Command]:
+    """Yield the commands of a key. ``quoted`` names the variables whose values have quotes or backslashes."""
     for setting in service.list_values("Service", key):
         for is_separator, group in groupby(split_words(service, setting), lambda word: word is None):
             if is_separator:
@@ -74,8 +76,8 @@ def _read(service: Unit, key: str, environment: Mapping[str, str], *, has_user: 
             if has_user and ("+" in prefixes or "!" in prefixes):
                 service.remark(setting, "this command ran as root, and now runs as the job's user")
             split = (match[1] for word in arguments if (match := _SPLIT_VARIABLE.fullmatch(word)))
-            for name in (name for name in split if re.search("[\"']", environment.get(name, ""))):
-                service.remark(setting, f"the shell keeps the quotes in ${name}, which systemd removes")
+            for name in dict.fromkeys(name for name in split if name in quoted):
+                service.remark(setting, f"the shell keeps the quotes and backslashes in ${name}, which systemd removes")
             yield _Command(key, prefixes, [program, *arguments["@" in prefixes :]])
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Sequence
+from dataclasses import replace
 from datetime import UTC, datetime
 from itertools import groupby
 from typing import Final
@@ -13,7 +14,7 @@ from oncalendar import BaseIterator, OnCalendarError
 
 from cronstable.api import Json
 from cronstable_systemd.units import NotConvertible, Setting, Unit
-from cronstable_systemd.values import is_true, parse_span
+from cronstable_systemd.values import expand, is_true, parse_span
 
 _AT_START: Final = ("OnBootSec", "OnStartupSec", "OnActiveSec")
 _INTERVALS: Final = {"OnUnitActiveSec": "start", "OnUnitInactiveSec": "end"}
@@ -28,11 +29,13 @@ def convert_timer(timer: Unit) -> dict[str, Json]:
     zones: dict[str | None, Setting] = {}
     for setting in timer.list_values("Timer", "OnCalendar", *_AT_START, *_INTERVALS):
         if setting.key == "OnCalendar":
-            item, zone = convert_calendar(setting)
+            item, zone = convert_calendar(replace(setting, value=expand(timer, setting, setting.value)))
             zones.setdefault(zone, setting)
         else:
             item = _convert_span(timer, setting)
         items += [] if item in items else [item]
+        if len(items) > _MAX_ITEMS:
+            break
     if not 0 < len(items) <= _MAX_ITEMS:
         raise NotConvertible(timer.path, f"[Timer] needs 1 to {_MAX_ITEMS} triggers, such as OnCalendar")
     if len(zones) > 1:
@@ -85,7 +88,7 @@ def convert_calendar(setting: Setting) -> tuple[Json, str | None]:
 
 
 def _split_zone(text: str) -> tuple[str, str | None]:
-    *rest, last = text.split()
+    *rest, last = text.split() or [""]
     if rest and re.fullmatch(r"[A-Za-z][\w/+-]*", last):
         try:
             return " ".join(rest), "UTC" if last.upper() == "UTC" else ZoneInfo(last).key

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import glob
 import math
+import os
 import re
 from collections.abc import Iterator
 from contextlib import suppress
@@ -11,13 +13,17 @@ from typing import Final
 
 from cronstable.api import Json, read_text_file
 from cronstable_systemd.commands import convert_commands
+from cronstable_systemd.env_files import parse_env_file
 from cronstable_systemd.schedules import convert_timer
 from cronstable_systemd.units import NotConvertible, Setting, Unit
-from cronstable_systemd.values import expand, is_user_unit, parse_span, split_words
+from cronstable_systemd.values import expand, parse_span, split_words
 
 _HARMLESS: Final = re.compile(
     r"Description|Documentation|DefaultDependencies|AccuracySec|FixedRandomDelay|RemainAfterElapse|Syslog\w+|X-.*"
 )
+_WILDCARD: Final = re.compile(r"[*?[]")
+_MAX_PATTERN_LENGTH: Final = 1024
+"""``glob`` recurses for each folder of a pattern, and would fail on a much longer one."""
 _DEFAULT_OUTPUTS: Final = ("journal", "syslog", "inherit", "null")
 _LOSSES: Final = {
     r"(Condition|Assert)\w+": "the job runs without the condition {}; test it in the command",
@@ -41,13 +47,19 @@ _PRIORITIES: Final = ((15, "idle"), (1, "below-normal"), (0, "normal"), (-7, "ab
 def convert(timer: Unit, service: Unit) -> dict[str, Json]:
     """Return the job. The differences are added to the ``remarks`` of both units."""
     timing, environment = convert_timer(timer), _read_environment(service)
-    account = {key.lower(): _read_text(service, key) for key in ("User", "Group") if service.get("Service", key)}
-    job: dict[str, Json] = {"name": timer.name.removesuffix(".timer")}
-    if (description := service.get("Unit", "Description") or timer.get("Unit", "Description")) is not None:
-        with suppress(NotConvertible):
-            job["description"] = expand(service, description, description.value)
-    job |= timing | {"command": convert_commands(service, environment, has_user="user" in account)} | account
-    job |= dict(_convert_env_file(service, environment))
+    account, job = _read_account(service), dict[str, Json](name=timer.name.removesuffix(".timer"))
+    for unit in (timer, service):
+        if (description := unit.get("Unit", "Description")) is not None:
+            with suppress(NotConvertible):
+                job["description"] = expand(unit, description, description.value)
+    path = _choose_env_file(service)
+    from_file = {} if path is None else _read_env_file(service, *path, has_environment=bool(environment))
+    has_user = "user" in account and service.user is None
+    job |= timing | {"command": convert_commands(service, environment | from_file, has_user=has_user)} | account
+    if path is not None:
+        job["env_file"] = path[1]
+    # In systemd the file wins, and in a job `environment` does.
+    environment = {name: value for name, value in environment.items() if name not in from_file}
     if environment:
         job["environment"] = [{"key": key, "value": value} for key, value in environment.items()]
     job |= dict(_convert_directory(service, account.get("user"))) | dict(_convert_limits(service))
@@ -59,6 +71,18 @@ def convert(timer: Unit, service: Unit) -> dict[str, Json]:
 def _read_text(service: Unit, key: str) -> str:
     setting = service.get("Service", key)
     return "" if setting is None else expand(service, setting, setting.value)
+
+
+def _read_account(service: Unit) -> dict[str, str]:
+    """Return ``user`` and ``group``. A user's unit runs as its owner."""
+    account = {key.lower(): text for key in ("User", "Group") if (text := _read_text(service, key))}
+    if (owner := service.user) is None:
+        return account
+    if owner.is_assumed:
+        service.remarks.append(f"{service.path}: this user's unit is imported for {owner.name}; --user names another")
+    if (setting := service.get("Service", "User")) and account.get("user") not in (owner.name, str(owner.uid)):
+        raise NotConvertible(setting.place, f"a unit of {owner.name} cannot run as another user; remove User")
+    return account | {"user": owner.name}
 
 
 def _read_environment(service: Unit) -> dict[str, str]:
@@ -73,30 +97,45 @@ def _read_environment(service: Unit) -> dict[str, str]:
     return found
 
 
-def _convert_env_file(service: Unit, environment: dict[str, str]) -> Iterator[tuple[str, Json]]:
-    """Yield ``env_file``. Remove from ``environment`` what the file sets, because in systemd the file wins."""
+def _choose_env_file(service: Unit) -> tuple[Setting, str] | None:
+    """Return the last environment file, because a job has only one."""
     files: list[tuple[Setting, str]] = []
     for setting in service.list_values("Service", "EnvironmentFile"):
-        path = expand(service, setting, setting.value.removeprefix("-"))
-        if setting.value.startswith("-") and not Path(path).exists():
+        pattern = expand(service, setting, setting.value.removeprefix("-"))
+        if not pattern.startswith("/"):
+            service.remark(setting, "this file is left out, because systemd ignores a path that is not absolute")
+        elif (
+            _WILDCARD.search(pattern) and len(pattern) <= _MAX_PATTERN_LENGTH and (found := sorted(glob.glob(pattern)))
+        ):
+            service.remark(setting, "the wildcard is expanded only now, so a later file will not be read")
+            files += [(setting, path) for path in found]
+        elif setting.value.startswith("-") and not os.path.exists(pattern):
             service.remark(setting, "this optional file is left out, because it does not exist here")
         else:
-            files.append((setting, path))
-    for setting, _ in files[:-1]:
-        service.remark(setting, "this file is left out, because a job has one `env_file`; merge the files")
-    for setting, path in files[-1:]:
-        try:
-            for name in re.findall(r"(?m)^\s*(\w+)\s*=", read_text_file(path)):
-                environment.pop(name, None)
-        except OSError as error:
-            order = "; `environment` will override it, unlike in systemd" if environment else ""
-            service.remark(setting, f"the file cannot be read here ({error.strerror}){order}")
-        yield "env_file", path
+            files.append((setting, pattern))
+    for setting, path in files[:-1]:
+        service.remark(setting, f"{path} is left out, because a job has one `env_file`; merge the files")
+    return files[-1] if files else None
+
+
+def _read_env_file(service: Unit, setting: Setting, path: str, *, has_environment: bool) -> dict[str, str]:
+    """Return the variables that systemd takes from the file, and name each line that the job will read otherwise."""
+    try:
+        found = parse_env_file(read_text_file(path))
+    except OSError as error:
+        order = "; `environment` will override it, unlike in systemd" if has_environment else ""
+        unchecked = "so its quotes and backslashes are not checked"
+        service.remark(setting, f"the file cannot be read here ({error.strerror}), {unchecked}{order}")
+        return {}
+    service.remarks += [f"{path}:{line}: {text}" for line, text in found.differences]
+    return found.variables
 
 
 def _convert_directory(service: Unit, user: str | None) -> Iterator[tuple[str, Json]]:
     setting = service.get("Service", "WorkingDirectory")
-    path = _read_text(service, "WorkingDirectory").removeprefix("-") or ("~" if is_user_unit(service) else "")
+    path = _read_text(service, "WorkingDirectory").removeprefix("-")
+    if service.user is not None and path in ("", "~"):
+        path = service.user.home
     if setting is not None and setting.value.startswith("-"):
         service.remark(setting, "a missing directory now fails the run")
     if setting is not None and path == "~" and user is not None:
@@ -120,7 +159,7 @@ def _convert_limits(service: Unit) -> Iterator[tuple[str, Json]]:
         if setting is not None and (seconds := parse_span(setting)):
             yield key, math.ceil(seconds)
     if (memory := service.get("Service", "MemoryMax") or service.get("Service", "MemoryLimit")) is not None:
-        if size := re.fullmatch(r"([0-9]*[1-9][0-9]*(?:\.[0-9]+)?|0\.[0-9]+) ?([KMGT]?)B?", memory.value):
+        if size := re.fullmatch(r"(0*+[1-9][0-9]*+(?:\.[0-9]++)?|0\.[0-9]++) ?([KMGT]?)B?", memory.value):
             yield "memoryLimit", f"{size[1]}{size[2]}{'iB' if size[2] else 'B'}"
         elif memory.value != "infinity":
             service.remark(memory, f"{memory.key} is lost; give `memoryLimit` a size such as 2GiB")

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final
 
 from cronstable.api import read_text_file
-
-SYSTEM_FOLDERS: Final = tuple(Path(root, "systemd/system") for root in ("/etc", "/run", "/usr/local/lib", "/usr/lib"))
-"""Where systemd looks for units. An earlier folder overrides a later one."""
+from cronstable_systemd.managers import Account
 
 
 class NotConvertible(Exception):
@@ -33,21 +31,27 @@ class Setting:
 
 @dataclass(slots=True)
 class Unit:
-    """The settings of a unit in their order. ``remarks`` collects what the conversion has to say about them."""
+    """The settings of a unit in their order. ``remarks`` collects what the conversion has to say about them.
+
+    ``user`` is the owner of a user's unit.
+    """
 
     name: str
     path: Path
+    user: Account | None = None
     settings: list[Setting] = field(default_factory=list)
     remarks: list[str] = field(default_factory=list)
     _read: set[tuple[str, str]] = field(default_factory=set)
 
-    def list_values(self, section: str, *keys: str) -> list[Setting]:
-        """Return the assignments to the keys. An empty one drops all before it."""
+    def list_values(self, section: str, *keys: str, resets: bool = True) -> list[Setting]:
+        """Return the assignments to the keys that are not empty. If ``resets``, an empty one drops all before it."""
         self._read.update((section, key) for key in keys)
         found: list[Setting] = []
-        for setting in self.settings:
-            if setting.section == section and setting.key in keys:
-                found = [*found, setting] if setting.value else []
+        for setting in (each for each in self.settings if each.section == section and each.key in keys):
+            if setting.value:
+                found.append(setting)
+            elif resets:
+                found.clear()
         return found
 
     def get(self, section: str, *keys: str) -> Setting | None:
@@ -64,31 +68,25 @@ class Unit:
         self.remarks.append(f"{setting.place}: {text}")
 
 
-def list_folders(timer: Path, given: Sequence[Path]) -> list[Path]:
-    """Return the folders in which to look for a timer's files, the strongest first."""
-    folder = timer.parent.parent if timer.parent.suffix in (".wants", ".requires") else timer.parent
-    is_installed = folder.resolve() in {each.resolve() for each in SYSTEM_FOLDERS}
-    linked = [timer.resolve().parent] if timer.is_symlink() else []
-    own = given if folder in given else [folder, *given]
-    return list(dict.fromkeys([*(SYSTEM_FOLDERS if is_installed else ()), *own, *linked]))
-
-
-def read_unit(name: str, folders: Sequence[Path]) -> Unit | None:
+def read_unit(name: str, folders: Sequence[Path], user: Account | None) -> Unit | None:
     """Return the unit with this name, or None if no folder has it or its template."""
     stem, _, kind = name.rpartition(".")
     names = [name, f"{stem.partition('@')[0]}@.{kind}"] if "@" in stem else [name]
-    path = next((folder / each for each in names for folder in folders if (folder / each).exists()), None)
+    path = next((folder / each for each in names for folder in folders if os.path.exists(folder / each)), None)
     if path is None:
         return None
     if not path.is_file() or not path.stat().st_size:
         raise NotConvertible(path, "the unit is masked")
+    if "@" not in stem and (real := path.resolve().name) != name and real.endswith(f".{kind}"):
+        # The name is an alias. The drop-ins of both names apply.
+        names.insert(0, real)
     prefixes = [f"{stem[: dash.end()]}.{kind}" for dash in re.finditer("-", stem.partition("@")[0])]
     drop_ins: dict[str, Path] = {}
     for folder in folders:
         for owner in (*names, *reversed(prefixes), kind):
             for file in (folder / f"{owner}.d").glob("*.conf"):
                 drop_ins.setdefault(file.name, file)
-    unit = Unit(name, path)
+    unit = Unit(name, path, user)
     for file in (path, *(drop_ins[each] for each in sorted(drop_ins))):
         _parse(file, unit)
     return unit
@@ -97,6 +95,8 @@ def read_unit(name: str, folders: Sequence[Path]) -> Unit | None:
 def _parse(path: Path, unit: Unit) -> None:
     section = ""
     for number, line in _join_lines(path):
+        if "\0" in line:
+            raise NotConvertible(f"{path}:{number}", "the line has a NUL")
         key, equals, value = line.partition("=")
         if line.startswith("[") and line.endswith("]"):
             section = line[1:-1]
@@ -112,14 +112,14 @@ def _join_lines(path: Path) -> Iterator[tuple[int, str]]:
         text = read_text_file(str(path))
     except OSError as error:
         raise NotConvertible(path, f"it cannot be read: {error.strerror}") from None
-    first, begun = 0, ""
+    first, pieces = 0, list[str]()
     for number, raw in enumerate([*re.split(r"\r\n|[\r\n]", text), ""], 1):
         if raw.lstrip().startswith(("#", ";")):
             continue
-        first, line = first or number, begun + raw
-        if (len(line) - len(line.rstrip("\\"))) % 2:
-            begun = f"{line[:-1]} "
+        first = first or number
+        if (len(raw) - len(raw.rstrip("\\"))) % 2:
+            pieces.append(raw[:-1])
             continue
-        if line.strip():
-            yield first, line.strip()
-        first, begun = 0, ""
+        if line := " ".join([*pieces, raw]).strip():
+            yield first, line
+        first, pieces = 0, []

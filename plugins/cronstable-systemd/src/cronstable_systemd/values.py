@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-import getpass
 import re
-from pathlib import Path
+from contextlib import suppress
 from typing import Final
 
 from cronstable_systemd.units import NotConvertible, Setting, Unit
 
 _SYSTEM_PATHS: Final = {"t": "/run", "S": "/var/lib", "C": "/var/cache", "L": "/var/log", "E": "/etc"}
+_SYSTEM_USER: Final = {"h": "/root", "u": "root", "g": "root", "U": "0", "G": "0"}
+"""These describe the user of the service manager, whatever ``User`` says."""
 _ESCAPES: Final = dict(zip("abfnrtvs\\\"'", "\a\b\f\n\r\t\v \\\"'", strict=True))
 _ESCAPE: Final = r"\\(?:x[0-9a-fA-F]{2}|[0-3][0-7]{2}|u[0-9a-fA-F]{4}|U000[0-9a-fA-F]{5}|.)"
 _PIECE: Final = re.compile(r""""((?:\\.|[^"\\])*)"|'((?:\\.|[^'\\])*)'|((?:\\.|[^\s"'\\])+)|(\s+)|(.)""")
@@ -28,22 +29,9 @@ _SECONDS: Final = {"": 1.0} | {name: size for names, size in _UNIT_SECONDS.items
 _SPAN_PART: Final = re.compile(r"([0-9]{1,15}(?:\.[0-9]+)?|\.[0-9]+)\s*([a-zA-Zµ]*)\s*")
 
 
-def is_user_unit(unit: Unit) -> bool:
-    """Return True for a unit of a user's service manager."""
-    return unit.path.absolute().parent.parts[-2:] == ("systemd", "user")
-
-
 def expand(unit: Unit, setting: Setting, text: str) -> str:
-    """Replace the specifiers, such as ``%i``. A user unit gets the name and home of the user who imports it."""
-    stem = unit.name.rpartition(".")[0]
-    prefix, _, instance = stem.partition("@")
-    known = {"%": "%", "n": unit.name, "N": stem, "p": prefix, "i": instance, "j": prefix.rpartition("-")[2]}
-    known |= {name.upper(): _unescape_name(known[name]) for name in "pij"}
-    known |= {"f": f"/{_unescape_name(instance or prefix)}", "T": "/tmp", "V": "/var/tmp"}
-    if is_user_unit(unit):
-        known |= {"h": str(Path.home()), "u": getpass.getuser()}
-    else:
-        known |= {"h": "/root", "u": "root", "g": "root", "U": "0", "G": "0", **_SYSTEM_PATHS}
+    """Replace the specifiers, such as ``%i``."""
+    known = _list_specifiers(unit) if "%" in text else {}
 
     def replace(match: re.Match[str]) -> str:
         if match[1] not in known:
@@ -53,6 +41,16 @@ def expand(unit: Unit, setting: Setting, text: str) -> str:
     return re.sub(r"%([a-zA-Z0-9%])", replace, text)
 
 
+def _list_specifiers(unit: Unit) -> dict[str, str]:
+    stem = unit.name.rpartition(".")[0]
+    prefix, _, instance = stem.partition("@")
+    known = {"%": "%", "n": unit.name, "N": stem, "p": prefix, "i": instance, "j": prefix.rpartition("-")[2]}
+    known |= {name.upper(): _unescape_name(known[name]) for name in "pij"}
+    known |= {"f": f"/{_unescape_name(instance or prefix).lstrip('/')}", "T": "/tmp", "V": "/var/tmp"}
+    # The paths of a user's manager depend on its environment and its version.
+    return known | (_SYSTEM_USER | _SYSTEM_PATHS if unit.user is None else unit.user.specifiers)
+
+
 def _unescape_name(text: str) -> str:
     data = re.sub(rb"\\x([0-9a-fA-F]{2})", lambda match: bytes([int(match[1], 16)]), text.replace("-", "/").encode())
     return data.decode(errors="replace")
@@ -60,26 +58,34 @@ def _unescape_name(text: str) -> str:
 
 def split_words(unit: Unit, setting: Setting) -> list[str | None]:
     """Return the words of a value, unquoted and expanded. None stands for a bare ``;``, which separates commands."""
-    words: list[tuple[str, str]] = [("", "")]  # as written, and unquoted
+    words: list[list[re.Match[str]]] = [[]]
     for match in _PIECE.finditer(setting.value):
         if match[5] is not None:
             raise NotConvertible(setting.place, f"{setting.key} has a quote that is not closed")
         if match[4] is not None:
-            words.append(("", ""))
+            words.append([])
         else:
-            text = re.sub(_ESCAPE, _unescape, match[1] or match[2] or match[3] or "")
-            words[-1] = (words[-1][0] + match[0], words[-1][1] + text)
-    if any("\0" in word for _, word in words):
-        raise NotConvertible(setting.place, f"{setting.key} has a NUL")
-    plain = {";": None, "\\;": ";"}
-    return [plain[raw] if raw in plain else expand(unit, setting, word) for raw, word in words if raw]
+            words[-1].append(match)
+    return [_join_word(unit, setting, pieces) for pieces in words if pieces]
+
+
+def _join_word(unit: Unit, setting: Setting, pieces: list[re.Match[str]]) -> str | None:
+    if len(pieces) == 1 and pieces[0][0] in (";", "\\;"):
+        return None if pieces[0][0] == ";" else ";"
+    word = "".join(re.sub(_ESCAPE, _unescape, piece[1] or piece[2] or piece[3] or "") for piece in pieces)
+    with suppress(UnicodeError):
+        if "\0" not in word:
+            return expand(unit, setting, word.encode(errors="surrogateescape").decode())
+    raise NotConvertible(setting.place, f"{setting.key} has a NUL, or an escape that is not UTF-8")
 
 
 def _unescape(match: re.Match[str]) -> str:
+    """Return an escape's character. A byte above 127 becomes a lone surrogate, as ``surrogateescape`` has it."""
     code = match[0][1:]
     if len(code) == 1:
         return _ESCAPES.get(code, match[0])
-    return chr(int(code, 8) if code[0].isdigit() else int(code[1:], 16))
+    number = int(code, 8) if code[0].isdigit() else int(code[1:], 16)
+    return chr(number) if code[0] in "uU" else bytes([number]).decode(errors="surrogateescape")
 
 
 def is_true(setting: Setting | None) -> bool:
