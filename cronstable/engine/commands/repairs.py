@@ -16,8 +16,8 @@ from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.admission.lookups import OccurrenceReader, StatusLookups, explain_skip
 from cronstable.engine.commands.rules.repairs import (
     AskHold,
-    OpenWork,
     PastWork,
+    UnfinishedWork,
     WorkFacts,
     explain_repeat,
     explain_retrying,
@@ -188,19 +188,19 @@ class Repairs(RunObserver):
         runs = self._get_runs(job)
         if at is None:
             return WorkFacts(None, has_retry=bool(waiting))
-        open_work = self._find_open_work(job, request, at, runs, waiting)
-        return sum_up_work(request, at, open_work, await self._read_past_work(job, request, at, runs))
+        unfinished = self._find_unfinished(job, request, at, runs, waiting)
+        return sum_up_work(request, at, unfinished, await self._read_past_work(job, request, at, runs))
 
-    def _find_open_work(
+    def _find_unfinished(
         self, job: Job, request: AskHold, at: EpochSeconds, runs: JobRuns, waiting: Sequence[RunKey]
-    ) -> OpenWork:
+    ) -> UnfinishedWork:
         """Find the attempts for ``at`` that have not ended. ``waiting`` has the first run of each waiting retry."""
         work = replace(request, at=at).key
         triggers = {run.key.trigger for _, run in runs.running if stands_for(run.key, work)}
         has_active_retry = self._retries.is_retrying(work) or Trigger.RETRY in triggers
         is_in_progress = not request.params and self._calls.is_here(job.name) and self._lookups.is_in_progress(job, at)
         others = (each for each in self._list_holds(job.name) if each.run_id != request.run_id)
-        return OpenWork(
+        return UnfinishedWork(
             has_waiting_retry=bool(waiting),
             has_active_retry=has_active_retry,
             has_active_run=bool(triggers),

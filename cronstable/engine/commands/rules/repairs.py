@@ -64,7 +64,7 @@ class WorkFacts(Struct, frozen=True, omit_defaults=True):
         return replace(self, success=self.success or own.success, is_open=self.is_open or own.is_open)
 
 
-class OpenWork(Struct, frozen=True):
+class UnfinishedWork(Struct, frozen=True):
     """The attempts that have not ended, for the work that a manual run asks about."""
 
     has_waiting_retry: bool
@@ -83,29 +83,29 @@ class PastWork(Struct, frozen=True):
     lacks_other_nodes: bool  # other nodes may have run the job, and this one cannot see their rows
 
 
-def sum_up_work(request: AskHold, at: EpochSeconds, open_work: OpenWork, past: PastWork) -> WorkFacts:
+def sum_up_work(request: AskHold, at: EpochSeconds, unfinished: UnfinishedWork, past: PastWork) -> WorkFacts:
     """Return the answer to ``request``, for the work of the time ``at``."""
     success = past.result.key.run_id if past.result is not None and is_done(past.result) else None
     # The claim log may still list a retry that has started or ended.
-    has_retry = open_work.has_waiting_retry and not open_work.has_active_retry and success is None
+    has_retry = unfinished.has_waiting_retry and not unfinished.has_active_retry and success is None
     # A waiting retry also keeps its occurrence in progress, but counts as no other run.
-    has_other_run = open_work.has_active_run or (open_work.is_in_progress and not open_work.has_waiting_retry)
+    has_other_run = unfinished.has_active_run or (unfinished.is_in_progress and not unfinished.has_waiting_retry)
     return WorkFacts(
         at,
         has_retry=has_retry,
-        is_retrying=open_work.has_active_retry,
-        is_open=open_work.has_manual_run or (has_other_run and not request.takes_time),
+        is_retrying=unfinished.has_active_retry,
+        is_open=unfinished.has_manual_run or (has_other_run and not request.takes_time),
         success=success,
         skip=past.skip,
-        unchecked=_explain_unchecked(open_work, past),
+        unchecked=_explain_unchecked(unfinished, past),
     )
 
 
-def _explain_unchecked(open_work: OpenWork, past: PastWork) -> str | None:
+def _explain_unchecked(unfinished: UnfinishedWork, past: PastWork) -> str | None:
     """Return why it is not known whether the work has succeeded, or None if that is known."""
     if past.is_store_away:
         return STORE_AWAY
-    is_known = open_work.has_waiting_retry or is_done(past.result)
+    is_known = unfinished.has_waiting_retry or is_done(past.result)
     return NO_HISTORY if past.lacks_other_nodes and not is_known else None
 
 
