@@ -193,8 +193,8 @@ demo-gossip: $(DEMO)/.has-gossip ## run the demo peer to peer, with drift, confl
 demo-grand-tour: $(DEMO)/.has-gossip ## run five gossip nodes that spread the jobs, like example/grand-tour
 	@$(DEMO)/bin/python example/demo/demo.py --backend gossip --nodes 5 --spread
 
-demo-cluster-large: $(DEMO)/.has-gossip ## run ten gossip nodes, like example/cluster-large
-	@$(DEMO)/bin/python example/demo/demo.py --backend gossip --nodes 10 --spread
+demo-cluster-large: $(DEMO)/.has-gossip ## run nine gossip nodes, like example/cluster-large
+	@$(DEMO)/bin/python example/demo/demo.py --backend gossip --nodes 9 --spread
 
 demo-etcd: $(DEMO)/.has-etcd ## run the demo on a temporary etcd (needs etcd-server)
 	@$(DEMO)/bin/python example/demo/demo.py --backend etcd

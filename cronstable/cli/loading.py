@@ -20,15 +20,17 @@ def load_plugins_and_warn(on_warning: Callable[[str], None]) -> Plugins:
     return plugins
 
 
-def create_loader(path: str, plugins: Plugins) -> Callable[[], LoadResult]:
+def create_loader(path: str, plugins: Plugins, *, offline: bool = False) -> Callable[[], LoadResult]:
     """Return a function that loads the configuration at ``path`` each time it is called."""
     clock = SystemClock()
-    return lambda: load(path, plugins=plugins, environ=os.environ, hostname=socket.gethostname(), now=clock.now().wall)
+    return lambda: load(
+        path, plugins=plugins, environ=os.environ, hostname=socket.gethostname(), now=clock.now().wall, offline=offline
+    )
 
 
-def load_once(path: str) -> LoadResult:
+def load_once(path: str, *, offline: bool = False) -> LoadResult:
     """Load the configuration at ``path`` with the installed plugins. Warn on stderr about broken plugins."""
-    return create_loader(path, load_plugins_and_warn(warn))()
+    return create_loader(path, load_plugins_and_warn(warn), offline=offline)()
 
 
 def warn(message: str) -> None:

@@ -48,6 +48,11 @@ def _build_parser() -> _Parser:
         help="at shutdown, terminate runs after this time (or CRONSTABLE_SHUTDOWN_GRACE; default: wait for them)",
     )
     parser.add_argument("-v", "--validate-config", action="store_true", help="validate the configuration and exit")
+    parser.add_argument(
+        "--offline",
+        action="store_true",
+        help="with -v, skip and list the users, secret files and variables that only the server has",
+    )
     parser.add_argument("--format", choices=("text", "json"), default="text", help="output format of findings")
     parser.add_argument("--json", action="store_const", dest="format", const="json", help="the same as --format json")
     parser.add_argument("--job-set-id", action="store_true", help="print the job-set ID and exit")
@@ -70,7 +75,11 @@ def run(arguments: Sequence[str]) -> int:
             from cronstable.cli.subcommand import invoke
 
             return invoke(words[0], words[1:])
-        return _run_options(_build_parser().parse_args(arguments))
+        parser = _build_parser()
+        options = parser.parse_args(arguments)
+        if options.offline and (options.job_set_id or not options.validate_config):
+            parser.error("--offline works only with --validate-config, and not with --job-set-id")
+        return _run_options(options)
     except KeyboardInterrupt:
         return 130
     except BrokenPipeError:
@@ -120,7 +129,7 @@ def _run_options(options: argparse.Namespace) -> int:
             return FAILED
         path = DEFAULT_CONFIG
     if options.validate_config or options.job_set_id:
-        return _validate(path, options.format, print_id=options.job_set_id)
+        return _validate(path, options.format, print_id=options.job_set_id, offline=options.offline)
     if hasattr(signal, "SIGHUP"):
         # Ignore reload requests until the daemon installs its handler. The configuration is read next anyway.
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
@@ -129,14 +138,15 @@ def _run_options(options: argparse.Namespace) -> int:
     return serve(DaemonOptions(path, options.log_level.upper(), options.format, log_format, grace))
 
 
-def _validate(path: str, form: str, *, print_id: bool) -> int:
+def _validate(path: str, form: str, *, print_id: bool, offline: bool) -> int:
     """Run ``--validate-config`` or ``--job-set-id``. These must not import asyncio, click or rich."""
     from cronstable.cli.loading import load_once, print_findings
+    from cronstable.config.model import SKIPPED
     from cronstable.model.printable import format_count
 
     # Skip the interpreter's final collections. They would only free memory just before the process ends.
     atexit.register(gc.freeze)
-    result = load_once(path)
+    result = load_once(path, offline=offline)
     if result.config is None or not print_id:
         print_findings(result, form)
     if result.config is None:
@@ -144,7 +154,9 @@ def _validate(path: str, form: str, *, print_id: bool) -> int:
     if print_id:
         print(result.config.job_set_id)
     elif form == "text":
-        print(f"{path}: valid, {format_count(len(result.config.jobs), 'job')}")
+        skipped = sum(finding.message.startswith(SKIPPED) for finding in result.findings)
+        rest = f", {format_count(skipped, 'check')} skipped" if skipped else ""
+        print(f"{path}: valid, {format_count(len(result.config.jobs), 'job')}{rest}")
     return OK
 
 

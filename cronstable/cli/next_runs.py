@@ -32,6 +32,7 @@ from cronstable.cli.schedule_tools import (
     read_iso,
     warn_of_unnamed_hash,
 )
+from cronstable.cron.clock_changes import UTC_NAMES
 from cronstable.cron.describe import describe
 from cronstable.cron.expression import ClockMark, Schedule, ScheduleError
 from cronstable.cron.lint import get_zone_name
@@ -184,7 +185,7 @@ def _parse_fire(row: Json, display_zone: tzinfo | None) -> Fire:
 
 def _find_zone(name: Json) -> tzinfo | None:
     """Return the named time zone, which supplies abbreviations such as CET, or None if this host lacks it."""
-    if name == "UTC":
+    if str(name) in UTC_NAMES:
         return UTC
     try:
         return ZoneInfo(str(name))

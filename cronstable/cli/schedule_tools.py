@@ -6,7 +6,7 @@ import math
 import os.path
 import re
 from collections.abc import Iterable, Iterator, Sequence
-from datetime import UTC, datetime, tzinfo
+from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from itertools import islice
 from zoneinfo import ZoneInfo
 
@@ -15,6 +15,7 @@ from msgspec import Struct
 
 from cronstable.cli.terminal import sanitize, show_json
 from cronstable.cron.calendar import DayMatch
+from cronstable.cron.clock_changes import UTC_NAMES
 from cronstable.cron.describe import describe
 from cronstable.cron.exclusions import Exclusion
 from cronstable.cron.expression import ClockMark, Schedule, ScheduleError
@@ -201,7 +202,7 @@ def format_error(error: ScheduleError) -> str:
 
 def parse_zone(name: str) -> tzinfo:
     try:
-        return ZoneInfo(name)
+        return timezone(timedelta(0), name) if name in UTC_NAMES else ZoneInfo(name)
     except (KeyError, ValueError, OSError):
         # The exception depends on whether the name is unknown, malformed, a directory or unreadable.
         raise click.ClickException(f"unknown timezone {name!r} (hint: a name such as Europe/Berlin or UTC)") from None

@@ -15,10 +15,11 @@ from typing import Final
 
 from msgspec import Struct, field
 
-from cronstable.config.accounts import find_account
 from cronstable.config.limits import MAX_JOBS, TOO_MANY_JOBS
+from cronstable.config.model import SKIPPED
 from cronstable.config.pasted import check_command, check_line_end, check_value
-from cronstable.config.shell_text import is_builtin, remove_quoted
+from cronstable.config.shell_text import is_builtin, refers_to_variable, remove_quoted
+from cronstable.config.validation.accounts import find_account
 from cronstable.cron.delay import delay_expression
 from cronstable.model.finding import Severity
 from cronstable.plugin.text_files import has_bad_bytes, split_lines
@@ -85,7 +86,8 @@ class CrontabReader(Struct):
 
     ``system`` selects the format of /etc/crontab, whose sixth column is a user. ``path`` is the PATH used to tell a
     program from a user name. ``strict`` rejects a line that cron accepts but that cannot work. Without it, such a line
-    is an advisory, so that it does not stop the file's other jobs.
+    is an advisory, so that it does not stop the file's other jobs. If ``offline``, the jobs run on another machine,
+    which has other programs and users.
 
     After parsing, ``switch`` holds the line number and value of ``LIKE_CRON``, if the file sets it.
     """
@@ -94,6 +96,7 @@ class CrontabReader(Struct):
     system: bool = False
     path: str | None = None
     strict: bool = False
+    offline: bool = False
     switch: tuple[int, str] | None = None
     _variables: dict[str, str] = field(default_factory=dict)
     _zone: str | None = None
@@ -132,7 +135,7 @@ class CrontabReader(Struct):
             self._advise(number, f"the value of {name} {remark}")
         elif re.search(r"\s#", value) and not _is_quoted(value):
             self._advise(number, f"the text after ` #` is part of the value of {name}", "give a comment its own line")
-        elif any(used in ("PATH", "HOME", name, *self._variables) for used in re.findall(r"\$\{?(\w+)", value)):
+        elif "$" in value and refers_to_variable(value, {name, *self._variables}):
             self._advise(number, f"variables in the value of {name} are not expanded", "write the whole value")
 
     def _set_variable(self, number: int, name: str, value: str) -> None:
@@ -231,6 +234,9 @@ class CrontabReader(Struct):
             return True
         first, *rest = command.split(None, 1)
         if not rest or not re.fullmatch(_USER_NAME, first) or self._is_program(first):
+            return True
+        if self.offline and first != "root":
+            self.report(number, f"{SKIPPED}the search for the program `{first}`", None, Severity.NOTE)
             return True
         if find_account("user", first) is not None:
             self._report_error(

@@ -6,22 +6,20 @@ import os.path
 import re
 from collections.abc import Iterator
 from dataclasses import replace
-from datetime import datetime
 from functools import cached_property
 from typing import Final
 
 from cronstable.config.crontab import LIKE_CRON, CronLine, CrontabReader
 from cronstable.config.job_options import FileDefaults, JobSettings, OptionsBuilder
-from cronstable.config.model import Findings
+from cronstable.config.model import SKIPPED, Findings, MachineProblem
 from cronstable.config.shell_text import uses_relative_path
-from cronstable.config.zones import find_local_zone, find_zone
+from cronstable.config.validation.host_zone import HOST_ZONE
+from cronstable.config.zones import find_local_zone, find_unknown_tz, list_offsets
 from cronstable.cron.expression import Schedule, ScheduleError
-from cronstable.model.finding import Finding, Severity
+from cronstable.model.finding import Problem, Severity
 from cronstable.model.job import Job, Json
 
 _SWITCH_HINT: Final = f"add {LIKE_CRON}=1 at the end of the file"
-_SAMPLE_DAYS: Final = ("2036-01-15", "2036-07-15")
-"""A winter day and a summer day, on which the host's zone is compared with UTC."""
 
 
 class CrontabJobs:
@@ -36,7 +34,7 @@ class CrontabJobs:
         self._advised: set[str] = set()
 
     def __iter__(self) -> Iterator[Job]:
-        reader = CrontabReader(self._report, path=self._options.environ.get("PATH"))
+        reader = CrontabReader(self._report, path=self._options.environ.get("PATH"), offline=self._findings.offline)
         lines = list(reader.parse(self._text))
         like_cron = self._parse_switch(*reader.switch or (0, self._options.environ.get(LIKE_CRON, "")))
         settings, context = None, None
@@ -75,7 +73,7 @@ class CrontabJobs:
             keys["workingDirectory"] = home
         elif home:
             message = f"HOME ({home}) is not a usable directory, so jobs start in the daemon's working directory"
-            self._advise_once(line, message, "create it and reload, or correct HOME")
+            self._advise_once(line, message, "create it and reload, or correct HOME", f"the directory {home}")
         settings = self._options.prepare(keys, FileDefaults())
         for problem in settings.problems:
             self._report(line.number, problem.message, problem.hint, problem.severity)
@@ -91,11 +89,13 @@ class CrontabJobs:
             name, is_known = host
             if not is_known:
                 message = f"TZ={name} is not an IANA time zone, so the times of this crontab do not follow it"
-                self._advise_once(line, message, "write a line such as CRON_TZ=Europe/Berlin or CRON_TZ=UTC above")
+                self._advise_once(
+                    line, message, "write a line such as CRON_TZ=Europe/Berlin or CRON_TZ=UTC above", HOST_ZONE
+                )
             elif not like_cron:
                 message = f"the times of this crontab are UTC, but cron would use the host's time zone ({name})"
                 own = f", or write CRON_TZ={name} above" if name != "localtime" else ""
-                self._advise_once(line, message, f"{_SWITCH_HINT}{own}; CRON_TZ=UTC keeps the times")
+                self._advise_once(line, message, f"{_SWITCH_HINT}{own}; CRON_TZ=UTC keeps the times", HOST_ZONE)
         if like_cron:
             return
         if line.delay is not None:
@@ -108,16 +108,23 @@ class CrontabJobs:
     @cached_property
     def _host_zone(self) -> tuple[str, bool] | None:
         """The name of the host's time zone and whether its rules are known, or None if the host uses UTC."""
-        name = self._options.environ.get("TZ", "")
-        if re.match(r"[A-Za-z<][^/]*[1-9]", name) and find_zone(name) is None:
-            return name, False  # A POSIX rule such as CET-1CEST.
+        if (name := find_unknown_tz(self._options.environ)) is not None:
+            return name, False
         zone = find_local_zone(self._options.environ)
-        return (str(zone), True) if any(zone.utcoffset(datetime.fromisoformat(day)) for day in _SAMPLE_DAYS) else None
+        return (str(zone), True) if list_offsets(zone) != {0} else None
 
-    def _advise_once(self, line: CronLine, message: str, hint: str) -> None:
+    def _advise_once(self, line: CronLine, message: str, hint: str, subject: str = "") -> None:
+        """Report an advisory once per file. ``subject`` names the part of this machine that it is about, if any."""
         if message not in self._advised:
             self._advised.add(message)
-            self._report(line.number, message, hint, Severity.ADVISORY)
+            problem = Problem((), message, Severity.ADVISORY, hint=hint)
+            if subject:
+                problem = MachineProblem((), message, Severity.ADVISORY, hint=hint, subject=subject)
+            self._findings.add_problem(problem, self._file, line.number, 1, "cronstable")
 
     def _report(self, number: int, message: str, hint: str | None, severity: Severity) -> None:
-        self._findings.add(Finding(self._file, number, 1, (), message, severity, hint=hint))
+        problem = Problem((), message, severity, hint=hint)
+        if message.startswith(SKIPPED):
+            self._findings.add_once(problem, self._file, number, 1)
+        else:
+            self._findings.add_problem(problem, self._file, number, 1, "cronstable")

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Final
 
 from cronstable.config.pasted import check_line_end, check_value
+from cronstable.config.shell_text import refers_to_variable
 from cronstable.plugin.text_files import has_bad_bytes, read_leniently, split_lines
 
 _NAME: Final = re.compile(r"(?:export\s+)?([A-Za-z_][A-Za-z0-9_.-]*)")
@@ -50,9 +51,11 @@ def parse_env_file(text: str, warn: Callable[[str], None] = lambda _: None) -> d
             raise EnvFileError(number, f"the value of {name} contains a NUL character")
         if has_bad_bytes(value):
             raise EnvFileError(number, f"the value of {name} is not UTF-8; save the file as UTF-8")
+        variables[name] = value
+        if not remark and "$" in value and not right.lstrip().startswith("'") and refers_to_variable(value, variables):
+            remark = "has a variable, which is not expanded; write the whole value, or put it in single quotes"
         if remark:
             warn(f"line {number}: the value of {name} {remark}")
-        variables[name] = value
     return variables
 
 

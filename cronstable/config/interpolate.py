@@ -14,7 +14,9 @@ from typing import Final
 from msgspec import Struct, field
 
 from cronstable.config.document import Map, Seq
+from cronstable.config.model import MachineProblem
 from cronstable.config.validation.conversion import PATH_KEYS, Rule
+from cronstable.config.validation.shell_forms import check_shell_forms
 from cronstable.model.finding import KeyPath, Problem
 from cronstable.model.job import Json
 from cronstable.plugin.expanded_text import ExpandedText
@@ -36,6 +38,8 @@ class Interpolator(Struct):
     """Expands the values of one file in place. ``directory`` is the file's directory.
 
     ``verbatim`` maps each runner's job key to the keys below it that are not expanded. ``rule`` is the file's schema.
+    ``problems`` collects the unset variables, and ``remarks`` the text that only a shell would expand. ``references``
+    has the path and the name of each variable that a value uses.
     """
 
     environ: Mapping[str, str]
@@ -43,10 +47,16 @@ class Interpolator(Struct):
     verbatim: Mapping[str, frozenset[str]] = field(default_factory=dict)
     rule: Rule | None = None
     problems: list[Problem] = field(default_factory=list)
+    remarks: list[Problem] = field(default_factory=list)
+    references: list[tuple[KeyPath, str]] = field(default_factory=list)
 
     def expand(self, text: str, path: KeyPath) -> str:
         """Expand the variables in ``text``. An unset variable is left unexpanded and added to ``problems``."""
-        return self._substitute(text, path)[0] if "$" in text else text
+        if "$" not in text:
+            return text
+        if not self._find_rule(path).template:
+            self.remarks += check_shell_forms(_REFERENCE.sub("\0", text), path, self.environ)
+        return self._substitute(text, path)[0]
 
     def _expand_template(self, text: str, path: KeyPath) -> ExpandedText:
         expanded, variables = self._substitute(text, path)
@@ -62,14 +72,17 @@ class Interpolator(Struct):
             name, has_default, default = match.groups()
             if name is None:
                 expanded += "$"
-            elif has_default and not self.environ.get(name):
+                continue
+            self.references.append((path, name))
+            if has_default and not self.environ.get(name):
                 expanded += default
             elif name in self.environ:
                 variables.append((name, len(expanded), len(expanded) + len(self.environ[name])))
                 expanded += self.environ[name]
             else:
                 hint = f"set it, or write ${{{name}:-default}}"
-                self.problems.append(Problem(path, f"the variable {name} is not set", hint=hint))
+                subject = f"the variable {name}"
+                self.problems.append(MachineProblem(path, f"{subject} is not set", hint=hint, subject=subject))
                 expanded += match[0]
         return expanded + text[position:], variables
 

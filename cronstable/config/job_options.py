@@ -11,10 +11,11 @@ from typing import Final
 
 from msgspec import Struct, field
 
-from cronstable.config.accounts import check_accounts
 from cronstable.config.envfile import EnvFileError, parse_env_file
 from cronstable.config.merge import Layer, deep_merge
+from cronstable.config.model import MachineProblem
 from cronstable.config.report_sections import check_observer, check_reporters
+from cronstable.config.validation.accounts import check_accounts
 from cronstable.config.validation.conversion import Rule
 from cronstable.config.zones import find_local_zone, find_zone
 from cronstable.model.finding import Problem, Severity
@@ -74,6 +75,7 @@ class OptionsBuilder(Struct):
     job_rule: Rule
     watched: dict[str, None]
     plugins: Plugins
+    offline: bool
     env_names: dict[str, frozenset[str]] = field(default_factory=dict)
     _cache: dict[bytes, JobSettings] = field(default_factory=dict)
     _raw_cache: dict[bytes, tuple[Mapping[str, Json], tuple[Problem, ...]]] = field(default_factory=dict)
@@ -144,7 +146,9 @@ class OptionsBuilder(Struct):
         for hook in ("onFailure", "onPermanentFailure", "onSuccess", "onLate", "alert"):
             value, rule = keys.get(hook), self.job_rule.get_child(hook)
             if isinstance(value, dict) and rule is not None:
-                yield from check_reporters(value, rule, hook, self.plugins, self.environ, self.watched)
+                yield from check_reporters(
+                    value, rule, hook, self.plugins, self.environ, self.watched, offline=self.offline
+                )
         for provided in self.plugins.observers.values():
             key = provided.descriptor.key
             if key in keys and (rule := self.job_rule.get_child(key)) is not None:
@@ -219,7 +223,8 @@ class OptionsBuilder(Struct):
         except EnvFileError as error:
             return [Problem(("env_file",), f"env_file {path}, {error}")]
         except OSError as error:
-            return [Problem(("env_file",), f"env_file {path} cannot be read: {error.strerror}")]
+            message = f"env_file {path} cannot be read: {error.strerror}"
+            return [MachineProblem(("env_file",), message, subject=f"the env_file {path}")]
         return [Problem(("env_file",), f"env_file {path}, {remark}", Severity.ADVISORY) for remark in remarks]
 
 

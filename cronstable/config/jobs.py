@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from types import MappingProxyType
-from typing import Any, Final, overload
+from typing import Final, overload
 
 from msgspec import Struct, field
 
@@ -89,6 +89,26 @@ class JobCollector(Struct):
         origin = self._find_origin(name)
         return () if origin is None else origin[0].keys()
 
+    def list_layers(self, name: str) -> Sequence[Layer]:
+        """Return a YAML job and the ``defaults`` that it inherits, highest priority first."""
+        origin = self._find_origin(name)
+        return () if origin is None else origin[1]
+
+    def list_unused_defaults(self) -> list[Layer]:
+        """Return the ``defaults`` sections that no job inherits."""
+        used, unused = set[str](), {}
+        for document, defaults in self._files:
+            if document.root and document.root.get("jobs"):
+                used.update(layer.document.file for layer in defaults.layers)
+            elif document.root and document.root.get("defaults"):
+                unused[document.file] = Layer(document, ("defaults",))
+        return [layer for file, layer in unused.items() if file not in used]
+
+    def report_once(self, layer: Layer, problem: Problem) -> None:
+        """Report a problem whose path starts at ``layer``. Further places with the same message are only counted."""
+        path = (*layer.prefix, *problem.path)
+        self.findings.add_once(replace(problem, path=path), layer.document.file, *layer.document.locate(path)[:2])
+
     def report_at(self, name: str, problem: Problem, owner: str) -> None:
         """Report a problem of a usable job. The problem's path starts at the job."""
         job, origin = self._jobs[name], self._find_origin(name)
@@ -164,10 +184,7 @@ class JobCollector(Struct):
     def _report_item(self, layers: Sequence[Layer], name: str, problem: Problem) -> None:
         """Report a problem at the item ``name`` of ``except``, in the layer that lists it."""
         for layer in layers:
-            keys: Any = layer.document.root
-            for step in layer.prefix:
-                keys = keys[step]
-            if isinstance(names := keys.get("except"), list) and name in names:
+            if isinstance(names := layer.keys.get("except"), list) and name in names:
                 self._report([layer], replace(problem, path=("except", names.index(name))))
                 return
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os.path
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
+from typing import Final
 
 from msgspec import Struct, field
 
@@ -26,18 +27,21 @@ from cronstable.config.model import (
     Findings,
     LoadAborted,
     LoadResult,
+    MachineProblem,
     StateConfig,
     excuse_disabled,
     prefix_paths,
 )
 from cronstable.config.report_sections import check_destination, check_reporters
 from cronstable.config.schema import compose, fill_defaults, to_dotted_path
-from cronstable.config.validation import peers
+from cronstable.config.validation import no_effect, peers
 from cronstable.config.validation.conversion import NULLS
 from cronstable.config.validation.foreign_keys import explain_foreign_key
+from cronstable.config.validation.host_zone import check_host_zone
 from cronstable.config.validation.messages import UNKNOWN_KEY, quote
 from cronstable.config.validation.secrets import check_secrets
 from cronstable.config.validation.validate import Validation, Validator
+from cronstable.config.validation.variables import VariableChecks
 from cronstable.config.zones import LOCALTIME, list_zone_files
 from cronstable.model.admission import NO_RULES, JobRules
 from cronstable.model.finding import Finding, KeyPath, Problem, Severity
@@ -49,15 +53,19 @@ from cronstable.plugin.hints import CALENDAR_SOURCE, INSTALL_WITH, YIELDING_KEYS
 from cronstable.plugin.manager import KEY, Plugins
 
 _NOT_SECTIONS = frozenset({"jobs", "defaults", "include"})
+_UNKNOWN_SCHEDULE: Final = "@daily"
+"""Takes the place of a schedule with an unset variable in offline validation, so that other jobs find their parent."""
 
 
-def load(path: str, *, plugins: Plugins, environ: Mapping[str, str], hostname: str, now: float) -> LoadResult:
+def load(
+    path: str, *, plugins: Plugins, environ: Mapping[str, str], hostname: str, now: float, offline: bool = False
+) -> LoadResult:
     """Load the file or directory ``path`` and its includes. Invalid input gives findings, never an exception.
 
     ``environ`` supplies ``${VAR}`` values and secrets. ``hostname`` is the default node name. ``now`` is the Unix time,
-    for warnings about dates.
+    for warnings about dates. ``offline`` turns what this machine lacks into notes. Such a result must not be run.
     """
-    findings = Findings()
+    findings = Findings(offline)
     reader = Reader(findings)
     composed = compose(plugins)
     if composed.conflicts:
@@ -65,10 +73,11 @@ def load(path: str, *, plugins: Plugins, environ: Mapping[str, str], hostname: s
             findings.add(Finding(path, 0, 0, (), message))
         return LoadResult(None, findings.sorted(), ())
     validator = Validator(composed)
-    options = OptionsBuilder(environ, validator.job_rule, reader.watched, plugins)
+    options = OptionsBuilder(environ, validator.job_rule, reader.watched, plugins, offline)
     calendars = Calendars(plugins, findings, reader.watched, now)
     job_set = JobCollector(options, composed, findings, int(now), calendars)
-    loader = _Loader(plugins, environ, hostname, findings, reader, validator, options, job_set, calendars)
+    variables = VariableChecks(job_set, environ)
+    loader = _Loader(plugins, environ, hostname, findings, reader, validator, options, job_set, calendars, variables)
     try:
         for entry in reader.list_files(path):
             source = reader.read(entry)
@@ -91,6 +100,7 @@ class _Loader(Struct):
     options: OptionsBuilder
     job_set: JobCollector
     calendars: Calendars
+    variables: VariableChecks
     cluster: ClusterConfig | None = None
     state: StateConfig | None = None
     sections: dict[str, Section] = field(default_factory=dict)
@@ -99,13 +109,19 @@ class _Loader(Struct):
     _done: dict[int, FileDefaults] = field(default_factory=dict)
     _file_keys: dict[str, set[str]] = field(default_factory=dict)
     _empty_files: set[str] = field(default_factory=set)
+    _unset: dict[str, list[KeyPath]] = field(default_factory=dict)  # by file, and only offline
     _job_count: int = 0
 
     def finish(self, path: str) -> LoadResult:
         """Run the checks that span all files and return the result."""
         self.job_set.apply_calendars()
         self.job_set.check_pinned(self.hostname if self.cluster is None else self.cluster.node_name)
+        # A job that takes the times of its parents has no schedule yet, and so gets no advisory about its zone.
+        check_host_zone(self.job_set, self._list_enabled_yaml_jobs(), self.environ)
+        self.variables.check(self._list_enabled_yaml_jobs())
         rules = self._build_rules(path)
+        if not self.findings.has_errors:
+            self._check_effects()
         if "state" not in self._section_documents:
             self._check_jobs_without_state()
         if self.cluster is not None and peers.has_peers(self.cluster) and not self.findings.has_errors:
@@ -134,6 +150,19 @@ class _Loader(Struct):
         )
         return LoadResult(config, findings, watched)
 
+    def _list_enabled_yaml_jobs(self) -> list[Job]:
+        return [job for job in self.job_set.jobs if job.options.enabled and not job.options.from_crontab]
+
+    def _check_effects(self) -> None:
+        """Report the keys that can have no effect."""
+        documents = self._section_documents
+        no_effect.check_jobs(self.job_set, self._list_enabled_yaml_jobs(), documents, self.plugins)
+        if "notify" in documents:
+            root = Layer(documents["notify"], ())
+            jobs = self.job_set.by_name.values()
+            for problem in no_effect.check_notify(root.keys["notify"], jobs, documents, self.plugins):
+                self.job_set.report_once(root, problem)
+
     def _watch_zones(self) -> None:
         """Watch the files of the jobs' time zones, so that new rules cause a reload."""
         jobs = self.job_set.jobs
@@ -156,7 +185,7 @@ class _Loader(Struct):
         # Imported late, because most configurations have no rules.
         from cronstable.config.validation.admission import RuleBuilder
 
-        cluster, has_state = self.cluster, self.state is not None
+        cluster, has_state = self.cluster, "state" in self._section_documents
         election = cluster.backend.capabilities if cluster is not None and cluster.elect_leader else None
         return RuleBuilder(self.job_set, path, self.sections, self._section_documents, election, has_state).build(
             providers
@@ -300,7 +329,10 @@ class _Loader(Struct):
             chosen = section.get("backend", backends.DEFAULT_BACKENDS[key])
             if isinstance(chosen, str):
                 # An unset variable is reported when the file is interpolated.
-                selections[key] = select(section, Interpolator(self.environ, "").expand(chosen, ()), self.plugins)
+                interpolator = Interpolator(self.environ, "")
+                selections[key] = select(section, interpolator.expand(chosen, ()), self.plugins)
+                if interpolator.problems and self.findings.offline:
+                    selections[key].problems[:] = [MachineProblem((key,), "", subject=f"the other keys of `{key}`")]
         return selections
 
     def _interpolate(self, source: Source, root: Map, checked: Validation) -> list[Problem]:
@@ -315,6 +347,14 @@ class _Loader(Struct):
             job = jobs[i]
             assert isinstance(job, Map)
             interpolator.expand_job(job, ("jobs", i))
+        self.variables.add_file(source.path, interpolator.references)
+        for remark in interpolator.remarks:
+            self.job_set.report_once(Layer(source.document, ()), remark)
+        self._unset[source.path] = [problem.path for problem in interpolator.problems if self.findings.offline]
+        for path in self._unset[source.path]:
+            match path:
+                case ("jobs", int(i), "schedule", *_) if isinstance(job := jobs[i], Map):
+                    job["schedule"] = _UNKNOWN_SCHEDULE
         return interpolator.problems
 
     def _load_defaults(self, source: Source, root: Map, checked: Validation, parents: tuple[str, ...]) -> FileDefaults:
@@ -323,6 +363,8 @@ class _Loader(Struct):
         layers: tuple[Layer, ...] = ()
         chain = (*parents, os.path.realpath(source.path))
         for i, path in list_includes(root):
+            if ("include", i) in self._unset[source.path]:
+                continue
             target = os.path.join(os.path.dirname(source.path), path)
             inherited = self._include(source, i, target, chain)
             merged = deep_merge(merged, inherited.merged)
@@ -388,7 +430,7 @@ class _Loader(Struct):
                     self._load_cluster(source, usable, selection.backend)
                 elif selection.backend is not None and not selection.problems:
                     self._load_state(source, usable, selection.backend)
-            elif all(problem.severity is Severity.ADVISORY for problem in problems):
+            elif not any(map(self.findings.is_error, problems)):
                 section = self.sections[key] = fill_defaults(schemas[key], value)
                 self._load_service(source, key, section)
 
@@ -396,7 +438,9 @@ class _Loader(Struct):
         """Check the secrets and reporters of a top-level section."""
         rule, watched = self.validator.rule.props[key], self.reader.watched
         if key == "notify":
-            return list(check_reporters(section, rule, key, self.plugins, self.environ, watched))
+            return list(
+                check_reporters(section, rule, key, self.plugins, self.environ, watched, offline=self.findings.offline)
+            )
         if key == "heartbeat":
             return check_destination(section, rule, (key,), self.environ, watched)[1]
         return check_secrets(section, rule, (key,), self.environ, watched)
@@ -409,7 +453,7 @@ class _Loader(Struct):
             self.cluster = backends.parse_cluster(section, backend, schema, self.hostname, services)
         except InvalidSettings as error:
             owner = self.plugins.election_backends[backend.name].plugin.distribution
-            self._report(source, prefix_paths(("cluster", backend.name), error.problems), owner)
+            self._report_invalid(source, ("cluster", backend.name), error, owner)
             return
         for key, value in self.cluster.service_sections.items():
             if isinstance(value, Mapping):
@@ -424,7 +468,7 @@ class _Loader(Struct):
             parse = service.descriptor.parse
             settings = parse(value) if parse is not None else value
         except InvalidSettings as error:
-            self._report(source, prefix_paths(tuple(section.split(".")), error.problems), service.plugin.distribution)
+            self._report_invalid(source, tuple(section.split(".")), error, service.plugin.distribution)
             return
         if settings is not None:
             self.settings[section] = settings
@@ -435,7 +479,19 @@ class _Loader(Struct):
         except InvalidSettings as error:
             owner = self.plugins.state_stores[backend.name].plugin.distribution
             prefix = ("state",) if backend.schema is None else ("state", backend.name)
-            self._report(source, prefix_paths(prefix, error.problems), owner)
+            self._report_invalid(source, prefix, error, owner)
+
+    def _report_invalid(self, source: Source, prefix: KeyPath, error: InvalidSettings, owner: str) -> None:
+        """Report the problems that a plugin has found in its section.
+
+        If it has refused a value with an unset variable, the other problems may only follow from that.
+        """
+        problems = prefix_paths(prefix, error.problems)
+        unset = [path for path in self._unset.get(source.path, ()) if path[: len(prefix)] == prefix]
+        if any(path[: len(problem.path)] == problem.path for path in unset for problem in problems):
+            subject = f"the other keys of `{'.'.join(map(str, prefix))}`"
+            problems = [MachineProblem(prefix, "", subject=subject)]
+        self._report(source, problems, owner)
 
     def _run_plugin_checks(self, source: Source, root: Map, defaults: FileDefaults, checked: Validation) -> None:
         """Run the plugins' ``cronstable_check_config`` hooks on the parts of a file that passed the schema."""

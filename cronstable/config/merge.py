@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from typing import Any
 
 from msgspec import Struct
 
@@ -44,6 +45,32 @@ class Layer(Struct, frozen=True):
 
     document: YamlDocument
     prefix: KeyPath
+
+    @property
+    def keys(self) -> Mapping[str, Any]:
+        """The mapping as it is written."""
+        node: Any = self.document.root
+        for step in self.prefix:
+            node = node[step]
+        return node if isinstance(node, dict) else {}
+
+    def has(self, path: KeyPath) -> bool:
+        """Return True if the key at ``path`` is written in this layer."""
+        return self.document.locate((*self.prefix, *path))[2] == len(self.prefix) + len(path)
+
+    def list_variables(self) -> list[str | None]:
+        """Return the name of each entry of ``environment``."""
+        entries = self.keys.get("environment")
+        names = (each.get("key") if isinstance(each, dict) else None for each in entries or ())
+        return [name if isinstance(name, str) else None for name in names] if isinstance(entries, list) else []
+
+
+def find_variable(layers: Sequence[Layer], name: str) -> tuple[Layer, int] | None:
+    """Return the layer and the index of the entry of ``environment`` that sets a variable, or None."""
+    for layer in layers:
+        if name in (names := layer.list_variables()):
+            return layer, len(names) - 1 - names[::-1].index(name)
+    return None
 
 
 def locate(layers: Sequence[Layer], path: KeyPath) -> tuple[Layer, int, int]:

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Set
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import cached_property
+from typing import Final
 
-from msgspec import Struct, field
+from msgspec import Struct, field, structs
 
 from cronstable.config.limits import MAX_FINDINGS
 from cronstable.cron.exclusions import NamedCalendar
@@ -15,8 +16,12 @@ from cronstable.model.admission import NO_RULES, JobRules
 from cronstable.model.clock import Seconds
 from cronstable.model.finding import Finding, KeyPath, Problem, Severity
 from cronstable.model.job import Job, Json
+from cronstable.model.printable import format_count
 from cronstable.model.redaction import find_secret_sources
 from cronstable.plugin.descriptors import ElectionBackend, Section, StateStoreBackend
+
+SKIPPED: Final = "skipped "
+"""The beginning of each note about a check that offline validation leaves out."""
 
 
 class ClusterConfig(Struct, frozen=True):
@@ -96,9 +101,23 @@ class LoadAborted(Exception):
     """Ends a load at a limit, after an error about it has been recorded."""
 
 
-class Findings(Struct):
-    """A set of findings. A mistake in defaults is recorded once, however many jobs inherit it."""
+@dataclass(frozen=True, slots=True)
+class MachineProblem(Problem):
+    """A problem that another machine may not have. ``subject`` names what was checked, such as a user."""
 
+    subject: str = ""
+
+
+class Findings(Struct):
+    """A set of findings. A mistake in defaults is recorded once, however many jobs inherit it.
+
+    If ``offline``, a ``MachineProblem`` becomes a note. Its value counts as unknown, and gets no further findings.
+    """
+
+    offline: bool = False
+    _places: dict[str, dict[Finding, None]] = field(default_factory=dict)  # by the message of ``add_once``
+    _unknown: set[tuple[str, KeyPath]] = field(default_factory=set)
+    _above_unknown: set[tuple[str, KeyPath]] = field(default_factory=set)
     _found: dict[Finding, None] = field(default_factory=dict)
     _counts: Counter[Severity] = field(default_factory=Counter)
 
@@ -124,15 +143,49 @@ class Findings(Struct):
 
     def add_problem(self, problem: Problem, file: str, line: int, column: int, owner: str) -> None:
         """Record a problem at a position. ``owner`` is the distribution whose schema or check found it."""
-        details = (problem.path, problem.message, problem.severity, problem.allowed, problem.hint)
-        self.add(Finding(file, line, column, *details, owner))
+        if self.offline and isinstance(problem, MachineProblem):
+            if "${" in problem.subject and self.is_unknown(file, problem.path):
+                return  # Its variable is listed already.
+            self._mark_unknown(file, problem.path)
+            self.add_once(Problem(problem.path, SKIPPED + problem.subject, Severity.NOTE), file, line, column)
+        elif not self.is_unknown(file, problem.path):
+            details = (problem.path, problem.message, problem.severity, problem.allowed, problem.hint)
+            self.add(Finding(file, line, column, *details, owner))
+
+    def add_once(self, problem: Problem, file: str, line: int, column: int) -> None:
+        """Record a problem at its first position, and only count the others that have the same message."""
+        finding = Finding(file, line, column, problem.path, problem.message, problem.severity, hint=problem.hint)
+        if problem.message not in self._places:
+            self.add(finding)
+        self._places.setdefault(problem.message, {})[finding] = None
+
+    def is_error(self, problem: Problem) -> bool:
+        """Return True if the problem rejects the configuration."""
+        return problem.severity is Severity.ERROR and not (self.offline and isinstance(problem, MachineProblem))
+
+    def is_unknown(self, file: str, path: KeyPath) -> bool:
+        """Return True if the value at ``path`` is unknown, or is a part or a container of an unknown value."""
+        if not self._unknown:
+            return False
+        return (file, path) in self._above_unknown or any((file, path[:n]) in self._unknown for n in range(len(path)))
+
+    def _mark_unknown(self, file: str, path: KeyPath) -> None:
+        if path:
+            self._unknown.add((file, path))
+            # A whole job or section stays known.
+            self._above_unknown.update((file, path[:n]) for n in range(3 if path[0] == "jobs" else 2, len(path) + 1))
 
     def sorted(self) -> tuple[Finding, ...]:
         """Return the findings sorted by file (in order of first appearance), line and column."""
         order: dict[str, int] = {}
         for finding in self._found:
             order.setdefault(finding.file, len(order))
-        return tuple(sorted(self._found, key=lambda f: (order[f.file], f.line, f.column)))
+        return tuple(sorted(map(self._add_count, self._found), key=lambda f: (order[f.file], f.line, f.column)))
+
+    def _add_count(self, finding: Finding) -> Finding:
+        if (others := len(self._places.get(finding.message, ())) - 1) < 1:
+            return finding
+        return structs.replace(finding, message=f"{finding.message} (and in {format_count(others, 'other place')})")
 
 
 def excuse_disabled(problem: Problem) -> Problem:

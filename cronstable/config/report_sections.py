@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from typing import Final
 
-from cronstable.config.model import prefix_paths
+from cronstable.config.model import MachineProblem, prefix_paths
 from cronstable.config.schema import fill_defaults
 from cronstable.config.validation.conversion import Rule
 from cronstable.config.validation.secrets import check_secrets
@@ -51,7 +52,8 @@ def check_destination(
         key = problem.path[len(path)]
         if key in ADDRESS_KEYS and problem.message.endswith((*_EMPTY, _UNSET)):
             hint = f"fill in `{key}`, or remove `{path[-1]}`"
-            advisory = Problem(problem.path, f"`{path[-1]}` is off: {problem.message}", Severity.ADVISORY, hint=hint)
+            message = f"`{path[-1]}` is off: {problem.message}"
+            advisory = replace(problem, message=message, severity=Severity.ADVISORY, allowed=(), hint=hint)
             return False, [] if problem.message.endswith(_NO_SOURCE) else [advisory]
     return True, problems
 
@@ -89,6 +91,8 @@ def check_reporters(
     plugins: Plugins,
     environ: Mapping[str, str],
     watched: dict[str, None],
+    *,
+    offline: bool,
 ) -> Iterator[Problem]:
     """Yield the problems of the secrets and reporters in the section ``key``, which passed the schema."""
     yield from check_secrets({**hook, "report": None}, rule, (key,), environ, watched)
@@ -98,6 +102,7 @@ def check_reporters(
         if section_rule is None or not isinstance(section, Mapping):
             continue
         has_address, problems = check_destination(section, section_rule, (*path, name), environ, watched)
+        has_address |= offline and any(isinstance(problem, MachineProblem) for problem in problems)
         provided = plugins.notifiers.get(name)
         if provided is None:
             yield from problems

@@ -1,11 +1,13 @@
-"""Inspects shell commands for likely mistakes. The results only feed findings and never change a command.
+"""Inspects shell commands, and values that are written as for a shell, for likely mistakes.
 
-``shlex`` does not help here, because it does not know command substitution.
+The results only feed findings and never change a command. ``shlex`` does not help here, because it does not know
+command substitution.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Container
 from typing import Final
 
 _BUILTINS: Final = (
@@ -16,6 +18,17 @@ _BUILTINS: Final = (
 _CLOSERS: Final = {"'": "'", '"': '"', "`": "`", "$(": ")", "(": ")", "${": "}"}
 _WORD: Final = r"""[<>]&\S?|[;&|(]+|[<>]+|(?:[^\s;&|()<>"']|"[^"]*"|'[^']*')+"""
 _FILE_NAME: Final = r"(?:\w[\w-]*/)*\w[\w.-]*\.(?:sh|py|php|pl|rb|js|jar|sql|log|txt|csv|json|ya?ml|conf|ini|t?gz|zip)"
+_COMMON_VARIABLE: Final = re.compile(r"\w*PATH|HOME|USER|LOGNAME|HOSTNAME|PWD|TMPDIR|LANG|CRONSTABLE_\w+")
+
+
+def is_variable(name: str, known: Container[str]) -> bool:
+    """Return True if ``$name`` surely means a variable, and is not a part of a password or a pattern."""
+    return name in known or _COMMON_VARIABLE.fullmatch(name) is not None
+
+
+def refers_to_variable(value: str, known: Container[str]) -> bool:
+    """Return True if a value has ``${NAME}``, or ``$NAME`` with a common or ``known`` name."""
+    return any(brace or is_variable(name, known) for brace, name in re.findall(r"\$(\{(?=\w+[}:]))?(\w+)", value))
 
 
 def is_builtin(word: str) -> bool:

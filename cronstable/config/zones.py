@@ -8,25 +8,59 @@ from __future__ import annotations
 
 import importlib.util
 import os.path
+import re
 import struct
 import zoneinfo
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from datetime import UTC, tzinfo
+from datetime import UTC, datetime, tzinfo
 from functools import cache, partial
 from io import BytesIO
 from typing import Final
 from zoneinfo import ZoneInfo
 
+from cronstable.cron.clock_changes import UTC_NAMES
+
 LOCALTIME: Final = "/etc/localtime"
 _MAX_ZONE_BYTES: Final = 1 << 20
+_SAMPLE_DAYS: Final = (datetime.fromisoformat("2036-01-15"), datetime.fromisoformat("2036-07-15"))
+"""A winter day and a summer day, on which a zone is compared with UTC."""
+_UTC_FILE: Final = struct.pack(">4s16x6ll2B4s", b"TZif", 0, 0, 0, 0, 1, 4, 0, 0, 0, b"UTC")
+"""A zone file with no transition and one offset."""
 
 _known: Final[dict[str, tuple[bytes, tzinfo]]] = {}
 """The last usable content of each zone's file, and the zone. The key is a name, or the path of the host's zone."""
 
 
 def find_zone(name: str) -> tzinfo | None:
-    """Return the IANA time zone ``name``, or None if it is unknown."""
+    """Return the IANA time zone ``name``, or None if it is unknown. UTC is UTC, whatever its file holds."""
+    zone = _find_in_database(name)
+    return _build_utc(name) if name in UTC_NAMES and (zone is None or list_offsets(zone) != {0}) else zone
+
+
+def list_offsets(zone: tzinfo) -> set[int]:
+    """Return the offsets of a zone from UTC in winter and in summer, in seconds."""
+    return {int(offset.total_seconds()) if (offset := zone.utcoffset(day)) else 0 for day in _SAMPLE_DAYS}
+
+
+def find_unknown_tz(environ: Mapping[str, str]) -> str | None:
+    """Return the value of ``TZ`` if ``find_local_zone`` does not follow it."""
+    name = environ.get("TZ", "").removeprefix(":")
+    if name in ("", LOCALTIME) or find_zone(name) is not None:
+        return None
+    local = find_local_zone(environ)
+    is_same = name.endswith(f"/zoneinfo/{local}") or (
+        re.fullmatch("[A-Za-z]{3,}[-+]?0+", name) and list_offsets(local) == {0}
+    )
+    return None if is_same else environ["TZ"]
+
+
+@cache
+def _build_utc(name: str) -> tzinfo:
+    return ZoneInfo.from_file(BytesIO(_UTC_FILE), key=name)
+
+
+def _find_in_database(name: str) -> tzinfo | None:
     if not (files := list_zone_files(name)):
         return None
     return _read_zone(name, files[-1], lambda _: _build_named_zone(name))
@@ -38,7 +72,9 @@ def find_local_zone(environ: Mapping[str, str], localtime: str = LOCALTIME) -> t
     if zone is not None:
         return zone
     _, marker, name = os.path.realpath(localtime).rpartition("/zoneinfo/")
-    zone = find_zone(name) if marker else None
+    zone = _find_in_database(name) if marker else None
+    if zone is not None and name in UTC_NAMES and list_offsets(zone) != {0}:
+        zone = None  # The host's zone is mounted here, so the link does not name it.
     return zone or _read_zone(localtime, localtime, partial(ZoneInfo.from_file, key="localtime")) or UTC
 
 

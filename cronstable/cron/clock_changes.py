@@ -17,6 +17,9 @@ from msgspec import Struct
 
 from cronstable.cron.calendar import Calendar
 
+UTC_NAMES = frozenset(f"{area}{name}" for area in ("", "Etc/") for name in ("UTC", "UCT", "Universal", "Zulu"))
+"""The names that share the file of UTC. In a container, a mount of /etc/localtime puts another zone there."""
+
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _EPOCH_WALL = datetime(1970, 1, 1)
 EARLIEST = -86_400

@@ -1,4 +1,4 @@
-# Ten nodes that share a larger job set: docker compose -f example/cluster-large/docker-compose.yml up --build
+# Nine nodes that share a larger job set: docker compose -f example/cluster-large/docker-compose.yml up --build
 services:
   certs:
     build: &build
@@ -7,7 +7,7 @@ services:
       args: {PLUGINS: gossip}
     # A throw-away CA and a certificate for each node; made once, kept in the volume.
     entrypoint: ["sh", "-c"]
-    command: ["test -e /certs/ca.pem || cronstable certs /certs cronstable-a cronstable-b cronstable-c cronstable-d cronstable-e cronstable-f cronstable-g cronstable-h cronstable-i cronstable-j"]
+    command: ["test -e /certs/ca.pem || cronstable certs /certs cronstable-a cronstable-b cronstable-c cronstable-d cronstable-e cronstable-f cronstable-g cronstable-h cronstable-i"]
     volumes:
       - certs:/certs
 
@@ -111,17 +111,6 @@ services:
     volumes: *files
     ports:
       - 127.0.0.1:8088:8080
-    depends_on: *dependencies
-    stop_grace_period: 30s
-
-  cronstable-j:
-    build: *build
-    command: ["-c", "/etc/cronstable/${DISTRIBUTION:-spread}.yaml"]
-    environment:
-      CRONSTABLE_NODE: cronstable-j
-    volumes: *files
-    ports:
-      - 127.0.0.1:8089:8080
     depends_on: *dependencies
     stop_grace_period: 30s
 

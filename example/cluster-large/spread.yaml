@@ -1,4 +1,4 @@
-# One file for all ten nodes. The variable DISTRIBUTION selects the file.
+# One file for all nine nodes. The variable DISTRIBUTION selects the file.
 include:
   - jobs.yaml
 
@@ -19,7 +19,6 @@ cluster:
     - host: cronstable-g:8443
     - host: cronstable-h:8443
     - host: cronstable-i:8443
-    - host: cronstable-j:8443
   interval: 2
   electLeader: true
   distribution: spread

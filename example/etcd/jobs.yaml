@@ -15,4 +15,5 @@ jobs:
   - name: rotate-local-logs
     command: /usr/local/bin/rotate
     schedule: "@daily"
+    timezone: UTC
     clusterPolicy: EveryNode         # on each node

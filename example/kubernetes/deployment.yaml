@@ -64,6 +64,7 @@ data:
       - name: rotate-local-logs
         command: /usr/local/bin/rotate
         schedule: "@daily"
+        timezone: UTC
         clusterPolicy: EveryNode      # in each pod
 ---
 # Three replicas with generated names: one leader and two followers.

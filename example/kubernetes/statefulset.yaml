@@ -64,6 +64,7 @@ data:
       - name: rotate-local-logs
         command: /usr/local/bin/rotate
         schedule: "@daily"
+        timezone: UTC
         clusterPolicy: EveryNode      # in each pod
 ---
 # Three replicas with stable names: cronstable-0, -1 and -2 in `kubectl get lease` and in every record of a run.

@@ -14,7 +14,7 @@ from cronstable.config import format_findings, load
 from cronstable.plugin.manager import load_plugins
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "example"
-CLUSTERS = {"cluster": 3, "grand-tour": 5, "cluster-large": 10}
+CLUSTERS = {"cluster": 3, "grand-tour": 5, "cluster-large": 9}
 
 
 def loaded(path: Path, node: str) -> Any:

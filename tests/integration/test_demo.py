@@ -155,7 +155,7 @@ def test_etcd_demo_survives_a_store_outage() -> None:
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="no openssl on this machine, which makes the certificates")
 @pytest.mark.parametrize(
     ("count", "options"),
-    [(5, ("--spread",)), pytest.param(10, ("--spread",), marks=pytest.mark.endurance)],
+    [(5, ("--spread",)), pytest.param(9, ("--spread",), marks=pytest.mark.endurance)],
     ids=["demo-grand-tour", "demo-cluster-large"],
 )
 @ON_GOSSIP

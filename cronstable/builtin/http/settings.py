@@ -95,6 +95,9 @@ def list_warnings(settings: HttpSettings, options: JobOptions) -> Iterator[Probl
     """Yield the warnings about a valid section. Their paths start at the job."""
     for problem in _check_body(settings):
         yield replace(problem, path=("http", *problem.path))
+    if settings.secrets and (settings.body is None or "secrets" not in settings.body.source):
+        hint = "write `{{ secrets.NAME }}` in `body`; a header takes `fromFile` or `fromEnvVar` itself"
+        yield Problem(("http", "secrets"), "has no effect, because no `body` uses it", Severity.ADVISORY, hint=hint)
     on_failure = options.raw.get("onFailure")
     retry = on_failure.get("retry") if isinstance(on_failure, dict) else None
     if 409 in settings.expected and isinstance(retry, dict) and retry.get("maximumRetries"):

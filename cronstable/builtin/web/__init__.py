@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 
-from cronstable.api import Json, JsonSchema, ServiceProvider, hookimpl
+from cronstable.api import Json, JsonSchema, Problem, ServiceProvider, Severity, hookimpl
 from cronstable.builtin.web.settings import parse
 
 
@@ -22,3 +22,12 @@ def cronstable_services() -> Iterable[ServiceProvider]:
     yield ServiceProvider(
         name="web", section="web", factory="cronstable.builtin.web.service:make", schema=schema(), parse=parse
     )
+
+
+@hookimpl
+def cronstable_check_config(config: Mapping[str, Json]) -> Iterable[Problem]:
+    """Report a ``socketMode`` without a socket."""
+    web = config.get("web")
+    if isinstance(web, Mapping) and web.get("socketMode") is not None and "unix:" not in str(web.get("listen")).lower():
+        hint = "add a unix:// address to `listen`; `authTokens` protect the other addresses"
+        yield Problem(("web", "socketMode"), "has no effect without a Unix socket", Severity.ADVISORY, hint=hint)

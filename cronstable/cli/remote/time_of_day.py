@@ -13,6 +13,7 @@ from msgspec import Struct
 from cronstable.cli.remote.client import NodeError
 from cronstable.cli.remote.why_not_due import is_in_dst_gap
 from cronstable.cli.schedule_tools import read_iso
+from cronstable.cron.clock_changes import UTC_NAMES
 from cronstable.model.job import Json
 
 
@@ -83,6 +84,8 @@ def parse_moment(text: str) -> TimeArgument:
 def get_job_zone(entry: Mapping[str, Json]) -> tzinfo | None:
     """Return the job's time zone, or None for local time."""
     name = entry.get("timezone")
+    if str(name) in UTC_NAMES:
+        return UTC
     try:
         return ZoneInfo(name) if isinstance(name, str) else None
     except (KeyError, ValueError, OSError):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
+from cronstable.config.model import MachineProblem
 from cronstable.config.pasted import check_value
 from cronstable.config.validation.conversion import Rule
 from cronstable.model.finding import KeyPath, Problem, Severity
@@ -63,19 +64,25 @@ def _check_source(path: KeyPath, source: Mapping[str, Json], environ: Mapping[st
         if not given:
             return Problem(where, f"`{key}` is empty")
         if key == "fromFile":
-            return _check_file(where, given)
+            return check_secret_file(where, given)
         if not environ.get(given):
             state = "is empty" if given in environ else "is not set"
-            return Problem(where, f"the variable {given}, which holds the secret, {state}")
+            message = f"the variable {given}, which holds the secret, {state}"
+            return MachineProblem(where, message, subject=f"the variable {given}")
         return None
     return Problem(path, "the secret has no source", allowed=SOURCES)
 
 
-def _check_file(where: KeyPath, name: str) -> Problem | None:
+def check_secret_file(where: KeyPath, name: str) -> Problem | None:
+    """Return the problem of the secret in the file ``name``, if it has one."""
+
+    def describe(state: str, severity: Severity = Severity.ERROR) -> Problem:
+        return MachineProblem(where, f"the secret in {name} {state}", severity, subject=f"the secret file {name}")
+
     try:
         text = read_text_file(name).strip()
     except OSError as error:
-        return Problem(where, f"the secret in {name} cannot be read: {error.strerror}")
+        return describe(f"cannot be read: {error.strerror}")
     if remark := check_value(text):
-        return Problem(where, f"the secret in {name} {remark}", Severity.ADVISORY)
-    return None if text else Problem(where, f"the secret in {name} is empty")
+        return describe(remark, Severity.ADVISORY)
+    return None if text else describe("is empty")

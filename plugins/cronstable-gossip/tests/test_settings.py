@@ -140,11 +140,12 @@ def test_a_possible_self_entry_gets_an_advisory(host: str) -> None:
     ],
 )
 @pytest.mark.parametrize("path", [("cluster",), ("cluster", "observability")])
-def test_an_own_entry_gets_an_advisory_at_its_place(listen: str, host: str, says: str | None, path: Any) -> None:
+def test_an_own_entry_is_named_at_its_place(listen: str, host: str, says: str | None, path: Any) -> None:
     keys = section(listen=listen, peers=peers("b:1", host, "c:1"), nodeName=None)
     cluster = keys if path == ("cluster",) else {"backend": "etcd", "observability": keys}
     found = list(cronstable_check_config({"cluster": {**cluster, "nodeName": "a.east"}}))
-    expected = [] if says is None else [((*path, "peers", 1, "host"), Severity.ADVISORY, True)]
+    severity = Severity.ADVISORY if says == "looks like this node" else Severity.NOTE
+    expected = [] if says is None else [((*path, "peers", 1, "host"), severity, True)]
     assert [(p.path, p.severity, says in p.message) for p in found] == expected
 
 

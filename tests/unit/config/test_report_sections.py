@@ -112,7 +112,7 @@ def test_the_mistakes_of_a_section_are_findings(read: Load, report: str, path: s
 
 def test_a_partial_section_is_valid(read: Load) -> None:
     text = "defaults:\n  onFailure:\n    report:\n      mail: {smtpHost: mx, from: cron@x}\n" + JOB
-    assert read(text).findings == ()
+    assert [(each.severity, each.path[-1]) for each in read(text).findings] == [("advisory", "mail")]
     assert read(text + "    onFailure:\n      report:\n        mail: {to: ops@x}\n").findings == ()
 
 
@@ -165,7 +165,9 @@ def test_a_webhook_with_its_plugin_is_checked_by_it(tmp_path: Path) -> None:
 LOGIN = "username: cron, password: {value: sesame}"
 
 
-@pytest.mark.parametrize("section", ["notify: {report: {mail: MAIL}}", "defaults: {alert: {report: {mail: MAIL}}}"])
+@pytest.mark.parametrize(
+    "section", ["notify: {events: [], report: {mail: MAIL}}", "defaults: {alert: {report: {mail: MAIL}}}"]
+)
 @pytest.mark.parametrize(
     ("keys", "expected"),
     [

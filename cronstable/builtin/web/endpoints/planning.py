@@ -159,7 +159,7 @@ class ScheduleEndpoints:
 
 def _parse_zone(request: web.Request) -> tzinfo:
     name = request.query.get("timezone", "UTC")
-    if name == "UTC":
+    if name.removeprefix("Etc/") == "UTC":
         return UTC
     try:
         # The cache would keep the old rules after an update of the database.

@@ -2,10 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import Final
+from collections.abc import Iterable, Mapping
+from typing import Any, Final
 
-from cronstable.api import CliCommand, JsonSchema, RunnerBackend, build_secret_schema, build_tls_schema, hookimpl
+from cronstable.api import (
+    CliCommand,
+    Json,
+    JsonSchema,
+    Problem,
+    RunnerBackend,
+    Severity,
+    build_secret_schema,
+    build_tls_schema,
+    hookimpl,
+)
 from cronstable_celery.settings import parse
 
 _TEXT: Final = {"type": "string", "minLength": 1}
@@ -63,6 +73,23 @@ def cronstable_runners() -> Iterable[RunnerBackend]:
         describe=lambda settings: f"Celery task {settings.task}",
         check=lambda settings, options: settings.check_job(options),
     )
+
+
+@hookimpl
+def cronstable_check_config(config: Mapping[str, Json]) -> Iterable[Problem]:
+    """Report the first variable of a file that only Celery jobs have. The others may come from ``defaults``."""
+    jobs: Any = config.get("jobs", ())
+    unsent: dict[str, int] = {}
+    used: set[str] = set()
+    for i, job in enumerate(jobs):
+        for entry in job.get("environment", ()):
+            if "celery" in job:
+                unsent.setdefault(entry["key"], i)
+            else:
+                used.add(entry["key"])
+    if (name := next((name for name in unsent if name not in used), None)) is not None:
+        message, hint = f"the variable {name} does not reach a Celery task", "pass the value in `celery.kwargs`"
+        yield Problem(("jobs", unsent[name], "environment"), message, Severity.ADVISORY, hint=hint)
 
 
 @hookimpl

@@ -275,7 +275,7 @@ def _check_member_count(settings: Settings, *, elects: bool) -> Iterator[Problem
 
 
 def _check_own_entries(section: Mapping[str, Json], name: str, path: tuple[str, ...]) -> Iterator[Problem]:
-    """Yield an advisory for each entry of ``peers`` that is, or looks like, the node ``name`` itself."""
+    """Yield a note for each entry of ``peers`` that is the node ``name``, and an advisory if it only looks like it."""
     settings, entries = read(section, name), section["peers"]
     possible = set(find_possible_self(settings.listen, settings.peers, name))
     for i, entry in enumerate(entries if isinstance(entries, list) else ()):
@@ -292,4 +292,5 @@ def _check_own_entries(section: Mapping[str, Json], name: str, path: tuple[str, 
         else:
             continue
         hint = "remove the entry, unless all nodes share this list"
-        yield Problem((*path, "peers", i, "host"), message, Severity.ADVISORY, hint=hint)
+        severity = Severity.ADVISORY if peer in possible else Severity.NOTE
+        yield Problem((*path, "peers", i, "host"), message, severity, hint=hint)

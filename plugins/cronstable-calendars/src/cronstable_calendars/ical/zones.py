@@ -66,6 +66,8 @@ def _look_up(name: str) -> tzinfo | None:
     """Find a zone in the database. A name with a leading slash has a vendor's prefix."""
     parts = name.split("/")[-4:]
     for key in ("/".join(parts[skip:]) for skip in range(len(parts))) if name.startswith("/") else (name,):
+        if key.removeprefix("Etc/") == "UTC":
+            return UTC  # In a container, a mount of /etc/localtime covers the file of UTC.
         try:
             # The cache would keep the old rules after an update of the database.
             return ZoneInfo.no_cache(key)

@@ -6,6 +6,7 @@ import os
 import sys
 from collections.abc import Iterator
 
+from cronstable.config.model import MachineProblem
 from cronstable.model.finding import Problem, Severity
 from cronstable.model.job import JobOptions
 
@@ -16,14 +17,16 @@ def check_accounts(options: JobOptions) -> Iterator[Problem]:
         if name is None:
             continue
         number = name if isinstance(name, int) else find_account(kind, name)
+        subject = f"the {kind} `{name}`"
         if number is None:
             hint = f"write the number without quotes to name a {kind} id" if str(name).isdecimal() else None
-            yield Problem((kind,), f"unknown {kind} `{name}`", hint=hint)
+            yield MachineProblem((kind,), f"unknown {kind} `{name}`", hint=hint, subject=subject)
         elif isinstance(name, int) and name < 0:
             yield Problem((kind,), f"the {kind} id {name} is negative")
         elif options.enabled and not _can_become(kind, number):
             message = f"only root can run a job as {kind} `{name}`, and this process runs as uid {os.geteuid()}"
-            yield Problem((kind,), message, Severity.ADVISORY, hint=f"run the daemon as root, or remove `{kind}`")
+            hint = f"run the daemon as root, or remove `{kind}`"
+            yield MachineProblem((kind,), message, Severity.ADVISORY, hint=hint, subject=subject)
 
 
 def _can_become(kind: str, number: int) -> bool:

@@ -1,0 +1,57 @@
+"""Says when YAML jobs do not follow the host's time zone, although their author may expect it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Mapping, Sequence
+from datetime import UTC
+from typing import Final
+
+from cronstable.config.jobs import JobCollector
+from cronstable.config.model import MachineProblem
+from cronstable.config.zones import find_local_zone, find_unknown_tz, list_offsets
+from cronstable.cron.calendar import Calendar
+from cronstable.cron.expression import Schedule
+from cronstable.model.finding import Severity
+from cronstable.model.job import Job
+
+HOST_ZONE: Final = "the host's time zone"
+_ELAPSED_TIME: Final = re.compile(r"every (\d+[smh] ?)+")
+_HOURLY: Final = Schedule.parse("0 * * * *", job_name="", zone=UTC).calendar
+
+
+def check_host_zone(job_set: JobCollector, jobs: Sequence[Job], environ: Mapping[str, str]) -> None:
+    """Report one advisory at the first job that needs it. A job that sets ``timezone`` or ``utc: true`` needs none."""
+    unknown, zone = find_unknown_tz(environ), find_local_zone(environ)
+    offsets = list_offsets(zone)
+    if unknown is None and offsets == {0}:
+        return
+
+    def report(job: Job, message: str, hint: str) -> None:
+        problem = MachineProblem(("timezone",), message, Severity.ADVISORY, hint=hint, subject=HOST_ZONE)
+        job_set.report_at(job.name, problem, "cronstable")
+
+    for job in (job for job in jobs if job.options.timezone is None and job.schedule.timed):
+        if job.options.utc and any(layer.has(("utc",)) for layer in job_set.list_layers(job.name)):
+            continue
+        if unknown is not None:
+            message = f"TZ={unknown} is not an IANA time zone, so this job runs in {job.schedule.zone}"
+            report(job, message, "set `timezone` under `defaults` to a name such as Europe/Berlin, or UTC")
+            return
+        if job.options.utc and _differs_in_zone(job.schedule, offsets):
+            message = f"jobs without `timezone` run in UTC, not in {HOST_ZONE} ({zone})"
+            own = "`utc: false`" if str(zone) == "localtime" else f"`timezone: {zone}`"
+            report(job, message, f"write {own} under `defaults`; `timezone: UTC` keeps the times")
+            return
+
+
+def _differs_in_zone(schedule: Schedule, offsets: Collection[int]) -> bool:
+    """Return False if the schedule has the same times in UTC and in a zone with these offsets."""
+    if schedule.calendars:
+        return True
+    if schedule.terms:
+        return not _ELAPSED_TIME.fullmatch(schedule.resolved)
+    line = schedule.calendar
+    is_hourly = Calendar(1, 1, line.hours, line.months, line.years, line.days) == _HOURLY
+    minutes = {minute for minute in range(60) if line.minutes >> minute & 1}
+    return not is_hourly or any({(minute + offset // 60) % 60 for minute in minutes} != minutes for offset in offsets)
