@@ -163,6 +163,7 @@ from cronstable.plugin.contract.lease_store import RebootMarks as RebootMarks
 from cronstable.plugin.contract.lease_store import StartKeys as StartKeys
 from cronstable.plugin.contract.lease_store import SupportsClose as SupportsClose
 from cronstable.plugin.contract.notifier import Bounded as Bounded
+from cronstable.plugin.contract.notifier import ClosesIncidents as ClosesIncidents
 from cronstable.plugin.contract.notifier import HasReceivers as HasReceivers
 from cronstable.plugin.contract.notifier import HasSendTimeout as HasSendTimeout
 from cronstable.plugin.contract.notifier import HealthChange as HealthChange

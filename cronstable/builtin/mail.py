@@ -194,14 +194,13 @@ class Mail:
         self._html = html
         self._tls = _create_tls_context() if settings.validate_certs and (settings.tls or settings.starttls) else None
 
-    async def send(self, message: Message) -> None:
+    async def send(self, message: Message) -> str:
         """Send the message as one mail, unless it reports a success with an empty body."""
         from cronstable.api import template_variables
 
         variables = template_variables(message, os.environ)
         mail = self.compose(variables)
-        if mail is not None:
-            await self._send(mail)
+        return "no mail is sent for a success with an empty body" if mail is None else await self._send(mail)
 
     def compose(self, variables: Mapping[str, Json]) -> EmailMessage | None:
         """Build the mail. Return None for a success with an empty body."""
@@ -244,7 +243,7 @@ class Mail:
         plain = f"<pre>{escape(text)}</pre>\n" if text else ""
         return self._html.render("body", variables, self._host, plain)
 
-    async def _send(self, mail: EmailMessage) -> None:
+    async def _send(self, mail: EmailMessage) -> str:
         import aiosmtplib
 
         from cronstable.api import NotDelivered
@@ -257,7 +256,7 @@ class Mail:
         login = None if username is None else (username, password or "")
         session = SmtpSession(f"{settings.server}:{settings.port}", settings.tls, settings.starttls, login)
         try:
-            replies, _ = await aiosmtplib.send(
+            replies, words = await aiosmtplib.send(
                 mail,
                 sender=getaddresses([settings.sender])[0][1],
                 recipients=list(settings.receivers),
@@ -284,6 +283,7 @@ class Mail:
             if refused.keys() != set(settings.receivers):
                 raise NotDelivered(f"{reason}; the other recipients got the mail", partial=True)
             raise NotDelivered(reason, retry=any(code < 500 for code, _ in refused.values()))
+        return f'{session.address} took the mail for {", ".join(settings.receivers)}: "{session.quote(words)}"'
 
 
 def _create_tls_context() -> SSLContext:

@@ -158,7 +158,7 @@ class Sentry:
         self._host = host
         self._templates = templates
 
-    async def send(self, message: Message) -> None:
+    async def send(self, message: Message) -> str:
         """Deliver the message as one Sentry event."""
         from cronstable.api import NotDelivered, template_variables
 
@@ -178,6 +178,7 @@ class Sentry:
         if not 200 <= (status := answer.status) < 300:
             reason = f"the event was not accepted (status_{status}){_REMEDIES.get(status, '')}"
             raise NotDelivered(reason, retry=status >= 500 or status in _RETRYABLE_STATUSES, after=pause or None)
+        return f"Sentry answers {status}"
 
     def build_event(self, variables: Mapping[str, Json]) -> Event:
         """Build the Sentry event from the template variables of a message."""

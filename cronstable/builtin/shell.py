@@ -89,7 +89,7 @@ class Shell:
         """The command's timeout plus the time needed to terminate it, in seconds."""
         return self._settings.timeout + _TERMINATION_TIME
 
-    async def send(self, message: Message) -> None:
+    async def send(self, message: Message) -> str:
         """Run the command. Raise ``NotDelivered`` unless it exits with 0 before its timeout."""
         from cronstable.api import NotDelivered, template_variables
 
@@ -104,6 +104,7 @@ class Shell:
             raise NotDelivered(f"the command was terminated after {self._settings.timeout:g} s{detail}")
         if end.exit_code != 0:
             raise NotDelivered(f"the command ended with {end.exit_code}{detail}")
+        return "the command ended with 0"
 
 
 def build_environment(variables: Mapping[str, Json]) -> dict[str, str]:

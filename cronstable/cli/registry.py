@@ -40,6 +40,7 @@ COMMANDS: Final = MappingProxyType(
         "status": ("show the status of a node's jobs", "remote.list_status:status_command"),
         "state": ("inspect, check, back up or migrate a state store", "state.commands:state_command"),
         "suggest": ("suggest quiet times for a new job", "remote.plan:suggest_command"),
+        "test-alert": ("send a sample through each reporter", "alert_test.command:alert_test_command"),
         "undrain": ("let a drained node lead again", "remote.control:undrain_command"),
         "why": ("ask a running node why a job ran, or did not", "remote.why:why_command"),
     }
@@ -50,12 +51,12 @@ TASKS: Final = MappingProxyType(
     {
         "see what happened": ("status", "runs", "logs", "why", "list", "next"),
         "start, repair and stop work": ("run", "rerun", "backfill", "cancel", "pause", "resume"),
-        "write jobs": ("init", "import", "explain", "diff", "schema", "simulate"),
+        "write jobs": ("init", "import", "explain", "diff", "schema", "simulate", "test-alert"),
         "operate nodes": ("health", "drain", "undrain", "state", "plugins", "completion"),
         "plan schedules": ("calendar", "pressure", "suggest", "duplicates"),
     }
 )
 """The groups in which ``--help`` lists the subcommands. The daily ones come first."""
 
-REPLACEABLE: Final = frozenset({"backfill", "drain", "health", "rerun", "undrain"})
+REPLACEABLE: Final = frozenset({"backfill", "drain", "health", "rerun", "test-alert", "undrain"})
 """The commands added after 2.0. A plugin may already use such a name, so its command takes precedence."""

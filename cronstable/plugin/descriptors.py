@@ -90,6 +90,7 @@ class NotifierBackend:
     ``review_secret(section, problem, is_empty)`` receives each problem of a secret in the section, as it is written. It
     returns the problem to report, or None if the secret is not needed.
     ``check(settings)`` yields advisories about a section that works but is probably wrong. Paths start in the section.
+    ``closes_incidents``: the notifier implements ``ClosesIncidents``.
     """
 
     name: str
@@ -98,6 +99,7 @@ class NotifierBackend:
     parse: Callable[[Section], object] | None = None
     review_secret: Callable[[Section, Problem, bool], Problem | None] | None = None
     check: Callable[[Any], Iterable[Problem]] | None = None
+    closes_incidents: bool = False
     api: tuple[int, int] = API_VERSION
 
 

@@ -13,7 +13,15 @@ from cronstable.model.job import Json
 from cronstable.model.output import truncate_output
 from cronstable.model.printable import format_count
 from cronstable.model.runs import Outcome, RunRecord, Trigger, explain_failure
-from cronstable.plugin.contract.notifier import HealthChange, HealthEvent, LeaderChange, Message, QuorumLoss, Report
+from cronstable.plugin.contract.notifier import (
+    SAMPLE_NAME,
+    HealthChange,
+    HealthEvent,
+    LeaderChange,
+    Message,
+    QuorumLoss,
+    Report,
+)
 
 NAMED_JOBS: Final = 10
 _EMPTY_ENVIRONMENT: Final[Mapping[str, str]] = MappingProxyType({})
@@ -43,6 +51,11 @@ def template_variables(message: Message, environ: Mapping[str, str] = _EMPTY_ENV
     KiB, after a truncation notice. Times are RFC 3339 in UTC. ``subject`` and ``message`` are ready-made text.
     ``fail_text`` is ``fail_reason`` in plain words.
     """
+    variables = _build_variables(message, environ)
+    return variables | {"subject": f"[TEST] {variables['subject']}"} if variables["name"] == SAMPLE_NAME else variables
+
+
+def _build_variables(message: Message, environ: Mapping[str, str]) -> dict[str, Json]:
     match message:
         case Report():
             return _build_report_variables(message, environ)

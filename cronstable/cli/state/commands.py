@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import logging
 import os
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
@@ -16,13 +15,12 @@ import click
 from msgspec import Struct
 
 from cronstable.cli.loading import create_loader, load_plugins_and_warn, print_findings, warn
+from cronstable.cli.offline_host import create_host
 from cronstable.cli.registry import DEFAULT_CONFIG
 from cronstable.cli.state import archive
 from cronstable.cli.state import copy as copying
 from cronstable.cli.state.check import find_damage
 from cronstable.config.model import StateConfig
-from cronstable.daemon.host import DaemonHost, Seams
-from cronstable.engine.journal.recent_output import RecentOutput
 from cronstable.engine.state.garbage_collection import Deleted, GarbageScan
 from cronstable.engine.state.rules.retention import Retention, find_former_nodes
 from cronstable.model.clock import Seconds
@@ -31,14 +29,7 @@ from cronstable.model.printable import format_count
 from cronstable.plugin.contract.state_store import StateStore, StoreInfo, Topology
 from cronstable.plugin.descriptors import StateStoreBackend
 from cronstable.plugin.manager import Provided, load_factory
-from cronstable.process.plugin_processes import HostProcesses
-from cronstable.process.process_scan import create_scanner
-from cronstable.process.spawn import PosixSpawner
-from cronstable.system.clock import SystemClock, SystemIds, SystemRng
-from cronstable.system.event_bus import EventBus
-from cronstable.system.files import SystemFiles
-from cronstable.system.http import HttpxClient
-from cronstable.system.threads import ThreadLanes
+from cronstable.system.clock import SystemClock
 
 CLOSE_TIMEOUT: Final[Seconds] = 5.0
 
@@ -318,28 +309,13 @@ def load_store_spec(path: str) -> StoreSpec:
 async def open_store(spec: StoreSpec) -> AsyncIterator[tuple[StateStore, StoreInfo]]:
     """Open a store for the duration of an ``async with`` block."""
     factory = load_factory(spec.provided.descriptor.factory, spec.provided)
-    store = cast(StateStore, factory(spec.state.settings, _create_host()))
+    store = cast(StateStore, factory(spec.state.settings, create_host()))
     info = await store.open()
     try:
         yield store, info
     finally:
         with anyio.move_on_after(CLOSE_TIMEOUT, shield=True):
             await store.aclose()
-
-
-def _create_host() -> DaemonHost:
-    log = logging.getLogger("cronstable")
-    clock, threads = SystemClock(), ThreadLanes()
-    seams = Seams(
-        clock=clock,
-        rng=SystemRng(),
-        ids=SystemIds(),
-        fs=SystemFiles(),
-        http=HttpxClient(),
-        threads=threads,
-        processes=HostProcesses(PosixSpawner(create_scanner(threads, clock)), clock, os.environ),
-    )
-    return DaemonHost(seams=seams, log=log, bus=EventBus(log), hub=RecentOutput())
 
 
 def _run_on_store(path: str, work: Work) -> None:

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Literal, Protocol, TypeAlias, runtime_checkable
+from typing import Final, Literal, Protocol, TypeAlias, runtime_checkable
 
 from cronstable.model.clock import Seconds
 from cronstable.model.hooks import Alert, JobEvent, Lateness
 from cronstable.model.job import Job
 from cronstable.model.runs import RunRecord
+
+SAMPLE_NAME: Final = "cronstable-test-alert"
+"""The name of the job or node in the samples of ``cronstable test-alert``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,11 +86,12 @@ Message: TypeAlias = Report | LeaderChange | QuorumLoss | HealthChange
 class Notifier(Protocol):
     """A sender of messages. It gets each job's messages one at a time, in order, and never delays scheduling."""
 
-    async def send(self, message: Message) -> None:
+    async def send(self, message: Message) -> str | None:
         """Deliver the message or raise. The host handles timeouts, retries, logging and metrics.
 
         The host retries after ``OSError`` and ``NotDelivered(retry=True)``. It logs the text of both exception types,
         so the text must contain no secret. For other exceptions it logs only the type.
+        It may return the receiver's answer, without secrets. ``cronstable test-alert`` prints that.
         """
 
 
@@ -107,8 +111,19 @@ class HasReceivers(Notifier, Protocol):
     async def list_receivers(self) -> Sequence[str]:
         """Return a stable ID for each receiver, without secrets. Raise like ``send``."""
 
-    async def send_to(self, receiver: str, message: Message) -> None:
-        """Deliver the message to one receiver, or raise like ``send``."""
+    async def send_to(self, receiver: str, message: Message) -> str | None:
+        """Deliver the message to one receiver. Return and raise like ``send``."""
+
+
+@runtime_checkable
+class ClosesIncidents(HasReceivers, Protocol):
+    """A notifier whose messages can open incidents in a paging service. Its backend sets ``closes_incidents``."""
+
+    async def close_incident(self, receiver: str, message: Message) -> str | None:
+        """Close the incident of the message's job or node, which need not be open. Return and raise like ``send``.
+
+        A receiver without incidents, such as a chat, must get nothing.
+        """
 
 
 # Older public name.

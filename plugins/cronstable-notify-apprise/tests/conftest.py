@@ -74,6 +74,13 @@ def open_sender(network, monkeypatch):
                 return error
             return None
 
+        def close(message):
+            async def run():
+                return [await notifier.close_incident(each, message) for each in await notifier.list_receivers()]
+
+            return run_virtual(run)
+
+        send.close = close
         return send
 
     return create

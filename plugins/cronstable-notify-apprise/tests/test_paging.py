@@ -1,12 +1,15 @@
 """Each job has its own incident in a paging service, and logins are reused."""
 
 import json
+from dataclasses import replace
 from datetime import UTC
 
 import pytest
+from apprise import URLBase
 from cronstable_notify_apprise import services
 
 from cronstable.api import (
+    Alert,
     HealthChange,
     Job,
     JobOptions,
@@ -22,6 +25,12 @@ from cronstable.api import (
 pytestmark = pytest.mark.filterwarnings("ignore:.imghdr. is deprecated:DeprecationWarning")
 
 MATRIX = "matrix://bot:sesame@127.0.0.1/#ops"
+
+
+@pytest.fixture(autouse=True)
+def no_throttle(monkeypatch):
+    """Apprise would sleep between two messages to one service."""
+    monkeypatch.setattr(URLBase, "throttle", lambda *args, **kwargs: None)
 
 
 def report(name, event="onFailure"):
@@ -72,6 +81,55 @@ def test_the_end_of_a_nodes_problem_closes_its_incident(open_sender, network, pr
     bodies = [json.loads(request.body) for request in network.requests]
     assert [body["event_action"] for body in bodies] == ["trigger", "resolve"]
     assert {body["dedup_key"] for body in bodies} == {f"cronstable/node/a/{key}"}
+
+
+UUID = "ab12cd34-ab12-4c5d-8e9f-0123456789ab"
+RECOVERY = replace(report("pay", "onSuccess"), alert=Alert("recovered", 1, 0.0))
+PAGERS = [
+    ("pagerduty://sesame@sesame", "trigger", '"resolve"'),
+    ("splunk://team@abc123", "critical", '"RECOVERY"'),
+    ("pagertree://int_sesamesesame", "create", '"resolve"'),
+    ("signl4://sesame", "trigger", '"resolved"'),
+    ("opsgenie://abc123/", "new", "/close?"),
+    ("jira://abc123/", "new", "/close?"),
+    (f"goalert://127.0.0.1/{UUID}", "trigger", '"close"'),
+    ("ilert://il1apisesamesesame", "trigger", '"RESOLVE"'),
+    ("squadcast://sesamesesame", "trigger", '"resolve"'),
+    ("firehydrant://sesamesesame", "trigger", '"CLOSED"'),
+    ("incidentio://01SESAME/sesamesesame", "trigger", '"resolved"'),
+    ("opsimate://sesame@127.0.0.1", "trigger", "resolve"),
+]
+
+
+@pytest.mark.parametrize(("url", "action", "closing"), PAGERS)
+def test_closing_reaches_the_paging_service_and_no_chat(open_sender, network, url, action, closing):
+    send = open_sender(url, "json://127.0.0.1/chat")
+    assert send(report("pay")) is None
+    assert [answer and answer.rpartition(") ")[2] for answer in send.close(RECOVERY)] == [
+        "has closed the incident",
+        None,
+    ]
+    opened, closed = (f"{each.url} {each.body}" for each in network.requests if "/chat" not in each.url)
+    assert (closing in opened, closing in closed, network.count("/chat")) == (False, True, 1)
+    assert "/job/pay" in closed.replace("%2F", "/")
+
+
+@pytest.mark.parametrize(("url", "action", "closing"), PAGERS)
+def test_a_url_that_always_opens_gets_no_recovery_but_a_sample_is_closed(open_sender, network, url, action, closing):
+    send = open_sender(f"{url}?action={action}")
+    assert (send(RECOVERY), send.close(RECOVERY), network.requests) == (None, [None], [])
+    send.close(report("cronstable-test-alert"))
+    assert send(report("pay")) is None
+    assert [closing in f"{each.url} {each.body}" for each in network.requests] == [True, False]
+
+
+@pytest.mark.parametrize("url", [f"spike://{'a1' * 16}", "betterstack://sesamesesame", f"xmatters://me:pw@acme/{UUID}"])
+def test_a_service_that_cannot_close_gets_no_incident_for_good_news(open_sender, network, url):
+    send = open_sender(url)
+    for message in (report("pay"), RECOVERY, report("pay", "onSuccess"), HealthChange("node_recovery", "a", 0.0)):
+        assert send(message) is None
+    assert send.close(RECOVERY)[0].endswith("cannot close an incident; close it by hand")
+    assert len(network.requests) == 1
 
 
 def test_a_change_of_leader_reaches_opsgenie(open_sender, network):

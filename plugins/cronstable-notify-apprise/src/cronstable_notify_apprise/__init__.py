@@ -14,4 +14,10 @@ from cronstable_notify_apprise.settings import parse
 def cronstable_notifiers() -> Iterable[NotifierBackend]:
     """Register the ``apprise`` reporter."""
     schema = json.loads(Path(__file__).with_name("schema.json").read_bytes())
-    yield NotifierBackend(name="apprise", factory="cronstable_notify_apprise.notifier:make", schema=schema, parse=parse)
+    yield NotifierBackend(
+        name="apprise",
+        factory="cronstable_notify_apprise.notifier:make",
+        schema=schema,
+        parse=parse,
+        closes_incidents=True,
+    )

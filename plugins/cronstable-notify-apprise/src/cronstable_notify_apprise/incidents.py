@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import hashlib
+from dataclasses import dataclass
+from enum import Enum, auto
 from typing import Any, Final
 from urllib.parse import parse_qs, quote
 
@@ -23,6 +25,32 @@ _KEY_ATTRIBUTES: Final = {
 }
 """Where a service keeps the key of its incident. The other paging services call it ``dedup``."""
 _ALERT_APIS: Final = {"Opsgenie": OPSGENIE_API_LOOKUP, "Jira": JIRA_API_LOOKUP}
+_WITHOUT_KEY: Final = frozenset({"Better Stack", "Spike.sh", "xMatters"})
+"""The services in which each message opens an incident, and Apprise cannot close one."""
+_OPENING_ACTIONS: Final = frozenset({"trigger", "create", "new", "critical", "warning"})
+
+
+class Purpose(Enum):
+    """Why a message is sent."""
+
+    REPORT = auto()
+    RECOVERY = auto()
+    """It tells of the end of a problem."""
+    CLOSE = auto()
+    """It only closes an incident."""
+    CLOSE_SAMPLE = auto()
+    """It closes the incident of ``cronstable test-alert``, whatever ``action`` the URL has."""
+
+
+@dataclass(frozen=True, slots=True)
+class Notice:
+    """A message, in the terms of Apprise and of paging services."""
+
+    subject: str
+    text: str
+    kind: NotifyType
+    incident: str
+    purpose: Purpose
 
 
 def name_incident(message: Message) -> str:
@@ -45,26 +73,39 @@ class Paging:
         self._is_paging = hasattr(service, self._attribute)
         self._prefix = getattr(service, self._attribute, None) or "cronstable"
         self._is_automatic = parse_qs(url.partition("?")[2]).get("action", ["map"]) == ["map"]
+        self._action = None if self._is_automatic else getattr(service, "action", None)
+        self.cannot_close = self._name in _WITHOUT_KEY and getattr(service, "mode", None) != "logs"
 
-    def prepare(self, incident: str, kind: NotifyType) -> None:
+    def is_wanted(self, notice: Notice) -> bool:
+        """Return False for good news that would open an incident, and for a closing that cannot close one."""
+        if self.cannot_close:
+            return notice.kind is not NotifyType.SUCCESS
+        if notice.purpose in (Purpose.CLOSE, Purpose.CLOSE_SAMPLE):
+            return self._is_paging and self._is_mapped(notice)
+        return not (self._is_paging and notice.purpose is Purpose.RECOVERY and self._action in _OPENING_ACTIONS)
+
+    def _is_mapped(self, notice: Notice) -> bool:
+        return self._is_automatic or notice.purpose is Purpose.CLOSE_SAMPLE
+
+    def prepare(self, notice: Notice) -> None:
         """Set the incident of the next message. A success closes it, unless the URL has an ``action``."""
         if not self._is_paging:
             return
-        key = f"{self._prefix}/{incident}"
+        key = f"{self._prefix}/{notice.incident}"
         if len(key) > _MAX_KEY_LENGTH or not (key.isascii() and key.isprintable()):
             key = hashlib.sha256(key.encode(errors="replace")).hexdigest()
         setattr(self._service, self._attribute, key)
-        if self._is_automatic and hasattr(self._service, "action"):
+        if hasattr(self._service, "action"):
             # Opsgenie would take an informative message for a note, and drop it for lack of an alert.
-            is_note = self._name in _ALERT_APIS and kind is NotifyType.INFO
-            self._service.action = "new" if is_note else "map"
+            mapped = "new" if self._name in _ALERT_APIS and notice.kind is NotifyType.INFO else "map"
+            self._service.action = mapped if self._is_mapped(notice) else self._action
 
-    def close_by_key(self, kind: NotifyType, note: str) -> bool | None:
+    def close_by_key(self, notice: Notice, note: str) -> bool | None:
         """Close an alert in Opsgenie or Jira, and return whether that worked. Return None for any other message.
 
         Apprise closes only the alerts that this process has opened, and another node may see the recovery.
         """
-        if self._name not in _ALERT_APIS or kind is not NotifyType.SUCCESS or not self._is_automatic:
+        if self._name not in _ALERT_APIS or notice.kind is not NotifyType.SUCCESS or not self._is_mapped(notice):
             return None
         service = self._service
         url = f"{_ALERT_APIS[self._name][service.region_name]}/{quote(service.alias, safe='')}/close"

@@ -12,11 +12,13 @@ import anyio
 from apprise import NotifyType
 
 from cronstable.api import Host, LeaderChange, Message, NotDelivered, Notifier, Report, Seconds, template_variables
-from cronstable_notify_apprise.incidents import name_incident
+from cronstable_notify_apprise.incidents import Notice, Purpose, name_incident
 from cronstable_notify_apprise.services import deliver, load_services
 from cronstable_notify_apprise.settings import AppriseSettings, split_urls
 
 _SECRETS_TIMEOUT: Final[Seconds] = 20.0
+_SAMPLE_NAME: Final = "cronstable-test-alert"
+"""The name of the job or node in the samples of ``cronstable test-alert``."""
 
 
 def make(settings: object, host: Host) -> Notifier:
@@ -55,11 +57,21 @@ class AppriseNotifier:
         """Return a digest of each URL."""
         return [*map(_identify, await self._read_urls())]
 
-    async def send_to(self, receiver: str, message: Message) -> None:
+    async def send_to(self, receiver: str, message: Message) -> str | None:
         """Send the message to the URL with this digest, or raise ``NotDelivered``."""
+        return await self._deliver(*await self._find_url(receiver), _convert(message))
+
+    async def close_incident(self, receiver: str, message: Message) -> str | None:
+        """Close the message's incident if the URL with this digest is a paging service, or raise ``NotDelivered``."""
+        variables = template_variables(message)
+        purpose = Purpose.CLOSE_SAMPLE if variables["name"] == _SAMPLE_NAME else Purpose.CLOSE
+        notice = Notice(str(variables["subject"]), "", NotifyType.SUCCESS, name_incident(message), purpose)
+        return await self._deliver(*await self._find_url(receiver), notice)
+
+    async def _find_url(self, receiver: str) -> tuple[str, int]:
         for url, line in (await self._read_urls()).items():
             if _identify(url) == receiver:
-                return await self._deliver(url, line, message)
+                return url, line
         raise NotDelivered("`url` has changed", retry=True)
 
     async def _read_urls(self) -> Mapping[str, int]:
@@ -85,25 +97,31 @@ class AppriseNotifier:
 
     async def _try(self, url: str, line: int, progress: _Progress) -> None:
         try:
-            await self._deliver(url, line, progress.message)
+            await self._deliver(url, line, _convert(progress.message))
         except NotDelivered as error:
             progress.errors[url] = error
         else:
             progress.delivered.add(url)
 
-    async def _deliver(self, url: str, line: int, message: Message) -> None:
-        timeout, variables = self._settings.timeout, template_variables(message)
-        subject, text = str(variables["subject"]), str(variables["message"])
-        call = partial(deliver, url, line, subject, text, _classify(message), name_incident(message), timeout)
+    async def _deliver(self, url: str, line: int, notice: Notice) -> str | None:
+        timeout = self._settings.timeout
+        call = partial(deliver, url, line, notice, timeout)
         try:
             # Each URL has its own lane, so that a hanging service takes no thread from another.
-            await self._host.threads.run(call, timeout=timeout, lane=f"apprise-{_identify(url)}")
+            return await self._host.threads.run(call, timeout=timeout, lane=f"apprise-{_identify(url)}")
         except TimeoutError:
             raise NotDelivered(f"line {line} of `url`: no answer within {timeout:g} s", retry=True) from None
 
 
 def _identify(url: str) -> str:
     return hashlib.sha256(url.encode(errors="replace")).hexdigest()[:16]
+
+
+def _convert(message: Message) -> Notice:
+    variables, kind = template_variables(message), _classify(message)
+    is_recovery = kind is NotifyType.SUCCESS and (not isinstance(message, Report) or message.alert is not None)
+    purpose = Purpose.RECOVERY if is_recovery else Purpose.REPORT
+    return Notice(str(variables["subject"]), str(variables["message"]), kind, name_incident(message), purpose)
 
 
 def _classify(message: Message) -> NotifyType:

@@ -5,11 +5,11 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from apprise import Apprise, AppriseAsset, NotifyBase, NotifyFormat, NotifyType, URLBase
+from apprise import Apprise, AppriseAsset, NotifyBase, NotifyFormat, URLBase
 from apprise.manager_plugins import NotificationManager
 
 from cronstable.api import NotDelivered, Seconds
-from cronstable_notify_apprise.incidents import Paging
+from cronstable_notify_apprise.incidents import Notice, Paging, Purpose
 from cronstable_notify_apprise.logs import withhold_logs
 from cronstable_notify_apprise.text import compose
 
@@ -83,36 +83,51 @@ class _Session:
         if service.socket_connect_timeout == URLBase.socket_connect_timeout:
             service.socket_connect_timeout = timeout
 
-    def send(self, subject: str, message: str, kind: NotifyType, incident: str) -> bool:
-        title, body = compose(self.service, subject, message)
-        self.paging.prepare(incident, kind)
-        if (is_closed := self.paging.close_by_key(kind, body)) is not None:
+    def send(self, notice: Notice) -> bool:
+        title, body = compose(self.service, notice.subject, notice.text)
+        self.paging.prepare(notice)
+        if (is_closed := self.paging.close_by_key(notice, body)) is not None:
             return is_closed
-        return bool(Apprise(self.service, asset=_ASSET).notify(body, title, kind, body_format=NotifyFormat.TEXT))
+        return bool(Apprise(self.service, asset=_ASSET).notify(body, title, notice.kind, body_format=NotifyFormat.TEXT))
 
 
 _idle_sessions: Final[dict[tuple[str, Seconds], _Session]] = {}
 """By URL and timeout. A thread takes its session out, so no two use one at once."""
 
 
-def deliver(url: str, line: int, subject: str, message: str, kind: NotifyType, incident: str, timeout: Seconds) -> None:
-    """Send one message to the URL in ``line`` of the secret, or raise ``NotDelivered``."""
+def deliver(url: str, line: int, notice: Notice, timeout: Seconds) -> str | None:
+    """Send one message to the URL in ``line`` of the secret. Return what has happened, or raise ``NotDelivered``."""
     try:
         session = _idle_sessions.pop((url, timeout), None) or _Session(url, timeout)
     except WrongUrl as error:
         raise NotDelivered(f"line {line} of `url` {error}; {error.remedy}") from None
     where = f"line {line} of `url` ({session.service.service_name})"
+    is_closing = notice.purpose in (Purpose.CLOSE, Purpose.CLOSE_SAMPLE)
+    if session.paging.is_wanted(notice):
+        _send(session, (url, timeout), notice, where)
+        return f"{where} {'has closed the incident' if is_closing else 'took the message'}"
+    _keep(session, (url, timeout))
+    if is_closing:
+        return f"{where} cannot close an incident; close it by hand" if session.paging.cannot_close else None
+    return f"{where} gets no success, because that would open an incident"
+
+
+def _keep(session: _Session, key: tuple[str, Seconds]) -> None:
+    _idle_sessions[key] = session
+    for oldest in list(_idle_sessions)[:-_MAX_SESSIONS]:
+        _idle_sessions.pop(oldest, None)
+
+
+def _send(session: _Session, key: tuple[str, Seconds], notice: Notice, where: str) -> None:
     with withhold_logs() as clues:
         try:
-            is_sent = session.send(subject, message, kind, incident)
+            is_sent = session.send(notice)
         except Exception as error:  # noqa: BLE001 - the error's text may quote the URL
             raise NotDelivered(f"{where} failed with {type(error).__name__}") from None
     has_expired = not is_sent and clues.status == 401 and session.has_sent
     if not has_expired:
         session.has_sent |= is_sent
-        _idle_sessions[url, timeout] = session
-        for key in list(_idle_sessions)[:-_MAX_SESSIONS]:
-            _idle_sessions.pop(key, None)
+        _keep(session, key)
     if is_sent:
         return
     if clues.status is not None:

@@ -47,7 +47,7 @@ class Webhook:
         """The time limit for reading the secrets and sending one request."""
         return self._settings.timeout + _SECRETS_TIMEOUT
 
-    async def send(self, message: Message) -> None:
+    async def send(self, message: Message) -> str:
         """Send one request. Raises ``NotDelivered`` unless the answer is 2xx."""
         content = self._render_body(template_variables(message, os.environ))
         url = await self._settings.url.reveal(self._host)
@@ -64,6 +64,7 @@ class Webhook:
             cause = type(error.__cause__ or error).__name__
             raise NotDelivered(f"{server} cannot be reached ({cause})", retry=True) from None
         _check_status(server, response, self._host.clock.now().wall)
+        return f"{server} answers {response.status}"
 
     def _render_body(self, variables: Mapping[str, Json]) -> bytes:
         as_json = self._settings.is_json

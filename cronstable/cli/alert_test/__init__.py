@@ -1,0 +1,1 @@
+"""``cronstable test-alert``, which sends a sample through each reporter."""

@@ -1,0 +1,141 @@
+"""The command line of ``cronstable test-alert``."""
+
+from __future__ import annotations
+
+import difflib
+import json
+import logging
+import socket
+import sys
+from collections.abc import Sequence
+from functools import partial
+
+import anyio
+import click
+from msgspec import to_builtins
+
+from cronstable import __version__
+from cronstable.cli.alert_test.destinations import Destination, Samples, list_destinations
+from cronstable.cli.alert_test.sending import send_sample
+from cronstable.cli.loading import create_loader, load_plugins_and_warn, print_findings, warn
+from cronstable.cli.offline_host import create_host
+from cronstable.cli.registry import DEFAULT_CONFIG, FAILED, OK
+from cronstable.config.model import Config
+from cronstable.daemon.host import DaemonAccess, DaemonHost
+from cronstable.model.decision import DecisionRing
+from cronstable.model.job import Job, Json
+from cronstable.plugin.contract.commands import CommandOutcome
+from cronstable.plugin.contract.host import HostSnapshot, ReloadHealth
+from cronstable.plugin.errors import NotDelivered
+from cronstable.system.http import HttpxClient
+
+
+@click.command("test-alert")
+@click.argument("names", metavar="[JOB]...", nargs=-1)
+@click.option("-c", "--config", "path", metavar="PATH", default=DEFAULT_CONFIG, help="The configuration to test.")
+@click.option("--reporter", "reporters", metavar="NAME", multiple=True, help="Test only this reporter, such as mail.")
+@click.option("--dry-run", is_flag=True, help="List the destinations, and send nothing.")
+@click.option("-y", "--yes", is_flag=True, help="Run the commands of shell reporters without asking.")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON list.")
+def alert_test_command(
+    names: Sequence[str], path: str, reporters: Sequence[str], dry_run: bool, yes: bool, as_json: bool
+) -> int:
+    """Send a sample through each reporter of a configuration, and print the answers. It needs no daemon.
+
+    Each destination gets one sample, however many jobs share it. With JOB, only the reporters of those jobs are tested.
+    The sample is about the job or node cronstable-test-alert. It can page people. A recovery then closes its incident.
+
+    A shell reporter runs its command. In a terminal, you are asked first.
+
+    Exit code: 0 if every sample was delivered, 1 if one was not or there is no reporter, 2 for wrong usage.
+    """
+    plugins = load_plugins_and_warn(warn)
+    result = create_loader(path, plugins)()
+    print_findings(result, "text")
+    if (config := result.config) is None:
+        raise click.ClickException(f"{path} cannot be used")
+    notify = {} if names else config.sections.get("notify", {})
+    destinations = list_destinations(_select_jobs(config, names), notify, plugins.notifiers)
+    if unused := sorted(set(reporters) - {each.name for each in destinations}):
+        raise click.ClickException(f"there is no reporter `{unused[0]}` to test; --dry-run lists the reporters")
+    destinations = [each for each in destinations if not reporters or each.name in reporters]
+    if not destinations:
+        raise click.ClickException("there is no reporter to test; add `alert` with a `report` block to a job")
+    if dry_run:
+        rows = [_describe(each) for each in destinations]
+        click.echo(json.dumps(rows) if as_json else "\n".join(each.describe() for each in destinations))
+        return OK
+    if not yes and sys.stdin.isatty():
+        destinations = [each for each in destinations if each.name != "shell" or _confirm(each)]
+    # A notifier logs a template that fails, and sends plain text instead.
+    logging.basicConfig(format="cronstable: warning: %(message)s", level=logging.WARNING)
+    return anyio.run(partial(_send_all, config, destinations, as_json=as_json))
+
+
+def _select_jobs(config: Config, names: Sequence[str]) -> Sequence[Job]:
+    jobs = {job.name: job for job in config.jobs}
+    for name in (name for name in names if name not in jobs):
+        near = difflib.get_close_matches(name, jobs, n=1)
+        raise click.ClickException(f"there is no job {name!r}{f'; did you mean {near[0]!r}?' if near else ''}")
+    return [jobs[name] for name in dict.fromkeys(names)] or config.jobs
+
+
+def _describe(destination: Destination) -> dict[str, Json]:
+    users: dict[str, Json] = {key: [job.name for job in jobs] for key, jobs in destination.users.items()}
+    return {"reporter": destination.name, "used_by": users}
+
+
+def _confirm(destination: Destination) -> bool:
+    # The command is not shown, because an expanded variable in it may be a secret.
+    return click.confirm(f"Run the command of {destination.describe()}?", err=True)
+
+
+async def _send_all(config: Config, destinations: Sequence[Destination], *, as_json: bool) -> int:
+    """Send to one destination after the other, because several may share an incident or a rate limit."""
+    host, rows, code = create_host(), list[Json](), OK
+    samples = Samples(config.sections.get("notify", {}), socket.gethostname(), host.clock.now().wall, host.ids.token(8))
+    _bind_idle_daemon(host, config, samples)
+    try:
+        for destination in destinations:
+            results = []
+            if not as_json:
+                click.echo(destination.describe())
+            async for result in send_sample(destination, samples, host):
+                results.append(to_builtins(result))
+                code = code if result.ok else FAILED
+                if not as_json:
+                    answer = result.answer if result.answer.isprintable() else ascii(result.answer)
+                    step = "" if result.step == "sample" else f"{result.step}: "
+                    click.echo(f"  {'ok' if result.ok else 'FAILED':<8}{step}{answer}")
+            rows.append({**_describe(destination), "results": results})
+    finally:
+        if isinstance(host.http, HttpxClient):
+            with anyio.move_on_after(5, shield=True):
+                await host.http.close()
+    if as_json:
+        click.echo(json.dumps(rows))
+    return code
+
+
+def _bind_idle_daemon(host: DaemonHost, config: Config, samples: Samples) -> None:
+    """Answer a notifier's questions as a daemon would that has the jobs and has run none of them."""
+    snapshot = HostSnapshot(
+        version=__version__,
+        node_name=samples.hostname if config.cluster is None else config.cluster.node_name,
+        at=samples.now,
+        started_at=samples.now,
+        jobs={job.name: job for job in config.jobs},
+        live={},
+        next_fires={},
+        history={},
+        job_set_id=config.job_set_id,
+        reload=ReloadHealth(True, samples.now, samples.now),
+    )
+
+    async def refuse(*_: object) -> CommandOutcome:
+        raise NotDelivered("the reporter gives a command to the daemon, and a test has none")
+
+    async def list_nothing(*_: object) -> tuple[()]:
+        return ()
+
+    host.bind(DaemonAccess(lambda: snapshot, refuse, DecisionRing(), list_nothing, list_nothing, lambda _: 0.0))

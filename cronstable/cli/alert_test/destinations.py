@@ -1,0 +1,155 @@
+"""Lists the distinct destinations of a configuration, and builds their sample messages."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import Final, get_args
+
+from msgspec import Struct, field
+
+from cronstable.config.report_sections import parse_notifier_settings
+from cronstable.config.schema import fill_defaults
+from cronstable.model.hooks import Alert, JobEvent, Lateness
+from cronstable.model.job import MASK_KEY, Job, Json
+from cronstable.model.printable import format_count
+from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
+from cronstable.plugin.contract.notifier import (
+    SAMPLE_NAME,
+    HealthChange,
+    HealthEvent,
+    LeaderChange,
+    Message,
+    QuorumLoss,
+    Report,
+)
+from cronstable.plugin.descriptors import NotifierBackend, Section
+from cronstable.plugin.manager import Provided
+
+NOTE: Final = "this is a test from `cronstable test-alert`, and nothing has failed"
+_JOB_KEYS: Final = ("alert", "onFailure", "onPermanentFailure", "onLate", "onSuccess")
+"""The job keys that have reporters. A destination's sample is that of its first key."""
+_NODE_PROBLEMS: Final[Mapping[str, HealthEvent | None]] = {
+    "quorum_loss": "quorum_recovery",
+    "state_store_failure": "state_store_recovery",
+    "node_silence": "node_recovery",
+    "leader_change": None,
+}
+"""The events of nodes, with their ends."""
+_WORDING: Final = {"mail": ("subject", "body", "html"), "sentry": ("body", "extra", "fingerprint", "level")}
+"""For the reporters that open no incidents, the keys that do not change where a message goes."""
+
+
+class Destination(Struct):
+    """A reporter's section. ``users`` has the jobs that use it, by key. ``notify`` is a key without jobs."""
+
+    provided: Provided[NotifierBackend]
+    section: Section
+    users: dict[str, list[Job]] = field(default_factory=dict)
+
+    @property
+    def name(self) -> str:
+        """The reporter's name."""
+        return self.provided.descriptor.name
+
+    def parse(self) -> object:
+        """Return the settings for the reporter's factory, or None if the section has no recipient."""
+        return parse_notifier_settings(self.provided.descriptor, self.section)
+
+    def describe(self) -> str:
+        """Return the reporter and its place, such as ``mail (onFailure of backup and 2 more jobs)``."""
+        places = []
+        for key, jobs in self.users.items():
+            more = f" and {format_count(len(jobs) - 1, 'more job')}" if len(jobs) > 1 else ""
+            places.append(f"{key} of {jobs[0].name}{more}" if jobs else key)
+        return f"{self.name} ({'; '.join(places)})"
+
+    @property
+    def may_page(self) -> bool:
+        """False if no message of this section can be a command to open or close an incident."""
+        return self.name not in _WORDING and (self.name != "webhook" or "body" in self.section)
+
+
+def list_destinations(
+    jobs: Sequence[Job], notify: Section, notifiers: Mapping[str, Provided[NotifierBackend]]
+) -> list[Destination]:
+    """Return the sections that have a recipient, each once, in the order of the keys and the jobs."""
+    found: dict[str, Destination] = {}
+    for key, job, reporters in _list_report_blocks(jobs, notify):
+        for name, section in reporters.items():
+            if name in notifiers and isinstance(section, Mapping):
+                identity = _identify(notifiers[name].descriptor, section)
+                users = found.setdefault(identity, Destination(notifiers[name], section)).users.setdefault(key, [])
+                users += [] if job is None else [job]
+    return [each for each in found.values() if each.parse() is not None]
+
+
+def _list_report_blocks(jobs: Sequence[Job], notify: Section) -> Iterator[tuple[str, Job | None, Section]]:
+    for key in _JOB_KEYS:
+        for job in jobs:
+            hook = job.options.raw.get(key) if key != "alert" or job.options.has_alert else None
+            if isinstance(hook, Mapping) and hook.get("enabled") is not False:
+                yield key, job, _get_reporters(hook)
+    if _list_node_events(notify):
+        yield "notify", None, _get_reporters(notify)
+
+
+def _get_reporters(hook: Section) -> Section:
+    reporters = hook.get("report")
+    return reporters if isinstance(reporters, Mapping) else {}
+
+
+def _list_node_events(notify: Section) -> Sequence[Json]:
+    events = notify.get("events")
+    return events if isinstance(events, list) else ()
+
+
+def _identify(backend: NotifierBackend, section: Section) -> str:
+    ignored = (MASK_KEY, *_WORDING.get(backend.name, ()))
+    keys = {key: value for key, value in fill_defaults(backend.schema or {}, section).items() if key not in ignored}
+    return json.dumps([backend.name, keys], sort_keys=True, default=str)
+
+
+class Samples(Struct, frozen=True):
+    """Builds sample messages. They have a name of their own, so they touch no incident of a real job or node."""
+
+    notify: Section
+    hostname: str
+    now: float
+    run_id: str
+
+    def build(self, destination: Destination) -> tuple[Message, Message | None]:
+        """Return a sample, and the message that ends its problem. Both are kinds that the daemon sends there too."""
+        key, jobs = next(iter(destination.users.items()))
+        if not jobs:
+            return self._build_node_events()
+        job = replace(jobs[0], name=SAMPLE_NAME)
+        if key == "alert":
+            failing = replace(self._build_report(job, "onFailure"), alert=Alert("failing", 1, self.now))
+            return failing, replace(self._build_report(job, "onSuccess"), alert=Alert("recovered", 1, self.now))
+        sample = self._build_report(job, next(event for event in get_args(JobEvent) if event == key))
+        has_end = key != "onSuccess" and "onSuccess" in destination.users
+        return sample, self._build_report(job, "onSuccess") if has_end else None
+
+    def _build_report(self, job: Job, event: JobEvent) -> Report:
+        key, output = RunKey(self.run_id, job.name, None, trigger=Trigger.MANUAL), f"{NOTE}\n"
+        record = RunRecord(key, Outcome.SUCCESS, 0, self.now, self.now, 0.0, stdout=output, stderr=output)
+        if event != "onSuccess":
+            record = replace(record, outcome=Outcome.FAILURE, exit_code=1, fail_reason=NOTE)
+        facts = Lateness("lateAfter", 60.0, 61.0, since=self.now) if event == "onLate" else None
+        return Report(event, job, record, self.hostname, facts)
+
+    def _build_node_events(self) -> tuple[Message, Message | None]:
+        events = _list_node_events(self.notify)
+        name = next((name for name in _NODE_PROBLEMS if name in events), events[0])
+        end = _NODE_PROBLEMS.get(str(name))
+        return self._build_node_event(name), self._build_node_event(end) if end in events else None
+
+    def _build_node_event(self, name: Json) -> Message:
+        for event in get_args(HealthEvent):
+            if event == name:
+                return HealthChange(event, SAMPLE_NAME, self.now, NOTE, self.hostname)
+        if name == "quorum_loss":
+            return QuorumLoss(SAMPLE_NAME, self.now, NOTE, self.hostname)
+        return LeaderChange(SAMPLE_NAME, True, SAMPLE_NAME, self.now, NOTE, self.hostname)

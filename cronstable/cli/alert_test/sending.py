@@ -1,0 +1,98 @@
+"""Sends the sample of one destination, once and without retries, and ends the incident that it may have opened."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from functools import partial
+from typing import TypeVar, cast
+
+import anyio
+from msgspec import Struct
+
+from cronstable.cli.alert_test.destinations import Destination, Samples
+from cronstable.config.report_sections import ADDRESS_KEYS
+from cronstable.engine.reporting.reports import CREATE_TIMEOUT, SEND_TIMEOUT, TIMEOUT_MARGIN
+from cronstable.plugin.connection import redact_urls
+from cronstable.plugin.contract.host import Host
+from cronstable.plugin.contract.notifier import ClosesIncidents, HasReceivers, HasSendTimeout, Message, Notifier
+from cronstable.plugin.errors import InvalidSettings, NotDelivered, PluginError
+from cronstable.plugin.manager import load_factory
+from cronstable.plugin.secret import SecretSource
+
+T = TypeVar("T")
+
+
+class SampleResult(Struct, frozen=True):
+    """The answer to one message. ``step`` is ``sample``, or ``recovery`` for the message that ends its incident."""
+
+    step: str
+    ok: bool
+    answer: str
+
+
+async def send_sample(destination: Destination, samples: Samples, host: Host) -> AsyncIterator[SampleResult]:
+    """Yield the answers of each receiver of a destination."""
+    try:
+        notifier = await _create_notifier(destination, host)
+        receivers = await _limit(notifier, notifier.list_receivers) if isinstance(notifier, HasReceivers) else [""]
+    except Exception as error:  # noqa: BLE001 - the factory and its notifier come from a plugin
+        yield SampleResult("sample", False, _describe_error(error))
+        return
+    sample, end = samples.build(destination)
+    for receiver in receivers:
+        result, may_have_arrived = await _try("sample", notifier, partial(_send, notifier, receiver, sample))
+        yield result
+        if not may_have_arrived:
+            continue
+        if isinstance(notifier, ClosesIncidents):
+            result, _ = await _try("recovery", notifier, partial(notifier.close_incident, receiver, sample), "")
+        elif end is not None and destination.may_page:
+            result, _ = await _try("recovery", notifier, partial(_send, notifier, receiver, end))
+        else:
+            continue
+        if result.answer:
+            yield result
+
+
+async def _create_notifier(destination: Destination, host: Host) -> Notifier:
+    for key in ADDRESS_KEYS:
+        address = SecretSource.of(value) if isinstance(value := destination.section.get(key), Mapping) else None
+        if address is not None and await address.reveal_optional(host) is None:
+            raise NotDelivered(f"the reporter is off, because its `{key}` is empty or not set here")
+
+    def create() -> Notifier:
+        factory = load_factory(destination.provided.descriptor.factory, destination.provided)
+        return cast(Notifier, factory(destination.parse(), host))
+
+    return await host.threads.run(create, timeout=CREATE_TIMEOUT, lane="notify")
+
+
+async def _send(notifier: Notifier, receiver: str, message: Message) -> str | None:
+    return await (notifier.send_to(receiver, message) if isinstance(notifier, HasReceivers) else notifier.send(message))
+
+
+async def _limit(notifier: Notifier, call: Callable[[], Awaitable[T]]) -> T:
+    """Apply the timeout that the daemon applies."""
+    timeout = notifier.longest_send + TIMEOUT_MARGIN if isinstance(notifier, HasSendTimeout) else SEND_TIMEOUT
+    with anyio.move_on_after(timeout):
+        return await call()
+    raise NotDelivered(f"timed out after {timeout:g} s", retry=True)
+
+
+async def _try(
+    step: str, notifier: Notifier, send: Callable[[], Awaitable[object]], default: str = "delivered"
+) -> tuple[SampleResult, bool]:
+    """Return the result, and whether the message may have arrived. A lost answer does not rule that out."""
+    try:
+        answer = await _limit(notifier, send)
+    except Exception as error:  # noqa: BLE001 - a notifier comes from a plugin
+        is_in_doubt = error.retry or error.partial if isinstance(error, NotDelivered) else isinstance(error, OSError)
+        return SampleResult(step, False, _describe_error(error)), is_in_doubt
+    return SampleResult(step, True, redact_urls(answer, paths=True) if isinstance(answer, str) else default), True
+
+
+def _describe_error(error: Exception) -> str:
+    """Describe an error. The text of an unexpected one is omitted, because it may contain a secret."""
+    if isinstance(error, NotDelivered | InvalidSettings | PluginError | OSError):
+        return redact_urls(str(error), paths=True) or type(error).__name__
+    return f"{type(error).__name__} in the notifier"
