@@ -104,7 +104,7 @@ def test_the_help_lists_each_command_once_and_the_daily_ones_first(capsys: pytes
     with pytest.raises(SystemExit) as stop:
         run(["--help"])
     assert stop.value.code == 0
-    listed = re.findall(r"(?m)^  ([a-z-]+)  ", capsys.readouterr().out)
+    listed = re.findall(r"(?m)^  ([a-z][a-z-]*)  ", capsys.readouterr().out)
     assert (sorted(listed), listed[0]) == (sorted(COMMANDS), "status")
 
 
