@@ -30,9 +30,6 @@ KNOWN_SEEDS = {
     "rerun-with-the-same-number": 7,
 }
 """A seed that is known to find each bug. It is tried first, only to save time."""
-IN_CI = ("leads-until-told-otherwise", "unknown-counts-as-won", "store-says-won-for-taken")
-"""One bug each of the lease, the claim log and the store."""
-BEFORE_A_RELEASE = pytest.mark.release("::test_the_simulator_finds", "tests/unit/testing/sim/test_invariants.py")
 
 
 def seeds_for(bug: Bug) -> range:
@@ -43,9 +40,7 @@ def seeds_for(bug: Bug) -> range:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "bug", [pytest.param(bug, id=bug.name, marks=() if bug.name in IN_CI else BEFORE_A_RELEASE) for bug in BUGS]
-)
+@pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.name)
 def test_the_simulator_finds(bug: Bug, make_setup: Callable[..., Setup]) -> None:
     with bug.plant():
         found = next(
@@ -67,4 +62,3 @@ def test_planting_restores_the_real_functions(make_setup: Callable[..., Setup]) 
 
 def test_there_are_twenty_bugs_with_unique_names() -> None:
     assert len({bug.name for bug in BUGS}) == len(BUGS) >= 20
-    assert {bug.name for bug in BUGS} >= set(IN_CI)
