@@ -23,6 +23,7 @@ _APPRISE: Final = "cronstable-notify-apprise"
 _FS: Final = "cronstable-fs"
 _CALENDARS: Final = "cronstable-calendars"
 _FLOW: Final = "cronstable-flow"
+_DOCKER: Final = "cronstable-docker"
 
 PROVIDERS: Final[Mapping[tuple[str, str], str]] = MappingProxyType(
     {
@@ -45,15 +46,18 @@ PROVIDERS: Final[Mapping[tuple[str, str], str]] = MappingProxyType(
         ("command", "import cronjob"): "cronstable-k8s",
         ("command", "import celery-beat"): "cronstable-celery",
         ("command", "import systemd"): "cronstable-systemd",
+        ("command", "import ofelia"): _DOCKER,
     }
 )
 """The distribution that provides each (kind, name)."""
 
-YIELDING_NAMES: Final = frozenset({(NOTIFIER, "apprise"), (STATE_STORE, "redis"), ("command", "import systemd")})
+YIELDING_NAMES: Final = frozenset(
+    {(NOTIFIER, "apprise"), (STATE_STORE, "redis"), ("command", "import systemd"), ("command", "import ofelia")}
+)
 """The entries of ``PROVIDERS`` that were free in an earlier release. Another plugin that provides one keeps it."""
 
-YIELDING_KEYS: Final = ("pools", "jobs[].pool", "jobs[].after")
-"""The entries of ``PATHS`` that were free in version 2.1. A third-party plugin that provides one keeps it."""
+YIELDING_KEYS: Final = ("pools", "jobs[].pool", "jobs[].after", "jobs[].docker")
+"""The entries of ``PATHS`` that were free in an earlier release. A third-party plugin that provides one keeps it."""
 
 SCHEDULE_KEY: Final = "after"
 """The job key that takes the place of ``schedule``, once its plugin is installed."""
@@ -78,7 +82,8 @@ PATHS: Final[Mapping[str, str]] = MappingProxyType(
         **{f"{section}.report.apprise": _APPRISE for section in REPORTING_SECTIONS},
         "jobs[].kubernetesJob": "cronstable-k8s",
         "jobs[].celery": "cronstable-celery",
-        **dict.fromkeys(YIELDING_KEYS, _FLOW),
+        "jobs[].docker": _DOCKER,
+        **dict.fromkeys(("pools", "jobs[].pool", "jobs[].after"), _FLOW),
     }
 )
 """The distribution that owns each dotted key path."""

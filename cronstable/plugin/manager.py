@@ -387,7 +387,11 @@ def _withdraw_yielding_keys(loaded: list[_LoadedPlugin]) -> None:
         if any(path == key or path.startswith((f"{key}.", f"{key}[]")) for path in paths):
             for entry in loaded:
                 if entry.plugin.distribution == hints.PATHS[key]:
-                    entry.descriptors = [_omit_keys(item, frozenset({key})) for item in entry.descriptors]
+                    entry.descriptors = [
+                        _omit_keys(item, frozenset({key}))
+                        for item in entry.descriptors
+                        if not (isinstance(item, RunnerBackend) and key in list_key_paths(item))
+                    ]
 
 
 def _omit_keys(item: Descriptor, keys: frozenset[str]) -> Descriptor:

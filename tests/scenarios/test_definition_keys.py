@@ -20,12 +20,15 @@ SHOWN: Final = """
 after after.job after.when alert.enabled alert.onMissed alert.repeatAfter archiveOutput captureStderr captureStdout
 catchupJitterSeconds celery.app celery.args celery.broker celery.broker.fromEnvVar celery.broker.fromFile
 celery.lostAfter celery.queue celery.resultBackend celery.resultBackend.fromEnvVar celery.resultBackend.fromFile
-celery.task celery.tls.ca celery.tls.cert clusterPolicy command concurrencyPolicy concurrencyScope description enabled
-env_file except executionTimeout failsWhen.always failsWhen.nonzeroReturn failsWhen.producesStderr
-failsWhen.producesStdout group http.contentType http.expectedStatus http.headers.*.fromEnvVar http.headers.*.fromFile
-http.keepAlive http.method http.quoteIdempotencyKey http.secrets.*.fromEnvVar http.secrets.*.fromFile http.timeout
-http.tls.ca http.tls.cert http.url.fromEnvVar http.url.fromFile killTimeout kubernetesJob.args kubernetesJob.command
-kubernetesJob.deploymentId kubernetesJob.fromFile kubernetesJob.image kubernetesJob.kubeconfig kubernetesJob.namespace
+celery.task celery.tls.ca celery.tls.cert clusterPolicy command concurrencyPolicy concurrencyScope description
+docker.command docker.container docker.cpus docker.entrypoint docker.host docker.hostname docker.image docker.init
+docker.mem_limit docker.network_mode docker.networks docker.pids_limit docker.project docker.pull_policy docker.service
+docker.tls.ca docker.tls.cert docker.user docker.volumes docker.volumes_from docker.working_dir enabled env_file except
+executionTimeout failsWhen.always failsWhen.nonzeroReturn failsWhen.producesStderr failsWhen.producesStdout group
+http.contentType http.expectedStatus http.headers.*.fromEnvVar http.headers.*.fromFile http.keepAlive http.method
+http.quoteIdempotencyKey http.secrets.*.fromEnvVar http.secrets.*.fromFile http.timeout http.tls.ca http.tls.cert
+http.url.fromEnvVar http.url.fromFile killTimeout kubernetesJob.args kubernetesJob.command kubernetesJob.deploymentId
+kubernetesJob.fromFile kubernetesJob.image kubernetesJob.kubeconfig kubernetesJob.namespace
 kubernetesJob.serviceAccountName kubernetesJob.startTimeout kubernetesJob.ttlSecondsAfterFinished maxLineLength
 memoryLimit monitor.fail monitor.log monitor.method monitor.start monitor.success monitor.url.fromEnvVar
 monitor.url.fromFile monitorResources monitorResources.enabled monitorResources.history monitorResources.interval name
@@ -47,11 +50,10 @@ sla.maxRuntimeSeconds sla.maxTimeSinceSuccessSeconds sla.minRuntimeSeconds start
 statsd.port statsd.prefix streamPrefix timezone user utc workingDirectory
 """
 HIDDEN: Final = """
-celery.broker.value celery.resultBackend.value celery.tls.key environment http.body http.headers.* http.headers.*.value
-http.secrets.*.value http.tls.key http.url http.url.value kubernetesJob.env kubernetesJob.env.*
-kubernetesJob.env.*.value monitor.url.value report.apprise.url.value
-report.mail.body report.mail.password.value report.sentry.body
-report.sentry.dsn.value report.sentry.extra.* report.webhook.body report.webhook.headers.*
+celery.broker.value celery.resultBackend.value celery.tls.key docker.tls.key environment http.body http.headers.*
+http.headers.*.value http.secrets.*.value http.tls.key http.url http.url.value kubernetesJob.env kubernetesJob.env.*
+kubernetesJob.env.*.value monitor.url.value report.apprise.url.value report.mail.body report.mail.password.value
+report.sentry.body report.sentry.dsn.value report.sentry.extra.* report.webhook.body report.webhook.headers.*
 report.webhook.headers.*.value report.webhook.signature.secret.value report.webhook.url.value
 """
 """``report`` is the same under each hook; ``*`` stands for any key."""

@@ -52,3 +52,25 @@ def test_a_plugin_keeps_the_state_store_redis_or_its_key(install, monkeypatch, c
     plugins = load_plugins({})
     assert [store.plugin.distribution for name, store in plugins.state_stores.items() if name == "redis"] == owners
     assert list(plugins.list_warnings()) == []
+
+
+RUNNER = """
+    from cronstable.api import RunnerBackend, hookimpl
+
+    @hookimpl
+    def cronstable_runners():
+        schema = {"$id": f"urn:{__name__}", "type": "object", "additionalProperties": False, "examples": [{}]}
+        yield RunnerBackend(name="docker", factory="somewhere:make", schema=schema)
+"""
+
+
+@pytest.mark.parametrize(
+    ("code", "owners"), [(RUNNER, ["acme"]), (KEY.replace("state.redis", "jobs[].docker"), [])], ids=["runner", "key"]
+)
+def test_a_plugin_keeps_the_job_key_docker(install, monkeypatch, code, owners):
+    monkeypatch.setattr(hints, "PATHS", {**hints.PATHS, "jobs[].docker": "first-party"})
+    install("first-party", RUNNER)
+    install("acme", code)
+    plugins = load_plugins({})
+    assert [runner.plugin.distribution for name, runner in plugins.runners.items() if name == "docker"] == owners
+    assert list(plugins.list_warnings()) == []

@@ -1,0 +1,226 @@
+"""A client of the Docker Engine API.
+
+Each request has a connection of its own, and is sent once. An error therefore tells whether it can have arrived.
+"""
+
+from __future__ import annotations
+
+import json
+import ssl
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from contextlib import asynccontextmanager, suppress
+from email.utils import parsedate_to_datetime
+from typing import Final, TypeVar
+from urllib.parse import quote, urlencode
+
+import anyio
+import httpx
+import msgspec
+
+from cronstable.api import Clock, RunnerUnavailable, Seconds
+from cronstable_docker.address import Address
+from cronstable_docker.objects import Container, Event, Item, Message
+
+T = TypeVar("T")
+
+TIMEOUT: Final[Seconds] = 15.0
+CONNECT_TIMEOUT: Final[Seconds] = 4.0
+SLOW_TIMEOUT: Final[Seconds] = 300.0
+"""The wait for calls that copy or delete files, such as the creation of a container."""
+EVENTS_TIMEOUT: Final[Seconds] = 3.0
+EVENTS_AGE: Final = 86_400
+OUTAGE_TRIES: Final = 6
+OUTAGE_DELAY: Final[Seconds] = 2.0
+NEWEST_API: Final = (1, 44)
+MAX_QUOTE_LENGTH: Final = 500
+MIN_SECRET_LENGTH: Final = 4
+
+
+class NotSent(RunnerUnavailable):
+    """The request has not reached the engine."""
+
+
+class Refusal(RunnerUnavailable):
+    """The engine has answered with an error."""
+
+    def __init__(self, status: int, message: str) -> None:
+        super().__init__(message)
+        self.status = status
+
+
+class Engine:
+    """The engine of one run. Every method raises ``RunnerUnavailable`` with a text that has no secret."""
+
+    def __init__(self, address: Address, context: ssl.SSLContext) -> None:
+        self.address = address
+        self.is_podman = False
+        self._context = context
+        self._prefix: str | None = None
+        self._secrets: set[str] = set()
+
+    def hide(self, secrets: Iterable[str]) -> None:
+        """Mask these values in the engine's messages."""
+        self._secrets |= {secret for secret in secrets if len(secret) >= MIN_SECRET_LENGTH}
+
+    def quote(self, message: str) -> str:
+        """Return a message of the engine as one short line without secrets."""
+        for secret in sorted(self._secrets, key=len, reverse=True):
+            for form in (secret, json.dumps(secret, ensure_ascii=False)[1:-1]):
+                message = message.replace(form, "[redacted]")
+        return " ".join(message.split())[:MAX_QUOTE_LENGTH]
+
+    # -- requests -----------------------------------------------------------------------------------------------------
+
+    @asynccontextmanager
+    async def open(
+        self, method: str, path: str, body: object = None, headers: Mapping[str, str] | None = None, **query: object
+    ) -> AsyncIterator[httpx.Response]:
+        """Send a request, and yield the response with its body unread. The caller must limit the wait."""
+        if self._prefix is None:
+            await self.ping()
+        target = f"{self._prefix}{quote(path, safe='/:@')}" + (f"?{urlencode(query)}" if query else "")
+        async with self._send(method, target, body, headers) as response:
+            yield response
+
+    async def call(
+        self, method: str, path: str, body: object = None, *, timeout: Seconds = TIMEOUT, **query: object
+    ) -> bytes:
+        """Send a request, and return the body of its response."""
+        with anyio.move_on_after(timeout):
+            async with self.open(method, path, body, None, **query) as response:
+                return await response.aread()
+        raise RunnerUnavailable(f"the engine at {self.address} did not answer within {timeout:g} s")
+
+    async def ping(self) -> int:
+        """Agree on a version of the API, and return the engine's time."""
+        with anyio.move_on_after(TIMEOUT):
+            async with self._send("GET", "/_ping", None, None) as response:
+                headers = response.headers
+            try:
+                major, minor = min(tuple(map(int, headers["api-version"].split("."))), NEWEST_API)
+                now = parsedate_to_datetime(headers["date"])
+            except (KeyError, ValueError):
+                raise NotSent(f"the server at {self.address} is not a Docker engine") from None
+            self._prefix, self.is_podman = f"/v{major}.{minor}", "libpod-api-version" in headers
+            return int(now.timestamp())
+        raise NotSent(f"the engine at {self.address} did not answer within {TIMEOUT:g} s")
+
+    @asynccontextmanager
+    async def _send(
+        self, method: str, target: str, body: object, headers: Mapping[str, str] | None
+    ) -> AsyncIterator[httpx.Response]:
+        limits = {"timeout": {"connect": CONNECT_TIMEOUT}}
+        transport = httpx.AsyncHTTPTransport(verify=self._context, uds=self.address.socket, trust_env=False)
+        try:
+            request = httpx.Request(method, self.address.url + target, json=body, headers=headers, extensions=limits)
+            response = await transport.handle_async_request(request)
+            if response.status_code >= 300 and response.status_code != 304:
+                raise self._explain_status(response.status_code, await response.aread())
+            yield response
+        except (httpx.ConnectError, httpx.ConnectTimeout, httpx.InvalidURL) as error:
+            raise NotSent(_explain_connection(self.address, error)) from None
+        except (httpx.HTTPError, ssl.SSLError) as error:
+            hint = "; does it need a client certificate?" if self._prefix is None and not self.address.socket else ""
+            cause = f"{type(error).__name__}){hint}"
+            raise RunnerUnavailable(f"the connection to the engine at {self.address} broke ({cause}") from None
+        finally:
+            await transport.aclose()
+
+    def _explain_status(self, status: int, content: bytes) -> RunnerUnavailable:
+        try:
+            message = msgspec.json.decode(content, type=Message).message
+        except msgspec.DecodeError:
+            message = content.decode(errors="replace")
+        text = f"the engine answered {status}: {self.quote(message)}"
+        # These come from a proxy, which may have passed the request on.
+        return RunnerUnavailable(text) if status in (408, 502, 503, 504) else Refusal(status, text)
+
+    # -- objects ------------------------------------------------------------------------------------------------------
+
+    async def get(self, path: str, kind: type[T]) -> T | None:
+        """Return an object, or None if the engine does not have it."""
+        try:
+            return decode(await self.call("GET", path), kind)
+        except Refusal as refusal:
+            if refusal.status != 404:
+                raise
+            return None
+
+    async def search(self, path: str, kind: type[T], label: str, **query: object) -> T:
+        """Return the list of the objects that have a label, which is given as ``NAME=VALUE``."""
+        filters = json.dumps({"label": [label]})
+        return decode(await self.call("GET", path, timeout=TIMEOUT, filters=filters, **query), kind)
+
+    async def list_containers(self, label: str) -> list[Item]:
+        """Return the containers that have a label, whether they run or not."""
+        return await self.search("/containers/json", list[Item], label, all=1)
+
+    async def inspect(self, name: str) -> Container | None:
+        """Return the container with this name or ID."""
+        found = await self.get(f"/containers/{name}/json", Container)
+        # The engine takes a name such as "db" for the beginning of an ID too.
+        is_meant = found is not None and (found.name.lstrip("/") == name or len(name) >= 12)
+        return found if is_meant else None
+
+    async def remove(self, name: str) -> None:
+        """Remove a container with its anonymous volumes. The engine refuses that while it runs."""
+        try:
+            await self.call("DELETE", f"/containers/{name}", timeout=SLOW_TIMEOUT, v=1)
+        except Refusal as refusal:
+            if refusal.status != 404:
+                raise
+
+    async def recall_exit_code(self, name: str) -> int | None:
+        """Return the exit code of a removed container, if the engine's event log still has it."""
+        events = []
+        # A proxy may forbid the event log, and Podman may keep none.
+        with anyio.move_on_after(EVENTS_TIMEOUT), suppress(RunnerUnavailable):
+            now = await self.ping()
+            # Podman may drop the last events if it gets `until`.
+            end = {"stream": "false"} if self.is_podman else {"until": now}
+            filters = json.dumps({"type": ["container"], "container": [name]})
+            content = await self.call("GET", "/events", timeout=TIMEOUT, since=now - EVENTS_AGE, filters=filters, **end)
+            events = [decode(line, Event) for line in content.splitlines() if line.strip()]
+        for event in events:
+            about = event.actor.attributes
+            if event.action == "die" and about.get("name") == name and about.get("exitCode", "").isdecimal():
+                return int(about["exitCode"])
+        return None
+
+
+def decode(content: bytes, kind: type[T]) -> T:
+    """Decode an answer of the engine."""
+    try:
+        return msgspec.json.decode(content, type=kind)
+    except msgspec.DecodeError:
+        raise RunnerUnavailable("the engine's answer cannot be read") from None
+
+
+async def repeat_in_outage(call: Callable[[], Awaitable[T]], clock: Clock) -> T:
+    """Repeat a call for some seconds while the engine does not answer, as during its restart."""
+    for _ in range(OUTAGE_TRIES - 1):
+        try:
+            return await call()
+        except Refusal:
+            raise
+        except RunnerUnavailable:
+            await clock.sleep(OUTAGE_DELAY)
+    return await call()
+
+
+def _explain_connection(address: Address, error: BaseException) -> str:
+    """Return the cause of a failed connection with its remedy."""
+    cause: BaseException | None = error
+    while cause is not None:
+        if isinstance(cause, FileNotFoundError):
+            return f"there is no socket {address}; start Docker, mount its socket, or set DOCKER_HOST or `host`"
+        if isinstance(cause, PermissionError) and address.socket:
+            remedy = "add it to the socket's group, in Compose with `group_add`"
+            return f"the daemon's user may not open {address}; {remedy}"
+        if isinstance(cause, ssl.SSLCertVerificationError):
+            remedy = "name its CA in `tls.ca`, or set DOCKER_CERT_PATH"
+            return f"the certificate of {address} is not trusted ({cause.verify_message}); {remedy}"
+        if isinstance(cause, ssl.SSLError):
+            return f"TLS with {address} failed ({cause.reason}); check its port and the client certificate"
+        cause = cause.__cause__ or cause.__context__
+    return f"cannot connect to the engine at {address}; check that it runs and listens there"

@@ -1,0 +1,1 @@
+"""``cronstable import ofelia``."""

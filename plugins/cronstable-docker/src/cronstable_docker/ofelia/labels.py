@@ -1,0 +1,100 @@
+"""Reads ofelia's labels in a Compose file."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import Final
+
+import yaml
+
+from cronstable_docker.ofelia.entries import GLOBAL, Entry, NotConvertible, Value
+
+_LIST_OPTIONS: Final = ("volume", "volumes-from", "environment")
+_MERGE: Final = "tag:yaml.org,2002:merge"
+
+
+def read_labels(text: str, path: str, remarks: list[str]) -> list[Entry]:
+    """Return the jobs in the labels of all services. The YAML is read as nodes, which keep lines and spelling."""
+    try:
+        documents = [_read_mapping(node) for node in yaml.compose_all(text, yaml.SafeLoader)]
+        return [entry for document in documents for entry in _read_document(document, path, remarks)]
+    except yaml.MarkedYAMLError as error:
+        line = f":{error.problem_mark.line + 1}" if error.problem_mark else ""
+        raise NotConvertible(path + line, f"it is not valid YAML: {error.problem}") from None
+    except (yaml.YAMLError, RecursionError):
+        raise NotConvertible(path, "it is not valid YAML") from None
+
+
+def _read_mapping(node: yaml.Node | None) -> dict[str, yaml.Node]:
+    """Return the values of a mapping with its merges, or nothing for another kind of node."""
+    merged: dict[str, yaml.Node] = {}
+    own = {}
+    for key, value in node.value if isinstance(node, yaml.MappingNode) else ():
+        if key.tag != _MERGE:
+            own[str(key.value)] = value
+            continue
+        for other in value.value if isinstance(value, yaml.SequenceNode) else [value]:
+            merged = _read_mapping(other) | merged
+    return merged | own
+
+
+def _read_document(document: dict[str, yaml.Node], path: str, remarks: list[str]) -> Iterator[Entry]:
+    name = document.get("name")
+    project = name.value if isinstance(name, yaml.ScalarNode) and name.value and "$" not in name.value else None
+    if "include" in document:
+        remarks.append(f"{_locate(document['include'], path)}: included files are not read; name them too")
+    for service, node in _read_mapping(document.get("services")).items():
+        keys = _read_mapping(node)
+        for key in (key for key in ("extends", "label_file") if key in keys):
+            remarks.append(f"{_locate(keys[key], path)}: labels that {service} gets from `{key}` are not read")
+        labels = dict(_list_labels(keys.get("labels"), path))
+        for entry in _read_service(service, labels, remarks):
+            entry.project = project
+            yield entry
+
+
+def _locate(node: yaml.Node, path: str) -> str:
+    return f"{path}:{node.start_mark.line + 1}"
+
+
+def _list_labels(node: yaml.Node | None, path: str) -> Iterator[tuple[str, Value]]:
+    """Yield ofelia's labels without their prefix, from the list form or the mapping form."""
+    items = node.value if isinstance(node, yaml.SequenceNode) else []
+    for key, value in [*((None, item) for item in items), *_read_mapping(node).items()]:
+        place = _locate(value, path)
+        if not isinstance(value, yaml.ScalarNode):
+            if (key or next(iter(_read_mapping(value)), "")).startswith("ofelia."):
+                raise NotConvertible(place, "a label must be text; put it in quotes")
+            continue
+        name, _, text = value.value.partition("=") if key is None else (key, "", value.value)
+        if name.startswith("ofelia."):
+            yield name.removeprefix("ofelia."), Value(text, place)
+
+
+def _read_service(service: str, labels: dict[str, Value], remarks: list[str]) -> list[Entry]:
+    labels.pop("service", None)
+    is_enabled = "enabled" in labels and labels.pop("enabled").text.lower() == "true"
+    entries: dict[tuple[str, str], Entry] = {}
+    for label, value in labels.items():
+        parts = label.split(".")
+        kind, name, key = (parts[0], ".".join(parts[1:-1]), parts[-1]) if len(parts) > 2 else (GLOBAL, "", label)
+        entry = entries.setdefault((kind, name), Entry(kind, name, value.place, has_variables=True))
+        for text in _split_list(value.text) if key.lower() in _LIST_OPTIONS else [value.text]:
+            entry.add(key, text, value.place)
+    for entry in (entry for entry in entries.values() if entry.kind != GLOBAL):
+        if entry.kind == "job-exec" and "container" not in entry.options:
+            entry.service = service
+        if not is_enabled:
+            remarks.append(f"{entry.place}: {service} lacks ofelia.enabled=true, so {entry.name} is disabled")
+            entry.add("enabled", "false", entry.place)
+    return list(entries.values())
+
+
+def _split_list(text: str) -> list[str]:
+    """Return the items of a JSON array of strings, or else the text itself."""
+    try:
+        items = json.loads(text)
+    except ValueError:
+        return [text]
+    return items if isinstance(items, list) and all(isinstance(item, str) for item in items) else [text]
