@@ -7,6 +7,9 @@ from cronstable.cron.expression import Schedule as Schedule
 from cronstable.cron.expression import ScheduleError as ScheduleError
 from cronstable.cron.forms import parse_schedule as parse_schedule
 from cronstable.cron.forms import parse_schedule_text as parse_schedule_text
+from cronstable.model.account import JobHistory as JobHistory
+from cronstable.model.account import Series as Series
+from cronstable.model.account import Standing as Standing
 from cronstable.model.admission import ActiveAttempt as ActiveAttempt
 from cronstable.model.admission import Admission as Admission
 from cronstable.model.admission import AdmissionRequest as AdmissionRequest
@@ -31,6 +34,9 @@ from cronstable.model.cluster_view import JobDifference as JobDifference
 from cronstable.model.cluster_view import LeaseView as LeaseView
 from cronstable.model.cluster_view import PeerStatus as PeerStatus
 from cronstable.model.cluster_view import PeerView as PeerView
+from cronstable.model.cluster_view import elect_leader as elect_leader
+from cronstable.model.cluster_view import hrw_owner as hrw_owner
+from cronstable.model.cluster_view import quorum_size as quorum_size
 from cronstable.model.daily_counts import Day as Day
 from cronstable.model.decision import Decision as Decision
 from cronstable.model.decision import DecisionRecord as DecisionRecord
@@ -90,9 +96,6 @@ from cronstable.model.metrics import NotifierMetrics as NotifierMetrics
 from cronstable.model.metrics import NotifierTally as NotifierTally
 from cronstable.model.metrics import Tally as Tally
 from cronstable.model.printable import is_printable as is_printable
-from cronstable.model.quorum import elect_leader as elect_leader
-from cronstable.model.quorum import hrw_owner as hrw_owner
-from cronstable.model.quorum import quorum_size as quorum_size
 from cronstable.model.redaction import is_secret_variable as is_secret_variable
 from cronstable.model.redaction import list_secret_parts as list_secret_parts
 from cronstable.model.results import LastRun as LastRun
@@ -114,6 +117,7 @@ from cronstable.plugin.connection import build_secret_schema as build_secret_sch
 from cronstable.plugin.connection import build_tls_schema as build_tls_schema
 from cronstable.plugin.connection import redact_url as redact_url
 from cronstable.plugin.contract.cluster_runs import ClusterRuns as ClusterRuns
+from cronstable.plugin.contract.cluster_runs import Histories as Histories
 from cronstable.plugin.contract.cluster_runs import OutputPage as OutputPage
 from cronstable.plugin.contract.cluster_runs import PeerExchange as PeerExchange
 from cronstable.plugin.contract.commands import Actor as Actor

@@ -12,8 +12,9 @@ from cronstable.model.cluster_view import (
     UNTRUSTED,
     ClusterView,
     PeerStatus,
+    elect_leader,
+    quorum_size,
 )
-from cronstable.model.quorum import elect_leader, quorum_size
 
 __all__ = [
     "AGREED",

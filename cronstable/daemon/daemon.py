@@ -372,6 +372,7 @@ class Daemon:
             slots=parts.slots.view(),
             tally=parts.metrics_collector.view(transitions, parts.reports.counts),
             cluster_runs=parts.run_sharing,
+            histories=parts.cluster_histories,
             blocked=parts.local_claims.blocked,
             clock_ahead=parts.local_claims.clock_ahead,
             drained=self._cluster.is_drained,

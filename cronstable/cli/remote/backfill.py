@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from cronstable.cli.registry import FAILED, OK
 from cronstable.cli.remote.backfill_driver import Backfill, BackfillPlan, Event, Step
-from cronstable.cli.remote.backfill_plan import MAX_OCCURRENCES, JobHistory, Left, Planner
+from cronstable.cli.remote.backfill_plan import MAX_OCCURRENCES, Left, PastRuns, Planner
 from cronstable.cli.remote.backfill_rules import Row, SeenRuns, find_beginning, find_horizon
 from cronstable.cli.remote.client import NodeClient, NodeError, build_job_path
 from cronstable.cli.remote.node_options import EPILOG, JOB, node_options
@@ -118,7 +118,7 @@ def backfill_command(
 def _fill(
     node: NodeClient,
     planner: Planner,
-    history: JobHistory,
+    history: PastRuns,
     times: Sequence[EpochSeconds],
     options: _Options,
     timer: NodeTimer,

@@ -29,7 +29,7 @@ KEPT_BY_DEFAULT: Final = 1000
 """The ``maxRunsPerJob`` that is assumed for a node of version 2.1, which does not report it."""
 
 
-class JobHistory(Struct, frozen=True):
+class PastRuns(Struct, frozen=True):
     """A job's ``entry`` and ``keys``, its ``rows`` (newest first), and the limit ``kept`` on their number."""
 
     name: str
@@ -58,12 +58,12 @@ class Planner:
         self._node = node
         self._now = now
         self._force = force
-        self._histories: dict[str, JobHistory] = {}
+        self._histories: dict[str, PastRuns] = {}
         self._needless: dict[str, set[EpochSeconds]] = {}
         self.planned: dict[str, set[EpochSeconds]] = {}
         """The times of each job that count as successes, because a dry run would have run them."""
 
-    def read(self, job: str, params: Params = ()) -> JobHistory:
+    def read(self, job: str, params: Params = ()) -> PastRuns:
         """Read a job's history for the ``params`` that a caller has named. Refuse an unreliable history."""
         node = self._node
         entry = node.get(build_job_path(job))
@@ -74,7 +74,7 @@ class Planner:
         evidence = SeenRuns(read_param_options(entry).mask_params(params), defaults, read_retry_policy(keys))
         evidence.values = params
         evidence.add(entry, rows, self._now)
-        history = self._histories[job] = JobHistory(job, entry, keys, rows, kept, evidence)
+        history = self._histories[job] = PastRuns(job, entry, keys, rows, kept, evidence)
         return history
 
     def _read_rows(self, job: str, entry: Row) -> tuple[Sequence[Row], int | None]:
@@ -102,7 +102,7 @@ class Planner:
         kept = state.get("max_runs_per_job", KEPT_BY_DEFAULT)
         return rows, min(kept, MAX_ROWS) if isinstance(kept, int) else MAX_ROWS if has_more else None
 
-    def find_left(self, job: JobHistory, times: Sequence[EpochSeconds], *, checks_parents: bool) -> Left:
+    def find_left(self, job: PastRuns, times: Sequence[EpochSeconds], *, checks_parents: bool) -> Left:
         """Sort the ``times`` of a job that have not succeeded."""
         open_times = [at for at in times if job.evidence.get_success(at) is None]
         covered = set() if self._force or not open_times else self._find_covered(job, times) & {*open_times}
@@ -143,7 +143,7 @@ class Planner:
         due = known[index - 1]
         return due if due == at or not list_occurrences(self._node, name, due + 1, at, 1) else None
 
-    def _find_covered(self, job: JobHistory, times: Sequence[EpochSeconds]) -> set[EpochSeconds]:
+    def _find_covered(self, job: PastRuns, times: Sequence[EpochSeconds]) -> set[EpochSeconds]:
         """Return the times whose period has succeeded at another time. The schedule is read around them for that."""
         later = list_occurrences(self._node, job.name, times[-1] + 1, LAST_TIME, 2)
         ahead = [*times, *later]
@@ -177,7 +177,7 @@ class Planner:
         return times[0], min([int(self._now), *(at - 1 for at in following)])
 
 
-def _list_parents(job: JobHistory) -> Iterator[tuple[str, str]]:
+def _list_parents(job: PastRuns) -> Iterator[tuple[str, str]]:
     """Yield the parents whose result matters, each with the ``when`` of its item in ``after``."""
     after = job.keys.get("after")
     items = (each for each in (after if isinstance(after, list) else [after]) if isinstance(each, dict))

@@ -56,9 +56,11 @@ from cronstable.engine.missed.unstored_runs import UnstoredRuns
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.peers.differences import Differences
 from cronstable.engine.peers.former_owners import FormerOwners
+from cronstable.engine.peers.histories import ClusterHistories
 from cronstable.engine.peers.leader_calls import LeaderCalls
 from cronstable.engine.peers.lost_work import LostWork
 from cronstable.engine.peers.open_work import OpenWorkList
+from cronstable.engine.peers.own_history import OwnHistory
 from cronstable.engine.peers.own_work import OwnWork
 from cronstable.engine.peers.peer_feed import PeerFeed
 from cronstable.engine.peers.replica import Replica
@@ -302,7 +304,9 @@ class Components:
 
     # peers.build_sharing
     open_work_list: OpenWorkList
+    own_history: OwnHistory
     run_sharing: RunSharing
+    cluster_histories: ClusterHistories
     lost_work: LostWork
 
     # operators.build_monitoring

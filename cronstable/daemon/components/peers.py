@@ -7,10 +7,12 @@ from functools import partial
 from cronstable.daemon.components.components import Components
 from cronstable.engine.peers.differences import Differences
 from cronstable.engine.peers.former_owners import FormerOwners
+from cronstable.engine.peers.histories import ClusterHistories
 from cronstable.engine.peers.leader_calls import LeaderCalls
 from cronstable.engine.peers.lost_work import LostWork
 from cronstable.engine.peers.open_work import OpenWorkList
 from cronstable.engine.peers.other_owners import OtherOwners
+from cronstable.engine.peers.own_history import OwnHistory
 from cronstable.engine.peers.own_work import OwnWork
 from cronstable.engine.peers.peer_feed import PeerFeed
 from cronstable.engine.peers.replica import Replica
@@ -107,6 +109,16 @@ def build_sharing(parts: Components) -> None:
         feed=parts.peer_feed,
         clock=parts.clock,
     )
+    parts.own_history = OwnHistory(
+        state=parts.state_client,
+        gate=parts.gate,
+        due=parts.due_queue,
+        snapshots=parts.job_set_snapshots,
+        active=parts.active_runs,
+        replica=parts.replica,
+        threads=parts.daemon_host.threads,
+        clock=parts.clock,
+    )
     parts.run_sharing = RunSharing(
         tasks=parts.tasks,
         current=parts.current,
@@ -124,6 +136,21 @@ def build_sharing(parts: Components) -> None:
         peer_feed=parts.peer_feed,
         notices=parts.stop_notices,
         open_work=parts.open_work_list,
+        own_history=parts.own_history,
+    )
+    parts.cluster_histories = ClusterHistories(
+        current=parts.current,
+        state=parts.state_client,
+        scopes=parts.job_scopes,
+        gate=parts.gate,
+        snapshots=parts.job_set_snapshots,
+        catch_up=parts.catch_up,
+        own=parts.own_work,
+        own_history=parts.own_history,
+        replica=parts.replica,
+        runs=parts.run_sharing,
+        exchange=parts.daemon_host.find_exchange,
+        clock=parts.clock,
     )
     parts.lost_work = LostWork(
         state=parts.state_client,

@@ -5,10 +5,9 @@ from __future__ import annotations
 from types import MappingProxyType
 from typing import Final, TypeAlias, assert_never
 
-from cronstable.model.cluster_view import SPREAD, ClusterView
+from cronstable.model.cluster_view import SPREAD, ClusterView, hrw_owner
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import ClusterPolicy
-from cronstable.model.quorum import hrw_owner
 
 NO_ELECTION: Final = Decision(Verdict.RUN, Reason.NO_ELECTION)
 """The decision for every job when no election is configured."""

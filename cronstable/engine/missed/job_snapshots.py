@@ -226,6 +226,20 @@ class JobSetSnapshots:
         since = stored.since.get(identify_job(job), loaded_at)
         return min(since, loaded_at) if since > stored.began else 0
 
+    def find_start(self, job: Job) -> EpochSeconds:
+        """Return since when the job is known to have had its present schedule, also under earlier daemons."""
+        loaded_at, stored = self._due.get_loaded_at(job.name), self.get_stored(job)
+        if stored is None and self._scopes.is_elected(job):
+            stored = self._common
+        if stored is None or not self._due.is_original(job.name):
+            return loaded_at
+        return min(stored.since.get(identify_job(job), loaded_at), loaded_at)
+
+    async def read_node(self, node: str) -> JobSetSnapshot | None:
+        """Return the latest snapshot of another node in a shared store, or None if it cannot be read."""
+        newest = await self._state.newest(make_stream_name("roster/node", node))
+        return None if newest is None else JobSetSnapshot.decode(newest.record)
+
     def list_early(self, job: Job) -> Sequence[TimeRange]:
         """Return the times that an earlier daemon handled while its clock was ahead.
 

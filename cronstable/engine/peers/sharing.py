@@ -21,6 +21,7 @@ from cronstable.engine.peers.listening import AFTER_RUN, Listening
 from cronstable.engine.peers.messenger import Messenger
 from cronstable.engine.peers.open_work import OpenWorkList
 from cronstable.engine.peers.output import RunOutput
+from cronstable.engine.peers.own_history import OwnHistory
 from cronstable.engine.peers.own_work import OwnWork
 from cronstable.engine.peers.peer_feed import PeerFeed
 from cronstable.engine.peers.replica import Replica
@@ -28,6 +29,7 @@ from cronstable.engine.peers.rules.merging import ROWS_KEPT
 from cronstable.engine.peers.rules.messages import (
     AskCancel,
     AskFates,
+    AskHistory,
     AskOutput,
     AskRuns,
     AskWork,
@@ -89,6 +91,7 @@ class RunSharing(RunObserver):
     _peer_feed: PeerFeed
     _notices: StopNotices
     _open_work: OpenWorkList
+    _own_history: OwnHistory
 
     def __attrs_post_init__(self) -> None:
         current, host, state, own, replica = self._current, self._host, self._state, self._own, self._replica
@@ -374,6 +377,8 @@ class RunSharing(RunObserver):
                 return encode(self._peer_feed.receive(request.update))
             case AskFates():
                 return encode(await self._open_work.answer(request))
+            case AskHistory():
+                return encode(await self._own_history.answer(request))
             case Changed():
                 self._peer_feed.fetch(request.node)
         return encode(None)

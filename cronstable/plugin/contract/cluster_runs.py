@@ -4,12 +4,16 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Final, Protocol
 
+from cronstable.model.account import JobHistory
+from cronstable.model.clock import EpochSeconds
 from cronstable.model.cluster_runs import Coverage, JobRuns, Member
 from cronstable.model.daily_counts import Day
 from cronstable.model.job import Job
 from cronstable.model.runs import Line
+
+MAX_HISTORY_ROWS: Final = 10_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +66,20 @@ class ClusterRuns(Protocol):
 
     async def answer(self, request: bytes) -> bytes:
         """Answer a peer's ``PeerExchange.ask``. Raise ``ValueError`` if the request is malformed."""
+
+
+class Histories(Protocol):
+    """Reads the past of jobs from the state store and the other nodes. Use it on the event loop."""
+
+    async def read(
+        self, jobs: Sequence[str], since: EpochSeconds, limit: int = MAX_HISTORY_ROWS
+    ) -> Sequence[JobHistory]:
+        """Return the histories back to the Unix time ``since``: one per job, or per job and node. Name a few jobs.
+
+        Of each store, at most ``limit`` rows per job are read. With a lower limit than the default, a history lacks its
+        ``parents``. What cannot be read is in ``JobHistory.problems``. A daemon that is too busy raises
+        ``TimeoutError``.
+        """
 
 
 class PeerExchange(Protocol):

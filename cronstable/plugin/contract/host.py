@@ -20,7 +20,7 @@ from cronstable.model.job import Job, Json
 from cronstable.model.metrics import Metrics
 from cronstable.model.results import LastRun
 from cronstable.model.runs import Line, LiveRun, PendingRetry, Resources, RunRecord
-from cronstable.plugin.contract.cluster_runs import ClusterRuns, PeerExchange
+from cronstable.plugin.contract.cluster_runs import ClusterRuns, Histories, PeerExchange
 from cronstable.plugin.contract.commands import Actor, Command, CommandOutcome, Pause
 from cronstable.plugin.contract.system import FileSystem, Http, Ids, Processes, Rng, Started, Threads
 
@@ -164,6 +164,8 @@ class HostSnapshot:
     """The attempts that admission rules hold back on this node, by job, oldest first."""
     pools: Mapping[str, PoolUse] = field(default_factory=lambda: MappingProxyType({}))
     """The use of each pool. Only the leader sees the runs of other nodes."""
+    histories: Histories | None = None
+    """Access to the past of the jobs on all nodes."""
 
 
 class Host(Protocol):

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cronstable.model.quorum import elect_leader, hrw_owner, quorum_size
+from cronstable.model.cluster_view import elect_leader, hrw_owner, quorum_size
 
 NAMES = st.sets(st.text(alphabet="abcdef-", min_size=1, max_size=6), min_size=2, max_size=8)
 

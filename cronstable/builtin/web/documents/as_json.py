@@ -145,9 +145,19 @@ def describe_runs(name: str, records: Sequence[RunRecord], node: str) -> dict[st
     """Return the body of GET /jobs/{name}/runs. ``node`` is used for records without a node name."""
     return {
         "name": name,
-        "runs": [{**describe_run(r), **_identify_run(r), "node": r.node or node} for r in reversed(records)],
+        "runs": [describe_row(record, node) for record in reversed(records)],
         "stats": compute_stats(records),
     }
+
+
+def describe_row(record: RunRecord, node: str) -> dict[str, Json]:
+    """Return an entry of a list of runs. ``node`` is used if the record has no node name."""
+    return {**describe_run(record), **_identify_run(record), "node": record.node or node}
+
+
+def name_zone(job: Job) -> str | None:
+    """Return the name of the job's time zone, or None for local time."""
+    return job.options.timezone or ("UTC" if job.options.utc else None)
 
 
 def _identify_run(record: RunRecord) -> dict[str, Json]:
@@ -204,7 +214,7 @@ def describe_job_parts(
         "captureStdout": options.capture_stdout,
         "captureStderr": options.capture_stderr,
         "utc": options.utc,
-        "timezone": options.timezone or ("UTC" if options.utc else None),
+        "timezone": name_zone(job),
         "running": bool(live),
         "pids": [run.pid for run in live if run.pid],
     }

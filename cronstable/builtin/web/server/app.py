@@ -20,6 +20,7 @@ from cronstable.builtin.web.endpoints.definitions import DefinitionEndpoints
 from cronstable.builtin.web.endpoints.leadership import LeadershipLog
 from cronstable.builtin.web.endpoints.log_streams import LogStreamEndpoints
 from cronstable.builtin.web.endpoints.metrics import MetricsEndpoint
+from cronstable.builtin.web.endpoints.periods import PeriodEndpoints
 from cronstable.builtin.web.endpoints.planning import ScheduleEndpoints
 from cronstable.builtin.web.endpoints.queries import QueryEndpoints
 from cronstable.builtin.web.server.auth import AccessControl, is_cross_site, is_dashboard_behind_proxy
@@ -66,6 +67,7 @@ class Api:
     def _list_routes(self) -> Iterable[Route]:
         yield from collect_routes(
             QueryEndpoints(self._context, self.load),
+            PeriodEndpoints(self._context),
             DefinitionEndpoints(self._context),
             LogStreamEndpoints(self._context, self.streams, self.events),
             ScheduleEndpoints(self._context),

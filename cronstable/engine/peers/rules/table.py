@@ -8,7 +8,7 @@ from itertools import takewhile
 from typing import Final
 
 from cronstable.engine.journal.rules.row_order import set_back
-from cronstable.engine.peers.rules.merging import NodeRuns, add_rows, combine, combine_per_node, select_node
+from cronstable.engine.peers.rules.merging import ROWS_KEPT, NodeRuns, add_rows, combine, combine_per_node, select_node
 from cronstable.engine.peers.rules.messages import Cursor, RunsChange
 from cronstable.engine.state.rules.records import decode_run, encode_run
 from cronstable.model.clock import EpochSeconds, Seconds
@@ -57,6 +57,10 @@ class RunTable:
     def list_rows(self, job: str) -> list[RunRecord]:
         """Return all kept rows of a job."""
         return [row for part in self._parts.get(job, {}).values() for row in part.rows]
+
+    def list_newest(self, job: str) -> list[RunRecord]:
+        """Return the consecutive latest rows of a job on each node, without the single older ones that are kept."""
+        return [row for part in self._parts.get(job, {}).values() for row in part.rows[-ROWS_KEPT:]]
 
     def get_rows(self, job: str, node: str) -> Sequence[RunRecord]:
         """Return all kept rows of a job on one node."""

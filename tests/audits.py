@@ -1,0 +1,44 @@
+"""Asks a daemon on virtual time for GET /audit and GET /runs, and checks each answer against the OpenAPI schema."""
+
+import json
+from datetime import datetime
+from functools import cache
+from pathlib import Path
+from types import SimpleNamespace
+
+from jsonschema import Draft202012Validator
+from multidict import MultiDict
+
+import cronstable.builtin.web
+from cronstable.builtin.web.endpoints.periods import PeriodEndpoints
+from cronstable.builtin.web.server.context import ApiContext
+from cronstable.builtin.web.server.routes import collect_routes
+
+COUNTS = ("done", "left_out", "not_done", "open", "unknown")
+
+
+@cache
+def _make_validator(name):
+    schemas = json.loads(Path(cronstable.builtin.web.__file__).with_name("components.json").read_text())
+    return Draft202012Validator({"$ref": f"#/components/schemas/{name}", "components": {"schemas": schemas}})
+
+
+async def ask(node, path, query=()):
+    """Return the body of a response. ``query`` is a mapping or a list of pairs. A refusal raises ``ApiError``."""
+    (route,) = (
+        each for each in collect_routes(PeriodEndpoints(ApiContext(node.host, None, None))) if each.path == path
+    )
+    pairs = MultiDict([(name, str(value)) for name, value in MultiDict(query).items()])
+    document = json.loads((await route.endpoint(SimpleNamespace(query=pairs))).body)
+    _make_validator(route.response).validate(document)
+    return document
+
+
+def count(entry):
+    """Return the counts of an audit or of one of its jobs that are not 0."""
+    assert entry["due"] == sum(entry[name] for name in COUNTS)
+    return {name: entry[name] for name in COUNTS if entry[name]}
+
+
+def to_seconds(iso):
+    return int(datetime.fromisoformat(iso).timestamp())

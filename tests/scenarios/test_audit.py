@@ -1,0 +1,357 @@
+"""The account of a period and the list of all runs, from whole daemons on virtual time."""
+
+from contextlib import asynccontextmanager
+from types import MappingProxyType
+
+import anyio
+import pytest
+from msgspec import structs
+
+from cronstable.api import FleetReport, Outcome, Pause, RerunOccurrence, RunKey, RunRecord, StartRun
+from cronstable.builtin.web.server.responses import ApiError
+from cronstable.engine.peers.rules import messages
+from cronstable.engine.state.rules.records import encode_run
+from tests.audits import ask, count, to_seconds
+from tests.daemons import DUE, Fleet, Node, virtual
+
+SETUPS = {
+    "alone": {"state": "local"},
+    "alone without a store": {},
+    "shared store": {"election": "claims", "state": "shared"},
+    "peers": {"election": "scripted", "state": "local"},
+    "peers without a store": {"election": "scripted"},
+}
+everywhere = pytest.mark.parametrize("setup", SETUPS)
+with_stores = pytest.mark.parametrize("setup", ["alone", "shared store", "peers"])
+
+
+class Peer(Node):
+    """A daemon that is its own ``PeerExchange`` in a scripted election. An old one refuses questions about rows."""
+
+    is_old = False
+
+    async def run(self):
+        if self.fleet.election == "scripted":
+            self.host.publish(FleetReport("test", ({"node_name": self.name},), exchange=self))
+        await super().run()
+
+    def list_peers(self):
+        return [node.name for node in self.fleet.nodes if node.is_running and node is not self]
+
+    async def ask(self, name, request):
+        await anyio.sleep(0.01)
+        node = [node for node in self.fleet.nodes if node.name == name][-1]
+        if not node.is_running or (node.is_old and b'"history"' in request):
+            raise OSError("refused")
+        answer = await node.snapshot().cluster_runs.answer(request)
+        assert len(answer) <= 256 * 1024
+        if node.is_old and b'"lifetime"' in answer:
+            update = messages.decode(answer, messages.Update)
+            return messages.encode(structs.replace(update, sender=structs.replace(update.sender, lifetime=None)))
+        return answer
+
+
+class Cluster(Fleet):
+    """``failures`` has the job and the minute of each first attempt that fails."""
+
+    node_class = Peer
+    failures = ()
+
+    def script(self, process):
+        if process.at and not process.attempt and (process.job, (process.at - DUE) // 60) in self.failures:
+            process.exit_code = 3
+
+
+def job(name, schedule="* * * * *", **keys):
+    return {"name": name, "command": "true", **({} if "after" in keys else {"schedule": schedule}), **keys}
+
+
+CHAIN = (job("invoice"), job("charge", after=["invoice"]), job("page", after=[{"job": "invoice", "when": "failure"}]))
+
+
+@asynccontextmanager
+async def running(setup, *jobs, failures=(), kept=None, **keys):
+    """Yield the fleet and the node to ask. In a cluster, that is the follower ``b``."""
+    fleet = Cluster(*jobs, at=DUE - 30, **SETUPS[setup], **keys)
+    fleet.failures, fleet.state_keys = failures, MappingProxyType({"maxRunsPerJob": kept} if kept else {})
+    async with fleet.running():
+        for name in "ab" if fleet.election else "a":
+            node = await fleet.start(name, wait=1)
+        yield fleet, node
+
+
+async def audit(node, **query):
+    return await ask(node, "/audit", {"from": DUE, **query})
+
+
+def list_undone(account):
+    return [(e["job"], (to_seconds(e["first"]) - DUE) // 60, e["count"], e["cause"]) for e in account["undone"]]
+
+
+@everywhere
+@virtual
+async def test_a_failure_stays_undone_with_its_child_until_it_is_repaired(setup):
+    async with running(setup, *CHAIN, failures={("invoice", 1)}) as (fleet, node):
+        await fleet.wait_until(200)
+        account = await audit(node)
+        assert (count(account), account["problems"]) == ({"done": 7, "left_out": 3, "not_done": 2}, [])
+        assert list_undone(account) == [("invoice", 1, 1, "failure"), ("charge", 1, 1, "not-admitted")]
+        parent, child = account["undone"]
+        assert (parent["text"], parent["blocks"]) == ("failed: exit 3", ["charge"])
+        assert child["text"] == "skipped: invoice failed"
+        command = "cronstable rerun invoice --scheduled-at 2027-01-15T08:01:00+00:00"
+        assert parent["repair"]["command"] == child["repair"]["command"] == command
+        assert list_undone(await audit(node, job="ch*")) == [("charge", 1, 1, "not-admitted")]
+
+        await fleet.nodes[0].do(StartRun("invoice"))
+        await anyio.sleep(3)
+        assert count(await audit(node)) == count(account)
+        await fleet.nodes[0].do(RerunOccurrence("invoice", DUE + 60))
+        await anyio.sleep(5)
+        assert count(await audit(node)) == {"done": 8, "left_out": 4}
+
+
+@everywhere
+@virtual
+async def test_what_runs_waits_or_will_be_retried_is_open(setup):
+    retry = {"retry": {"maximumRetries": 1, "initialDelay": 280}}
+    jobs = [job("long", "0 * * * *"), job("next", after=["long"]), job("again", "0 * * * *", onFailure=retry)]
+    async with running(setup, *jobs, failures={("again", 0)}) as (fleet, node):
+        fleet.script = lambda process: vars(process).update(
+            {"lasts": 300} if process.job == "long" else {"exit_code": 1}
+        )
+        await fleet.wait_until(200)
+        account = await audit(node, cuts="")
+        assert count(account) == {"open": 3}
+        assert [entry["cells"][0]["cause"] for entry in account["jobs"]] == ["running", "waiting", "retrying"]
+        runs = await ask(node, "/runs")
+        assert ([run["job"] for run in runs["running"]], [run["job"] for run in runs["runs"]]) == (["long"], ["again"])
+
+
+@pytest.mark.parametrize("setup", ["alone", "shared store"])
+@virtual
+async def test_an_outage_is_one_series_that_the_period_cuts(setup):
+    async with running(setup, *CHAIN[:2]) as (fleet, node):
+        await fleet.wait_until(90)
+        for each in fleet.nodes[::-1]:
+            await each.stop()
+        await fleet.wait_until(7290)
+        node = await fleet.start("c" if fleet.election else "a", wait=20)
+        account = await audit(node, job="invoice", **{"from": DUE + 3600, "to": DUE + 4199})
+        assert [each[:3] for each in list_undone(account)] == [("invoice", 60, 10)]
+        times = "--from 2027-01-15T09:00:00+00:00 --to 2027-01-15T09:09:00+00:00"
+        assert account["undone"][0]["repair"]["command"] == f"cronstable backfill invoice {times} --with-children"
+        whole = await ask(node, "/audit", {"since": 86_400})
+        assert count(whole) == {"done": len(fleet.starts), "not_done": 2 * 122 - len(fleet.starts)}
+        assert [entry["history"]["reason"] for entry in whole["jobs"]] == ["new", "new"]
+
+
+@with_stores
+@virtual
+async def test_an_occurrence_whose_row_is_lost_is_not_done(setup):
+    async with running(setup, job("a")) as (fleet, node):
+        await fleet.wait_until(30 * 60 + 5)
+        stream = fleet.get_contents().streams["runs/a"]
+        del stream[sorted(stream)[5]]
+        account = await audit(node)
+        assert (count(account), list_undone(account)) == ({"done": 30, "not_done": 1}, [("a", 5, 1, "no-record")])
+        assert account["undone"][0]["repair"]["command"].endswith(" --force")
+
+
+@everywhere
+@virtual
+async def test_trimmed_rows_are_unknown_and_the_end_of_the_history_is_named(setup):
+    async with running(setup, job("a", "*/2 * * * * * *"), kept=20) as (fleet, node):
+        await fleet.wait_until(299)
+        account = await audit(node)
+        (entry,) = account["jobs"]
+        assert (count(account).keys(), account["due"], entry["history"]["reason"]) == (
+            {"done", "unknown"},
+            150,
+            "trimmed",
+        )
+        assert to_seconds(entry["history"]["begins"]) == DUE + 2 * account["unknown"]
+
+
+@pytest.mark.parametrize("setup", ["alone", "alone without a store", "shared store"])
+@virtual
+async def test_a_failure_does_not_return_when_the_row_of_its_repair_is_trimmed(setup):
+    async with running(setup, job("a"), failures={("a", 0)}, kept=5) as (fleet, node):
+        await fleet.wait_until(10)
+        await node.do(RerunOccurrence("a", DUE))
+        await fleet.wait_until(3610)
+        assert count(await audit(node)).keys() == {"done", "unknown"}
+
+
+@virtual
+async def test_a_daemon_without_a_store_says_that_its_history_begins_with_its_start():
+    async with running("alone without a store", job("a")) as (fleet, node):
+        await fleet.wait_until(90)
+        await node.stop()
+        account = await audit(await fleet.start("a", wait=40))
+        history = account["jobs"][0]["history"]
+        assert (count(account), history["reason"], to_seconds(history["begins"])) == ({"done": 1}, "restart", DUE + 90)
+
+
+@with_stores
+@virtual
+async def test_edits_pauses_and_calendars_leave_nothing_undone(setup):
+    before = [job("edited", "*/5 * * * *"), job("disabled"), job("paused"), job("holiday", **{"except": ["bank"]})]
+    async with running(setup, *before, calendars={"bank": {"dates": ["2027-01-15"]}}) as (fleet, node):
+        await fleet.wait_until(310)
+        await fleet.nodes[0].do(Pause("paused", until=DUE + 450))
+        for each in fleet.nodes:
+            await each.reload(job("edited"), job("disabled", enabled=False), *before[2:], job("added"))
+        await fleet.wait_until(610)
+        entries = (await audit(node))["jobs"]
+        assert {entry["name"]: (count(entry), (entry["history"] or {}).get("reason")) for entry in entries} == {
+            "edited": ({"done": 7}, "new"),
+            "disabled": ({"done": 6}, "disabled"),
+            "paused": ({"done": 9, "left_out": 2}, None),
+            "holiday": ({}, None),
+            "added": ({"done": 5}, "new"),
+        }
+
+
+@pytest.mark.parametrize("setup", ["shared store", "peers", "peers without a store"])
+@virtual
+async def test_a_job_on_every_node_counts_for_each(setup):
+    async with running(setup, job("clean", clusterPolicy="EveryNode")) as (fleet, node):
+        fleet.script = lambda process: setattr(process, "exit_code", int((process.node, process.at) == ("a", DUE + 60)))
+        await fleet.wait_until(130)
+        await fleet.start("c")
+        await fleet.wait_until(260)
+        account = await audit(node)
+        counts = {entry["node"]: count(entry) for entry in account["jobs"]}
+        assert counts == {"a": {"done": 4, "not_done": 1}, "b": {"done": 5}, "c": {"done": 2}}
+        assert [(each["repair"]["node"], each["repair"]["note"]) for each in account["undone"]] == [
+            ("a", "send it to a")
+        ]
+
+
+@virtual
+async def test_a_dead_node_has_not_done_its_own_work_and_a_stopped_one_has_none():
+    async with running("shared store", job("clean", clusterPolicy="EveryNode")) as (fleet, node):
+        others = [await fleet.start(name) for name in "cd"]
+        await fleet.wait_until(190)
+        others[0].kill()
+        await others[1].stop()
+        await fleet.wait_until(610)
+        counts = {entry["node"]: count(entry) for entry in (await audit(node))["jobs"]}
+        assert (counts["c"], counts["d"]) == ({"done": 4, "not_done": 6, "open": 1}, {"done": 4})
+
+
+@with_stores
+@virtual
+async def test_a_store_that_does_not_answer_is_a_problem(setup):
+    async with running(setup, job("a", "*/5 * * * * * *")) as (fleet, node):
+        await fleet.wait_until(299)
+        (fleet.nodes[0] if setup == "peers" else node).state_down = True
+        account = await audit(node)
+        assert account["problems"][0].endswith("the state store does not answer")
+        assert (count(account).keys() - {"done"}, account["due"]) == ({"unknown"}, 60)
+        assert (await ask(node, "/runs"))["problems"] == account["problems"]
+
+
+@pytest.mark.parametrize(("how", "why"), [("dead", "it is not in contact"), ("old", "its version is too old")])
+@virtual
+async def test_a_peer_that_cannot_be_asked_is_a_problem(how, why):
+    async with running("peers", job("a", "*/5 * * * * * *")) as (fleet, node):
+        await fleet.wait_until(297)
+        fleet.nodes[0].kill() if how == "dead" else setattr(fleet.nodes[0], "is_old", True)
+        await anyio.sleep(2)
+        account = await audit(node)
+        assert account["problems"] == [f"a cannot be asked for its runs: {why}"]
+        assert count(account) == {"done": 20, "unknown": 40}
+
+
+@virtual
+async def test_nodes_that_nothing_connects_say_so():
+    async with Fleet(job("a"), election="claims", state="local", at=DUE - 30).running() as fleet:
+        _, follower = await fleet.start("a", wait=1), await fleet.start("b")
+        await fleet.wait_until(190)
+        account = await audit(follower)
+        assert count(account) == {"unknown": 4}
+        assert "only this node's runs" in account["problems"][0]
+
+
+@virtual
+async def test_long_histories_of_a_peer_arrive_in_pages():
+    async with running("peers", *(job(name, "0 0 1 1 *") for name in "xyz")) as (fleet, node):
+        for name, size in (("x", 1500), ("y", 3), ("z", 900)):
+            for at in range(DUE - 2000, DUE - 2000 + size):
+                row = RunRecord(RunKey(f"{name}{at}", name, at), Outcome.SUCCESS, 0, at, at + 0.5, 0.5)
+                fleet.add_record(f"runs/{name}", encode_run(row, "a"))
+        await anyio.sleep(3)
+        account = await ask(node, "/audit", {"since": 3600})
+        assert [count(entry) for entry in account["jobs"]] == [{"done": 1500}, {"done": 3}, {"done": 900}]
+
+
+@virtual
+async def test_a_cell_has_its_worst_occurrence():
+    async with running("alone", job("a"), failures={("a", 1)}) as (fleet, node):
+        await fleet.wait_until(310)
+        cells = (await audit(node, cuts=f"{DUE + 180},{DUE + 181},{DUE + 200}"))["jobs"][0]["cells"]
+        shown = [(cell["index"], cell["standing"], cell["due"], cell["run_id"]) for cell in cells]
+        ids = [start.run_id for start in fleet.starts]
+        assert shown == [(0, "not_done", 3, ids[1]), (1, "done", 1, ids[3]), (3, "done", 2, ids[5])]
+
+
+@virtual
+async def test_a_paused_job_is_repaired_by_a_manual_run():
+    async with running("alone", job("-a b"), failures={("-a b", 0)}) as (fleet, node):
+        await fleet.wait_until(10)
+        await node.do(Pause("-a b", until=DUE + 450))
+        (undone,) = (await audit(node))["undone"]
+        assert undone["repair"]["command"] == "cronstable run --scheduled-at 2027-01-15T08:00:00+00:00 -- '-a b'"
+        fleet.failures = ()
+        await node.do(StartRun("-a b", scheduled_at=DUE))
+        await anyio.sleep(1)
+        assert count(await audit(node)) == {"done": 1}
+
+
+@everywhere
+@virtual
+async def test_the_list_of_runs_is_filtered_and_paged(setup):
+    async with running(setup, *CHAIN, failures={("invoice", 1), ("invoice", 3)}) as (fleet, node):
+        await fleet.wait_until(310)
+
+        async def find(**query):
+            runs = (await ask(node, "/runs", query))["runs"]
+            return [(run["job"], (to_seconds(run["scheduled_at"]) - DUE) // 60) for run in runs]
+
+        assert await find(outcome="failure") == [("invoice", 3), ("invoice", 1)]
+        assert await find(outcome="failure,missed", to=DUE + 179) == [("invoice", 1)]
+        assert await find(job="p*", outcome="success", since=180) == [("page", 3)]
+        assert await find(run=fleet.starts[0].run_id) == [("invoice", 0)]
+        assert await find(node="b") == []
+        whole, pages = await ask(node, "/runs"), [await ask(node, "/runs", {"limit": 4})]
+        while pages[-1]["next"]:
+            pages.append(await ask(node, "/runs", {"limit": 4, "before": pages[-1]["next"]}))
+        assert (len(whole["runs"]), whole["next"]) == (18, None)
+        assert [run for page in pages for run in page["runs"]] == whole["runs"]
+
+
+@pytest.mark.parametrize(
+    ("path", "query", "status", "text"),
+    [
+        ("/audit", {"since": 367 * 86_400}, 400, "at most 366 days"),
+        ("/audit", {"since": 5, "from": DUE}, 400, "not both"),
+        ("/audit", {"from": DUE + 999}, 400, "in the future"),
+        ("/audit", {"from": DUE - 99, "to": DUE - 100}, 400, "ends before"),
+        ("/audit", {"from": "2027-01-15T02:30"}, 400, "with its offset"),
+        ("/audit", {"to": "9" * 5000}, 400, "with its offset"),
+        ("/audit", {"cuts": "2,1"}, 400, "ascending"),
+        ("/audit", {"cuts": "1,x"}, 400, "ascending"),
+        ("/audit", [("job", "a"), ("job", "b*")], 404, "no job matches 'b*'"),
+        ("/runs", {"outcome": "failed"}, 400, "one of success"),
+        ("/runs", {"before": "nan_1"}, 400, "earlier answer"),
+    ],
+)
+@virtual
+async def test_a_bad_request_is_refused_without_a_read(path, query, status, text):
+    async with running("alone", job("a")) as (fleet, node):
+        calls = len(fleet.state_calls)
+        with pytest.raises(ApiError) as refusal:
+            await ask(node, path, query)
+        assert (refusal.value.status, text in refusal.value.reason, len(fleet.state_calls)) == (status, True, calls)
