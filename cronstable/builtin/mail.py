@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping
@@ -28,7 +29,8 @@ if TYPE_CHECKING:
     from email.message import EmailMessage
     from ssl import SSLContext
 
-    from cronstable.api import Host, Message, Notifier
+    from cronstable.api import Host, Message, NotDelivered, Notifier
+    from cronstable.builtin.smtp_errors import SmtpSession
     from cronstable.builtin.templating import Templates
 
 SMTP_TIMEOUT: Final[Seconds] = 30.0
@@ -193,6 +195,9 @@ class Mail:
         self._plain = plain
         self._html = html
         self._tls = _create_tls_context() if settings.validate_certs and (settings.tls or settings.starttls) else None
+        # These two differ in the copy that resends a mail to its deferred recipients.
+        self._recipients = settings.receivers
+        self._refusals: tuple[str, ...] = ()
 
     async def send(self, message: Message) -> str:
         """Send the message as one mail, unless it reports a success with an empty body."""
@@ -259,7 +264,7 @@ class Mail:
             replies, words = await aiosmtplib.send(
                 mail,
                 sender=getaddresses([settings.sender])[0][1],
-                recipients=list(settings.receivers),
+                recipients=list(self._recipients),
                 hostname=settings.server,
                 port=settings.port,
                 username=username,
@@ -278,12 +283,22 @@ class Mail:
         except (aiosmtplib.SMTPException, OSError) as error:
             is_final = isinstance(error, aiosmtplib.SMTPResponseException) and not 400 <= error.code < 500
             raise NotDelivered(session.describe_error(error), retry=not is_final) from None
-        if refused:
-            reason = "; ".join(session.describe_refusal(name, *reply, "check `to`") for name, reply in refused.items())
-            if refused.keys() != set(settings.receivers):
-                raise NotDelivered(f"{reason}; the other recipients got the mail", partial=True)
-            raise NotDelivered(reason, retry=any(code < 500 for code, _ in refused.values()))
-        return f'{session.address} took the mail for {", ".join(settings.receivers)}: "{session.quote(words)}"'
+        if refused or self._refusals:
+            raise self._describe_refusals(session, refused)
+        return f'{session.address} took the mail for {", ".join(self._recipients)}: "{session.quote(words)}"'
+
+    def _describe_refusals(self, session: SmtpSession, refused: Mapping[str, tuple[int, str]]) -> NotDelivered:
+        """Return the error for refused recipients. Only those with a temporary code are tried again."""
+        from cronstable.api import NotDelivered
+
+        texts = {address: session.describe_refusal(address, *reply, "check `to`") for address, reply in refused.items()}
+        rest = copy.copy(self)
+        rest._recipients = tuple(address for address, (code, _) in refused.items() if code < 500)
+        rest._refusals += tuple(texts[address] for address, (code, _) in refused.items() if code >= 500)
+        is_partial = len(rest._recipients) + len(rest._refusals) < len(set(self._settings.receivers))
+        reason = "; ".join([*self._refusals, *texts.values(), *["the other recipients got the mail"] * is_partial])
+        is_deferred = bool(rest._recipients)
+        return NotDelivered(reason, retry=is_deferred, partial=is_partial, rest=rest if is_deferred else None)
 
 
 def _create_tls_context() -> SSLContext:

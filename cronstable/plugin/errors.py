@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from cronstable.model.clock import Seconds
 from cronstable.model.finding import Problem
+
+if TYPE_CHECKING:
+    from cronstable.plugin.contract.notifier import Notifier
 
 
 class PluginError(Exception):
@@ -28,12 +32,20 @@ class NotDelivered(Exception):
 
     ``retry`` means that another attempt may succeed. ``after`` is the delay that the recipient requested.
     ``partial`` means that some recipients got the message, so an alert must not be sent again.
+    ``rest`` is a notifier for only those recipients who may still get the message. The host tries it for 24 hours.
     """
 
     def __init__(
-        self, reason: str, *, retry: bool = False, after: Seconds | None = None, partial: bool = False
+        self,
+        reason: str,
+        *,
+        retry: bool = False,
+        after: Seconds | None = None,
+        partial: bool = False,
+        rest: Notifier | None = None,
     ) -> None:
         super().__init__(reason)
         self.retry = retry
         self.after = after
         self.partial = partial
+        self.rest = rest

@@ -11,11 +11,12 @@ from msgspec import Struct
 
 from cronstable.cli.alert_test.destinations import Destination, Samples
 from cronstable.config.report_sections import ADDRESS_KEYS
+from cronstable.engine.reporting.descriptions import describe_error
 from cronstable.engine.reporting.reports import CREATE_TIMEOUT, SEND_TIMEOUT, TIMEOUT_MARGIN
 from cronstable.plugin.connection import redact_urls
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import ClosesIncidents, HasReceivers, HasSendTimeout, Message, Notifier
-from cronstable.plugin.errors import InvalidSettings, NotDelivered, PluginError
+from cronstable.plugin.errors import NotDelivered, PluginError
 from cronstable.plugin.manager import load_factory
 from cronstable.plugin.secret import SecretSource
 
@@ -92,7 +93,4 @@ async def _try(
 
 
 def _describe_error(error: Exception) -> str:
-    """Describe an error. The text of an unexpected one is omitted, because it may contain a secret."""
-    if isinstance(error, NotDelivered | InvalidSettings | PluginError | OSError):
-        return redact_urls(str(error), paths=True) or type(error).__name__
-    return f"{type(error).__name__} in the notifier"
+    return redact_urls(str(error) if isinstance(error, PluginError) else describe_error(error), paths=True)

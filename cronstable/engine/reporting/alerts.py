@@ -6,7 +6,7 @@ message which was lost with its node or refused by its receiver is sent again.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from itertools import count
 from typing import Final
@@ -20,6 +20,7 @@ from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.journal.recent_runs import RecentRuns
 from cronstable.engine.reporting.incidents import PREFIX, Change, Incidents
+from cronstable.engine.reporting.inherited_pages import InheritedPages
 from cronstable.engine.reporting.reports import Reports
 from cronstable.engine.reporting.rules.alerts import (
     AlertPolicy,
@@ -79,6 +80,9 @@ class Alerts(RunObserver):
             limit=QUEUE_LIMIT,
         )
         self._incidents = Incidents(state=self._state, clock=self._host.clock)
+        self._pages = InheritedPages(
+            current=self._current, state=self._state, reports=self._reports, queue=self._queue, host=self._host
+        )
 
     async def finish(self) -> None:
         """Wait briefly for queued updates at shutdown."""
@@ -103,6 +107,8 @@ class Alerts(RunObserver):
     def on_report(self, report: Report) -> None:
         """Count the success or failure that a report is about."""
         job, event = self._gate.jobs.get(report.job.name, report.job), report.event
+        if event == "onSuccess":
+            self._pages.note_success(report)
         policy = _find_policy(job)
         if policy is None or event == "onLate":
             return
@@ -125,6 +131,9 @@ class Alerts(RunObserver):
 
         self._submit(self._name_incident(job), change, record, job)
 
+    def on_restored(self, job: str, rows: Sequence[RunRecord]) -> None:
+        self._pages.note_rows(job, rows)
+
     def on_missed(self, job: Job, record: RunRecord) -> None:
         self.count_missed(job, record, self._recent.count_new(record))
 
@@ -143,10 +152,12 @@ class Alerts(RunObserver):
 
     def list_failing(self) -> list[str]:
         """Return the jobs that have an open incident, as far as this node knows."""
-        return [incident.job for incident in self._incidents.known.values() if incident.kind != "recovered"]
+        alerted = (incident.job for incident in self._incidents.known.values() if incident.kind != "recovered")
+        return [*alerted, *self._reports.pages.list_jobs()]
 
     def note_runs_elsewhere(self, job: Job, last: LastRun | None) -> None:
         """End a job's incident if a node that does not share it has had a success since."""
+        self._pages.note_last_run(job, last)
         incident = None if _find_only_node(job) else self._incidents.known.get(self._name_incident(job))
         is_open = incident is not None and incident.kind != "recovered"
         if (

@@ -13,10 +13,11 @@ from __future__ import annotations
 import json
 import math
 from collections import deque
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from typing import cast
 from urllib.parse import quote
 
 import anyio
@@ -27,16 +28,19 @@ from msgspec import Struct, field, structs
 from cronstable.config.current import Current
 from cronstable.config.report_sections import ADDRESS_KEYS, owns_mask_key, parse_notifier_settings
 from cronstable.engine.journal.observer import Observers, RunObserver
+from cronstable.engine.reporting.descriptions import describe_error, describe_message, name_event
+from cronstable.engine.reporting.rules.pages import OpenPages
 from cronstable.engine.reporting.rules.resending import KEEP_TRYING, LIMIT, Backlog
 from cronstable.engine.reporting.rules.undelivered import ReportRoute, Undelivered
 from cronstable.model.clock import Seconds
 from cronstable.model.events import UndeliveredReport
-from cronstable.model.hooks import FAILURE_EVENTS
+from cronstable.model.hooks import FAILURE_EVENTS, JobEvent
 from cronstable.model.job import MASK_KEY, Job, Json
 from cronstable.model.output import choose_output, discard_output, fit_into_queue, shorten_output
 from cronstable.plugin.connection import redact_urls
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import (
+    ClosesIncidents,
     HasReceivers,
     HasSendTimeout,
     HealthChange,
@@ -99,11 +103,20 @@ class _QueuedMessage(Struct, eq=False):
     is_delivered: bool = False  # to some recipients at least
     may_overtake: bool = False  # the job's oldest report in the backlog was tried first, in vain
     met_limit: bool = False  # a try has failed at a limit of processes, threads, files or memory
+    is_closing: bool = False  # it only closes the job's incident in a paging service
+    rest: Notifier | None = None  # sends it to only the recipients who still lack it
     copies: _Copies = field(default_factory=_Copies)
 
     @property
     def is_alert(self) -> bool:
         return isinstance(self.message, Report) and self.message.alert is not None
+
+    @property
+    def is_kept(self) -> bool:
+        """Whether it moves to the backlog after a temporary error."""
+        # ``Alerts`` resends an alert only until its first receiver has it.
+        is_owed = self.is_closing or self.rest is not None or (self.chain[2] is not None and self.is_alert)
+        return is_owed or self.met_limit or _as_failure_report(self.message) is not None
 
     @property
     def backlog_key(self) -> str:
@@ -151,11 +164,13 @@ class Reports(RunObserver):
         self._idle = anyio.Event()
         self._is_finishing = False
         self._undelivered = Undelivered()
+        self.pages = OpenPages()
         self.counts: dict[str, NotifierCounts] = {name: NotifierCounts() for name in self._notifiers}
 
     def load(self) -> None:
         """Forget the parsed reporter sections, after a reload."""
         self._settings.clear()
+        self.pages.forget(self._current.jobs)
 
     @property
     def undelivered(self) -> tuple[UndeliveredReport, ...]:
@@ -166,7 +181,22 @@ class Reports(RunObserver):
 
     def on_report(self, report: Report) -> None:
         """Queue a report for the reporters that the job configures for its event."""
-        self._submit(report, _get_sections(report.job, report.event), report.job.name)
+        self.send_to(report, _get_sections(report.job, report.event))
+        if report.event == "onSuccess":
+            self.close_incidents(report, self.pages.close(report.record))
+
+    def has_pager(self, job: Job, events: Sequence[JobEvent] = (*FAILURE_EVENTS, "onLate")) -> bool:
+        """Return True if one of these hooks has a reporter that closes incidents."""
+        return bool(self._list_pagers(job, events))
+
+    def close_incidents(self, success: Report, events: Sequence[JobEvent]) -> None:
+        """Queue the closing of the incidents that these hooks may have opened."""
+        for key, section in self._list_pagers(success.job, events).items():
+            # The message of `onSuccess` closes the incident too.
+            if key not in self._list_pagers(success.job, ["onSuccess"]):
+                report, now = replace(success, record=discard_output(success.record)), self._clock.now().boot
+                entry = _QueuedMessage(report, (success.job.name, key[0], None), lambda: None, now, is_closing=True)
+                self._enqueue(self._open_target(key[0], section), entry)
 
     def list_reporters(self, report: Report) -> list[str]:
         """Return the names of the reporters that a report goes to."""
@@ -176,6 +206,8 @@ class Reports(RunObserver):
         """Queue a report for some of its reporters."""
         sections = _get_sections(report.job, report.event)
         self._submit(report, {name: sections.get(name) for name in reporters}, report.job.name)
+        if report.event != "onSuccess" and self.has_pager(report.job, [report.event]):
+            self.pages.open(report.record, [report.event], is_own=True)
 
     def send_alert(self, report: Report, sections: Json, on_delivered: Callable[[str], None]) -> None:
         """Queue an alert. ``on_delivered`` receives the name of each reporter that has delivered it or is off."""
@@ -183,7 +215,7 @@ class Reports(RunObserver):
 
     def announce(self, message: LeaderChange | QuorumLoss | HealthChange) -> None:
         """Queue a node's event for the reporters in the ``notify`` section, if it selects the event."""
-        if self.is_selected(_name_event(message)):
+        if self.is_selected(name_event(message)):
             self._submit(message, self._current.config.sections.get("notify", {}).get("report"), "")
 
     def is_selected(self, event: str) -> bool:
@@ -210,7 +242,7 @@ class Reports(RunObserver):
             for entry in chain:
                 self.counts[name].failed += 1
                 self._log.warning(
-                    "%s: %s may not have been notified: the daemon is stopping", _describe_message(entry.message), name
+                    "%s: %s may not have been notified: the daemon is stopping", describe_message(entry.message), name
                 )
 
     # -- queues -------------------------------------------------------------------------------------------------------
@@ -233,6 +265,16 @@ class Reports(RunObserver):
                 self._enqueue(self._open_target(name, selected[name]), entry)
             elif isinstance(section, Mapping) and name in self._notifiers:
                 on_delivered(name)
+
+    def _list_pagers(self, job: Job, events: Sequence[JobEvent]) -> dict[tuple[str, str], Mapping[str, Json]]:
+        """Return the distinct sections of these hooks whose notifiers close incidents."""
+        return {
+            _identify_section(name, section): section
+            for event in events
+            for name, section in _get_sections(job, event).items()
+            if name in self._notifiers and self._notifiers[name].descriptor.closes_incidents
+            if isinstance(section, Mapping) and self._parse(name, section) is not None
+        }
 
     def _add_advice(self, report: Report) -> Report:
         config, name = self._current.config, report.job.name
@@ -296,7 +338,7 @@ class Reports(RunObserver):
     def _drop(self, target: _Target, entry: _QueuedMessage, why: str) -> None:
         target.queue.remove(entry)
         self._mark_done(entry)
-        counts, subject = self.counts[target.name], _describe_message(entry.message)
+        counts, subject = self.counts[target.name], describe_message(entry.message)
         counts.dropped += 1
         self._show_failure(target, entry, f"it was dropped, because {why}", is_retrying=False)
         self._log.warning("%s: %s was not notified, %s (%d dropped)", subject, target.name, why, counts.dropped)
@@ -341,20 +383,20 @@ class Reports(RunObserver):
             entry.may_overtake = not await self._send_again(target, older)
             return
         target.queue.remove(entry)
+        # An incident opens and closes only in order.
+        waiting = target.backlog.list_waiting(key)
+        is_held = bool(waiting) and any(each.is_closing for each in (entry, *waiting))
         try:
-            reason, is_temporary = await self._deliver(target, entry, ATTEMPTS)
+            reason, is_temporary = (None, True) if is_held else await self._deliver(target, entry, ATTEMPTS)
         finally:
             self._mark_done(entry)
-        # ``Alerts`` resends an alert only until its first receiver has it.
-        report, is_copy = entry.message, target.receiver is not None
-        is_kept = entry.met_limit or _as_failure_report(report) is not None or (is_copy and entry.is_alert)
-        is_retrying = is_temporary and is_kept
+        report, is_retrying = entry.message, is_held or (is_temporary and entry.is_kept)
         if reason is not None:
             self.counts[target.name].failed += 1
-            self._log.error("%s: %s could not be told: %s", _describe_message(entry.message), target.name, reason)
+            self._log.error("%s: %s could not be told: %s", describe_message(entry.message), target.name, reason)
             self._show_failure(target, entry, reason, is_retrying=is_retrying)
         if is_retrying:
-            self._log.info("%s: %s is tried for %g h", _describe_message(report), target.name, KEEP_TRYING / 3600)
+            self._log.info("%s: %s is tried for %g h", describe_message(report), target.name, KEEP_TRYING / 3600)
             if isinstance(report, Report):
                 entry.message = replace(report, record=shorten_output(report.record))
             if (evicted := target.backlog.add(key, entry, self._clock.now().boot)) is not None:
@@ -365,7 +407,7 @@ class Reports(RunObserver):
     async def _send_again(self, target: _Target, entry: _QueuedMessage) -> bool:
         """Resend a report from the backlog once. Return True if it has left the backlog."""
         job = entry.backlog_key
-        if await self._reroute(target, entry):
+        if not entry.is_delivered and await self._reroute(target, entry):
             target.backlog.remove_oldest(job, self._clock.now().boot)
             return True
         reason, is_temporary = await self._deliver(target, entry, 1)
@@ -376,7 +418,7 @@ class Reports(RunObserver):
             return False
         target.backlog.remove_oldest(job, now)
         if reason is None:
-            self._log.info("%s: %s was told after all", _describe_message(entry.message), target.name)
+            self._log.info("%s: %s was told after all", describe_message(entry.message), target.name)
             self._end(entry)
         else:
             self._give_up(target, entry, reason)
@@ -392,6 +434,7 @@ class Reports(RunObserver):
         if section == target.section and not await self._is_gone(target):
             return False
         entry.copies.receivers.discard(target.receiver)
+        entry.rest = None
         self._undelivered.clear(_find_route(entry), target.key)
         self._enqueue(self._open_target(target.name, section), entry)
         return True
@@ -405,7 +448,7 @@ class Reports(RunObserver):
         return is_gone
 
     def _give_up(self, target: _Target, entry: _QueuedMessage, why: str) -> None:
-        self._log.error("%s: %s is not tried again: %s", _describe_message(entry.message), target.name, why)
+        self._log.error("%s: %s is not tried again: %s", describe_message(entry.message), target.name, why)
         self._show_failure(target, entry, why, is_retrying=False)
         self._end(entry)
 
@@ -437,18 +480,18 @@ class Reports(RunObserver):
         except Exception as error:  # noqa: BLE001 - the factory and its notifier come from a plugin
             is_limit = isinstance(error, TimeoutError) or is_resource_limit(error)
             entry.met_limit |= is_limit
-            return _describe_error(error), is_limit
+            return describe_error(error), is_limit
         attempt, is_copied = 1, isinstance(notifier, HasReceivers) and target.receiver is None
         while True:
             reason, pause = await self._send_once(
                 partial(self._send, target, notifier, entry), entry, deadline, attempt
             )
             if reason is None:
-                self.counts[target.name].sent += not is_copied
+                self.counts[target.name].sent += not (is_copied or entry.is_closing)
                 self._undelivered.clear(_find_route(entry), target.key)
             if pause is None or pause == math.inf or attempt == attempts:
-                return reason, pause is not None and not entry.is_delivered
-            subject = _describe_message(entry.message)
+                return reason, pause is not None and (entry.rest is not None or not entry.is_delivered)
+            subject = describe_message(entry.message)
             self._log.info("%s: %s: %s; retrying in %.1f s", subject, target.name, reason, pause)
             self._show_failure(target, entry, str(reason), is_retrying=True)
             await self._clock.sleep(pause)
@@ -467,8 +510,10 @@ class Reports(RunObserver):
         return target.notifier
 
     async def _send(self, target: _Target, notifier: Notifier, entry: _QueuedMessage) -> None:
-        if not isinstance(notifier, HasReceivers):
-            await notifier.send(entry.message)
+        if entry.rest is not None or not isinstance(notifier, HasReceivers):
+            await (entry.rest or notifier).send(entry.message)
+        elif target.receiver is not None and entry.is_closing:
+            await cast(ClosesIncidents, notifier).close_incident(target.receiver, entry.message)
         elif target.receiver is not None:
             await notifier.send_to(target.receiver, entry.message)
         else:
@@ -496,7 +541,7 @@ class Reports(RunObserver):
                 await send()
                 return None, None
             except Exception as error:  # noqa: BLE001 - a notifier comes from a plugin
-                return _describe_error(error), self._note_failure(entry, error, backoff)
+                return describe_error(error), self._note_failure(entry, error, backoff)
         assert limit.cancelled_caught
         return f"timed out after {deadline:g} s", math.inf
 
@@ -505,6 +550,7 @@ class Reports(RunObserver):
         refusal = error if isinstance(error, NotDelivered) else NotDelivered("", retry=isinstance(error, OSError))
         is_limit = is_resource_limit(error) or (refusal.retry and is_out_of_files(self._host.fs))
         entry.met_limit |= is_limit
+        entry.rest = refusal.rest or entry.rest
         if refusal.partial:
             entry.is_delivered = True
             entry.on_delivered()
@@ -532,28 +578,4 @@ def _as_failure_report(message: Message) -> Report | None:
 
 def _find_route(entry: _QueuedMessage) -> ReportRoute:
     message = entry.message
-    return ReportRoute(message.job.name if isinstance(message, Report) else None, _name_event(message), entry.chain[1])
-
-
-def _name_event(message: Message) -> str:
-    match message:
-        case Report():
-            return "alert" if message.alert else message.event
-        case LeaderChange():
-            return "leader_change"
-        case QuorumLoss():
-            return "quorum_loss"
-        case HealthChange():
-            return message.event
-
-
-def _describe_message(message: Message) -> str:
-    """Return the subject of a message for a log line."""
-    return f"{f'job {message.job.name}' if isinstance(message, Report) else 'notify'}: {_name_event(message)}"
-
-
-def _describe_error(error: Exception) -> str:
-    """Describe an error for the log. The text of an unexpected error is omitted, because it may contain a secret."""
-    is_known = isinstance(error, NotDelivered | InvalidSettings | OSError)
-    text = (str(error) or type(error).__name__) if is_known else f"{type(error).__name__} in the notifier"
-    return f"{text} (at a limit of processes, open files or memory)" if is_resource_limit(error) else text
+    return ReportRoute(message.job.name if isinstance(message, Report) else None, name_event(message), entry.chain[1])

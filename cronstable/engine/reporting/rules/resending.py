@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Final, Generic, TypeVar
 
 from cronstable.model.clock import Seconds
@@ -43,6 +43,10 @@ class Backlog(Generic[T]):
     def get_oldest(self, job: str) -> T | None:
         """Return the job's report that is tried next."""
         return self._waiting[job][0] if job in self._waiting else None
+
+    def list_waiting(self, job: str) -> Collection[T]:
+        """Return the job's reports, oldest first."""
+        return self._waiting.get(job, ())
 
     def find_next(self) -> tuple[float, T | None]:
         """Return the time of the next try, and its report."""

@@ -1,0 +1,32 @@
+"""Names messages and the errors of notifiers, for the log and the API."""
+
+from __future__ import annotations
+
+from cronstable.plugin.contract.notifier import HealthChange, LeaderChange, Message, QuorumLoss, Report
+from cronstable.plugin.errors import InvalidSettings, NotDelivered
+from cronstable.system.resource_limits import is_resource_limit
+
+
+def name_event(message: Message) -> str:
+    """Return the hook or the event that a message is for."""
+    match message:
+        case Report():
+            return "alert" if message.alert else message.event
+        case LeaderChange():
+            return "leader_change"
+        case QuorumLoss():
+            return "quorum_loss"
+        case HealthChange():
+            return message.event
+
+
+def describe_message(message: Message) -> str:
+    """Return the subject of a message for a log line."""
+    return f"{f'job {message.job.name}' if isinstance(message, Report) else 'notify'}: {name_event(message)}"
+
+
+def describe_error(error: Exception) -> str:
+    """Describe an error for the log. The text of an unexpected error is omitted, because it may contain a secret."""
+    is_known = isinstance(error, NotDelivered | InvalidSettings | OSError)
+    text = (str(error) or type(error).__name__) if is_known else f"{type(error).__name__} in the notifier"
+    return f"{text} (at a limit of processes, open files or memory)" if is_resource_limit(error) else text
