@@ -57,6 +57,13 @@ class Destination(Struct):
         """Return the settings for the reporter's factory, or None if the section has no recipient."""
         return parse_notifier_settings(self.provided.descriptor, self.section)
 
+    def has_recipient(self) -> bool:
+        """Return False for a section that is incomplete, such as one that only holds defaults."""
+        try:
+            return self.parse() is not None
+        except Exception:  # noqa: BLE001 - validation skips a section with an empty address; sending names the problem
+            return True
+
     def describe(self) -> str:
         """Return the reporter and its place, such as ``mail (onFailure of backup and 2 more jobs)``."""
         places = []
@@ -82,7 +89,7 @@ def list_destinations(
                 identity = _identify(notifiers[name].descriptor, section)
                 users = found.setdefault(identity, Destination(notifiers[name], section)).users.setdefault(key, [])
                 users += [] if job is None else [job]
-    return [each for each in found.values() if each.parse() is not None]
+    return [each for each in found.values() if each.has_recipient()]
 
 
 def _list_report_blocks(jobs: Sequence[Job], notify: Section) -> Iterator[tuple[str, Job | None, Section]]:

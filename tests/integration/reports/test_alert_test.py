@@ -102,7 +102,7 @@ def test_a_terminal_is_asked_before_a_command_runs(run, tmp_path, typed, options
 
 
 def test_a_test_that_can_send_nothing_fails(run):
-    code, text = run({"notify": hook(webhook={"url": {"fromEnvVar": "NOT_SET_ANYWHERE"}})})
+    code, text = run({"notify": hook(webhook={"url": {"fromEnvVar": "NOT_SET_ANYWHERE"}, "body": "{{"})})
     assert (code, "the reporter is off" in text) == (1, True)
     assert "there is no reporter to test" in str(run({})[0])
     assert "there is no job 'aa'; did you mean 'a'?" in str(run({}, "aa")[0])
