@@ -1,5 +1,8 @@
 # The public names of cronstable.api. Type checkers read this file, and so does api.py at run time.
 
+from cronstable.config.zones import find_local_zone as find_local_zone
+from cronstable.config.zones import find_zone as find_zone
+from cronstable.configured_store import ConfiguredStore as ConfiguredStore
 from cronstable.cron.describe import describe as describe
 from cronstable.cron.exclusions import Exclusion as Exclusion
 from cronstable.cron.exclusions import NamedCalendar as NamedCalendar

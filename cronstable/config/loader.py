@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os.path
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -58,15 +58,23 @@ _UNKNOWN_SCHEDULE: Final = "@daily"
 
 
 def load(
-    path: str, *, plugins: Plugins, environ: Mapping[str, str], hostname: str, now: float, offline: bool = False
+    path: str,
+    *,
+    plugins: Plugins,
+    environ: Mapping[str, str],
+    hostname: str,
+    now: float,
+    offline: bool = False,
+    make_reader: Callable[[Findings], Reader] = Reader,
 ) -> LoadResult:
     """Load the file or directory ``path`` and its includes. Invalid input gives findings, never an exception.
 
     ``environ`` supplies ``${VAR}`` values and secrets. ``hostname`` is the default node name. ``now`` is the Unix time,
     for warnings about dates. ``offline`` turns what this machine lacks into notes. Such a result must not be run.
+    ``make_reader`` can select a part of the files.
     """
     findings = Findings(offline)
-    reader = Reader(findings)
+    reader = make_reader(findings)
     composed = compose(plugins)
     if composed.conflicts:
         for message in composed.conflicts:

@@ -1,7 +1,6 @@
 """Runs today's daemon and state commands on a store that holds a recording."""
 
 import asyncio
-import gc
 from contextlib import ExitStack, chdir, contextmanager
 from datetime import datetime
 from pathlib import Path
@@ -27,8 +26,6 @@ def open_store(name, directory, free_ports):
     """Yield the empty store ``name``, with ``directory`` as the working directory."""
     with chdir(directory), ExitStack() as stack:
         yield STORES[name](stack, free_ports)
-    # The state commands leave their connections to etcd to the end of the process.
-    gc.collect()
 
 
 def read_time(text):

@@ -1,6 +1,7 @@
 """Tests that the data written by release e49558c still opens. ``record.sh`` recorded it; never edit ``data/``."""
 
 import json
+import logging
 import shutil
 from pathlib import Path
 from urllib.parse import unquote
@@ -9,7 +10,8 @@ import anyio
 import pytest
 from click.testing import CliRunner
 
-from cronstable.cli.state.commands import load_store_spec, open_store, state_command
+from cronstable.api import ConfiguredStore
+from cronstable.cli.state.commands import state_command
 from cronstable.config import load
 from cronstable.engine.claims.rules import records as claim_records
 from cronstable.engine.gate.rules import pauses
@@ -38,10 +40,10 @@ def working_copy(memory_path, monkeypatch):
 
 def read_streams(prefix=""):
     """Return the decoded records by stream name, read through the filesystem store."""
-    spec = load_store_spec(CONFIG)
+    configured = ConfiguredStore(CONFIG)
 
     async def read():
-        async with open_store(spec) as (store, _):
+        async with configured.open(logging.getLogger()) as (store, _):
             names = await store.streams(prefix)
             return {name: [records.decode(record.data) for record in await store.read(name)] for name in names}
 

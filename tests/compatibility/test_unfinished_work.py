@@ -165,7 +165,6 @@ def expect_continuation(name, released):
     run_state_command("check")
 
 
-@pytest.mark.filterwarnings("ignore::ResourceWarning")  # See `open_store`.
 @pytest.mark.parametrize("name", NAMES)
 def test_a_daemon_continues_the_work_of_the_release(name, store, data, released):
     store.load(released["contents"])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 import os
 import time
 from collections.abc import Callable, Coroutine
@@ -13,7 +14,7 @@ import anyio
 import pytest
 from click.testing import CliRunner, Result
 
-from cronstable.api import Held, Holder, StateStore
+from cronstable.api import ConfiguredStore, Held, Holder, StateStore
 from cronstable.cli.state import archive
 from cronstable.cli.state import commands as command
 from cronstable.cli.state.copy import find_missing
@@ -31,17 +32,17 @@ class StoreDirectory:
     def __init__(self, directory: Path) -> None:
         directory.mkdir()
         self.root = directory / "state" / "default"
-        self.spec: command.StoreSpec | None = None
+        self.configured: ConfiguredStore | None = None
         self.config = directory / "c.yaml"
         self.config.write_text(f"state:\n  path: {directory / 'state'}\n")
 
     def do(self, work: Callable[[StateStore], Coroutine[Any, Any, T]]) -> T:
         """Work on the store as a daemon would."""
 
-        spec = self.spec = self.spec or command.load_store_spec(str(self.config))
+        configured = self.configured = self.configured or ConfiguredStore(self.config)
 
         async def main() -> T:
-            async with command.open_store(spec) as (store, _):
+            async with configured.open(logging.getLogger()) as (store, _):
                 return await work(store)
 
         return anyio.run(main)

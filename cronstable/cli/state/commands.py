@@ -3,37 +3,33 @@
 from __future__ import annotations
 
 import json
+import logging
 import os
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from contextlib import contextmanager
 from functools import partial
-from typing import Final, TypeAlias, cast
+from typing import Final, TypeAlias
 
 import anyio
 import click
-from msgspec import Struct
 
-from cronstable.cli.loading import create_loader, load_plugins_and_warn, print_findings, warn
-from cronstable.cli.offline_host import create_host
 from cronstable.cli.registry import DEFAULT_CONFIG
 from cronstable.cli.state import archive
 from cronstable.cli.state import copy as copying
 from cronstable.cli.state.check import find_damage
-from cronstable.config.model import StateConfig
+from cronstable.configured_store import ConfiguredStore
 from cronstable.engine.state.garbage_collection import Deleted, GarbageScan
 from cronstable.engine.state.rules.retention import Retention, find_former_nodes
-from cronstable.model.clock import Seconds
 from cronstable.model.lease import StoreUnavailable
 from cronstable.model.printable import format_count
 from cronstable.plugin.contract.state_store import StateStore, StoreInfo, Topology
-from cronstable.plugin.descriptors import StateStoreBackend
-from cronstable.plugin.manager import Provided, load_factory
+from cronstable.plugin.errors import InvalidSettings
 from cronstable.system.clock import SystemClock
 
-CLOSE_TIMEOUT: Final[Seconds] = 5.0
+_log: Final = logging.getLogger("cronstable")
 
-Work: TypeAlias = Callable[[StateStore, StoreInfo, StateConfig], Awaitable[None]]
+Work: TypeAlias = Callable[[StateStore, StoreInfo, ConfiguredStore], Awaitable[None]]
 
 _config = click.option(
     "-c", "--config", metavar="PATH", default=DEFAULT_CONFIG, show_default=True, help="The configuration of the store."
@@ -65,7 +61,7 @@ def state_command(context: click.Context, config: str, as_json: bool) -> None:
 def info_command(config: str, as_json: bool) -> None:
     """Show the store's backend, location, scope and contents."""
 
-    async def work(store: StateStore, info: StoreInfo, state: StateConfig) -> None:
+    async def work(store: StateStore, info: StoreInfo, configured: ConfiguredStore) -> None:
         streams, documents = await store.streams(), await store.documents()
         kinds = Counter(name.partition("/")[0] for name in streams)
         if as_json:
@@ -90,7 +86,7 @@ def check_command(config: str, as_json: bool, repair: bool) -> None:
     This finds torn records, unsupported versions, foreign, half-written or unreadable files, and decreased fences.
     """
 
-    async def work(store: StateStore, info: StoreInfo, state: StateConfig) -> None:
+    async def work(store: StateStore, info: StoreInfo, configured: ConfiguredStore) -> None:
         found = []
         with _show_progress("checking", None) as advance:
             async for damage in find_damage(store, repair=repair):
@@ -128,16 +124,16 @@ def gc_command(config: str, dry_run: bool, as_json: bool) -> None:
             names[f"{kind}s"].append(name)
         click.echo(json.dumps({**names, "dry_run": dry_run, "message": text}) if as_json else text)
 
-    async def work(store: StateStore, info: StoreInfo, state: StateConfig) -> None:
-        if state.gc_grace is None:
+    async def work(store: StateStore, info: StoreInfo, configured: ConfiguredStore) -> None:
+        if configured.gc_grace is None:
             report([], "garbage collection is turned off by gcGraceSeconds")
             return
         scan = GarbageScan(lambda op, call: call(store), dry_run=dry_run)
         manifests, now = await scan.read_manifests(), SystemClock().now().wall
-        retention = Retention.from_manifests(manifests, state.gc_grace, now)
-        former = find_former_nodes(manifests, state.gc_grace, now)
+        retention = Retention.from_manifests(manifests, configured.gc_grace, now)
+        former = find_former_nodes(manifests, configured.gc_grace, now)
         if not retention.covered and not former:
-            days = state.gc_grace / 86_400
+            days = configured.gc_grace / 86_400
             span = "day" if days == 1 else f"{days:g} days"
             report([], f"nothing can be deleted yet: the nodes' job lists do not cover the last {span}")
             return
@@ -169,7 +165,7 @@ def backup_command(config: str, file: str, force: bool, as_json: bool) -> None:
     if os.path.exists(file) and not force:
         raise click.ClickException(f"{file} already exists; choose another name, or use --force")
 
-    async def work(store: StateStore, info: StoreInfo, state: StateConfig) -> None:
+    async def work(store: StateStore, info: StoreInfo, configured: ConfiguredStore) -> None:
         writer = archive.Writer(file)
         try:
             writer.open()
@@ -205,7 +201,7 @@ def restore_command(config: str, file: str, force: bool, as_json: bool) -> None:
     replaced. Those that are not in FILE are kept.
     """
 
-    async def work(store: StateStore, info: StoreInfo, state: StateConfig) -> None:
+    async def work(store: StateStore, info: StoreInfo, configured: ConfiguredStore) -> None:
         try:
             items = list(archive.read(file))
         except archive.BadArchive as error:
@@ -238,8 +234,8 @@ def migrate_command(config: str, target: str, as_json: bool) -> None:
     reported and left unchanged.
     """
 
-    async def work(source: StateStore, info: StoreInfo, state: StateConfig) -> None:
-        async with open_store(load_store_spec(target)) as (store, where):
+    async def work(source: StateStore, info: StoreInfo, configured: ConfiguredStore) -> None:
+        async with _load_store(target).open(_log) as (store, where):
             if (where.backend, where.location) == (info.backend, info.location):
                 raise click.ClickException(f"both configurations name the store at {info.location}")
             copied = copying.CopyResult()
@@ -283,48 +279,20 @@ async def _count_items(store: StateStore) -> int:
     return len(await store.streams()) + len(await store.documents())
 
 
-class StoreSpec(Struct, frozen=True):
-    """A parsed ``state`` section and the plugin that provides its store."""
-
-    state: StateConfig
-    provided: Provided[StateStoreBackend]
-
-
-def load_store_spec(path: str) -> StoreSpec:
-    """Load a configuration and return its store settings. Fail the command unless it has a durable store."""
-    plugins = load_plugins_and_warn(warn)
-    result = create_loader(path, plugins)()
-    if result.config is None:
-        print_findings(result, "text")
-        raise click.ClickException(f"{path} cannot be used")
-    state = result.config.state
-    if state is None:
-        raise click.ClickException(f"{path} has no state section (hint: state: {{path: /var/lib/cronstable}})")
-    if state.backend.name == "memory":
-        raise click.ClickException(f"{path}: the store `memory` exists only inside its daemon")
-    return StoreSpec(state, plugins.state_stores[state.backend.name])
-
-
-@asynccontextmanager
-async def open_store(spec: StoreSpec) -> AsyncIterator[tuple[StateStore, StoreInfo]]:
-    """Open a store for the duration of an ``async with`` block."""
-    factory = load_factory(spec.provided.descriptor.factory, spec.provided)
-    store = cast(StateStore, factory(spec.state.settings, create_host()))
-    info = await store.open()
+def _load_store(path: str) -> ConfiguredStore:
     try:
-        yield store, info
-    finally:
-        with anyio.move_on_after(CLOSE_TIMEOUT, shield=True):
-            await store.aclose()
+        return ConfiguredStore(path)
+    except InvalidSettings as error:
+        raise click.ClickException(str(error)) from None
 
 
 def _run_on_store(path: str, work: Work) -> None:
     """Run ``work`` on the store configured at ``path``. Turn store and file errors into exit code 1."""
-    spec = load_store_spec(path)
+    configured = _load_store(path)
 
     async def main() -> None:
-        async with open_store(spec) as (store, info):
-            await work(store, info, spec.state)
+        async with configured.open(_log) as (store, info):
+            await work(store, info, configured)
 
     try:
         anyio.run(main)

@@ -54,8 +54,6 @@ async def expect_state(fleet, node, released):
     assert "paused" not in {run.job for run in fleet.starts}
 
 
-# The state commands leave their connections to etcd to the end of the process. The `store` fixture collects them.
-@pytest.mark.filterwarnings("ignore::ResourceWarning")
 @pytest.mark.parametrize("name", STORES)
 def test_a_daemon_goes_on_where_the_release_was_killed(name, store, released):
     store.load(released["contents"])
