@@ -20,6 +20,7 @@ import burst
 import failover
 import flow
 import idle
+import once
 import psutil
 import runners
 import setups
@@ -35,15 +36,18 @@ SCENARIOS = (
     "validate",
     "calendars",
     "idle",
+    *once.STORES,
     *failover.BACKENDS,
     *runners.ENGINES,
 )
 SIZES = (1_000, 10_000, 100_000)
 TOOLS = {
-    **dict.fromkeys(("burst-postgres", "sustained", "after", "pool"), ("initdb", "apt-get install postgresql")),
-    "etcd": ("etcd", "apt-get install etcd-server"),
+    **dict.fromkeys(
+        ("burst-postgres", "sustained", "after", "pool", "once-postgres"), ("initdb", "apt-get install postgresql")
+    ),
+    **dict.fromkeys(("etcd", "once-etcd"), ("etcd", "apt-get install etcd-server")),
     "gossip": ("openssl", "apt-get install openssl"),
-    **dict.fromkeys(("celery", "celery-results"), ("redis-server", "apt-get install redis-server")),
+    **dict.fromkeys(("celery", "celery-results", "once-redis"), ("redis-server", "apt-get install redis-server")),
     "kubernetes-job": ("kube-apiserver", "make test-kubernetes"),
 }
 """The command that a scenario needs, and the command that installs it."""
@@ -69,6 +73,8 @@ def build_scenario(name: str, options: argparse.Namespace) -> Scenario:
         return Scenario(validation.COLUMNS, validation.measure, (1, *SIZES), lambda jobs: 15 if jobs < 1000 else 3)
     if name == "calendars":
         return Scenario(validation.CALENDAR_COLUMNS, validation.measure_calendars, (10_000,), lambda jobs: 5)
+    if name in once.STORES:
+        return Scenario(once.COLUMNS, partial(once.measure, store=once.STORES[name]), (10_000,))
     if name == "idle":
         measure = partial(idle.measure, seconds=options.seconds, starting=threading.Lock())
         return Scenario(idle.COLUMNS, measure, concurrent=True)

@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 import json
-import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from functools import partial
-from typing import Any
 
-import redis
 from celery import Celery
-from harness import create_directory, find_free_ports, wait_for
 from runners import Engine
+from support import run_redis
 
 _TASK = "shop.remind"
 _SUCCESS = json.dumps({"status": "SUCCESS", "result": None})
@@ -21,7 +18,7 @@ _SUCCESS = json.dumps({"status": "SUCCESS", "result": None})
 @contextmanager
 def open_engine(results: bool = False) -> Iterator[Engine]:
     """Start Redis. With ``results``, it is also the result backend of both the daemon and the bare loop."""
-    with _run_redis() as (url, server), Celery(broker=url, backend=url if results else None) as app:
+    with run_redis() as (url, server), Celery(broker=url, backend=url if results else None) as app:
 
         def send(count: int) -> None:
             for _ in range(count):
@@ -41,26 +38,3 @@ def open_engine(results: bool = False) -> Iterator[Engine]:
 
 
 open_results_engine = partial(open_engine, results=True)
-
-
-@contextmanager
-def _run_redis() -> Iterator[tuple[str, Any]]:
-    (port,) = find_free_ports(1)
-    command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
-    url = f"redis://127.0.0.1:{port}"
-    with (
-        create_directory() as directory,
-        subprocess.Popen(command, cwd=directory, stdout=subprocess.DEVNULL) as process,
-        redis.Redis.from_url(url) as server,
-    ):
-
-        def answers() -> bool:
-            with suppress(redis.ConnectionError):
-                return bool(server.ping())
-            return False
-
-        try:
-            wait_for(answers, "answer from Redis", 30)
-            yield url, server
-        finally:
-            process.kill()

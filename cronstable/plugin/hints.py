@@ -42,6 +42,7 @@ PROVIDERS: Final[Mapping[tuple[str, str], str]] = MappingProxyType(
         (NOTIFIER, "apprise"): _APPRISE,
         **{(CALENDAR_SOURCE, name): _CALENDARS for name in ("dates", "holidays", "ical")},
         ("command", "certs"): _GOSSIP,
+        ("command", "once"): "cronstable-once",
         ("command", "postgres"): "cronstable-postgres",
         ("command", "import cronjob"): "cronstable-k8s",
         ("command", "import celery-beat"): "cronstable-celery",
@@ -52,7 +53,13 @@ PROVIDERS: Final[Mapping[tuple[str, str], str]] = MappingProxyType(
 """The distribution that provides each (kind, name)."""
 
 YIELDING_NAMES: Final = frozenset(
-    {(NOTIFIER, "apprise"), (STATE_STORE, "redis"), ("command", "import systemd"), ("command", "import ofelia")}
+    {
+        (NOTIFIER, "apprise"),
+        (STATE_STORE, "redis"),
+        ("command", "import systemd"),
+        ("command", "import ofelia"),
+        ("command", "once"),
+    }
 )
 """The entries of ``PROVIDERS`` that were free in an earlier release. Another plugin that provides one keeps it."""
 

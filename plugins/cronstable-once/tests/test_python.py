@@ -1,0 +1,186 @@
+"""``Once`` as a decorator and a context manager, in real threads and processes."""
+
+import asyncio
+import inspect
+import logging
+import subprocess
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import aclosing
+from datetime import UTC, datetime, timedelta
+
+import pytest
+from cronstable_once import CallRefused, Once
+from cronstable_once.documents import Documents
+from cronstable_once.listing import read_rows
+
+from cronstable.api import ConfiguredStore, InvalidSettings, StoreUnavailable
+
+AT = datetime(2026, 1, 5, 2, tzinfo=UTC)
+
+
+@pytest.fixture
+def once(config):
+    return Once(config)
+
+
+@pytest.fixture
+def list_results(config):
+    async def read():
+        configured = ConfiguredStore(config)
+        async with aclosing(Documents(configured, logging.getLogger())) as documents:
+            rows = await read_rows(documents, "job", configured.clock.now().wall, 100)
+            return [(row.outcome, row.detail) for row in rows]
+
+    return lambda: asyncio.run(read())
+
+
+def test_a_function_runs_once_and_keeps_its_signature(once, list_results):
+    def add(a: int, *, b: int = 2) -> tuple:
+        """Add."""
+        return a + b, once.current.scheduled_at
+
+    guarded = once("job", scheduled_at=AT)(add)
+    assert [guarded(1, b=5), guarded(1)] == [(6, AT), None]
+    assert (inspect.signature(guarded), guarded.__name__, guarded.__doc__) == (inspect.signature(add), "add", "Add.")
+    assert list_results() == [("success", None)]
+    with pytest.raises(LookupError):
+        _ = once.current
+
+
+def test_the_time_is_read_at_each_call_and_not_when_decorating(once):
+    far = (datetime.now(UTC) + timedelta(hours=12)).hour
+    guarded = once("job", schedule=f"0 {far} * * *", timezone="UTC")(list)
+    with pytest.raises(CallRefused, match="from any time"):
+        guarded()
+    with once("job", schedule="* * * * *") as run:
+        assert run.scheduled_at.second == 0
+
+
+@pytest.mark.parametrize(
+    ("error", "result"),
+    [
+        (KeyError("secret"), ("failure", "KeyError")),
+        (SystemExit(0), ("success", None)),
+        (SystemExit(3), ("failure", "SystemExit")),
+    ],
+)
+def test_an_exception_passes_and_only_its_type_is_stored(once, list_results, error, result):
+    with pytest.raises(type(error)), once("job", scheduled_at=AT):
+        raise error
+    assert list_results() == [result]
+
+
+def test_threads_share_one_context_manager(once):
+    guard, all_inside = once("job", scheduled_at=AT, no_overlap=True), threading.Barrier(4)
+
+    def enter(_):
+        with guard as run:
+            all_inside.wait(120)
+            return run
+
+    with ThreadPoolExecutor(4) as pool:
+        (run,) = filter(None, pool.map(enter, range(4)))
+    assert run.fence is not None
+
+
+def test_tasks_race_and_a_plain_function_works_inside_a_running_loop(once):
+    @once("job", scheduled_at=AT)
+    async def work():
+        return once.current.name
+
+    async def main():
+        return await asyncio.gather(work(), work(), work()), once("plain", scheduled_at=AT)(lambda: 7)()
+
+    results, plain = asyncio.run(main())
+    assert (inspect.iscoroutinefunction(work), list(filter(None, results)), plain) == (True, ["job"], 7)
+
+
+def test_a_cancelled_task_leaves_its_result(once, list_results):
+    async def work():
+        async with once("job", scheduled_at=AT):
+            asyncio.current_task().cancel()
+            await asyncio.Event().wait()
+
+    with pytest.raises(asyncio.CancelledError):
+        asyncio.run(work())
+    assert list_results() == [("failure", "CancelledError")]
+
+
+def test_a_task_that_is_cancelled_before_the_start_leaves_the_time_to_others(once):
+    guarded = once("job", scheduled_at=AT)
+
+    async def main():
+        asyncio.current_task().cancel()
+        async with guarded:
+            pytest.fail("it has started")
+
+    with pytest.raises(asyncio.CancelledError):
+        asyncio.run(main())
+    assert guarded(lambda: 7)() == 7
+
+
+def test_an_unusable_store_raises_unless_the_work_runs_anyway(once, config, monkeypatch):
+    config.with_name("state.db").mkdir()
+    monkeypatch.setattr("cronstable_once.documents.Documents._retry", lambda self, call, patience: self._try(call))
+    with pytest.raises(StoreUnavailable, match="OperationalError"):
+        once("job", scheduled_at=AT)(pytest.fail)()
+    assert once("job", scheduled_at=AT, run_anyway=True)(lambda: 7)() == 7
+
+
+def test_mistakes_are_found_before_the_first_call(once, tmp_path):
+    with pytest.raises(InvalidSettings, match="cannot be read"):
+        Once(tmp_path / "missing.yaml")
+    with pytest.raises(TypeError, match="generator"):
+        once("job", scheduled_at=AT)(lambda: (yield))
+
+
+FORKS = """
+import os, sys
+from datetime import datetime
+from small_store import THREADS
+
+# Hooks run in reverse order, so this one sees the threads at the moment of the fork.
+alive = []
+os.register_at_fork(before=lambda: alive.extend(THREADS.intersection(os.listdir("/proc/self/task"))))
+from cronstable_once import Once
+
+once, at = Once(sys.argv[1]), datetime(2026, 1, 5)
+for _ in range(20):
+    once("before", scheduled_at=at)(list)()
+    os.waitpid(os.fork() or os._exit(0), 0)
+assert THREADS and not alive
+with once("job", scheduled_at=at):
+    if not os.fork():
+        print(once("in the child", scheduled_at=at)(lambda: "won")(), once("job", scheduled_at=at)(lambda: "won")())
+        sys.exit(3)
+    os.wait()
+"""
+
+
+EXITS = """
+import sys, threading
+from datetime import datetime
+from cronstable_once import Once
+
+has_started = threading.Event()
+
+@Once(sys.argv[1])("job", scheduled_at=datetime(2026, 1, 5))
+def work():
+    has_started.set()
+    threading.main_thread().join()
+    print("won None")
+
+threading.Thread(target=work).start()
+has_started.wait()
+"""
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("script", [FORKS, EXITS], ids=["the work forks", "the main thread ends first"])
+def test_the_process_that_has_won_stores_the_result(config, list_results, script):
+    command = [sys.executable, "-c", script, config]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    assert (done.returncode, done.stdout) == (0, "won None\n"), done.stderr
+    assert list_results() == [("success", None)]

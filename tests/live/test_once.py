@@ -1,0 +1,131 @@
+"""``cronstable-once`` on real stores, and under gunicorn with APScheduler."""
+
+import json
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections import Counter
+from contextlib import suppress
+from datetime import datetime
+from pathlib import Path
+
+import pytest
+import yaml
+
+from tests.compatibility.replay import open_store
+
+pytestmark = pytest.mark.integration
+EXAMPLE = Path(__file__).parents[2] / "example/plugin-state/src"
+
+
+def run(*arguments, timeout=240):
+    command = [sys.executable, *map(str, arguments)]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=timeout, check=False)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def list_outcomes(config, name):
+    text = run("-m", "cronstable", "once", name, "-c", config, "--list", "--json", "--limit", 1000)
+    return {
+        int(datetime.fromisoformat(row["scheduled_at"]).timestamp()): row["outcome"] for row in json.loads(text)["runs"]
+    }
+
+
+@pytest.fixture(params=["directory", "postgres", "redis", "etcd", "sqlite"])
+def config(request, memory_path, free_ports, monkeypatch):
+    """Return a configuration with only the ``state`` section of each store. SQLite is the example plugin."""
+    path = memory_path / "once.yaml"
+    with open_store("single" if request.param == "sqlite" else request.param, memory_path, free_ports) as store:
+        store.add_state()
+        state = store.sections["state"]
+        if request.param == "sqlite":
+            (metadata := memory_path / "example-1.0.dist-info").mkdir()
+            (metadata / "METADATA").write_text("Metadata-Version: 2.1\nName: example\nVersion: 1.0\n")
+            (metadata / "entry_points.txt").write_text("[cronstable.plugins]\nsqlite-state = cronstable_sqlite_state\n")
+            monkeypatch.setenv("PYTHONPATH", f"{memory_path}{os.pathsep}{EXAMPLE}")
+            state = {"backend": "sqlite", "sqlite": {"path": str(memory_path / "state.db")}}
+        path.write_text(yaml.safe_dump({"state": state | {"slotTtlSeconds": 5}}))
+        yield path
+
+
+@pytest.mark.parametrize(("count", "share"), [(3, 0), pytest.param(200, 0.25, marks=pytest.mark.endurance)])
+def test_eight_processes_start_each_occurrence_once_or_list_it_as_lost(config, count, share):
+    first = (int(time.time()) // 60 - count - 2) * 60
+    text = run(Path(__file__).with_name("once_race.py"), config, first, count, share, timeout=240 + 7 * count)
+    events = [json.loads(line) for line in text.splitlines()]
+    starts = [(event[1], event[2]) for event in events if event[0] == "start"]
+    started, killed = dict(starts), {event[1] for event in events if event[0] == "kill"}
+    outcomes = list_outcomes(config, "race")
+    assert len(started) == len(starts)
+    assert starts == sorted(starts, key=lambda start: start[1]) == sorted(starts)
+    for at in range(first, first + 60 * count, 60):
+        allowed = {("success", True), *([("lost", True), ("lost", False)] if at in killed else [])}
+        assert (outcomes[at], at in started) in allowed
+    assert outcomes[first + 60] == "lost"
+    print(Counter((outcome, at in started) for at, outcome in outcomes.items() if at < first + 60 * count), len(killed))
+
+
+APPLICATION = """
+import os
+from apscheduler.schedulers.background import BackgroundScheduler
+from cronstable_once import Once
+
+once = Once("once.yaml")
+scheduler = BackgroundScheduler(timezone="UTC")
+
+
+@scheduler.scheduled_job("cron", second="*/2", args=["starts"], misfire_grace_time=60)
+@once("invoices", schedule="*/2 * * * * * *")
+def make_invoices(file: str) -> None:
+    with open(file, "a") as starts:
+        starts.write(f"{once.current.scheduled_at.timestamp():.0f} {os.getpid()}\\n")
+
+
+scheduler.start()
+open(f"worker-{os.getpid()}", "w").close()
+
+
+def application(environ, start_response):
+    start_response("204 No Content", [])
+    return []
+"""
+
+
+def test_four_gunicorn_workers_run_each_occurrence_once_while_they_are_replaced(memory_path, waiting):
+    (memory_path / "app.py").write_text(APPLICATION)
+    (config := memory_path / "once.yaml").write_text(f"state: {{path: {memory_path}/state}}\n")
+    (file := memory_path / "starts").touch()
+
+    def read_starts():
+        return [tuple(map(int, line.split())) for line in file.read_text().splitlines(keepends=True) if "\n" in line]
+
+    def list_workers():
+        return {int(path.name.removeprefix("worker-")) for path in memory_path.glob("worker-*")}
+
+    def wait_for_start(workers):
+        waiting(lambda: len(list_workers()) >= workers, 200, f"{workers} workers")
+        known = len(read_starts())
+        waiting(lambda: len(read_starts()) > known, 200, "another start")
+
+    options = ["--workers", "4", "--timeout", "200", "--bind", "unix:socket", "app"]
+    environ = {**os.environ, "HOME": str(memory_path), "XDG_RUNTIME_DIR": str(memory_path)}
+    command = [sys.executable, "-m", "gunicorn", *options]
+    with subprocess.Popen(command, cwd=memory_path, env=environ, start_new_session=True) as server:
+        try:
+            wait_for_start(4)
+            for count, pid in enumerate(list_workers(), 5):
+                os.kill(pid, signal.SIGTERM if count % 2 else signal.SIGKILL)
+                wait_for_start(count)
+            server.terminate()
+            server.wait(200)
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(server.pid, signal.SIGKILL)
+    times, outcomes = [at for at, _ in read_starts()], list_outcomes(config, "invoices")
+    assert len(times) == len(set(times))
+    assert {at for at, outcome in outcomes.items() if outcome == "success"} <= set(times) <= set(outcomes)
+    assert "success" in outcomes.values()
+    print(sorted(outcomes.items()), read_starts())
