@@ -65,7 +65,7 @@ test: $(READY) ## run lint and the quick tests, which need no server
 	status=0; $(MAKE) lint || status=$$?; wait; \
 	$(PYTEST) -n $(QUICK_WORKERS) -m "not ($(SLOW) or release)" $(PYTEST_ARGS) || status=$$?; exit $$status
 
-test-slow: $(READY) ## run the other tests of CI: real daemons, servers and browsers, long scenarios and more seeds
+test-slow: $(READY) ## run the other tests of CI: real daemons, servers and browsers, the other cases of the scenarios and more seeds
 	$(PYTEST) -n $(WORKERS) -m "($(SLOW)) and not release" $(PYTEST_ARGS)
 
 test-release: $(READY) ## run the tests that repeat others on more backends or with real daemons; CI leaves them out
