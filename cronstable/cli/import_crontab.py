@@ -12,7 +12,7 @@ from typing import BinaryIO
 import click
 from msgspec.structs import replace
 
-from cronstable.config.crontab import CronLine, CrontabReader
+from cronstable.config.crontab import AT_EACH_START, SWITCH_ON, CronLine, CrontabReader
 from cronstable.config.shell_text import uses_relative_path
 from cronstable.config.zones import find_zone
 from cronstable.cron.expression import Schedule, ScheduleError
@@ -56,7 +56,8 @@ def crontab_command(file: BinaryIO, system: bool) -> int:
     except OSError as error:
         raise click.ClickException(f"{file.name} cannot be read: {error.strerror}") from None
     entries: list[CronLine] = []
-    for entry in _read_entries(CrontabReader(report, system=system, strict=True), text):
+    reader = CrontabReader(report, system=system, strict=True)
+    for entry in _read_entries(reader, text):
         try:
             if every := _EVERY.match(entry.when):
                 parse_schedule({"every": every[1]}, job_name="", zone=UTC)
@@ -73,7 +74,8 @@ def crontab_command(file: BinaryIO, system: bool) -> int:
             report(entry.number, message, f"set `workingDirectory` to the home of {entry.user}", Severity.ADVISORY)
         entries.append(entry)
     # YAML is UTF-8 in any locale.
-    click.echo(format_yaml(entries).encode(), nl=False)
+    at_each_start = reader.switches.get(AT_EACH_START, (0, ""))[1].lower() in SWITCH_ON
+    click.echo(format_yaml(entries, at_each_start=at_each_start).encode(), nl=False)
     return 1 if failed else 0
 
 
@@ -88,11 +90,11 @@ def _read_entries(reader: CrontabReader, text: str) -> Iterator[CronLine]:
         yield replace(entry, when=f"@every {every[1]}", delay=None) if every else entry
 
 
-def format_yaml(entries: list[CronLine]) -> str:
+def format_yaml(entries: list[CronLine], *, at_each_start: bool = False) -> str:
     """Format crontab entries as a complete YAML configuration."""
     if not entries:
         return "jobs: []\n"
-    names: dict[str, int] = {}
+    names = {entry.name: 1 for entry in entries if entry.name is not None}
     mailto: str | None = None
     lines = ["jobs:\n"]
     for entry in entries:
@@ -101,7 +103,9 @@ def format_yaml(entries: list[CronLine]) -> str:
             if mailto:
                 shown = mailto if mailto.isprintable() else _quote(mailto)
                 lines.append(f"  # MAILTO={shown}: cron mailed all output there; see onFailure.report.mail\n")
-        lines += _format_job(entry, _choose_name(entry, names))
+        lines += _format_job(entry, entry.name or _choose_name(entry, names))
+        if at_each_start and entry.when.lower() == "@reboot":
+            lines.append("    atEachStart: true\n")
     # In a system crontab, the home directory depends on the user and is known only on the target host.
     home = _HOME if entries[0].user is None else ""
     return _HEAD + home + "".join(lines)

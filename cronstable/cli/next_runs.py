@@ -19,6 +19,7 @@ from cronstable.cli.remote.node_options import EPILOG, JOB, URL_VARIABLE, build_
 from cronstable.cli.schedule_tools import (
     Fire,
     check_quoting,
+    describe_job_schedule,
     describe_waits,
     format_error,
     format_rfc3339,
@@ -113,7 +114,7 @@ def next_command(
             raise click.ClickException(format_error(error)) from None
     else:
         warn_of_unnamed_hash(schedule, "")
-        preview = _preview_schedule(context, schedule, schedule.text, query)
+        preview = _preview_schedule(context, schedule, f"{schedule.text}: {describe(schedule)}", query)
     if as_json:
         click.echo(json.dumps([format_rfc3339(fire.t) for fire in preview.fires]))
         return
@@ -121,22 +122,23 @@ def next_command(
     print_fires(preview.fires, preview.resolved)
 
 
-def _preview_schedule(context: click.Context, schedule: Schedule, name: str, query: OccurrenceQuery) -> Preview:
+def _preview_schedule(context: click.Context, schedule: Schedule, title: str, query: OccurrenceQuery) -> Preview:
     after = int(read_clock(context)) if query.after is None else parse_start(query.after, schedule.zone)
     fires = localize_times(
         schedule, query.display_zone or schedule.zone, islice(iterate_times(schedule, after), query.count)
     )
-    return Preview(f"{name}: {describe(schedule)} ({get_zone_name(schedule)})", fires, schedule.resolved)
+    return Preview(f"{title} ({get_zone_name(schedule)})", fires, schedule.resolved)
 
 
 def _preview_from_config(
     context: click.Context, path: str, name: str, query: OccurrenceQuery, parse_error: str
 ) -> Preview:
     config = require_config(path)
-    schedule = next((job.schedule for job in config.jobs if job.name == name), None)
-    if schedule is None:
+    job = next((job for job in config.jobs if job.name == name), None)
+    if job is None:
         raise click.ClickException(f"{path} has no job {name!r}, and as an expression: {parse_error}")
-    preview = _preview_schedule(context, schedule, f"{name}: {schedule.text}", query)
+    title = f"{name}: {job.schedule.text}: {describe_job_schedule(config, job)}"
+    preview = _preview_schedule(context, job.schedule, title, query)
     waits = "".join(f", then waits for {words}" for words in describe_waits(config.rules.scopes.get(name, ())))
     return Preview(preview.title + waits, preview.fires, preview.resolved)
 

@@ -8,6 +8,7 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from itertools import islice
+from typing import TYPE_CHECKING
 from zoneinfo import ZoneInfo
 
 import click
@@ -26,7 +27,10 @@ from cronstable.cron.moments import to_iso
 from cronstable.model.admission import RuleScope
 from cronstable.model.clock import Clock
 from cronstable.model.finding import Severity
-from cronstable.model.job import Json
+from cronstable.model.job import ClusterPolicy, Job, Json
+
+if TYPE_CHECKING:
+    from cronstable.config import Config
 
 _EXPLAINED_OCCURRENCES = 5
 _MARKS = {
@@ -79,8 +83,9 @@ def explain_command(
     scopes: Sequence[RuleScope] = ()
     if config is None:
         schedule = parse(" ".join(expression), parse_zone(zone), job_name, day_match)
+        words = describe(schedule)
     else:
-        schedule, scopes = _find_job(config, job_name := " ".join(expression))
+        schedule, words, scopes = _find_job(config, job_name := " ".join(expression))
     warn_of_unnamed_hash(schedule, job_name)
     now = int(read_clock(context))
     fires = list(islice(iterate_times(schedule, now), _EXPLAINED_OCCURRENCES))
@@ -97,7 +102,7 @@ def explain_command(
                 "resolved": schedule.resolved,
                 "timezone": get_zone_name(schedule),
                 "dayMatch": schedule.day_match,
-                "words": describe(schedule),
+                "words": words,
                 "findings": list(findings),
                 "never_fires": schedule.never_fires,
                 "uses_seconds": schedule.uses_seconds,
@@ -107,7 +112,7 @@ def explain_command(
             }
         )
         return
-    click.echo(f"{schedule.text}\n  {describe(schedule)} ({get_zone_name(schedule)})")
+    click.echo(f"{schedule.text}\n  {words} ({get_zone_name(schedule)})")
     if schedule.resolved != schedule.text:
         click.echo(f"  the same as {schedule.resolved}" + (f" for the job {job_name!r}" if job_name else ""))
     for words in describe_waits(scopes):
@@ -132,14 +137,22 @@ def describe_waits(scopes: Iterable[RuleScope]) -> Iterator[str]:
             )
 
 
-def _find_job(path: str, name: str) -> tuple[Schedule, Sequence[RuleScope]]:
+def describe_job_schedule(config: Config, job: Job) -> str:
+    """Describe a job's schedule. The configuration decides how often ``@reboot`` runs."""
+    elects = config.cluster is not None and config.cluster.elect_leader
+    if elects and job.options.cluster_policy is not ClusterPolicy.EVERY_NODE:
+        return describe(job.schedule, once_per="job set")
+    return describe(job.schedule, once_per="start" if config.state is None or job.options.at_each_start else "boot")
+
+
+def _find_job(path: str, name: str) -> tuple[Schedule, str, Sequence[RuleScope]]:
     from cronstable.cli.remote.node_options import require_config
 
     config = require_config(path)
-    schedule = next((job.schedule for job in config.jobs if job.name == name), None)
-    if schedule is None:
+    job = next((job for job in config.jobs if job.name == name), None)
+    if job is None:
         raise click.ClickException(f"{path} has no job {name!r} (hint: to explain an expression, leave out -c)")
-    return schedule, config.rules.scopes.get(name, ())
+    return job.schedule, describe_job_schedule(config, job), config.rules.scopes.get(name, ())
 
 
 def _list_excluded(schedule: Schedule, now: int) -> Iterator[tuple[int, str, Exclusion]]:

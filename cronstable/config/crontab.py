@@ -26,7 +26,12 @@ from cronstable.plugin.text_files import has_bad_bytes, split_lines
 
 LIKE_CRON: Final = "CRONSTABLE_LIKE_CRON"
 """The variable that selects cron's time zone, working directory and ``RANDOM_DELAY`` for a whole crontab."""
+AT_EACH_START: Final = "CRONSTABLE_AT_EACH_START"
+"""The variable that sets ``atEachStart`` for a whole crontab."""
+SWITCH_ON: Final = ("1", "true", "yes", "on")
 
+_NAME_COMMENT: Final = re.compile(r"#[#\s]*cronstable[\s:_-]+name\s*[:=](.*)", re.IGNORECASE | re.DOTALL)
+"""Matches the comment that names a job. It has the product's name, so that no older comment renames one."""
 _VARIABLE: Final = re.compile(r"""\s*(["']?)([A-Za-z_][A-Za-z0-9_]*)\1\s*=(.*)""", re.DOTALL)
 # cronie does not log an entry that starts with a minus.
 _ENTRY: Final = re.compile(r"\s*-?(@[A-Za-z]+|(?:\S+\s+){4}\S+)(?:\s+(.*))?", re.DOTALL)
@@ -40,6 +45,7 @@ _SYSTEM_HINT: Final = (
     "a user crontab has no user column; remove the column, or convert the file to YAML with "
     "`cronstable import crontab --system`"
 )
+_NAME_HINT: Final = "put the comment on a line of its own, right above the job"
 _MAX_DELAY: Final = 24 * 60
 
 
@@ -58,7 +64,7 @@ _SHELLS: Final = frozenset({"", "sh", "ash", "bash", "dash", "ksh", "mksh", "zsh
 class CronLine(Struct, frozen=True):
     """One crontab entry with the variables set above it. Only system crontabs have a ``user``.
 
-    ``delay``: the minutes drawn for ``RANDOM_DELAY``, if it is set.
+    ``delay``: the minutes drawn for ``RANDOM_DELAY``, if it is set. ``name``: the name that a comment gives it.
     """
 
     number: int
@@ -70,6 +76,7 @@ class CronLine(Struct, frozen=True):
     mailto: str | None = None
     user: str | None = None
     delay: int | None = None
+    name: str | None = None
 
     @property
     def delayed(self) -> str:
@@ -89,7 +96,7 @@ class CrontabReader(Struct):
     is an advisory, so that it does not stop the file's other jobs. If ``offline``, the jobs run on another machine,
     which has other programs and users.
 
-    After parsing, ``switch`` holds the line number and value of ``LIKE_CRON``, if the file sets it.
+    After parsing, ``switches`` holds the line number and value of ``LIKE_CRON`` and ``AT_EACH_START``, if they are set.
     """
 
     report: ProblemCallback
@@ -97,7 +104,8 @@ class CrontabReader(Struct):
     path: str | None = None
     strict: bool = False
     offline: bool = False
-    switch: tuple[int, str] | None = None
+    switches: dict[str, tuple[int, str]] = field(default_factory=dict)
+    _name: tuple[int, str] | None = None  # the comment that waits for its entry
     _variables: dict[str, str] = field(default_factory=dict)
     _zone: str | None = None
     _shell: str | None = None
@@ -117,14 +125,37 @@ class CrontabReader(Struct):
             if remark := check_line_end(line):
                 self._advise(number, remark)
             if not line.strip() or line.lstrip().startswith("#"):
+                self._read_comment(number, line.strip())
                 continue
             if has_bad_bytes(line):
                 self._report_error(number, "not UTF-8", "save the file as UTF-8")
             elif (variable := _VARIABLE.fullmatch(line)) and not _FIRST_COLUMN.match(line):
+                self._drop_name()
                 self._check_variable(number, variable[2], variable[3].strip())
                 self._set_variable(number, variable[2], variable[3].strip())
             elif entry := self._parse_entry(number, line):
                 yield entry
+            self._name = None
+        self._drop_name()
+
+    def _read_comment(self, number: int, text: str) -> None:
+        if (found := _NAME_COMMENT.fullmatch(text)) is None:
+            # The name of a job that is commented out must not pass to the next job.
+            if self._name is not None and _FIRST_COLUMN.match(rest := text.lstrip("#")) and _ENTRY.fullmatch(rest):
+                self._name = None
+            return
+        self._drop_name()
+        name = found[1].strip()
+        name = name[1:-1] if _is_quoted(name) else name
+        if re.fullmatch(r"\w[\w.:@+/-]*", name):
+            self._name = (number, name)
+        else:
+            self._advise(number, "this is not a usable name", "use letters, digits, `-`, `_` and `.`, without spaces")
+
+    def _drop_name(self) -> None:
+        if self._name is not None:
+            self._advise(self._name[0], f"no job gets the name `{self._name[1]}`", _NAME_HINT)
+            self._name = None
 
     def _check_variable(self, number: int, name: str, value: str) -> None:
         if re.match(_ENTRY_IN_VALUE, value):
@@ -145,8 +176,8 @@ class CrontabReader(Struct):
             self._zone = value or None
         elif name == "SHELL":
             self._shell = value
-        elif name == LIKE_CRON:
-            self.switch = (number, value)
+        elif name in (LIKE_CRON, AT_EACH_START):
+            self.switches[name] = (number, value)
         elif name == "MAILTO":
             self._mailto = value
             hint = "set onFailure.report.mail in the output of `cronstable import crontab`" if value else "remove it"
@@ -191,7 +222,8 @@ class CrontabReader(Struct):
         self._check_tz()
         when = "@daily" if when.lower() == "@midnight" else when
         delay = self._draw_delay(command)
-        return CronLine(number, when, script, self._variables, self._zone, self._shell, self._mailto, user, delay)
+        name = self._name[1] if self._name is not None else None
+        return CronLine(number, when, script, self._variables, self._zone, self._shell, self._mailto, user, delay, name)
 
     def _draw_delay(self, command: str) -> int | None:
         """Derive the delay from the first delayed command. As in cronie, entries share it and so keep their order."""
@@ -258,6 +290,8 @@ class CrontabReader(Struct):
         """Report pasted characters and a ``%`` that is not meant as input. Return False to drop the line."""
         if "\0" in command:
             return self._report_broken(number, "the command contains a NUL character", "remove it")
+        if "#" in command and _NAME_COMMENT.match(command, command.rindex("#")):
+            self._advise(number, "a comment after the command names no job", _NAME_HINT)
         program, *rest = _PERCENT.split(command, maxsplit=1)
         if remark := check_command(program):
             self._advise(number, f"the command {remark}")

@@ -9,7 +9,7 @@ from dataclasses import replace
 from functools import cached_property
 from typing import Final
 
-from cronstable.config.crontab import LIKE_CRON, CronLine, CrontabReader
+from cronstable.config.crontab import AT_EACH_START, LIKE_CRON, SWITCH_ON, CronLine, CrontabReader
 from cronstable.config.job_options import FileDefaults, JobSettings, OptionsBuilder
 from cronstable.config.model import SKIPPED, Findings, MachineProblem
 from cronstable.config.shell_text import uses_relative_path
@@ -23,7 +23,7 @@ _SWITCH_HINT: Final = f"add {LIKE_CRON}=1 at the end of the file"
 
 
 class CrontabJobs:
-    """Builds the jobs of one user crontab, each named ``<file name>:<line>``."""
+    """Builds the jobs of one user crontab, each named ``<file name>:<line>`` unless a comment names it."""
 
     def __init__(self, file: str, text: str, options: OptionsBuilder, findings: Findings, now: int) -> None:
         self._file = file
@@ -36,12 +36,14 @@ class CrontabJobs:
     def __iter__(self) -> Iterator[Job]:
         reader = CrontabReader(self._report, path=self._options.environ.get("PATH"), offline=self._findings.offline)
         lines = list(reader.parse(self._text))
-        like_cron = self._parse_switch(*reader.switch or (0, self._options.environ.get(LIKE_CRON, "")))
+        like_cron = self._parse_switch(reader, LIKE_CRON)
+        at_each_start = self._parse_switch(reader, AT_EACH_START)
         settings, context = None, None
         for line in lines:
-            if settings is None or context != (line.variables, line.zone, line.shell):
-                settings, context = self._prepare(line, like_cron), (line.variables, line.zone, line.shell)
-            name = f"{os.path.basename(self._file)}:{line.number}"
+            is_each_start = at_each_start and line.when.lower() == "@reboot"
+            if (own := (line.variables, line.zone, line.shell, is_each_start)) != context or settings is None:
+                settings, context = self._prepare(line, like_cron, at_each_start=is_each_start), own
+            name = line.name or f"{os.path.basename(self._file)}:{line.number}"
             try:
                 schedule = Schedule.parse(line.delayed if like_cron else line.when, job_name=name, zone=settings.zone)
             except ScheduleError as error:
@@ -51,19 +53,23 @@ class CrontabJobs:
             self._check_job(line, job, like_cron)
             yield job
 
-    def _parse_switch(self, number: int, value: str) -> bool:
-        is_on = value.lower() in ("1", "true", "yes", "on")
+    def _parse_switch(self, reader: CrontabReader, name: str) -> bool:
+        """Return a switch of the file, or else of the daemon's environment."""
+        number, value = reader.switches.get(name) or (0, self._options.environ.get(name, ""))
+        is_on = value.lower() in SWITCH_ON
         if not is_on and value.lower() not in ("", "0", "false", "no", "off"):
-            self._report(number, f"`{LIKE_CRON}` must be 1 or 0", None, Severity.ERROR)
+            self._report(number, f"`{name}` must be 1 or 0", None, Severity.ERROR)
         return is_on
 
-    def _prepare(self, line: CronLine, like_cron: bool) -> JobSettings:
+    def _prepare(self, line: CronLine, like_cron: bool, *, at_each_start: bool) -> JobSettings:
         keys: dict[str, Json] = {
             "environment": [{"key": key, "value": value} for key, value in line.variables.items()],
             "failsWhen": {"producesStderr": False},
             "timezone": line.zone,
             "utc": not like_cron,
         }
+        if at_each_start and "jobs[].atEachStart" not in self._options.plugins.overridden:
+            keys["atEachStart"] = True
         if line.shell is not None:
             keys["shell"] = line.shell
         home = line.variables.get("HOME")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from types import MappingProxyType
 
+from cronstable.config.crontab_lines import CrontabLines
 from cronstable.config.model import ClusterConfig, Config
 from cronstable.model.job import Job, Json
 
@@ -16,6 +17,8 @@ class Current:
         self.hostname = hostname
         self.cluster: ClusterConfig | None = None
         """The cluster section in force. ``ClusterManager`` sets it, and may keep the old one after a reload."""
+        self.lines = CrontabLines()
+        """The commands behind the names of crontab jobs. ``LineRecords`` loads them when the jobs come into force."""
         self.stopping = False
         self.set_config(config)
 

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import hashlib
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from datetime import UTC, tzinfo
 from types import MappingProxyType
-from typing import Final
+from typing import Final, TypeAlias
 
 from msgspec import Struct, field
 
@@ -17,6 +18,7 @@ from cronstable.config.model import MachineProblem
 from cronstable.config.report_sections import check_observer, check_reporters
 from cronstable.config.validation.accounts import check_accounts
 from cronstable.config.validation.conversion import Rule
+from cronstable.config.validation.secrets import check_secret_file
 from cronstable.config.zones import find_local_zone, find_zone
 from cronstable.model.finding import Problem, Severity
 from cronstable.model.job import (
@@ -34,6 +36,8 @@ from cronstable.plugin.text_files import read_leniently
 
 _FIELD_BY_KEY: Final = {name: key.field for name, key in JOB_KEYS.items() if key.field is not None}
 _THRESHOLDS: Final = ("maxTimeSinceSuccessSeconds", "lateAfterSeconds", "maxRuntimeSeconds", "minRuntimeSeconds")
+
+_Pairs: TypeAlias = tuple[tuple[str, str], ...]
 
 
 def digest(keys: Mapping[str, Json]) -> bytes:
@@ -81,6 +85,7 @@ class OptionsBuilder(Struct):
     _raw_cache: dict[bytes, tuple[Mapping[str, Json], tuple[Problem, ...]]] = field(default_factory=dict)
     _zones: dict[str, tzinfo | None] = field(default_factory=dict)
     _env_problems: dict[str, list[Problem]] = field(default_factory=dict)
+    _secret_problems: dict[str, Problem | None] = field(default_factory=dict)
     _local: tzinfo | None = None
 
     @property
@@ -119,10 +124,8 @@ class OptionsBuilder(Struct):
                 **{FAILS_WHEN_FIELDS[key]: bool(value) for key, value in fails_when.items()}
             )
         environment = merged.get("environment")
-        if isinstance(environment, list):
-            fields["environment"] = tuple(
-                (sys.intern(str(e["key"])), str(e["value"])) for e in environment if isinstance(e, dict)
-            )
+        entries = [each for each in environment if isinstance(each, dict)] if isinstance(environment, list) else []
+        fields["environment"], fields["secret_files"] = _split_variables(entries)
         directory = fields.get("working_directory")
         if isinstance(directory, str):
             fields["working_directory"] = self._expand_home(directory)
@@ -132,7 +135,7 @@ class OptionsBuilder(Struct):
             fields["overridden"] = overridden
         options = JobOptions(**fields)  # type: ignore[arg-type]  # the schema has checked each of them
         zone, unknown = self._find_zone(options)
-        return JobSettings(options, zone, (*unknown, *self._check(options), *problems))
+        return JobSettings(options, zone, (*unknown, *self._check(options), *self._check_variables(entries), *problems))
 
     def _share_raw(self, keys: dict[str, Json]) -> tuple[Mapping[str, Json], tuple[Problem, ...]]:
         """Return a shared read-only view of the keys that have no ``JobOptions`` field, and their problems."""
@@ -202,13 +205,30 @@ class OptionsBuilder(Struct):
         if options.cluster_scoped and not exclusive:
             message = f"`cluster` has no effect while concurrencyPolicy is `{options.concurrency_policy}`"
             problems.append(Problem(("concurrencyScope",), message, hint="set concurrencyPolicy to Forbid or Replace"))
-        for i, (name, value) in enumerate(options.environment):
-            # The schema checked the names before variables were expanded, so check them again.
-            if not name or "=" in name or "\0" in name or "\0" in value:
-                problems.append(
-                    Problem(("environment", i), "the name is empty or contains `=`, or the entry has a NUL")
-                )
         return problems
+
+    def _check_variables(self, entries: Sequence[Mapping[str, Json]]) -> Iterator[Problem]:
+        """Yield the problems of ``environment``. Their paths have the variable's name in place of an index."""
+        for entry in entries:
+            name, file = str(entry["key"]), entry.get("fromFile")
+            path = ("environment", name)
+            # The schema checked the names before variables were expanded, so check them again.
+            if not name or "=" in name or "\0" in name or "\0" in str(entry.get("value")):
+                yield Problem(path, "the name is empty or contains `=`, or the entry has a NUL")
+            elif file is None and "value" not in entry:
+                yield Problem(path, "`value` is missing", hint="add `value`, or `fromFile` for a secret")
+            elif file is not None and "value" in entry:
+                yield Problem(path, "has both `value` and `fromFile`", hint="keep only one of them")
+            elif file == "":
+                yield Problem((*path, "fromFile"), "`fromFile` is empty")
+            elif file is not None and (problem := self._check_secret_file(str(file))) is not None:
+                yield replace(problem, path=(*path, "fromFile"))
+
+    def _check_secret_file(self, path: str) -> Problem | None:
+        if path not in self._secret_problems:
+            self.watched[path] = None
+            self._secret_problems[path] = check_secret_file((), path, is_variable=True)
+        return self._secret_problems[path]
 
     def _check_env_file(self, path: str) -> list[Problem]:
         if path not in self._env_problems:
@@ -226,6 +246,14 @@ class OptionsBuilder(Struct):
             message = f"env_file {path} cannot be read: {error.strerror}"
             return [MachineProblem(("env_file",), message, subject=f"the env_file {path}")]
         return [Problem(("env_file",), f"env_file {path}, {remark}", Severity.ADVISORY) for remark in remarks]
+
+
+def _split_variables(entries: Sequence[Mapping[str, Json]]) -> tuple[_Pairs, _Pairs]:
+    """Return the variables with a value, and those with a file. If a name has both, its last entry counts."""
+    last = {str(entry["key"]): entry for entry in entries}
+    files = {name: str(entry["fromFile"]) for name, entry in last.items() if "fromFile" in entry}
+    values = ((sys.intern(str(entry["key"])), str(entry["value"])) for entry in entries if "value" in entry)
+    return tuple(pair for pair in values if pair[0] not in files), tuple(files.items())
 
 
 def _has_threshold(sla: Json) -> bool:

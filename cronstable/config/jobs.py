@@ -12,8 +12,8 @@ from msgspec import Struct, field
 from cronstable.config.calendars import Calendars, FreeDays
 from cronstable.config.document import Map, Seq, YamlDocument
 from cronstable.config.job_options import FileDefaults, JobSettings, OptionsBuilder
-from cronstable.config.merge import Layer, deep_merge, locate
-from cronstable.config.model import Findings, excuse_disabled
+from cronstable.config.merge import Layer, deep_merge, locate, locate_variable
+from cronstable.config.model import Findings, MachineProblem, excuse_disabled
 from cronstable.config.pasted import name_character
 from cronstable.config.schema import ComposedSchema
 from cronstable.config.validation.conversion import UNWRITTEN
@@ -148,7 +148,7 @@ class JobCollector(Struct):
                 continue
             layers = (Layer(document, ("jobs", i)), *defaults.layers)
             for problem in problems if prepared.options.enabled else map(excuse_disabled, problems):
-                if prepared.options.on_nodes and problem.path[:1] in _MACHINE_KEYS:
+                if prepared.options.on_nodes and (problem.path[:1] in _MACHINE_KEYS or _is_variable_file(problem)):
                     self._pinned.append((prepared.options, layers, problem))
                 else:
                     self._report(layers, problem)
@@ -156,7 +156,7 @@ class JobCollector(Struct):
                 self._calendar_uses.setdefault(names, []).append((str(job.get("name")), prepared.options, layers))
 
     def check_pinned(self, node: str) -> None:
-        """Report the missing accounts and env files of the pinned jobs that run on ``node``."""
+        """Report the missing accounts and files of the pinned jobs that run on ``node``."""
         for options, layers, problem in self._pinned:
             if options.runs_on(node):
                 self._report(layers, problem)
@@ -198,7 +198,8 @@ class JobCollector(Struct):
                 self._places[job.name] = (file, int(line))
             else:
                 message = f"there is another job `{job.name}` in {first[0]}:{first[1]}"
-                self.findings.add(Finding(file, int(line), 1, (), message, hint="rename one of the files"))
+                hint = "rename one of the files" if job.name.endswith(f":{line}") else "give each job a unique name"
+                self.findings.add(Finding(file, int(line), 1, (), message, hint=hint))
             self._jobs.setdefault(job.name, job)
 
     def _add(
@@ -272,8 +273,9 @@ class JobCollector(Struct):
             self.unscheduled.pop(name, None)
 
     def _report(self, layers: Sequence[Layer], problem: Problem, owner: str | None = None) -> None:
-        layer, line, column = locate(layers, problem.path)
-        path = (*layer.prefix, *problem.path)
+        layers, path = locate_variable(layers, problem.path)
+        layer, line, column = locate(layers, path)
+        path = (*layer.prefix, *path)
         owner = owner or self.composed.find_owner(path)
         self.findings.add_problem(replace(problem, path=path), layer.document.file, line, column, owner)
 
@@ -281,6 +283,10 @@ class JobCollector(Struct):
 def _enumerate_jobs(document: YamlDocument) -> Iterator[tuple[int, Map]]:
     jobs = document.root.get("jobs") if document.root is not None else None
     return ((i, job) for i, job in enumerate(jobs if isinstance(jobs, list) else ()) if isinstance(job, Map))
+
+
+def _is_variable_file(problem: Problem) -> bool:
+    return isinstance(problem, MachineProblem) and problem.path[:1] == ("environment",)
 
 
 def _name_job(problem: Problem, job: Mapping[str, Json]) -> Problem:

@@ -165,11 +165,19 @@ class _Loader(Struct):
         """Report the keys that can have no effect."""
         documents = self._section_documents
         no_effect.check_jobs(self.job_set, self._list_enabled_yaml_jobs(), documents, self.plugins)
+        if self.cluster is not None and self.cluster.elect_leader:
+            self._check_elected_starts()
         if "notify" in documents:
             root = Layer(documents["notify"], ())
             jobs = self.job_set.by_name.values()
             for problem in no_effect.check_notify(root.keys["notify"], jobs, documents, self.plugins):
                 self.job_set.report_once(root, problem)
+
+    def _check_elected_starts(self) -> None:
+        jobs = [job for job in self.job_set.jobs if job.schedule.reboot and job.options.at_each_start]
+        if jobs := [job for job in jobs if job.options.cluster_policy is not ClusterPolicy.EVERY_NODE]:
+            message = f"`atEachStart` has no effect on a job that the leader runs; it is set for {_format_names(jobs)}"
+            self._report_at_job(jobs[0], message, "write `clusterPolicy: EveryNode` in a YAML job", Severity.ADVISORY)
 
     def _watch_zones(self) -> None:
         """Watch the files of the jobs' time zones, so that new rules cause a reload."""

@@ -73,6 +73,14 @@ def find_variable(layers: Sequence[Layer], name: str) -> tuple[Layer, int] | Non
     return None
 
 
+def locate_variable(layers: Sequence[Layer], path: KeyPath) -> tuple[Sequence[Layer], KeyPath]:
+    """Replace a variable's name in a path by the index of its entry, and return the layer of that entry alone."""
+    match path:
+        case ("environment", str(name), *rest) if (found := find_variable(layers, name)) is not None:
+            return [found[0]], ("environment", found[1], *rest)
+    return layers, path
+
+
 def locate(layers: Sequence[Layer], path: KeyPath) -> tuple[Layer, int, int]:
     """Return the layer, line and column of the merged value at ``path``. The first layer has the highest priority.
 

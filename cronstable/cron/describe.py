@@ -2,12 +2,23 @@
 
 from __future__ import annotations
 
+from typing import Final, Literal
+
 from cronstable.cron.expression import Schedule
 from cronstable.cron.phrases import describe_columns, join_words
 
+_REBOOT_WORDS: Final = {
+    "start": "once when the daemon starts",
+    "boot": "once per boot of the machine",
+    "job set": "once in the cluster, and again after any job has changed",
+}
 
-def describe(schedule: Schedule) -> str:
-    """Describe a schedule in one line, without its time zone: ``at 02:30 on Monday to Friday``."""
+
+def describe(schedule: Schedule, *, once_per: Literal["start", "boot", "job set"] = "start") -> str:
+    """Describe a schedule in one line, without its time zone: ``at 02:30 on Monday to Friday``.
+
+    ``once_per`` says how often ``@reboot`` runs.
+    """
     if schedule.manual:
         return "only when started by hand"
     parts = [term.words for term in schedule.terms]
@@ -16,4 +27,4 @@ def describe(schedule: Schedule) -> str:
     words = "; and ".join(parts)
     if names := [calendar.name for calendar in schedule.calendars]:
         words += f", except in the calendar{'s' * (len(names) > 1)} {join_words(names)}"
-    return "; and ".join(filter(None, ("once when the daemon starts" * schedule.reboot, words))) or "never"
+    return "; and ".join(filter(None, (_REBOOT_WORDS[once_per] * schedule.reboot, words))) or "never"

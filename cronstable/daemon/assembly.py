@@ -102,6 +102,10 @@ def list_phases(parts: Components) -> Phases:
     return Phases(
         service_loops=_list_service_loops(parts),
         on_load=[
+            parts.line_records.load,
+            parts.recent_runs.follow_lines,
+            parts.run_history.follow_lines,
+            parts.replica.follow_lines,
             parts.pauses.load,
             parts.gate.load,
             parts.differences.load,

@@ -121,8 +121,11 @@ def _define_options(options: JobOptions) -> Definition:
     if fails:
         keys["failsWhen"] = fails
     hidden: dict[str, bytes] = {}
+    variables: dict[str, Json] = {name: REDACTED for name, _ in options.environment}
+    variables |= {name: {"fromFile": path} for name, path in options.secret_files}
+    if variables:
+        keys["environment"] = {name: variables[name] for name in sorted(variables)}
     if options.environment:
-        keys["environment"] = dict.fromkeys(sorted(name for name, _ in options.environment), REDACTED)
         hidden["environment"] = dump_canonical(sorted(options.environment)).encode()
     for key, value in {**options.raw, **options.rule_keys}.items():
         explicit = _drop_hook_defaults(value) if key in _HOOKS and isinstance(value, Mapping) else value

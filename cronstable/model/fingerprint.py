@@ -126,7 +126,7 @@ def _hash_document(job: Job, options: str) -> str:
 
 
 def _list_env_names(job: Job, env_names: EnvNames | None) -> list[str]:
-    names = {name for name, _ in job.options.environment}
+    names = {name for name, _ in (*job.options.environment, *job.options.secret_files)}
     # The file of a pinned job may be missing on the other nodes.
     if env_names is not None and job.options.env_file is not None and not job.options.on_nodes:
         names.update(env_names(job))

@@ -19,6 +19,7 @@ from msgspec import Struct
 from cronstable.cron.expression import Schedule
 from cronstable.cron.forms import MAX_ITEMS
 from cronstable.cron.lengths import SECONDS_FORMAT
+from cronstable.cron.schema import SCHEDULE_ITEM
 
 Json: TypeAlias = "None | bool | int | float | str | list[Json] | dict[str, Json]"
 """Any JSON value, such as a part of a validated configuration."""
@@ -83,6 +84,7 @@ class JobOptions:
     in it are still references, such as ``{"fromEnvVar": ...}``. ``from_crontab``: the job is a line of a crontab.
     ``overridden``: the built-in keys whose names an installed plugin owns. Their values in ``raw`` are that plugin's.
     ``rule_keys``: the settings of the job's admission rules, for the job-set ID and the job's definition.
+    ``secret_files``: the name and the file of each variable that comes ``fromFile``. ``environment`` has the others.
 
     The properties read ``raw``. They return the key's default if it is missing there or overridden.
     """
@@ -111,6 +113,7 @@ class JobOptions:
     from_crontab: bool = False
     overridden: frozenset[str] = frozenset()
     rule_keys: Mapping[str, Json] = field(default_factory=lambda: _NO_KEYS)
+    secret_files: tuple[tuple[str, str], ...] = ()
 
     @property
     def archive_output(self) -> bool:
@@ -157,6 +160,11 @@ class JobOptions:
     def rerun_unfinished(self) -> bool:
         """True if ``onUnfinishedClaim`` is ``rerun``."""
         return bool(self._read("onUnfinishedClaim") == "rerun")
+
+    @property
+    def at_each_start(self) -> bool:
+        """True if ``@reboot`` means each start of the daemon, even with a state store."""
+        return bool(self._read("atEachStart"))
 
     @property
     def description(self) -> str:
@@ -316,28 +324,6 @@ RETRY_DEFAULTS: Final[Mapping[str, Json]] = MappingProxyType(
 )
 """The values of the keys that ``onFailure.retry`` leaves out."""
 
-_SCHEDULE_ITEM: Final[_Schema] = {
-    "type": ["string", "object"],
-    "properties": {
-        "every": _text("An interval in s, m, h (elapsed time), or in d, w (at the same local time).", "90m"),
-        "at": _text("The date and time of a single run.", "2027-03-01T10:00"),
-        "cron": _text("A cron expression.", "0 2 * * *"),
-        "from": _text("The first day or time. `every` counts from it.", "2027-02-01"),
-        "until": _text("The last day or time.", "2027-02-28"),
-        **{
-            column: _text(f"The column `{column}`.", "*")
-            for column in ("second", "minute", "hour", "dayOfMonth", "month", "year", "dayOfWeek")
-        },
-        "dayMatch": {
-            "type": "string",
-            "enum": ["any", "all"],
-            "default": "any",
-            "description": "If both day columns are restricted, `any` needs one to match and `all` needs both.",
-        },
-    },
-    "additionalProperties": False,
-}
-
 _IDENTITY: Final = (
     JobKey("name", InId.SPECIAL, _text("The name of the job, unique in the whole configuration.", "nightly-backup")),
     JobKey(
@@ -355,11 +341,11 @@ _IDENTITY: Final = (
         "schedule",
         InId.SPECIAL,
         {
-            **_SCHEDULE_ITEM,
+            **SCHEDULE_ITEM,
             "type": ["string", "object", "array"],
             "description": "A cron expression of 5 to 7 columns, a nickname such as @daily or @manual, "
             "a mapping with `every`, `at`, `cron` or columns, or a list of these.",
-            "items": _SCHEDULE_ITEM,
+            "items": SCHEDULE_ITEM,
             "examples": ["30 2 * * *", {"every": "90m"}, ["30 6 * * *", "0 15 * * *"], {"minute": "30", "hour": "2"}],
         },
     ),
@@ -373,6 +359,13 @@ _IDENTITY: Final = (
             items={"type": "string"},
             maxItems=MAX_ITEMS,
         ),
+        overridable=True,
+    ),
+    JobKey(
+        "atEachStart",
+        InId.NEVER,
+        _flag("Run `@reboot` at each start of the daemon. With `state`, the default is once per boot."),
+        default=False,
         overridable=True,
     ),
     JobKey("http", InId.SPECIAL),
@@ -427,8 +420,12 @@ _BASICS: Final = (
                         "description": "A non-empty name without `=`.",
                     },
                     "value": {"type": "string"},
+                    "fromFile": {
+                        "type": "string",
+                        "description": "In place of `value`, a file with a secret. Read at each start, and masked.",
+                    },
                 },
-                "required": ["key", "value"],
+                "required": ["key"],
                 "additionalProperties": False,
             },
             "examples": [[{"key": "LANG", "value": "C.UTF-8"}]],

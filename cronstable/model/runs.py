@@ -130,6 +130,7 @@ class RunRecord:
     ``skip_detail``: an admission rule's reason for the skip, in words.
     ``param_values``: all parameters as the run had them, including the defaults. Rows from before 2.3 lack them.
     ``raw_output``: (stream, text) pairs with secrets, only if the job asks for unmasked output. It is not stored.
+    ``line_key``: an opaque text that identifies the command of a crontab job, whose name may pass to another line.
     """
 
     key: RunKey
@@ -153,6 +154,7 @@ class RunRecord:
     skip_detail: str | None = None
     param_values: Params = field(default=(), repr=False)
     raw_output: tuple[tuple[str, str], ...] = field(default=(), compare=False, repr=False)
+    line_key: str | None = field(default=None, compare=False, repr=False)
 
     @property
     def order(self) -> float:

@@ -11,7 +11,7 @@ from cronstable.model.clock import Seconds
 from cronstable.model.finding import Problem
 from cronstable.model.job import Json
 from cronstable.plugin.errors import InvalidSettings
-from cronstable.plugin.text_files import read_text_file
+from cronstable.plugin.text_files import read_secret_file
 
 if TYPE_CHECKING:
     from cronstable.plugin.contract.host import Host
@@ -65,10 +65,10 @@ class SecretSource:
             name = self.from_env_var or ""
             return self._require_nonempty(environ.get(name, ""), "fromEnvVar")
         try:
-            text = read_text_file(self.from_file)
+            text = read_secret_file(self.from_file)
         except OSError as error:
             raise InvalidSettings([Problem(("fromFile",), f"the secret cannot be read: {error.strerror}")]) from None
-        return self._require_nonempty(text.strip().replace("\r\n", "\n").replace("\r", "\n"), "fromFile")
+        return self._require_nonempty(text, "fromFile")
 
     def _require_nonempty(self, text: str, key: str) -> str:
         if not text:

@@ -32,6 +32,11 @@ def read_text_file(path: str, *, limit: int = MAX_SMALL_FILE_BYTES) -> str:
     return text
 
 
+def read_secret_file(path: str) -> str:
+    """Read a secret, without the white space around it and with line feeds as its line ends. Raise ``OSError``."""
+    return read_text_file(path).strip().replace("\r\n", "\n").replace("\r", "\n")
+
+
 def read_leniently(path: str, limit: int = MAX_SMALL_FILE_BYTES) -> str:
     """Open a file and return the result of ``read_stream``."""
     try:

@@ -166,7 +166,7 @@ def _suggest_list(error: _SchemaFailure, types: list[str]) -> str | None:
         return None
     if items.get("type") == "object" and isinstance(error.instance, dict):
         keys = list(items.get("required") or items.get("properties", {}))
-        if keys == ["key", "value"] and error.instance:
+        if keys[:1] == ["key"] and "value" in items.get("properties", {}) and error.instance:
             first = next(iter(error.instance))
             return f"write a list of pairs: `- key: {first}` and below it `value: ...`"
         return f"write a list of mappings, each with {', '.join(f'`{key}`' for key in keys)}"

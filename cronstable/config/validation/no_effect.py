@@ -124,6 +124,12 @@ _CHECKS: Final = (
     _Check("onMissed", lambda job: job.options.on_missed is not OnMissed.SKIP and not job.schedule.timed, *_NO_TIMES),
     _Check("onUnfinishedClaim", lambda job: job.options.rerun_unfinished and not job.schedule.timed, *_NO_TIMES),
     _Check(
+        "atEachStart",
+        lambda job: job.options.at_each_start and not job.schedule.reboot,
+        "without `@reboot`",
+        "add `@reboot` to `schedule`, which may be a list",
+    ),
+    _Check(
         "onlyIfLastSucceeded",
         lambda job: job.options.only_if_last_succeeded and job.schedule.manual,
         "on manual starts",

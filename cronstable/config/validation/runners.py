@@ -58,6 +58,12 @@ def _check_options(backend: RunnerBackend, job: Mapping[str, Json], options: Job
     for key in PROCESS_KEYS:
         if job.get(key) is not None and job[key] is not False:
             yield Problem((key,), f"needs a local process, and `{backend.name}` starts none", hint=f"remove `{key}`")
+    entries = job.get("environment")
+    for i, entry in enumerate(entries if isinstance(entries, list) else ()):
+        if isinstance(entry, dict) and "fromFile" in entry:
+            hint = f"remove the entry, and provide the secret where `{backend.name}` does the work"
+            message = f"needs a local process, and `{backend.name}` starts none"
+            yield Problem(("environment", i, "fromFile"), message, hint=hint)
     if backend.durable and options.cluster_policy is ClusterPolicy.EVERY_NODE:
         message = f"`{backend.name}` names a run after its occurrence, so the runs of all nodes would collide"
         yield Problem(("clusterPolicy",), message, hint="write `clusterPolicy: Leader` or `PreferLeader` in this job")

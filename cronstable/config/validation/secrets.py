@@ -73,8 +73,8 @@ def _check_source(path: KeyPath, source: Mapping[str, Json], environ: Mapping[st
     return Problem(path, "the secret has no source", allowed=SOURCES)
 
 
-def check_secret_file(where: KeyPath, name: str) -> Problem | None:
-    """Return the problem of the secret in the file ``name``, if it has one."""
+def check_secret_file(where: KeyPath, name: str, *, is_variable: bool = False) -> Problem | None:
+    """Return the problem of the secret in the file ``name``, if it has one. A variable cannot hold a NUL."""
 
     def describe(state: str, severity: Severity = Severity.ERROR) -> Problem:
         return MachineProblem(where, f"the secret in {name} {state}", severity, subject=f"the secret file {name}")
@@ -83,6 +83,8 @@ def check_secret_file(where: KeyPath, name: str) -> Problem | None:
         text = read_text_file(name).strip()
     except OSError as error:
         return describe(f"cannot be read: {error.strerror}")
+    if is_variable and "\0" in text:
+        return describe("contains a NUL character")
     if remark := check_value(text):
         return describe(remark, Severity.ADVISORY)
     return None if text else describe("is empty")

@@ -20,6 +20,7 @@ _PLACEHOLDER: Final = re.compile(r"\{\{ *(?:params\.)?(\w+) *\}\}")
 _ARGUMENT: Final = re.compile(r"(?:--?[\w-]+=|[\w./-]*/)?\$\{?(\w+)\}?(?:[/.-][\w./-]*)?")
 _EXPANDING_PROGRAM: Final = re.compile(r"(.*/)?(\w{0,2}sh|powershell|su|runuser|envsubst|watch|parallel)(\.exe)?")
 _HOME: Final = re.compile(r"(?:^|:)~/")
+_RUNNER_HINT: Final = "read it where the runner passes it on, such as in a container or in the template of an HTTP body"
 
 _References: TypeAlias = Sequence[tuple[KeyPath, str]]
 
@@ -72,7 +73,7 @@ class VariableChecks(Struct):
 
     def _check_reference(self, job: Job, layers: Sequence[Layer], path: KeyPath, name: str) -> Problem | None:
         options, reads = job.options, f"`${{{name}}}` reads the daemon's environment when the file is read"
-        hint = f'use "${name}" in `command`' if job.runner is None else "see how the runner passes on variables"
+        hint = f'use "${name}" in `command`' if job.runner is None else _RUNNER_HINT
         if name in options.params and path[:1] != ("params",):
             return _advise(path, f"{reads}, and not the parameter {name}", hint)
         if name in self.environ:

@@ -28,6 +28,7 @@ from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.garbage_collection import GarbageCollector
 from cronstable.engine.state.history import RunHistory
+from cronstable.engine.state.line_records import LineRecords
 from cronstable.engine.state.locks import StoreLeases
 from cronstable.engine.state.node_records import Counters, Manifests
 from cronstable.engine.state.once import OncePerCluster
@@ -77,15 +78,23 @@ def build_base(parts: Components, config: Config, deps: Dependencies) -> None:
 
 def build_storage(parts: Components, deps: Dependencies) -> None:
     """Build what keeps the records of jobs and runs in the state store."""
+    parts.line_records = LineRecords(current=parts.current, state=parts.state_client, clock=parts.clock)
     parts.run_history = RunHistory(
         current=parts.current,
         state=parts.state_client,
+        line_records=parts.line_records,
         recent=parts.recent_runs,
         observers=parts.observers,
         clock=parts.clock,
         log=parts.log,
     )
-    parts.pauses = Pauses(current=parts.current, state=parts.state_client, clock=parts.clock)
+    parts.pauses = Pauses(
+        current=parts.current,
+        state=parts.state_client,
+        line_records=parts.line_records,
+        clock=parts.clock,
+        log=parts.log,
+    )
     parts.archive = Archive(state=parts.state_client, output=parts.recent_output)
     parts.daemon_id = DaemonId(parts.ids.token(6), deps.hostname, (deps.pid, deps.table.identify(deps.pid) or ""))
     parts.run_lists = RunLists(

@@ -130,6 +130,7 @@ from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.garbage_collection import GarbageCollector
 from cronstable.engine.state.history import RunHistory
+from cronstable.engine.state.line_records import LineRecords
 from cronstable.engine.state.node_records import Counters, Manifests
 from cronstable.engine.state.once import OncePerCluster
 from cronstable.engine.state.output_archive import Archive
@@ -172,6 +173,7 @@ class Components:
     run_claims: RunClaims
 
     # base.build_storage
+    line_records: LineRecords
     run_history: RunHistory
     pauses: Pauses
     archive: Archive

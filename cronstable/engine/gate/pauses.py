@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import logging
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from fnmatch import translate
-from itertools import chain
+from itertools import chain, zip_longest
 from types import MappingProxyType
 from typing import Final
 
@@ -24,10 +25,12 @@ from cronstable.engine.gate.rules.pauses import (
     drop_ended,
     encode_change,
     find_pause_start,
+    get_command_hash,
     replay,
     sort_changes,
 )
 from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.line_records import LineRecords
 from cronstable.engine.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
@@ -51,7 +54,11 @@ ORDER_STEP: Final = 0.001
 class Pauses:
     """Holds the pauses of jobs, and keeps them in step with the state store."""
 
-    def __init__(self, *, current: Current, state: StateClient, clock: Clock) -> None:
+    def __init__(
+        self, *, current: Current, state: StateClient, line_records: LineRecords, clock: Clock, log: logging.Logger
+    ) -> None:
+        self._line_records = line_records
+        self._log = log
         self._state = state
         self._current = current
         self._clock = clock
@@ -62,6 +69,8 @@ class Pauses:
         self._shared: dict[str, PauseChange] = {}  # those and the changes in the pause set
         self._matches: dict[str, list[str]] = {}  # the jobs of each pattern
         self._matched_jobs = current.jobs
+        self._lines_version = current.lines.version
+        self._told: set[float] = set()  # the orders of the pauses whose command is gone
         self._highest = 0.0
         self._restored = anyio.Event()
         self.pause_set = PauseSet()
@@ -95,8 +104,10 @@ class Pauses:
     # -- changes ------------------------------------------------------------------------------------------------------
 
     def stamp(self, change: PauseChange, key: str) -> PauseChange:
-        """Return ``change`` with the id ``key``, and an order above that of every change known here."""
-        return replace(change, id=key, order=max(change.at, self._highest + ORDER_STEP))
+        """Return ``change`` with the id ``key``, and an order above that of every change known here, and line keys."""
+        lines = tuple(self._current.lines.keys.get(name, "") for name in change.names)
+        lines = lines if any(lines) and len(lines) <= MAX_JOB_RECORDS else ()
+        return replace(change, id=key, order=max(change.at, self._highest + ORDER_STEP), lines=lines)
 
     def add(self, change: PauseChange, *, share: bool) -> bool:
         """Apply and store a stamped change. Return True if ``share`` is set and it fits into the pause set."""
@@ -115,8 +126,9 @@ class Pauses:
         self._highest = max(self._highest, change.order)
         written = jobs if len(jobs) <= MAX_JOB_RECORDS else [job for job in jobs if job in self._stored]
         for job in written:
-            self._stored[job] = (*self._stored.get(job, ()), change)[-CHANGES_KEPT:]
-            self._written[job] = record = {**encode_change(change), "job": job}
+            own = replace(change, lines=(key,) if (key := self._current.lines.keys.get(job)) else ())
+            self._stored[job] = (*self._stored.get(job, ()), own)[-CHANGES_KEPT:]
+            self._written[job] = record = {**encode_change(own), "job": job}
             stream = make_stream_name("paused", job)
             self._state.write(WriteKind.PAUSE, stream, record, keep=RECORDS_KEPT[WriteKind.PAUSE])
         self._update(written)
@@ -128,10 +140,12 @@ class Pauses:
         if merged != self.pause_set:
             self.pause_set = merged
             self._update(())
+            self._tell_of_lost_pauses()
 
     def load(self) -> None:
         """Apply the patterns to the jobs of the current configuration."""
         self._update(())
+        self._tell_of_lost_pauses()
 
     def select(self, change: PauseChange) -> list[str]:
         """Return the jobs that ``change`` names, and the loaded jobs that it matches."""
@@ -157,7 +171,7 @@ class Pauses:
         by_name: dict[str, list[PauseChange]] = {}
         by_pattern: dict[str, list[PauseChange]] = {}
         for change in self._shared.values():
-            for name in change.names:
+            for name in self._list_owners(change):
                 by_name.setdefault(name, []).append(change)
             for pattern in change.patterns:
                 by_pattern.setdefault(pattern, []).append(change)
@@ -167,12 +181,70 @@ class Pauses:
             jobs = [*jobs, *self._intervals]
         self._matches = {pattern: self.match(pattern) for pattern in by_pattern}
         self._matched_jobs = self._current.jobs
-        outdated = {*jobs, *(name for change in changed for name in change.names), *chain(*map(self.match, patterns))}
+        outdated = {*jobs, *chain(*map(self._list_owners, changed)), *chain(*map(self.match, patterns))}
+        stored, renamed = self._group_stored()
+        if self._lines_version != self._current.lines.version:
+            self._lines_version = self._current.lines.version
+            outdated.update(self._intervals, self.active, by_name, stored)
         if outdated:
-            self._replay(outdated, by_name, by_pattern)
+            self._replay(outdated | renamed, by_name, by_pattern, stored)
+
+    # -- crontab jobs, whose names can pass to other commands ---------------------------------------------------------
+
+    def _find_key(self, name: str, key: str, change: PauseChange) -> str | None:
+        """Return ``key``, or else the line key that the name had at the time. Older versions send none."""
+        return key or self._current.lines.find_key(name, change.at)
+
+    def _list_keys(self, change: PauseChange) -> list[tuple[str, str | None]]:
+        pairs = zip_longest(change.names, change.lines[: len(change.names)], fillvalue="")
+        return [(name, self._find_key(name, key, change)) for name, key in pairs]
+
+    def _list_owners(self, change: PauseChange) -> Sequence[str]:
+        """Return today's names of the jobs that ``change`` names."""
+        lines = self._current.lines
+        if not lines.keys:
+            return change.names
+        return [owner for name, key in self._list_keys(change) if (owner := lines.find_job(name, key)) is not None]
+
+    def _list_stored(self) -> Iterable[tuple[str, str | None, PauseChange]]:
+        for name, changes in self._stored.items():
+            yield from ((name, self._find_key(name, "".join(each.lines), each), each) for each in changes)
+
+    def _group_stored(self) -> tuple[Mapping[str, Sequence[PauseChange]], set[str]]:
+        """Return the stored changes by the job that owns them, and the jobs that own some under another name."""
+        if not self._current.lines.keys:
+            return self._stored, set()
+        groups: dict[str, list[PauseChange]] = {}
+        renamed = set()
+        for name, key, change in self._list_stored():
+            if (owner := self._current.lines.find_job(name, key)) is not None:
+                groups.setdefault(owner, []).append(change)
+                renamed.update({owner} - {name})
+        return groups, renamed
+
+    def _tell_of_lost_pauses(self) -> None:
+        """Warn once of each pause whose command has been edited or removed."""
+        lines, now = self._current.lines, self._clock.now().wall
+        if not lines.keys:
+            return
+        shared = ((name, key, change) for change in self._shared.values() for name, key in self._list_keys(change))
+        changes = sorted(chain(shared, self._list_stored()), key=lambda each: each[2].order)
+        latest = {get_command_hash(key): (name, key, change) for name, key, change in changes if key}
+        for name, key, change in latest.values():
+            is_lost = lines.find_job(name, key) not in self._current.jobs
+            if is_lost and change.is_in_force(now) and change.order not in self._told:
+                self._told.add(change.order)
+                text = "job %s: the paused command has been edited or removed, and no other command gets its pause"
+                self._log.warning(text, name)
+
+    # -- the pauses of each job ---------------------------------------------------------------------------------------
 
     def _replay(
-        self, jobs: set[str], by_name: Mapping[str, list[PauseChange]], by_pattern: Mapping[str, list[PauseChange]]
+        self,
+        jobs: set[str],
+        by_name: Mapping[str, list[PauseChange]],
+        by_pattern: Mapping[str, list[PauseChange]],
+        stored: Mapping[str, Sequence[PauseChange]],
     ) -> None:
         patterns: dict[str, tuple[str, ...]] = {}
         for pattern, matches in self._matches.items():
@@ -182,10 +254,10 @@ class Pauses:
         results: dict[tuple[str | None, tuple[str, ...]], tuple[tuple[PauseInterval, ...], PauseInterval | None]] = {}
         active = dict(self.active)
         for job in sorted(jobs):
-            key = (job if job in by_name or job in self._stored else None, patterns.get(job, ()))
+            key = (job if job in by_name or job in stored else None, patterns.get(job, ()))
             if key not in results:
                 shared = chain(by_name.get(job, ()), *(by_pattern[pattern] for pattern in key[1]))
-                results[key] = self._add_up({change.id: change for change in shared}, self._stored.get(job, ()))
+                results[key] = self._add_up({change.id: change for change in shared}, stored.get(job, ()))
             intervals, last = results[key]
             if intervals:
                 self._intervals[job] = intervals
@@ -233,7 +305,7 @@ class Pauses:
         """Read the stored pauses, and keep polling them if the store is shared."""
         while True:
             generation = await self._state.wait_open()
-            unread = await self._load()
+            unread = await self._load(generation)
             if unread is not None:
                 self._restored.set()
             if unread == 0 and not self._state.shared:
@@ -241,13 +313,13 @@ class Pauses:
                 continue
             await self._clock.sleep(POLL_INTERVAL if self._restored.is_set() else 1.0)
 
-    async def _load(self) -> int | None:
+    async def _load(self, generation: int) -> int | None:
         """Apply the stored pauses. Return the number of unreadable streams, or None if the store did not answer."""
         known = await self._state.streams("pause")
         if known is None:
             return None
-        unread = 0
-        names = {make_stream_name("paused", name): name for name in self._current.jobs}
+        unread = 0 if await self._line_records.restore(generation) else 1
+        names = {make_stream_name("paused", name): name for name in (*self._current.jobs, *self._current.lines.history)}
         for name in known:
             if name != GROUP_STREAM and name not in names:
                 continue
@@ -261,6 +333,9 @@ class Pauses:
                 self._update(())
             else:
                 self._apply_stored(names[name], records)
+        if self._lines_version != self._current.lines.version:
+            self._update(())
+        self._tell_of_lost_pauses()
         return unread
 
     def _apply_stored(self, job: str, records: Sequence[Mapping[str, Json]]) -> None:

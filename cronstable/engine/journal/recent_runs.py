@@ -87,9 +87,14 @@ class RecentRuns:
     def add(self, record: RunRecord) -> None:
         """Add a row to the history of its job."""
         self._latest_skip = None
-        job, now, count = record.key.job, self._clock.now(), self.count_new(record)
+        count = self.count_new(record)
         if record.outcome is Outcome.SKIPPED:
             self._latest_skip = (record, count)
+        for (owned,) in self._current.lines.group(record.key.job, [record]).values():
+            self._add(owned, count)
+
+    def _add(self, record: RunRecord, count: int) -> None:
+        job, now = record.key.job, self._clock.now()
         history = self._history.get(job, ())
         if count == record.occurrences and (history[-1].order if history else 0.0) <= record.order <= now.wall:
             self._history[job] = (*history[1 - HISTORY_LENGTH :], record)
@@ -106,6 +111,10 @@ class RecentRuns:
 
     def merge(self, job: str, rows: Sequence[RunRecord]) -> None:
         """Merge stored rows, from an earlier daemon or from other nodes, into the history of ``job``."""
+        for owner, owned in self._current.lines.group(job, rows).items():
+            self._merge(owner, owned)
+
+    def _merge(self, job: str, rows: Sequence[RunRecord]) -> None:
         day = self._days.get(job) or Day(self._counted_since)
         if day.recalled is None:
             counted = {identify_row(row) for row in self._history.get(job, ()) if self._is_own(row)}
@@ -122,6 +131,18 @@ class RecentRuns:
         self._history[job] = merged[-HISTORY_LENGTH:]
         self._history_view = None
         self._set_last_run(job, update_last_run(None, merged))
+
+    def follow_lines(self) -> None:
+        """Move the rows and counts of each crontab job that a reload has renamed."""
+        lines = self._current.lines
+        rows = {name: self._list_rows(name) for name in lines.moves}
+        days = {name: self._days.pop(name) for name in lines.moves if name in self._days}
+        self.forget(self._history.keys() - lines.moves.keys())
+        self._days |= {new: day for name, day in days.items() if (new := lines.moves[name]) is not None}
+        for name, found in rows.items():
+            for owner, owned in lines.group(name, found).items():
+                self._insert(owner, owned)
+                self._limit_output(owner)
 
     def forget(self, keep: Container[str]) -> None:
         """Drop everything about the jobs that are not in ``keep``."""

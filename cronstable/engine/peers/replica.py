@@ -77,7 +77,25 @@ class Replica:
                 row if is_bare else replace(row, node=node, stdout=None, stderr=None, raw_output=())
             )
         for node, found in by_node.items():
-            self._add(job, node, found, share=share)
+            self._add_to_owners(job, node, found, share=share)
+
+    def follow_lines(self) -> None:
+        """Move the rows of each crontab job that a reload has renamed."""
+        removed = {name: self.table.remove(name) for name in self._current.lines.moves}
+        self._days = {job: days for job, days in self._days.items() if job not in removed}
+        for name, parts in removed.items():
+            for node, part in parts.items():
+                self._add_to_owners(name, node, part.rows, share=True, failures=part.failures)
+
+    def _add_to_owners(
+        self, name: str, node: str, rows: Sequence[RunRecord], *, share: bool, failures: Sequence[float] = ()
+    ) -> None:
+        """Add rows to the jobs that own them here. Their node may have another version of a crontab."""
+        lines = self._current.lines
+        groups = lines.group(name, [*map(lines.stamp, rows)] if name in lines.history else rows)
+        is_whole = [len(owned) for owned in groups.values()] == [len(rows)]
+        for job, owned in groups.items():
+            self._add(job, node, owned, share=share, failures=failures if is_whole else ())
 
     def _add(
         self, job: str, node: str, rows: Sequence[RunRecord], *, share: bool, failures: Sequence[float] = ()
@@ -142,7 +160,7 @@ class Replica:
             rows = decode_change(change)
             if not share:
                 self._place_future_rows(change.job, rows, now.wall)
-            self._add(change.job, change.node, rows, share=share, failures=change.failures)
+            self._add_to_owners(change.job, change.node, rows, share=share, failures=change.failures)
         if sender.name == self.node or self._is_overtaken(update):
             return
         if (before := self.get_update(sender.name)) is not None and before.sender.instance != sender.instance:

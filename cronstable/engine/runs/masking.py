@@ -54,6 +54,7 @@ class Secrets:
         options = request.job.options
         sources = [*self._list_sources(), *find_secret_sources(options.raw)]
         files = {(path, False) for source in sources if isinstance(path := source.get("fromFile"), str)}
+        files |= {(path, False) for _, path in options.secret_files}
         files |= set() if options.env_file is None else {(options.env_file, True)}
         values = [*self._inherited, *_select_secrets(options.environment)]
         values += (str(each.get("value") or self._environ.get(str(each.get("fromEnvVar")), "")) for each in sources)

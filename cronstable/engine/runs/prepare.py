@@ -10,6 +10,7 @@ from cronstable.config.envfile import read_env_file
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job
 from cronstable.plugin.contract.system import Threads
+from cronstable.plugin.text_files import read_secret_file
 from cronstable.process.os_text import to_os_variables
 from cronstable.process.spawn import SpawnFailed, SpawnSpec
 from cronstable.process.user import ProcessUser, UserSwitchError, resolve_process_user
@@ -23,7 +24,7 @@ LOOKUP_TIMEOUT: Seconds = 10.0
 async def prepare(job: Job, variables: Mapping[str, str], *, environ: Mapping[str, str], threads: Threads) -> SpawnSpec:
     """Build the spawn specification of ``job`` from the run's ``variables`` and the daemon's ``environ``.
 
-    Raise ``SpawnFailed`` if the user, the ``env_file`` or the working directory is unusable.
+    Raise ``SpawnFailed`` if the user, the ``env_file``, a secret file or the working directory is unusable.
     """
     options = job.options
     identity = None
@@ -36,7 +37,8 @@ async def prepare(job: Job, variables: Mapping[str, str], *, environ: Mapping[st
         identity = identity if identity.needs_switch else None
     if options.env_file is not None:
         env.update(to_os_variables((await _read_env_file(options.env_file, threads)).items()))
-    env.update(to_os_variables((*options.environment, *variables.items())))
+    secrets = [(name, await _read_secret(name, path, threads)) for name, path in options.secret_files]
+    env.update(to_os_variables((*options.environment, *secrets, *variables.items())))
     if options.working_directory is not None and identity is None:
         # With another user, the exec helper does this check, because that user's access differs from root's.
         await _check_directory(options.working_directory, threads)
@@ -69,6 +71,18 @@ async def _read_env_file(path: str, threads: Threads) -> Mapping[str, str]:
     except (OSError, ValueError) as error:
         reason = getattr(error, "strerror", None) or str(error)
         raise SpawnFailed(f"env_file {path!r} cannot be used: {reason}") from error
+
+
+async def _read_secret(name: str, path: str, threads: Threads) -> str:
+    """Read the value of a variable. It is read for each run, so a rotated secret applies at once."""
+    what = f"the file {path!r} of the variable {name}"
+    try:
+        value = await _look_up(threads, lambda: read_secret_file(path), what)
+    except OSError as error:
+        raise SpawnFailed(f"{what} cannot be read: {error.strerror}") from None
+    if not value or "\0" in value:
+        raise SpawnFailed(f"{what} {'contains a NUL character' if value else 'is empty'}")
+    return value
 
 
 async def _check_directory(path: str, threads: Threads) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from dataclasses import replace
 from typing import Final
 
 from attrs import define
@@ -64,6 +65,18 @@ class BootMarkers:
 
     async def decide(self, job: Job) -> RebootDecision:
         """Decide from the stored markers whether an @reboot job runs on this host."""
+        decision = await self._decide_by_name(job)
+        for name in self._current.lines.list_former_names(job.name) if decision is RebootDecision.RUN else ():
+            # A marker's digest covers the command, so only this line's own marker counts.
+            if await self._decide_by_name(replace(job, name=name)) is RebootDecision.RAN:
+                return RebootDecision.RAN
+        return decision
+
+    def has_survivor(self, name: str) -> bool:
+        """Return True if a run of the previous daemon is still active."""
+        return any(run.is_adopted for run in self._active.list_runs(name))
+
+    async def _decide_by_name(self, job: Job) -> RebootDecision:
         boot = await self.boot_id()
         records = await self._state.read(make_stream_name("reboot", job.name), limit=self._keep)
         return decide_start(
@@ -71,7 +84,7 @@ class BootMarkers:
             host=self._current.node,
             boot=boot,
             digest=hash_job(job),
-            survives=any(run.is_adopted for run in self._active.list_runs(job.name)),
+            survives=self.has_survivor(job.name),
             fail_closed=self._state.fail_closed,
         )
 

@@ -33,9 +33,9 @@ MARK_TIMEOUT: Seconds = 30.0
 class RebootJobs:
     """Runs each @reboot job once: at once if it is local to this node, or else when this node owns it.
 
-    With a state store, a local job runs once per boot of the operating system, even if the daemon restarts. A deferred
-    job waits until it has run somewhere or no longer needs an owner. It keeps waiting while it is missing from the
-    configuration. The marker is written before the run starts, so the next leader never repeats the run.
+    With a state store, a local job runs once per boot of the operating system, unless it has ``atEachStart``. A
+    deferred job waits until it has run somewhere or no longer needs an owner. It keeps waiting while it is missing
+    from the configuration. The marker is written before the run starts, so the next leader never repeats it.
 
     A PreferLeader job without quorum is the exception. It starts first, because it must not wait for a store. Its mark
     is retried until the election accepts it, so that a node that joins later does not repeat the run.
@@ -117,8 +117,9 @@ class RebootJobs:
             self._local.remove(name)
             self._pending += [name] if deferred else []
             return
-        start = await markers.decide(job)
-        if start is RebootDecision.RUN:
+        if job.options.at_each_start:
+            start = RebootDecision.SURVIVES if markers.has_survivor(name) else RebootDecision.RUN
+        elif (start := await markers.decide(job)) is RebootDecision.RUN:
             start = decide_after_marking(await markers.mark(job), fail_closed=markers.fail_closed)
         elif start is RebootDecision.SURVIVES:
             await markers.mark(job, survived=True)

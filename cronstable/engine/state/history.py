@@ -16,6 +16,7 @@ from cronstable.config.current import Current
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.journal.recent_runs import HISTORY_LENGTH, RecentRuns
 from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.line_records import LineRecords
 from cronstable.engine.state.rules.records import (
     IN_ORDER,
     WriteKind,
@@ -59,6 +60,7 @@ class RunHistory:
 
     _current: Current
     _state: StateClient
+    _line_records: LineRecords
     _recent: RecentRuns
     _observers: Observers
     _clock: Clock
@@ -76,7 +78,7 @@ class RunHistory:
         policy = self._state.policy
         if policy is None:
             return None
-        row = encode_run(record, self._current.node)
+        row = encode_run(self._current.lines.stamp(record), self._current.node)
         if self._recent.follows_future_row(record):
             row = {**row, IN_ORDER: True}
         while self._writes and self._writes[0].over.is_set():
@@ -128,7 +130,25 @@ class RunHistory:
     async def _read(
         self, job: str, limit: int, *, gaps: bool = False, with_results: bool = False
     ) -> Sequence[RunRecord] | None:
-        """Read the newest rows. ``with_results`` puts the copies of ``_keep_results`` before them."""
+        """Read a job's newest rows. Those of a crontab job may be under its former names, among those of others."""
+        lines = self._current.lines
+        rows = await self._read_name(job, limit, gaps=gaps, with_results=with_results)
+        if rows is None or job not in lines.keys:
+            return rows
+        own = [*lines.group(job, rows).get(job, ())]
+        is_enough = len(own) >= limit and own[0].finished_at >= lines.history[job][-1][0]
+        if is_enough or not (names := lines.list_former_names(job)):
+            return own
+        for name in (*names, job) if len(own) < len(rows) >= limit else names:
+            if (rows := await self._read_name(name, max(limit, MAX_SEARCHED_ROWS), gaps=gaps)) is None:
+                return None
+            own += lines.group(name, rows).get(job, ())
+        return merge_rows(limit, own)
+
+    async def _read_name(
+        self, job: str, limit: int, *, gaps: bool, with_results: bool = False
+    ) -> Sequence[RunRecord] | None:
+        """Read the newest rows of a name. ``with_results`` puts the copies of ``_keep_results`` before them."""
         rows = await self._state.read(make_stream_name("runs", job), limit=limit, gaps=gaps)
         if rows is not None and with_results:
             if (newest := await self._state.newest(make_stream_name("results", job), gaps=gaps)) is None:
@@ -193,6 +213,10 @@ class RunHistory:
 
     # -- after the start ----------------------------------------------------------------------------------------------
 
+    def follow_lines(self) -> None:
+        """Read the history of each name again that a reload has given to another line of a crontab."""
+        self._known.difference_update(self._current.lines.moves)
+
     def wake(self) -> None:
         """Read the last runs now, because this node may have taken over from the node that ran them."""
         self._woken.set()
@@ -207,6 +231,7 @@ class RunHistory:
                 self._known.clear()
                 self._read_at.clear()
                 generation = opened
+            await self._line_records.restore(opened)
             jobs = self._current.jobs
             gated = [job.name for job in jobs.values() if job.options.only_if_last_succeeded]
             await self._restore([name for name in gated if self._state.shared or name not in self._known], READERS)

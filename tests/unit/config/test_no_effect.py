@@ -60,6 +60,7 @@ NAMED = [
     (STATE + one("onUnfinishedClaim: rerun", schedule="@manual"), "onUnfinishedClaim", "times"),
     (one("onUnfinishedClaim: rerun"), "onUnfinishedClaim", "add a `state`"),
     (one("onlyIfLastSucceeded: true", schedule="@manual"), "onlyIfLastSucceeded", "manual starts"),
+    (one("atEachStart: true"), "atEachStart", "without `@reboot`"),
     (one("catchupJitterSeconds: 30"), "catchupJitterSeconds", "`H`"),
     (one("clusterPolicy: Leader"), "clusterPolicy", "every daemon"),
     (one("onLeaseLost: kill"), "onLeaseLost", "without `cluster`"),
@@ -107,6 +108,8 @@ def test_a_key_of_a_job_is_named(check, text, key, words):
     ("section", "key", "words"),
     [
         ("state: {path: $HOME/state}", "state.path", "`${HOME}`"),
+        ("state: {path: ~/state}", "state.path", "`${HOME}`"),
+        (CLUSTER.replace("/mnt", "~/lease").strip(), "cluster.filesystem.path", "`${HOME}`"),
         (f"notify: {TELL}", "notify", "use `alert`"),
         ("notify: {events: [quorum_loss], report: {shell: {command: page}}}", "notify.events[0]", "`cluster`"),
         (CLUSTER + "notify: {events: [state_store_failure], " + TELL[1:], "notify.events[0]", "`state`"),
@@ -158,6 +161,15 @@ def test_a_key_outside_the_jobs_is_named_once(check, section, key, words):
 )
 def test_what_has_an_effect_is_not_named(check, text):
     assert format_findings(check(text, SPECIAL="$HOME")) == ""
+
+
+def test_each_start_means_nothing_to_a_job_of_the_leader(check):
+    jobs = one("atEachStart: true", schedule="@reboot")
+    (finding,) = check(
+        CLUSTER + jobs + job("atEachStart: true, clusterPolicy: EveryNode", name="b", schedule="@reboot")
+    )
+    assert finding.message.endswith("it is set for `a`")
+    assert check(jobs) == ()
 
 
 def test_the_same_mistake_in_many_jobs_is_told_once(check):

@@ -31,6 +31,7 @@ def validate(tmp_path, capsys, monkeypatch):
     [
         (one("user: no-user, group: no-group"), ["the user `no-user`", "the group `no-group`"]),
         (one("env_file: /no/app.env"), ["the env_file /no/app.env"]),
+        (one("environment: [{key: A, fromFile: /no/secret}]"), ["the secret file /no/secret"]),
         (one("timezone: '${NO_ZONE}'"), ["the variable NO_ZONE"]),
         (one("user: '${NO_USER}'"), ["the variable NO_USER"]),
         (one("memoryLimit: '${NO_SIZE}', except: ['${NO_DAYS}']"), ["the variable NO_SIZE", "the variable NO_DAYS"]),

@@ -23,7 +23,13 @@ def define(command: str | tuple[str, ...] = "true", schedule: Schedule = SCHEDUL
 
 def test_every_option_has_its_key() -> None:
     fields = {field.name for field in dataclasses.fields(JobOptions)}
-    assert fields - {key.field for key in JOB_KEYS.values()} == {"raw", "from_crontab", "overridden", "rule_keys"}
+    assert fields - {key.field for key in JOB_KEYS.values()} == {
+        "raw",
+        "from_crontab",
+        "overridden",
+        "rule_keys",
+        "secret_files",
+    }
     assert fields - KEY_OF_FIELD.keys() == {
         "fails_when",
         "environment",
@@ -31,6 +37,7 @@ def test_every_option_has_its_key() -> None:
         "rule_keys",
         "from_crontab",
         "overridden",
+        "secret_files",
     }
 
 

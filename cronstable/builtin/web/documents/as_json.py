@@ -209,7 +209,7 @@ def describe_job_parts(
         "name": job.name,
         "enabled": options.enabled,
         "schedule": job.schedule.text,
-        **({"schedule_words": describe(job.schedule) if job.schedule.text else "removed"} if words else {}),
+        **({"schedule_words": describe_job_schedule(snapshot, job)} if words else {}),
         "command": job.command if isinstance(job.command, str) else shlex.join(job.command),
         "captureStdout": options.capture_stdout,
         "captureStderr": options.capture_stderr,
@@ -438,6 +438,15 @@ def explain_not_ready(snapshot: HostSnapshot) -> str | None:
     if snapshot.cluster_configured and snapshot.cluster is None:
         return "the cluster backend is not running"
     return None
+
+
+def describe_job_schedule(snapshot: HostSnapshot, job: Job) -> str:
+    """Describe a job's schedule in words. The node's configuration decides how often ``@reboot`` runs."""
+    if not job.schedule.text:
+        return "removed"
+    if snapshot.election_configured and job.options.cluster_policy is not ClusterPolicy.EVERY_NODE:
+        return describe(job.schedule, once_per="job set")
+    return describe(job.schedule, once_per="start" if snapshot.state is None or job.options.at_each_start else "boot")
 
 
 def _describe_optional_fields(snapshot: HostSnapshot, job: Job) -> dict[str, Json]:

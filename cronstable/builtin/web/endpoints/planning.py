@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from cronstable.api import Job, Json, Schedule, ScheduleError, parse_schedule_text
 from cronstable.builtin.web.documents import ical, planning
-from cronstable.builtin.web.documents.as_json import describe_decision
+from cronstable.builtin.web.documents.as_json import describe_decision, describe_job_schedule
 from cronstable.builtin.web.server.context import ApiContext
 from cronstable.builtin.web.server.responses import fail, parse_number
 from cronstable.builtin.web.server.routes import CALENDAR, Query, get
@@ -71,7 +71,12 @@ class ScheduleEndpoints:
         schedule = self._parse_schedule(request)
         after = _parse_time(request, "after", int(self._context.wall))
         count = parse_number(request, "count", 1, _MAX_COUNT) or 10
-        return await self._context.respond_from_thread(lambda: planning.preview(schedule, after, count))
+        snapshot = self._context.host.snapshot()
+        job = snapshot.jobs.get(request.query.get("job", ""))
+        own: dict[str, Json] = {}
+        if job is not None and job.schedule is schedule:
+            own["words"] = describe_job_schedule(snapshot, job)
+        return await self._context.respond_from_thread(lambda: planning.preview(schedule, after, count) | own)
 
     @get("/schedule/pressure", "Count the job starts in each minute of the next day", "Pressure", 400, query=(_COUNT,))
     async def _get_pressure(self, request: web.Request) -> web.Response:

@@ -10,7 +10,7 @@ from typing import Final
 
 from msgspec import Struct, to_builtins
 
-from cronstable.engine.gate.rules.pauses import PauseChange, sort_changes
+from cronstable.engine.gate.rules.pauses import PauseChange, get_command_hash, sort_changes
 from cronstable.model.clock import Seconds
 
 PAUSE_SET_BYTES: Final = 20 * 1024
@@ -89,16 +89,22 @@ def _ends_any(change: PauseChange, earlier: Sequence[PauseChange]) -> bool:
 def _replaces(later: PauseChange, change: PauseChange) -> bool:
     """Return True if ``later`` applies to every job that ``change`` can apply to."""
     has_patterns = "*" in later.patterns or all(pattern in later.patterns for pattern in change.patterns)
-    return has_patterns and all(applies_to(later, name) for name in change.names)
+    has_lines = "*" in later.patterns or set(change.lines) <= {"", *later.lines}
+    return has_patterns and has_lines and all(applies_to(later, name) for name in change.names)
 
 
 def may_overlap(one: PauseChange, other: PauseChange) -> bool:
     """Return True unless it is certain that no job has both changes."""
     return (
         bool(one.patterns and other.patterns)
+        or not _list_commands(one).isdisjoint(_list_commands(other))
         or any(applies_to(one, name) for name in other.names)
         or any(applies_to(other, name) for name in one.names)
     )
+
+
+def _list_commands(change: PauseChange) -> set[str]:
+    return {get_command_hash(key) for key in change.lines if key}
 
 
 def applies_to(change: PauseChange, job: str) -> bool:

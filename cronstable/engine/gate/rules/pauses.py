@@ -28,11 +28,12 @@ class PauseInterval(Struct, frozen=True):
 
 
 class PauseChange(
-    Struct, frozen=True, omit_defaults=True, rename={"id": "i", "order": "o", "pause": "p", "names": "n"}
+    Struct, frozen=True, omit_defaults=True, rename={"id": "i", "order": "o", "pause": "p", "names": "n", "lines": "l"}
 ):
     """A pause, or a resume if ``pause`` is None, given at the wall time ``at``.
 
     Of two changes to one job, the one with the higher ``order`` wins. ``id`` is empty if only the job's stream has it.
+    ``lines`` is empty, or has the line key of each name. That is an empty text unless the job is in a crontab.
     """
 
     id: str
@@ -41,10 +42,16 @@ class PauseChange(
     pause: PauseInterval | None = None
     names: tuple[str, ...] = ()
     patterns: tuple[str, ...] = ()
+    lines: tuple[str, ...] = ()
 
     def is_in_force(self, at: float) -> bool:
         """Return True for a pause that has not expired by the wall time ``at``."""
         return self.pause is not None and at < self.pause.until
+
+
+def get_command_hash(key: str) -> str:
+    """Return the part of a line key that stands for the file and the command."""
+    return key.partition(".")[0]
 
 
 def apply_change(
@@ -76,6 +83,8 @@ def encode_change(change: PauseChange) -> dict[str, Json]:
         record["id"] = change.id
     if change.order != change.at:
         record["order"] = change.order
+    if change.lines:
+        record["lineKey"] = change.lines[0]
     return record
 
 
@@ -89,7 +98,8 @@ def decode_changes(records: Iterable[Mapping[str, Json]]) -> tuple[PauseChange, 
             pause = decode_as(PauseInterval, data, lenient=("note", "by", "channel")) if is_pause else None
             key, order = decode_as(str, data.get("id")) or "", decode_as(float, data.get("order")) or at
             highest = max(highest, order)
-            changes.append(PauseChange(key, order if key else highest, at, pause))
+            lines = (line,) if (line := decode_as(str, data.get("lineKey"))) else ()
+            changes.append(PauseChange(key, order if key else highest, at, pause, lines=lines))
     return tuple(changes)
 
 

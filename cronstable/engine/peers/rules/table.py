@@ -54,6 +54,13 @@ class RunTable:
                 parts[node] = NodeRuns(tuple(row for row, _ in pairs), tuple(at for _, at in pairs), part.failures)
                 self.mark_changed(job, node)
 
+    def remove(self, job: str) -> Mapping[str, NodeRuns]:
+        """Remove the finished runs of a job, and return them by node."""
+        parts = self._parts.pop(job, {})
+        for node in parts:
+            self.mark_changed(job, node)
+        return parts
+
     def list_rows(self, job: str) -> list[RunRecord]:
         """Return all kept rows of a job."""
         return [row for part in self._parts.get(job, {}).values() for row in part.rows]

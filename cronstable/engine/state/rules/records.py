@@ -124,6 +124,7 @@ def encode_run(record: RunRecord, node: str) -> Mapping[str, Json]:
         "paramValues": dict(record.param_values) or None,
         "startedBy": record.key.started_by,
         "cancelledBy": record.cancelled_by,
+        "lineKey": record.line_key,
     }
     if used is not None:
         row["resources"] = {
@@ -169,11 +170,12 @@ class _StoredRun(Struct, rename="camel"):
     cancelled_by: str | None = None
     skip_detail: str | None = None
     param_values: dict[str, str] | None = None
+    line_key: str | None = None
 
 
 _LENIENT: Final = (
     "runId", "failReason", "skipReason", "skipDetail", "resources", "node", "handle", "startedBy", "cancelledBy",
-    "paramValues",
+    "paramValues", "lineKey",
 )  # fmt: skip
 
 
@@ -210,6 +212,7 @@ def decode_run(job: str, row: Mapping[str, Json]) -> RunRecord | None:
         cancelled_by=run.cancelled_by,
         skip_detail=run.skip_detail,
         param_values=tuple(sorted(run.param_values.items())) if run.param_values else (),
+        line_key=run.line_key,
     )
 
 

@@ -1,0 +1,153 @@
+"""Tells which job a record belongs to, when an edit has given the lines of a crontab other names.
+
+Records are stored under a job's name, and a line's name is its number. So each line also has a *line key*, which
+identifies its command. See docs/design/crontab-lines.md.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os.path
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+from typing import Final, TypeAlias
+
+from cronstable.model.job import Job
+from cronstable.model.redaction import is_secret_variable
+from cronstable.model.runs import Outcome, RunRecord
+
+KEYS_PER_NAME: Final = 8
+
+KeyHistory: TypeAlias = tuple[tuple[float, str], ...]
+"""The line keys that a name has had, oldest first, each with the wall time at which it was loaded."""
+
+
+def _is_named_by_line(job: Job) -> bool:
+    """Return True for a job whose name is ``FILE:LINE``."""
+    return job.options.from_crontab and job.name == os.path.basename(job.source)
+
+
+def _hash(value: object, size: int) -> str:
+    return hashlib.blake2b(ascii(value).encode(), digest_size=size).hexdigest()
+
+
+def identify_lines(jobs: Iterable[Job]) -> dict[str, str]:
+    """Return the line key of each job of a crontab, by its name.
+
+    A key has hashes of the file's name with the command, of the schedule and of the variables. Then follow the line's
+    position among equal lines, and the number of hashes that are needed to tell it from the other lines.
+    """
+    hashes, variables = {}, dict[int, str]()
+    for job in (job for job in jobs if job.options.from_crontab):
+        if id(job.options) not in variables:
+            public = [pair for pair in job.options.environment if not is_secret_variable(*pair)]
+            variables[id(job.options)] = _hash(sorted(public), 2)
+        file = os.path.basename(job.source).rpartition(":")[0]
+        hashes[job.name] = (_hash((file, job.command), 6), _hash(job.schedule.text, 3), variables[id(job.options)])
+    counts = Counter(each[:length] for each in hashes.values() for length in (1, 2, 3))
+    keys, seen = {}, Counter[tuple[str, str, str]]()
+    for name, each in hashes.items():
+        needed = next(length for length in (1, 2, 3) if counts[each[:length]] == counts[each])
+        keys[name] = ".".join((*each, str(seen[each]), str(needed)))
+        seen[each] += 1
+    return keys
+
+
+class CrontabLines:
+    """Holds the line ``keys`` of the loaded jobs, and the ``history`` of each name.
+
+    ``moves`` maps each name whose command has left it in the last load to the new name, or to None. ``version``
+    changes whenever a record may get another owner.
+    """
+
+    def __init__(self) -> None:
+        self.keys: Mapping[str, str] = {}
+        self.history: dict[str, KeyHistory] = {}
+        self.moves: Mapping[str, str | None] = {}
+        self.version = 0
+        self._lasting: frozenset[str] = frozenset()
+        self._by_prefix: dict[tuple[str, ...], str] = {}
+        self._former_names: dict[str, list[str]] | None = None
+
+    def load(self, jobs: Mapping[str, Job], now: float) -> None:
+        """Put the jobs of a configuration into force."""
+        before, self.keys = self.keys, identify_lines(jobs.values())
+        if not (before or self.keys):
+            self.moves = {}
+            return
+        self._lasting = frozenset(name for name, job in jobs.items() if not _is_named_by_line(job))
+        for name, key in self.keys.items():
+            known = tuple((min(since, now), each) for since, each in self.history.get(name, ()))
+            self.history[name] = _shorten((*known, (now, key)))
+        self._index()
+        self.moves = {name: new for name, key in before.items() if (new := self.find_job(name, key)) != name}
+
+    def restore(self, stored: Mapping[str, KeyHistory]) -> None:
+        """Add what earlier daemons have loaded."""
+        for name, keys in stored.items():
+            own = self.history.get(name, ())
+            if merged := _shorten((*(each for each in keys if not own or each[0] < own[0][0]), *own)):
+                self.history[name] = merged
+        self._index()
+
+    def _index(self) -> None:
+        """Index the loaded lines. A line with a lasting name also owns its former commands, unless a line has them."""
+        former = [(name, key) for name in self.keys if name in self._lasting for _, key in self.history[name]]
+        self._by_prefix = {}
+        for name, key in (*self.keys.items(), *former):
+            for length in (1, 2, 3, 4):
+                self._by_prefix.setdefault(tuple(key.split(".")[:length]), name)
+        self.version, self._former_names = self.version + 1, None
+
+    def find_key(self, name: str, at: float) -> str | None:
+        """Return the line key that a name had at a wall time. The first known key covers all earlier times."""
+        keys = self.history.get(name)
+        return next((key for since, key in reversed(keys) if since <= at), keys[0][1]) if keys else None
+
+    def find_job(self, name: str, key: str | None) -> str | None:
+        """Return the job that owns a record with this name and line key.
+
+        If its command is gone, that is ``name`` as for any removed job, or None if another line has that name now.
+        """
+        if not key or name in self._lasting or self.keys.get(name) == key:
+            return name
+        *parts, needed = key.split(".")
+        for length in range(len(parts), int(needed) - 1 if needed in ("1", "2", "3") else 0, -1):
+            if (found := self._by_prefix.get(tuple(parts[:length]))) is not None:
+                return found
+        return None if name in self.keys else name
+
+    def list_former_names(self, job: str) -> Sequence[str]:
+        """Return the other names under which records of a job may be stored."""
+        if self._former_names is None:
+            self._former_names = {}
+            for name, keys in self.history.items():
+                for owner in {self.find_job(name, key) for _, key in keys} - {name}:
+                    self._former_names.setdefault(owner or "", []).append(name)
+        return self._former_names.get(job, ())
+
+    def stamp(self, row: RunRecord) -> RunRecord:
+        """Return a history row with the line key of the command that it is about."""
+        if row.line_key is not None or row.key.job not in self.history:
+            return row
+        at = row.key.scheduled_at if row.outcome is Outcome.SKIPPED else row.started_at
+        return replace(row, line_key=self.find_key(row.key.job, row.finished_at if at is None else at))
+
+    def group(self, name: str, rows: Sequence[RunRecord]) -> Mapping[str, Sequence[RunRecord]]:
+        """Return the rows of ``name`` by the job that owns them now, and leave out those that none owns."""
+        if not self.keys or name in self._lasting:
+            return {name: rows}
+        groups: dict[str, list[RunRecord]] = {}
+        for row in rows:
+            stamped = self.stamp(row)
+            if (owner := self.find_job(name, stamped.line_key)) is not None:
+                owned = row if owner == name else replace(stamped, key=replace(row.key, job=owner))
+                groups.setdefault(owner, []).append(owned)
+        return groups
+
+
+def _shorten(keys: KeyHistory) -> KeyHistory:
+    """Drop repeats. Keep the newest keys, and the first, which owns the records that older versions have stored."""
+    changes = [each for i, each in enumerate(keys) if not i or each[1] != keys[i - 1][1]]
+    return (*changes[:1], *changes[1:][1 - KEYS_PER_NAME :])

@@ -1,0 +1,231 @@
+"""Pauses, history and @reboot markers follow their command when an edit renames the lines of a crontab."""
+
+import anyio
+import pytest
+from msgspec import structs
+
+from cronstable.api import Outcome, Pause, PauseJobs, Resume
+from cronstable.builtin.web.documents.as_json import describe_job_parts
+from cronstable.config import load
+from cronstable.model.fingerprint import compute_job_set_id
+from tests.daemons import DUE, Fleet, virtual
+from tests.lost_work.world import Gossip
+
+COPY, PURGE, OTHER = (f"* * * * * echo {word}" for word in ("copy", "purge", "other"))
+BEFORE, AFTER = [COPY, PURGE], ["# nightly work", COPY, PURGE]
+LATER = DUE + 86_400
+
+
+class Crontabs(Fleet):
+    """Each node loads ``lines``, or its own version in ``by_node``. The command ``echo purge`` fails."""
+
+    def __init__(self, lines, **keys):
+        super().__init__(**keys)
+        self.lines, self.by_node, self.commands, self.ran = lines, {}, {}, []
+
+    def load(self, hostname):
+        result, path = super().load(hostname), self.directory / "crontab"
+        path.write_text("\n".join(self.by_node.get(hostname, self.lines)))
+        jobs = load(str(path), plugins=self.plugins, environ={}, hostname=hostname, now=self.at).config.jobs
+        self.commands[hostname] = {job.name: job.command.removeprefix("echo ") for job in jobs}
+        result.config = structs.replace(result.config, jobs=jobs, job_set_id=compute_job_set_id(jobs))
+        return result
+
+    def script(self, process):
+        self.ran.append(command := self.commands[process.node][process.job])
+        process.exit_code = int(command == "purge")
+
+    async def edit(self, node, lines, how):
+        """Change the crontab, with a reload or while the daemon is down. Return the daemon."""
+        self.lines = lines
+        if how == "reload":
+            await node.reload()
+            return node
+        await node.stop()
+        return await self.start(node.name, wait=1)
+
+    def list_paused(self, node):
+        return sorted(self.commands[node.name].get(name, name) for name in node.snapshot().paused)
+
+    async def read_results(self, node):
+        """Return the outcomes of each command, which the memory, the store and the cluster's table must agree on."""
+        results = {}
+        for job in node.snapshot().jobs.values():
+            shared = node.snapshot().cluster_runs.get_job(job).history
+            views = [await node.read_rows(job.name), shared, *([node.get_rows(job.name)] if not self.election else [])]
+            found = [[row.outcome.value for row in rows if row.outcome is not Outcome.SKIPPED] for rows in views]
+            assert all(each == found[0] for each in found), (job.name, found)
+            assert {row.key.job for rows in views for row in rows} <= {job.name}
+            results[self.commands[node.name][job.name]] = found[0]
+        return results
+
+
+class GossipCrontabs(Crontabs, Gossip):
+    """Three peers without a store."""
+
+
+EDITS = [(None, "reload"), ("local", "reload"), ("local", "restart"), ("shared", "restart")]
+
+
+@pytest.mark.parametrize(("state", "how"), EDITS)
+@virtual
+async def test_a_pause_follows_its_command_until_it_is_resumed(state, how):
+    async with Crontabs(BEFORE, state=state).running() as fleet:
+        node = await fleet.start()
+        await node.do(Pause("crontab:2", LATER))
+        node = await fleet.edit(node, AFTER, how)
+        await fleet.wait_until(1)
+        assert (fleet.list_paused(node), fleet.ran) == (["purge"], ["copy"])
+        node = await fleet.edit(node, [PURGE, COPY], how)
+        assert fleet.list_paused(node) == ["purge"]
+        await node.do(Resume("crontab:1"))
+        node = await fleet.edit(node, BEFORE, how)
+        await fleet.wait_until(61)
+        assert (fleet.list_paused(node), sorted(fleet.ran)) == ([], ["copy", "copy", "purge"])
+        assert not node.logged("paused command")
+
+
+@pytest.mark.parametrize(("state", "how"), EDITS)
+@virtual
+async def test_the_history_follows_its_command(state, how):
+    async with Crontabs(BEFORE, state=state).running() as fleet:
+        node = await fleet.start()
+        await fleet.wait_until(1)
+        node = await fleet.edit(node, [OTHER, COPY, PURGE], how)
+        assert await fleet.read_results(node) == {"other": [], "copy": ["success"], "purge": ["failure"]}
+        await fleet.wait_until(61)
+        node = await fleet.edit(node, [PURGE, COPY], how)
+        assert await fleet.read_results(node) == {"copy": ["success"] * 2, "purge": ["failure"] * 2}
+
+
+@pytest.mark.parametrize(("state", "how"), EDITS)
+@virtual
+async def test_another_command_in_the_same_line_starts_afresh_and_that_is_told(state, how):
+    async with Crontabs(BEFORE, state=state).running() as fleet:
+        node = await fleet.start()
+        await fleet.wait_until(1)
+        await node.do(Pause("crontab:2", LATER))
+        node = await fleet.edit(node, [COPY, OTHER], how)
+        await fleet.wait_until(50)
+        assert (fleet.list_paused(node), await fleet.read_results(node)) == ([], {"copy": ["success"], "other": []})
+        assert len(node.logged("job crontab:2: the paused command has been edited or removed")) == 1
+
+
+@pytest.mark.parametrize(("state", "how"), EDITS)
+@virtual
+async def test_a_line_takes_its_state_to_its_name_and_then_keeps_it_through_any_edit(state, how):
+    async with Crontabs([PURGE], state=state).running() as fleet:
+        node = await fleet.start()
+        await fleet.wait_until(1)
+        await node.do(Pause("crontab:1", LATER))
+        node = await fleet.edit(node, ["# cronstable: name=tidy", PURGE], how)
+        assert (list(node.snapshot().paused), await fleet.read_results(node)) == (["tidy"], {"purge": ["failure"]})
+        node = await fleet.edit(node, [COPY, "# cronstable: name=tidy", OTHER], how)
+        assert list(node.snapshot().paused) == ["tidy"]
+        assert await fleet.read_results(node) == {"copy": [], "other": ["failure"]}
+
+
+@virtual
+async def test_a_run_that_ends_after_the_edit_belongs_to_its_command():
+    async with Crontabs(BEFORE, state="local", lasts=20).running() as fleet:
+        node = await fleet.start()
+        await fleet.wait_until(1)
+        await fleet.edit(node, AFTER, "reload")
+        await fleet.wait_until(30)
+        assert await fleet.read_results(node) == {"copy": ["success"], "purge": ["failure"]}
+
+
+@virtual
+async def test_what_an_older_version_stored_applies_and_then_follows():
+    async with Crontabs(BEFORE, state="local").running() as fleet:
+        fleet.add_record("paused/crontab:2", {"kind": "pause", "at": DUE - 90.0, "since": DUE - 90.0, "until": LATER})
+        fleet.add_record("runs/crontab:2", {"runId": "old", "outcome": "failure", "finishedAt": DUE - 99.0})
+        node = await fleet.start(wait=1)
+        for lines in (BEFORE, AFTER):
+            node = await fleet.edit(node, lines, "restart")
+            assert fleet.list_paused(node) == ["purge"]
+            assert await fleet.read_results(node) == {"copy": [], "purge": ["failure"]}
+
+
+@pytest.mark.parametrize("state", [None, "shared"])
+@pytest.mark.parametrize("command", [Pause("crontab:2", LATER), PauseJobs(("crontab:2", "crontab:9"), (), LATER)])
+@virtual
+async def test_a_pause_holds_through_a_rolling_deployment(state, command):
+    extra = [""] * 6 + ["@daily echo rare"]
+    paused = ["purge"] if isinstance(command, Pause) else ["purge", "rare"]
+    async with Crontabs([*BEFORE, *extra], election="claims", state=state).running() as fleet:
+        first, second = await fleet.start("a", wait=1), await fleet.start("b", wait=1)
+        await first.do(command)
+        fleet.by_node["a"] = fleet.lines
+        second = await fleet.edit(second, [*AFTER, *extra], "restart")
+        await fleet.wait_until(61)
+        assert [fleet.list_paused(node) for node in (first, second)] == [paused] * 2
+        await first.stop()
+        await fleet.wait_until(121)
+        assert (fleet.list_paused(second), set(fleet.ran)) == (paused, {"copy"})
+
+
+@virtual
+async def test_nodes_with_two_versions_of_a_crontab_agree_on_the_results():
+    async with Crontabs(BEFORE, election="claims", state="shared").running() as fleet:
+        fleet.by_node["b"] = AFTER
+        nodes = [await fleet.start(name, wait=1) for name in "ab"]
+        await fleet.wait_until(40)
+        for node in nodes:
+            assert await fleet.read_results(node) == {"copy": ["success"], "purge": ["failure"]}
+
+
+@pytest.mark.parametrize("how", ["reload", "restart"])
+@virtual
+async def test_peers_without_a_store_keep_pauses_and_results_through_a_rollout(how):
+    lines = [line.replace("*", "0", 1) for line in BEFORE]
+    async with GossipCrontabs(lines).running() as fleet:
+        nodes = await fleet.start_all()
+        await fleet.wait_until(10)
+        await nodes[0].do(Pause("crontab:2", LATER))
+        for node in nodes:
+            await fleet.edit(node, ["# nightly work", *lines], how)
+            await anyio.sleep(70)
+        for node in fleet.up.values():
+            snapshot = node.snapshot()
+            await snapshot.cluster_runs.refresh()
+            rows = {name: snapshot.cluster_runs.get_job(job).history for name, job in snapshot.jobs.items()}
+            outcomes = {name: [row.outcome for row in found] for name, found in rows.items()}
+            assert outcomes == {"crontab:2": [Outcome.SUCCESS], "crontab:3": [Outcome.FAILURE]}
+            assert fleet.list_paused(node) == ["purge"]
+
+
+@virtual
+async def test_a_reboot_line_that_has_moved_does_not_run_again_and_a_new_one_runs():
+    async with Crontabs(["@reboot echo copy"], state="local").running() as fleet:
+        node = await fleet.start(wait=1)
+        await fleet.edit(node, ["@reboot echo other", "@reboot echo copy"], "restart")
+        assert fleet.ran == ["copy", "other"]
+
+
+@pytest.mark.parametrize(
+    ("keys", "job", "runs", "words"),
+    [
+        ({}, {}, 2, "once when the daemon starts"),
+        ({"state": "local"}, {}, 1, "once per boot of the machine"),
+        ({"state": "local"}, {"atEachStart": True}, 2, "once when the daemon starts"),
+        ({"election": "claims"}, {}, 1, "once in the cluster, and again after any job has changed"),
+        (
+            {"election": "claims", "state": "shared"},
+            {"atEachStart": True, "clusterPolicy": "EveryNode"},
+            2,
+            "once when the daemon starts",
+        ),
+    ],
+)
+@virtual
+async def test_a_reboot_job_runs_as_often_as_the_list_says(keys, job, runs, words):
+    async with Fleet({"name": "job", "command": "true", "schedule": "@reboot", **job}, **keys).running() as fleet:
+        for _ in range(2):
+            node = await fleet.start(wait=10)
+            snapshot = node.snapshot()
+            assert describe_job_parts(snapshot, snapshot.jobs["job"])[0]["schedule_words"] == words
+            await node.reload()
+            await anyio.sleep(5)
+            await node.stop()
+        assert len(fleet.starts) == runs
