@@ -11,6 +11,7 @@ from cronstable.api import FleetReport, Outcome, Pause, RerunOccurrence, RunKey,
 from cronstable.builtin.web.server.responses import ApiError
 from cronstable.engine.peers.rules import messages
 from cronstable.engine.state.rules.records import encode_run
+from cronstable.leadership import LeaseTiming
 from tests.audits import ask, count, to_seconds
 from tests.daemons import DUE, Fleet, Node, virtual
 
@@ -21,6 +22,7 @@ SETUPS = {
     "peers": {"election": "scripted", "state": "local"},
     "peers without a store": {"election": "scripted"},
 }
+EACH_SECOND = "* * * * * * *"
 everywhere = pytest.mark.parametrize("setup", SETUPS)
 with_stores = pytest.mark.parametrize("setup", ["alone", "shared store", "peers"])
 
@@ -73,6 +75,7 @@ CHAIN = (job("invoice"), job("charge", after=["invoice"]), job("page", after=[{"
 async def running(setup, *jobs, failures=(), kept=None, **keys):
     """Yield the fleet and the node to ask. In a cluster, that is the follower ``b``."""
     fleet = Cluster(*jobs, at=DUE - 30, **SETUPS[setup], **keys)
+    fleet.timing = LeaseTiming.for_ttl(15)
     fleet.failures, fleet.state_keys = failures, MappingProxyType({"maxRunsPerJob": kept} if kept else {})
     async with fleet.running():
         for name in "ab" if fleet.election else "a":
@@ -149,25 +152,25 @@ async def test_an_outage_is_one_series_that_the_period_cuts(setup):
 @with_stores
 @virtual
 async def test_an_occurrence_whose_row_is_lost_is_not_done(setup):
-    async with running(setup, job("a")) as (fleet, node):
-        await fleet.wait_until(30 * 60 + 5)
+    async with running(setup, job("a", "*/2 * * * * * *")) as (fleet, node):
+        await fleet.wait_until(71.5)
         stream = fleet.get_contents().streams["runs/a"]
-        del stream[sorted(stream)[5]]
+        del stream[next(name for name, raw in stream.items() if b'"scheduledAt":%d' % DUE in raw)]
         account = await audit(node)
-        assert (count(account), list_undone(account)) == ({"done": 30, "not_done": 1}, [("a", 5, 1, "no-record")])
+        assert (count(account), list_undone(account)) == ({"done": 35, "not_done": 1}, [("a", 0, 1, "no-record")])
         assert account["undone"][0]["repair"]["command"].endswith(" --force")
 
 
 @everywhere
 @virtual
 async def test_trimmed_rows_are_unknown_and_the_end_of_the_history_is_named(setup):
-    async with running(setup, job("a", "*/2 * * * * * *"), kept=20) as (fleet, node):
-        await fleet.wait_until(299)
+    async with running(setup, job("a", "*/2 * * * * * *"), kept=10) as (fleet, node):
+        await fleet.wait_until(99.5)
         account = await audit(node)
         (entry,) = account["jobs"]
         assert (count(account).keys(), account["due"], entry["history"]["reason"]) == (
             {"done", "unknown"},
-            150,
+            50,
             "trimmed",
         )
         assert to_seconds(entry["history"]["begins"]) == DUE + 2 * account["unknown"]
@@ -176,11 +179,13 @@ async def test_trimmed_rows_are_unknown_and_the_end_of_the_history_is_named(setu
 @pytest.mark.parametrize("setup", ["alone", "alone without a store", "shared store"])
 @virtual
 async def test_a_failure_does_not_return_when_the_row_of_its_repair_is_trimmed(setup):
-    async with running(setup, job("a"), failures={("a", 0)}, kept=5) as (fleet, node):
-        await fleet.wait_until(10)
+    async with running(setup, job("a", EACH_SECOND), kept=5) as (fleet, node):
+        fleet.script = lambda process: setattr(process, "exit_code", int((process.at, process.attempt) == (DUE, 0)))
+        await fleet.wait_until(2.5)
+        assert list_undone(await audit(node)) == [("a", 0, 1, "failure")]
         await node.do(RerunOccurrence("a", DUE))
-        await fleet.wait_until(3610)
-        assert count(await audit(node)).keys() == {"done", "unknown"}
+        await fleet.wait_until(70.9)
+        assert count(await audit(node, to=DUE + 68)).keys() == {"done", "unknown"}
 
 
 @virtual
@@ -231,25 +236,26 @@ async def test_a_job_on_every_node_counts_for_each(setup):
 
 @virtual
 async def test_a_dead_node_has_not_done_its_own_work_and_a_stopped_one_has_none():
-    async with running("shared store", job("clean", clusterPolicy="EveryNode")) as (fleet, node):
+    async with running("shared store", job("clean", "*/10 * * * * * *", clusterPolicy="EveryNode")) as (fleet, node):
         others = [await fleet.start(name) for name in "cd"]
-        await fleet.wait_until(190)
+        await fleet.wait_until(15)
         others[0].kill()
         await others[1].stop()
-        await fleet.wait_until(610)
+        await fleet.wait_until(95)
         counts = {entry["node"]: count(entry) for entry in (await audit(node))["jobs"]}
-        assert (counts["c"], counts["d"]) == ({"done": 4, "not_done": 6, "open": 1}, {"done": 4})
+        assert (counts["c"], counts["d"]) == ({"done": 2, "not_done": 2, "open": 6}, {"done": 2})
 
 
 @with_stores
 @virtual
 async def test_a_store_that_does_not_answer_is_a_problem(setup):
-    async with running(setup, job("a", "*/5 * * * * * *")) as (fleet, node):
-        await fleet.wait_until(299)
+    async with running(setup, job("a", EACH_SECOND)) as (fleet, node):
+        await fleet.wait_until(59.5)
         (fleet.nodes[0] if setup == "peers" else node).state_down = True
         account = await audit(node)
         assert account["problems"][0].endswith("the state store does not answer")
-        assert (count(account).keys() - {"done"}, account["due"]) == ({"unknown"}, 60)
+        assert (account["due"], account["not_done"]) == (60, 0)
+        assert account["done"] <= 20 < account["unknown"]
         assert (await ask(node, "/runs"))["problems"] == account["problems"]
 
 
