@@ -289,6 +289,12 @@ async def test_a_failing_log_stream_costs_no_output(docker, node, monkeypatch, i
     assert end == RunEnd(137, "the container ran out of memory, and a process was killed")
 
 
+async def test_a_damaged_log_does_not_hide_the_result(docker, node):
+    docker.containers_logs = lambda call: web.Response(body=frame(1, b"one\n") + frame(3, b"Error grabbing logs"))
+    assert await node.run(image="tool") == (RunEnd(), {"stdout": b"one\n"})
+    assert node.host.logged("cannot be read")
+
+
 @pytest.mark.parametrize("is_cancelled", [False, True])
 async def test_a_long_pull_goes_on_after_the_start_until_the_run_is_ended(docker, node, monkeypatch, is_cancelled):
     pulled = anyio.Event()

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import anyio
 import pytest
-from cronstable_docker import cronstable_runners
+from cronstable_docker import client, cronstable_runners
 
 from cronstable.api import RunEnd, RunnerUnavailable, StartRefused
 from cronstable.testing.runner_contract import RunnerContract
@@ -134,7 +134,7 @@ async def test_ending_an_exec_ends_all_its_processes_and_no_others(podman, node,
 
 @FORMS
 async def test_a_run_gets_sigterm_first(podman, node, form):
-    command = f"trap 'echo bye; exit 5' TERM; touch /shared/ready; ({WAIT.format('never')}) 2>&- & wait"
+    command = f"trap 'echo bye; exit 5' TERM; (touch /shared/ready; {WAIT.format('never')}) 2>&- & wait"
     runner = node.runner(**share(podman, form), command=command)
     handle = await runner.start(node.request())
     await node.wait_for((podman.shared / "ready").exists)
@@ -175,12 +175,28 @@ async def test_a_missing_container_or_program_is_named(podman, node):
     assert (end, b"nothing: not found" in output["stderr"]) == (RunEnd(127), True)
 
 
+async def test_a_burst_of_output_at_the_end_arrives_whole(podman, node):
+    runner = node.runner(**share(podman, NEW), command=f"echo 0; {WAIT.format('go')}; busybox seq 9999")
+    handle, pieces = await runner.start(node.request()), []
+
+    async def write(stream, data):
+        pieces.append(data)
+        if len(pieces) == 1:
+            (podman.shared / "go").touch()
+            await node.wait_for(lambda: not podman.inspect(handle)["State"]["Running"])
+
+    assert await runner.follow(handle, write) == RunEnd()
+    assert b"".join(pieces).split() == [b"%d" % number for number in range(10_000)]
+
+
 async def test_a_kill_for_memory_says_so(node):
     end, _ = await node.run(**NEW, mem_limit="16m", command="x=x; while [ ${#x} -lt 99000000 ]; do x=$x$x; done")
     assert "memory" in end.failure
 
 
-async def test_a_repeated_start_runs_once_even_after_the_removal(podman, node, open_node):
+async def test_a_repeated_start_runs_once_even_after_the_removal(podman, node, open_node, monkeypatch):
+    # The slower start waits until the engine shows the container of the faster one.
+    monkeypatch.setattr(client, "OUTAGE_TRIES", 10_000)
     section = share(podman, NEW) | {"command": "echo >> /shared/count; exit 4"}
     request, other = node.request(PASSWORD="first"), await open_node(podman.environ)
     async with anyio.create_task_group() as tasks:

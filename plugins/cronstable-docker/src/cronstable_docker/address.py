@@ -36,6 +36,10 @@ def parse_address(host: str, tls: TlsFiles, *, wants_tls: bool = False) -> Addre
         return Address("http://docker", rest, tls)
     if scheme == "ssh":
         raise ValueError("ssh:// is not supported; forward the socket with `ssh -L`, or use TLS")
+    return Address(_build_url(scheme, rest, wants_tls=wants_tls or bool(tls)), None, tls)
+
+
+def _build_url(scheme: str, rest: str, *, wants_tls: bool) -> str:
     try:
         parts = urlsplit(f"//{rest}")
         name, port = parts.hostname, parts.port
@@ -43,9 +47,9 @@ def parse_address(host: str, tls: TlsFiles, *, wants_tls: bool = False) -> Addre
         name = None
     if scheme not in ("tcp", "http", "https") or not name or any(mark in rest for mark in "@?# "):
         raise ValueError(f"is not an engine's address; write for example {DEFAULT_HOST} or tcp://docker:2376")
-    is_secure = scheme == "https" or (scheme == "tcp" and (wants_tls or bool(tls) or port == TLS_PORT))
+    is_secure = scheme == "https" or (scheme == "tcp" and (wants_tls or port == TLS_PORT))
     location = parts.netloc if port else f"{parts.netloc}:{TLS_PORT if is_secure else PLAIN_PORT}"
-    return Address(f"{'https' if is_secure else 'http'}://{location}{parts.path.rstrip('/')}", None, tls)
+    return f"{'https' if is_secure else 'http'}://{location}{parts.path.rstrip('/')}"
 
 
 def choose_address(

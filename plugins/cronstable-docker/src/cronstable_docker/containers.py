@@ -13,7 +13,7 @@ from cronstable.api import Host, RunEnd, RunnerUnavailable, Seconds, WriteOutput
 from cronstable_docker.client import Engine, Refusal
 from cronstable_docker.ends import NOT_STARTED, UNSTARTED_TIMEOUT, describe_absence, describe_container
 from cronstable_docker.objects import Container
-from cronstable_docker.output import Output, Stream, copy_frames
+from cronstable_docker.output import DamagedOutput, Output, Stream, copy_frames
 from cronstable_docker.shared import Shared
 from cronstable_docker.stops import Stop
 
@@ -81,7 +81,8 @@ class ContainerRun:
         output = Output()
         position.rewind()
         self._shared.spawn(partial(output.fill, partial(self._read_log, container.id, follow=True)))
-        await output.drain(position.write, self._has_ended)
+        # Podman skips lines of a followed log once the container has ended.
+        await output.drain(position.write, self._has_ended, is_lossy=self._engine.is_podman)
 
     async def _copy_rest(self, container: Container, position: _Position) -> None:
         """Read the log once more, because a stream can end before the last lines."""
@@ -95,8 +96,8 @@ class ContainerRun:
         try:
             with anyio.fail_after(LOG_TIMEOUT) as silence:
                 await self._read_log(container.id, write, follow=False)
-        except Refusal as refusal:
-            self._host.log.warning("docker: the log of the container %s cannot be read: %s", self._name, refusal)
+        except (Refusal, DamagedOutput) as error:
+            self._host.log.warning("docker: the log of the container %s cannot be read: %s", self._name, error)
 
     async def _has_ended(self) -> bool:
         found = await self._engine.inspect(self._name)

@@ -134,7 +134,7 @@ class ExecRun:
         """Copy the output, and return the end. A run that is being ended lasts until all its processes are gone."""
         if (output := self._output) is not None:
             self._output = None
-            await output.drain(write, self._has_ended)
+            await output.drain(write, self._has_ended, is_lossy=False)
         clock, delay = self._host.clock, POLL_INTERVAL
         give_up_at = clock.now().boot + UNSTARTED_TIMEOUT
         while True:

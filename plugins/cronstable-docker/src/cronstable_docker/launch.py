@@ -94,7 +94,8 @@ class Launch:
             if found is not None and found.get_label(CREATOR_LABEL) != self._token:
                 self._check_owner(found)
                 return None
-            if found is not None or refusal.status == 409:
+            # Podman reports a conflict with status 500.
+            if found is not None or refusal.status == 409 or "already in use" in str(refusal):
                 raise RunnerUnavailable("the engine is still creating the container") from None
             raise
         created = decode(answer, Item).id

@@ -64,21 +64,21 @@ class Members:
 
     def select(self, processes: Sequence[Process]) -> list[int]:
         """Return the arguments for ``kill``. A whole group is named where possible, so that no fork escapes."""
+        # These sessions have the application's processes too.
         shared = {0, *(one.session for one in processes if one.pid == 1)}
-        pids, sessions = self._pids & {one.pid for one in processes}, self._sessions - shared
-        members: set[Process] = set()
-        while found := {
-            one
-            for one in processes
-            if one.pid != 1
-            and one not in members
-            and (one.is_marked or one.pid in pids or one.parent in pids or one.session in sessions)
-        }:
-            members |= found
-            pids |= {one.pid for one in found}
-            sessions |= {one.session for one in found} - shared
+        members = self._collect([one for one in processes if one.pid != 1], shared)
         self._pids, self._sessions = {one.pid for one in members}, {one.session for one in members}
         return sorted({one.pid if one.session in shared or one.group <= 1 else -one.group for one in members})
+
+    def _collect(self, processes: Sequence[Process], shared: set[int]) -> set[Process]:
+        members = {one for one in processes if one.is_marked or one.pid in self._pids}
+        while True:
+            pids = {one.pid for one in members}
+            sessions = (self._sessions | {one.session for one in members}) - shared
+            related = {one for one in processes if one.parent in pids or one.session in sessions}
+            if related <= members:
+                return members
+            members |= related
 
 
 class Shell:

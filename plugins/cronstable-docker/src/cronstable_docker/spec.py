@@ -84,7 +84,7 @@ async def _build_mounts(settings: Settings, project: Project) -> dict[str, Any]:
     for volume in (volume for volume in settings.volumes if volume.source):
         is_path = volume.source.startswith("/")
         if is_path and volume.options == ("ro",):
-            # This form fails for a missing path. With the other, the engine would mount a new, empty folder.
+            # Docker refuses a missing path in this form. With the other, it would mount a new, empty folder.
             mounts.append({"Type": "bind", "Source": volume.source, "Target": volume.target, "ReadOnly": True})
         else:
             source = volume.source if is_path else await project.resolve_volume(volume)
