@@ -232,7 +232,7 @@ class Retries(RunObserver):
             reason = EndReason.OWNER_MOVED
         else:
             return True
-        if self._sequence_ending.can_pass_on(job, reason):
+        if self._sequence_ending.can_pass_on(job.name, reason):
             self._sequence_ending.end(job.name, reason)
             return True
         self._end_without_report(job.name, reason)

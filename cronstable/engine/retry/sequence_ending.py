@@ -102,10 +102,10 @@ class SequenceEnding:
                 self._drop(job, sequence, _STORED_REASONS[reason])
         self._sequences.apply(name, SequenceEnded())
 
-    def can_pass_on(self, job: Job, reason: EndReason) -> bool:
+    def can_pass_on(self, name: str, reason: EndReason) -> bool:
         """Return True if another daemon continues a sequence that ends as OWNER_MOVED or FAILED_DURING_STOP."""
         can_leave = reason is EndReason.FAILED_DURING_STOP and self._state.configured
-        return can_leave or self._scopes.can_move_retry(job)
+        return can_leave or self._scopes.can_move_retry(self._sequences.get_job(name))
 
     def end_if_leader_reports(self, job: Job) -> None:
         """Abandon a waiting attempt at once if a new leader inherits its outbox entry, and can only report it."""

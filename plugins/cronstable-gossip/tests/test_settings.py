@@ -144,7 +144,7 @@ def test_an_own_entry_is_named_at_its_place(listen: str, host: str, says: str | 
     keys = section(listen=listen, peers=peers("b:1", host, "c:1"), nodeName=None)
     cluster = keys if path == ("cluster",) else {"backend": "etcd", "observability": keys}
     found = list(cronstable_check_config({"cluster": {**cluster, "nodeName": "a.east"}}))
-    severity = Severity.ADVISORY if says == "looks like this node" else Severity.NOTE
+    severity = Severity.NOTE if host == "a.east:1" else Severity.ADVISORY
     expected = [] if says is None else [((*path, "peers", 1, "host"), severity, True)]
     assert [(p.path, p.severity, says in p.message) for p in found] == expected
 

@@ -116,7 +116,10 @@ def decide_in_scan(
 
 
 def plan_retry(failed: RunRecord, digest: str, policy: RetryPolicy, node: str) -> Handoff | None:
-    """Return the attempt that follows a run whose daemon may have died before it planned one. None if none is left."""
+    """Return the attempt that follows a run whose daemon may have died before it planned one.
+
+    Return None unless the run has certainly failed, has a scheduled time and has a retry left.
+    """
     key, ended = failed.key, round_to_microseconds(failed.finished_at)
     if failed.outcome is not Outcome.FAILURE or key.scheduled_at is None or not policy.allows(key.attempt + 1):
         return None

@@ -67,7 +67,8 @@ class InheritedRetries(RunObserver):
     def plan_for_lost_daemon(self, job: Job, record: RunRecord) -> bool:
         """Plan the retry of a failed run whose daemon is gone. Return True if a retry will follow.
 
-        That daemon may have planned it too. The scan then drops this offer, or finds it to be the same retry.
+        A run with an unknown outcome gets none, because it may have succeeded.
+        That daemon may have planned the retry too. The scan then drops this offer, or finds it to be the same retry.
         """
         offer = plan_retry(record, hash_job(job), read_retry_policy(job.options.raw), self._current.node)
         if offer is not None and self._scopes.can_move_retry(job):

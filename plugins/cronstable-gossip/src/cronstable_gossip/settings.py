@@ -275,7 +275,10 @@ def _check_member_count(settings: Settings, *, elects: bool) -> Iterator[Problem
 
 
 def _check_own_entries(section: Mapping[str, Json], name: str, path: tuple[str, ...]) -> Iterator[Problem]:
-    """Yield a note for each entry of ``peers`` that is the node ``name``, and an advisory if it only looks like it."""
+    """Name each entry of ``peers`` that is, or looks like, the node ``name`` itself.
+
+    An entry with the node's own name gets only a note, because a list that all nodes share must have it.
+    """
     settings, entries = read(section, name), section["peers"]
     possible = set(find_possible_self(settings.listen, settings.peers, name))
     for i, entry in enumerate(entries if isinstance(entries, list) else ()):
@@ -292,5 +295,6 @@ def _check_own_entries(section: Mapping[str, Json], name: str, path: tuple[str, 
         else:
             continue
         hint = "remove the entry, unless all nodes share this list"
-        severity = Severity.ADVISORY if peer in possible else Severity.NOTE
+        is_shared_list = peer.host == name and peer not in possible
+        severity = Severity.NOTE if is_shared_list else Severity.ADVISORY
         yield Problem((*path, "peers", i, "host"), message, severity, hint=hint)
