@@ -12,7 +12,7 @@ from typing import BinaryIO
 import click
 from msgspec.structs import replace
 
-from cronstable.config.crontab import AT_EACH_START, SWITCH_ON, CronLine, CrontabReader
+from cronstable.config.crontabs.reader import AT_EACH_START, SWITCH_ON, CronLine, CrontabReader
 from cronstable.config.shell_text import uses_relative_path
 from cronstable.config.zones import find_zone
 from cronstable.cron.expression import Schedule, ScheduleError

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from types import MappingProxyType
 
-from cronstable.config.crontab_lines import CrontabLines
+from cronstable.config.crontabs.lines import CrontabLines
 from cronstable.config.model import ClusterConfig, Config
 from cronstable.model.job import Job, Json
 

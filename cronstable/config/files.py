@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec import Struct, field
 
-from cronstable.config.crontab import looks_like_crontab
+from cronstable.config.crontabs.reader import looks_like_crontab
 from cronstable.config.document import Map, YamlDocument, parse
 from cronstable.config.model import Findings
 from cronstable.model.finding import Finding, Severity

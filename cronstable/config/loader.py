@@ -13,7 +13,7 @@ from cronstable.config import backends
 from cronstable.config.backends import Selection
 from cronstable.config.calendars import SECTION as CALENDARS
 from cronstable.config.calendars import Calendars
-from cronstable.config.crontab_jobs import CrontabJobs
+from cronstable.config.crontabs.jobs import CrontabJobs
 from cronstable.config.document import Map, YamlDocument
 from cronstable.config.files import Reader, Source, list_includes
 from cronstable.config.interpolate import Interpolator

@@ -6,7 +6,7 @@ from typing import Final
 
 from msgspec import to_builtins
 
-from cronstable.config.crontab_lines import KeyHistory
+from cronstable.config.crontabs.lines import KeyHistory
 from cronstable.config.current import Current
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.rules.records import WriteKind

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from cronstable.cli.import_crontab import format_yaml
 from cronstable.cli.main import run
 from cronstable.config import LoadResult, load
-from cronstable.config.crontab import CronLine, CrontabReader
+from cronstable.config.crontabs.reader import CronLine, CrontabReader
 from cronstable.model.finding import Severity
 from cronstable.plugin.manager import load_plugins
 

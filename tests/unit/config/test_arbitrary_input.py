@@ -10,7 +10,7 @@ import yaml
 
 from cronstable.cli.import_crontab import format_yaml
 from cronstable.config import format_findings
-from cronstable.config.crontab import CrontabReader
+from cronstable.config.crontabs.reader import CrontabReader
 from cronstable.config.document import parse
 from cronstable.config.envfile import EnvFileError, parse_env_file
 from cronstable.cron.describe import describe

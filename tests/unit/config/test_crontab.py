@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from cronstable.config import format_findings
-from cronstable.config.crontab import looks_like_crontab
+from cronstable.config.crontabs.reader import looks_like_crontab
 from cronstable.config.files import is_crontab
 from cronstable.model.job import FailsWhen, JobOptions
 

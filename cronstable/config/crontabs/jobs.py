@@ -9,7 +9,7 @@ from dataclasses import replace
 from functools import cached_property
 from typing import Final
 
-from cronstable.config.crontab import AT_EACH_START, LIKE_CRON, SWITCH_ON, CronLine, CrontabReader
+from cronstable.config.crontabs.reader import AT_EACH_START, LIKE_CRON, SWITCH_ON, CronLine, CrontabReader
 from cronstable.config.job_options import FileDefaults, JobSettings, OptionsBuilder
 from cronstable.config.model import SKIPPED, Findings, MachineProblem
 from cronstable.config.shell_text import uses_relative_path
