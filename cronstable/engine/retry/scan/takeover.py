@@ -42,7 +42,7 @@ class RetryTakeover:
     """The part of the scan for jobs whose retries can move between nodes.
 
     It reads the job's stream and the *offers* that this node has inherited through the claim log. Each open retry that
-    this daemon does not hold is taken over, ended or left to its owner. An offer is ignored if the stream already has a
+    this daemon does not hold is taken over, ended or left to its owner. An offer is dropped if another sequence has a
     retry of the same failed run.
     """
 
