@@ -25,7 +25,6 @@ from cronstable.process.plugin_processes import HostProcesses
 from cronstable.process.process_scan import create_scanner
 from cronstable.process.spawn import PosixSpawner
 from cronstable.system.clock import SystemClock, SystemIds, SystemRng
-from cronstable.system.event_bus import EventBus
 from cronstable.system.files import SystemFiles
 from cronstable.system.http import HttpxClient
 from cronstable.system.threads import ThreadLanes
@@ -88,7 +87,7 @@ class ConfiguredStore:
 
 
 class _StoreHost:
-    """The ``Host`` of a store without a daemon. It has the system's services, and no events."""
+    """The ``Host`` of a store without a daemon. It has the system's services."""
 
     def __init__(self, clock: Clock, log: logging.Logger) -> None:
         self.clock = clock
@@ -99,7 +98,11 @@ class _StoreHost:
         self.http = HttpxClient()
         self.threads = ThreadLanes()
         self.processes = HostProcesses(PosixSpawner(create_scanner(self.threads, clock)), clock, os.environ)
-        self.events = EventBus(log).subscribe
+
+    async def events(self, *kinds: object) -> AsyncIterator[None]:
+        """Wait forever, because only a daemon has events."""
+        await anyio.Event().wait()
+        yield None
 
     def certificates(self, use: str, ends: Sequence[tuple[str, float]]) -> None:
         """Do nothing, because only a daemon warns of expiring certificates."""

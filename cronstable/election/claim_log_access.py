@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Protocol, TypeVar
+from typing import TYPE_CHECKING, Protocol, TypeVar
 
 import anyio
 
 from cronstable.model.clock import Seconds
 from cronstable.model.lease import Appended, Fenced, Full, Grant, HeldTerm, Span, StoreUnavailable, Unknown
-from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.lease_store import ClaimLog, StartKeys
+
+if TYPE_CHECKING:
+    from cronstable.plugin.contract.host import Host
 
 T = TypeVar("T")
 

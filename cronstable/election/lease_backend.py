@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 import logging
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TypeAlias, assert_never
+from typing import TYPE_CHECKING, TypeAlias, assert_never
 
 import anyio
 
@@ -49,10 +49,12 @@ from cronstable.model.cluster_view import ClusterView, LeaseView
 from cronstable.model.lease import Grant, HeldTerm, Holder, Observation, StoreUnavailable
 from cronstable.plugin.connection import redact_urls
 from cronstable.plugin.contract.election import ElectionContext
-from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.lease_store import ClaimLog, Claims, LeaseStore, RebootMarks, SupportsClose
 from cronstable.plugin.contract.system import Started
 from cronstable.plugin.descriptors import Capability
+
+if TYPE_CHECKING:
+    from cronstable.plugin.contract.host import Host
 
 LeaseField: TypeAlias = "tuple[str, str | int | None]"
 

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterable
-from typing import Final, Generic, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Final, Generic, TypeAlias, TypeVar
 
 from cronstable.model.clock import Seconds
-from cronstable.plugin.contract.host import Host
 from cronstable.plugin.errors import PluginError
+
+if TYPE_CHECKING:
+    from cronstable.plugin.contract.host import Host
 
 T = TypeVar("T")
 

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import ssl
 from collections.abc import Callable, Iterable
-from typing import Final, NoReturn
+from typing import TYPE_CHECKING, Final, NoReturn
 
 from cronstable.model.clock import Seconds
-from cronstable.plugin.contract.host import Host
 from cronstable.plugin.errors import PluginError
 from cronstable.plugin.reloading import Reloading
 from cronstable.plugin.tls_files import TlsFiles
+
+if TYPE_CHECKING:
+    from cronstable.plugin.contract.host import Host
 
 LANE: Final = "tls"
 FILE_POLL_INTERVAL: Seconds = 30.0

@@ -57,3 +57,11 @@ def test_checking_a_file_loads_no_network_no_terminal_and_no_event_loop(
 def test_the_json_listing_of_plugins_loads_no_terminal_library(imported_by: ImportedBy) -> None:
     loaded = imported_by("-m", "cronstable", "plugins", "--json")
     assert not top_level(loaded) & (HEAVY - {"click"})
+
+
+def test_opening_a_store_loads_none_of_the_daemons_values(imported_by: ImportedBy) -> None:
+    """A losing call of ``cronstable once`` mostly imports. So the stores import ``Host`` only for type checkers."""
+    stores = ", ".join(f"cronstable_{name}.state" for name in ("fs", "postgres", "redis", "etcd"))
+    loaded = imported_by("-c", f"import cronstable_once.command, {stores}")
+    assert "cronstable.config.state_section" in loaded
+    assert not loaded & {"cronstable.plugin.contract.host", "cronstable.model.runs", "cronstable.engine"}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import ClassVar, Final, TypeVar
+from typing import TYPE_CHECKING, ClassVar, Final, TypeVar
 
 from msgspec.json import encode
 from msgspec.structs import replace
@@ -44,8 +44,10 @@ from cronstable.model.lease import (
     Vacant,
     Won,
 )
-from cronstable.plugin.contract.host import Host
 from cronstable.plugin.errors import InvalidSettings, PluginError
+
+if TYPE_CHECKING:
+    from cronstable.plugin.contract.host import Host
 
 T = TypeVar("T")
 

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
-from cronstable.api import Host, Seconds
+from cronstable.api import Seconds
 from cronstable_etcd import wire
 from cronstable_etcd.client import Client
 from cronstable_etcd.record import Keys
+
+if TYPE_CHECKING:
+    from cronstable.api import Host
 
 
 class EntryKeys:

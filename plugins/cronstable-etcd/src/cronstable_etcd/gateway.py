@@ -9,13 +9,16 @@ import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager
 from email.utils import parsedate_to_datetime
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import anyio
 from msgspec import Struct
 
-from cronstable.api import Host, HttpStreams, InvalidSettings, Json, Seconds, SecretSource, StoreUnavailable, TlsLoader
+from cronstable.api import HttpStreams, InvalidSettings, Json, Seconds, SecretSource, StoreUnavailable, TlsLoader
 from cronstable_etcd import wire
+
+if TYPE_CHECKING:
+    from cronstable.api import Host
 
 UNAUTHENTICATED: Final = 16
 NOT_FOUND: Final = 5

@@ -6,7 +6,7 @@ import math
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import anyio
 
@@ -16,7 +16,6 @@ from cronstable.api import (
     Grant,
     Held,
     Holder,
-    Host,
     Json,
     Observation,
     Seconds,
@@ -32,6 +31,9 @@ from cronstable_etcd.entries import EntryKeys
 from cronstable_etcd.gateway import Denied, Gateway
 from cronstable_etcd.reboot import RebootMarkKeys
 from cronstable_etcd.record import Keys, Snapshot, TermHandle, encode, encode_fence, encode_term
+
+if TYPE_CHECKING:
+    from cronstable.api import Host
 
 MAX_TRIES: Final = 3
 """Maximum number of transactions per call. One is repeated only if another write changed the compared keys."""

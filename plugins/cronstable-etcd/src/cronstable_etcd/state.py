@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
 from cronstable.api import (
     Damage,
     Document,
-    Host,
     LeaseStore,
     PluginError,
     Seconds,
@@ -38,6 +37,9 @@ from cronstable_etcd.lease import EtcdLeaseStore
 from cronstable_etcd.quota import QuotaCheck
 from cronstable_etcd.settings import StateSettings
 from cronstable_etcd.wire import Comparison, KeyValue, Operation
+
+if TYPE_CHECKING:
+    from cronstable.api import Host
 
 SECTION: Final = "state.etcd"
 

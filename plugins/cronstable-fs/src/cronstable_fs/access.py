@@ -5,14 +5,17 @@ from __future__ import annotations
 import errno
 from collections.abc import Callable
 from functools import partial
-from typing import Final, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Final, TypeAlias, TypeVar
 
 from msgspec import Struct
 
-from cronstable.api import Host, Seconds, StoreUnavailable
+from cronstable.api import Seconds, StoreUnavailable
 from cronstable_fs import disk
 from cronstable_fs.layout import LockedPaths
 from cronstable_fs.locked_file import BUSY, Attempt, LockLostError, Section, TooLateError
+
+if TYPE_CHECKING:
+    from cronstable.api import Host
 
 LOCK_POLL_INTERVAL: Final = 0.02
 """Seconds between tries for a busy lock. A healthy node holds the lock for a few milliseconds."""

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import os.path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from cronstable.api import Host, Seconds
+from cronstable.api import Seconds
 from cronstable_fs import disk
 from cronstable_fs.access import Access
 from cronstable_fs.layout import Layout, LockedPaths
 from cronstable_fs.locked_file import Section
 from cronstable_fs.record import MAX_BYTES
+
+if TYPE_CHECKING:
+    from cronstable.api import Host
 
 LANE: Final = "cronstable-fs-start-keys"
 TIMEOUT: Final[Seconds] = 4.0

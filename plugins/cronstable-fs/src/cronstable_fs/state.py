@@ -7,12 +7,11 @@ import os.path
 import sys
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from functools import partial
-from typing import Final, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from cronstable.api import (
     Damage,
     Document,
-    Host,
     LeaseStore,
     LockCount,
     PluginError,
@@ -35,6 +34,9 @@ from cronstable_fs.state_inspect import Check, DamagedRecord, Inspection
 from cronstable_fs.state_layout import StateLayout
 from cronstable_fs.state_records import NoLinksError, ReusedNumberError, StreamFiles
 from cronstable_fs.state_settings import StateSettings
+
+if TYPE_CHECKING:
+    from cronstable.api import Host
 
 LANE: Final = "cronstable-fs-state"
 LEASE_LANE: Final = "cronstable-fs-state-lease"

@@ -104,7 +104,8 @@ def once_command(
         raise click.UsageError('write a name, a schedule and a command: NAME --schedule "0 2 * * *" -- COMMAND')
     with _report_wrong_usage():
         request = build_request(name, **call)
-    # The interpreter's final collections would take a fifth of a loser's CPU time.
+    # Garbage collection would take a quarter of a loser's CPU time, most of it at the exit.
+    gc.disable()
     atexit.register(gc.freeze)
     return _report_refusal(f"{name} was not started: ", lambda: _run(request, config, command))
 
@@ -167,6 +168,7 @@ def _run(request: Request, config: str, command: Sequence[str]) -> int:
         received = signals.wait(None)
     if not received and call.decision.result() is None:
         return 0
+    gc.enable()
     with closing(child.GroupProbe()) as probe:
         if received := received or signals.wait(0):
             code, result = -received[0], INTERRUPTED

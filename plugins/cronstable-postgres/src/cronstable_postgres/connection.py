@@ -8,7 +8,7 @@ import ssl
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from ipaddress import ip_address
-from typing import Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import anyio
 import psycopg
@@ -17,9 +17,12 @@ from psycopg.abc import ConnDict, PQGen
 from psycopg.conninfo import conninfo_attempts_async, conninfo_to_dict, make_conninfo
 from psycopg.rows import TupleRow
 
-from cronstable.api import Host, InvalidSettings, Seconds, StoreUnavailable, TlsFiles, load_key_pair
+from cronstable.api import InvalidSettings, Seconds, StoreUnavailable, TlsFiles, load_key_pair
 from cronstable_postgres.settings import Settings
 from cronstable_postgres.tables import SETUP_HINT, ensure_tables
+
+if TYPE_CHECKING:
+    from cronstable.api import Host
 
 T = TypeVar("T")
 

@@ -5,16 +5,19 @@ psycopg_pool does not fit here. It connects in the background, so a caller sees 
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import anyio
 import psycopg
 from psycopg.rows import TupleRow
 
-from cronstable.api import Host, Seconds, StoreFull, StoreUnavailable
+from cronstable.api import Seconds, StoreFull, StoreUnavailable
 from cronstable_postgres.connection import Connection, connect, describe_error, is_unverified_by_default
 from cronstable_postgres.layout import qualify_names
 from cronstable_postgres.settings import Settings
+
+if TYPE_CHECKING:
+    from cronstable.api import Host
 
 MAX_CONNECTIONS: Final = 4
 PROBE_AFTER: Final[Seconds] = 1.0

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import zlib
 from collections.abc import Mapping, Sequence
-from typing import Final, cast
+from typing import TYPE_CHECKING, Final, cast
 
-from cronstable.api import ElectionContext, Grant, Host, Observation, Seconds
+from cronstable.api import ElectionContext, Grant, Observation, Seconds
 from cronstable.leadership import CasBackend, CasStore, LeaseTiming
 from cronstable_postgres.database import Database
 from cronstable_postgres.listener import Listener
 from cronstable_postgres.settings import Settings
+
+if TYPE_CHECKING:
+    from cronstable.api import Host
 
 _GET: Final = """
 SELECT key, value FROM {keys} WHERE namespace = %(namespace)s AND lease = %(lease)s AND key = ANY(%(keys)s::text[])

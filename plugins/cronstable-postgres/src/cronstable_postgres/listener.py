@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import math
 from contextlib import suppress
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import anyio
 import psycopg
 
-from cronstable.api import Host, Seconds, StoreUnavailable
+from cronstable.api import Seconds, StoreUnavailable
 from cronstable_postgres.connection import Connection, connect
 from cronstable_postgres.settings import Settings
+
+if TYPE_CHECKING:
+    from cronstable.api import Host
 
 RETRY_AFTER_FAILURE: Final[Seconds] = 5.0
 RETRY_BEHIND_POOLER: Final[Seconds] = 600.0

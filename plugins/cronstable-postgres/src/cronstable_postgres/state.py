@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import zlib
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from cronstable.api import Damage, Document, Host, LeaseStore, StoredRecord, StoreInfo, StoreUnavailable, Topology
+from cronstable.api import Damage, Document, LeaseStore, StoredRecord, StoreInfo, StoreUnavailable, Topology
 from cronstable.leadership import LeaseTiming
 from cronstable_postgres.database import Database
 from cronstable_postgres.election import PostgresStore
 from cronstable_postgres.layout import qualify_names
 from cronstable_postgres.settings import Settings
+
+if TYPE_CHECKING:
+    from cronstable.api import Host
 
 DIGITS: Final = 19
 MAX_BYTES: Final = 1 << 20

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Final, TypeAlias
+from typing import TYPE_CHECKING, Final, TypeAlias
 from weakref import WeakKeyDictionary
 
 from psycopg.rows import TupleRow
 
-from cronstable.api import Host, StoreUnavailable
+from cronstable.api import StoreUnavailable
 from cronstable_postgres.layout import TABLES, VERSION, qualify_names, render_revoke, render_tables
 from cronstable_postgres.settings import Settings
+
+if TYPE_CHECKING:
+    from cronstable.api import Host
 
 Run: TypeAlias = Callable[[str, Mapping[str, object] | None], Awaitable[list[TupleRow]]]
 

@@ -5,16 +5,19 @@ from __future__ import annotations
 import math
 import re
 from contextlib import suppress
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import anyio
 from redis.asyncio.cluster import RedisCluster
 from redis.exceptions import AskError, ClusterError, RedisClusterException, RedisError, ResponseError
 
-from cronstable.api import Host, Seconds
+from cronstable.api import Seconds
 from cronstable_redis.connector import Connector, close, keep_cancellation
 from cronstable_redis.settings import SentinelSettings, Settings
 from cronstable_redis.url import Address
+
+if TYPE_CHECKING:
+    from cronstable.api import Host
 
 Command = tuple[str | bytes | int, ...]
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Sequence
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import anyio
 import anyio.lowlevel
@@ -16,10 +16,13 @@ from redis.backoff import NoBackoff
 from redis.credentials import CredentialProvider
 from redis.exceptions import RedisError
 
-from cronstable.api import Host, InvalidSettings, Seconds
+from cronstable.api import InvalidSettings, Seconds
 from cronstable_redis.settings import Login, Settings
 from cronstable_redis.tls import Tls
 from cronstable_redis.url import Address
+
+if TYPE_CHECKING:
+    from cronstable.api import Host
 
 T = TypeVar("T")
 

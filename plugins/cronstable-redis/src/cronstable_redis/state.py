@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import anyio
 from redis.exceptions import RedisClusterException, RedisError
@@ -13,7 +13,6 @@ from redis.exceptions import RedisClusterException, RedisError
 from cronstable.api import (
     Damage,
     Document,
-    Host,
     InvalidSettings,
     LeaseStore,
     PluginError,
@@ -28,6 +27,9 @@ from cronstable_redis import state_scripts as scripts
 from cronstable_redis.client import Client
 from cronstable_redis.server import inspect_server, run_script
 from cronstable_redis.settings import Settings, describe_weak_tls
+
+if TYPE_CHECKING:
+    from cronstable.api import Host
 
 TIMEOUT: Final[Seconds] = 5.0
 MAX_CONNECTIONS: Final = 16

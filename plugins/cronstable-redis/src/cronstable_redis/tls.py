@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import ipaddress
 import ssl
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from redis.asyncio.connection import SSLConnection
 
-from cronstable.api import Host, TlsLoader
+from cronstable.api import TlsLoader
 from cronstable_redis.settings import TlsSettings
+
+if TYPE_CHECKING:
+    from cronstable.api import Host
 
 
 class Tls:
