@@ -42,3 +42,16 @@ def count(entry):
 
 def to_seconds(iso):
     return int(datetime.fromisoformat(iso).timestamp())
+
+
+async def take_account(node, first):
+    """Return the figures of GET /audit from ``first`` on, and the history that they come from, by job and node."""
+    entries = {(each["name"], each["node"]): each for each in (await ask(node, "/audit", {"from": first}))["jobs"]}
+    snapshot = node.snapshot()
+    histories = await snapshot.histories.read([*snapshot.jobs], first)
+    return {(key := (each.job.name, each.node)): (count(entries[key]), each) for each in histories}
+
+
+def find_series(history, at):
+    """Return what a history says about one time, or None if it was no occurrence."""
+    return next(iter(history.judge(at, at)), None)

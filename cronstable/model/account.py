@@ -228,7 +228,7 @@ class JobHistory:
 
     def _find_cause(self, rows: Sequence[RunRecord], result: RunRecord, at: EpochSeconds) -> RunRecord:
         """Return ``result``, or the failure before it. A pause that skips a retry does not settle the occurrence."""
-        if not _is_asked_for(result) or result.skip_reason == Reason.NOT_ADMITTED or not result.key.attempt:
+        if result.skip_reason in (None, Reason.NOT_ADMITTED) or not (result.key.attempt and _is_asked_for(result)):
             return result
         earlier = (row for row in rows if not _is_asked_for(row) or row.skip_reason == Reason.NOT_ADMITTED)
         before = find_result(earlier, at, (), self._defaults)
@@ -268,10 +268,11 @@ class JobHistory:
         return replace(skipped, standing=_inherit(skipped, others))
 
     def _was_left_behind(self, skipped: Series) -> bool:
-        """Return True if the parents have succeeded only after the skip, and the occurrence was not repeated."""
+        """Return True if all parents are done, and an operator has repaired one of them since the skip."""
         found = [parent._judge_newest(skipped.first) for parent in self.parents]
-        ends = [each.row.order for each in found if each and each.row and each.standing is Standing.DONE]
-        return skipped.row is not None and 0 < len(ends) == len(found) and max(ends) > skipped.row.order
+        results = [each.row for each in found if each and each.row and each.standing is Standing.DONE]
+        repairs = (row.order for row in results if row.key.scheduled_at is None or row.key.started_by is not None)
+        return skipped.row is not None and len(results) == len(found) and max(repairs, default=0) > skipped.row.order
 
     def _judge_newest(self, until: EpochSeconds) -> Series | None:
         """Judge the newest occurrence up to ``until``, which may be one of an earlier schedule."""
@@ -280,6 +281,8 @@ class JobHistory:
         covering = [gap for gap in self._gaps if gap.first <= at <= gap.last]
         if recorded < at and (found := self._judge_time(at, covering)) is not None:
             return found
+        if recorded < at <= self.due_after and self.origin == "restart":
+            return Series(self.job.name, Standing.UNKNOWN, NO_HISTORY, at, at)
         if recorded <= (schedule.prev_before(at) or 0):
             return None
         return self._judge_time(recorded, [gap for gap in self._gaps if gap.first <= recorded <= gap.last])

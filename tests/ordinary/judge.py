@@ -5,6 +5,7 @@ from dataclasses import dataclass
 
 from tests.daemons import DUE
 from tests.fates.evidence import show_time
+from tests.ordinary.audit import check_audit
 from tests.ordinary.plan import SECOND_NIGHT
 from tests.ordinary.story import ACCEPTED, MOMENT
 
@@ -24,7 +25,8 @@ def judge(calm, eventful):
     """Return the findings of both runs. The kinds of the run without the event begin with "calm-"."""
     findings = []
     for story, other, prefix in ((calm, eventful, "calm-"), (eventful, calm, "")):
-        for kind, name, at in (*_check_work(story, other), *_check_starts(story)):
+        audit = () if story.account is None else check_audit(story)
+        for kind, name, at in (*_check_work(story, other), *_check_starts(story), *audit):
             rows = "; ".join(map(str, story.list_rows(name, at))) or "no row"
             detail = f"{rows}; in the other run: {other.get_end(name, at) or 'no start'}"
             findings.append(Finding(prefix + kind, name, at, detail))

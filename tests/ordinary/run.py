@@ -7,6 +7,7 @@ import anyio
 from cronstable.api import Done, Drain, PauseJobs, ResumeJobs, Undrain
 from cronstable.leadership import LeaseTiming
 from cronstable.testing.clock import until
+from tests.audits import take_account
 from tests.calendars import add_ranges
 from tests.daemons import DUE
 from tests.fates.flow.plan import describe_pools
@@ -106,7 +107,9 @@ async def _run(plan):
             await world.carry_out(plan.event)
         await world.settle()
         lives, runs = [node.life for node in world.nodes], [run for run, _ in world.runs]
-        return Story(plan, lives, world.episodes, runs, list(world.rows), list(world.delivered), world.now)
+        story = Story(plan, lives, world.episodes, runs, list(world.rows), list(world.delivered), world.now)
+        story.account = await take_account(world.current[plan.machines[-1]], DUE)
+        return story
 
 
 def run_once(plan):

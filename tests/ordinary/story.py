@@ -26,6 +26,8 @@ class Story:
     rows: list
     messages: list
     end: float
+    account = None
+    """The result of ``take_account`` at the end, if the daemons were asked."""
 
     def __post_init__(self):
         editions = self.plan.jobs, apply_edit(self.plan.jobs, self.plan.event)

@@ -2,6 +2,7 @@
 
 from cronstable.api import Outcome
 from cronstable.model.decision import OVERLAP_SKIPS
+from tests.audits import find_series
 from tests.daemons import DUE
 from tests.fates.evidence import AMNESIA
 from tests.fates.nights.plan import NIGHTS
@@ -19,6 +20,28 @@ def judge(plan, evidence):
         if SETUPS[plan.setup].state == "shared" and SETUPS[plan.setup].election == "claims":
             findings += [*_judge_first_night(plan, evidence), *_judge_alerts(plan, evidence)]
     return findings
+
+
+def judge_audit(plan, evidence, account):
+    """The audit counts nothing as done that has not succeeded. With a shared store, it is also complete.
+
+    A success whose result was lost counts as work that may have run.
+    """
+    is_whole = SETUPS[plan.setup].state == "shared" and not any(fault.kind in AMNESIA for fault in plan.faults)
+    for (name, node), (_, history) in account.items():
+        for night in (FIRST, SECOND):
+            series = find_series(history, night)
+            runs = [run for run in _list_runs(evidence, name, night) if node in (None, run.life.hostname)]
+            has_succeeded, is_done = (
+                any(run.code == 0 for run in runs),
+                series is not None and series.standing == "done",
+            )
+            if is_done and not has_succeeded:
+                yield f"audit-says-done: {name}: {_describe_rows(evidence, name, night)}"
+            elif is_whole and series is None and (runs or node is None):
+                yield f"audit-forgets: {name}: {_describe_rows(evidence, name, night)}"
+            elif is_whole and has_succeeded and not (is_done or series.may_have_run):
+                yield f"audit-says-{series.cause}: {name}: {_describe_rows(evidence, name, night)}"
 
 
 def _list_runs(evidence, name, night, machine=None):

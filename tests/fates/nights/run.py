@@ -5,9 +5,10 @@ from dataclasses import replace
 import anyio
 
 from cronstable.leadership import LeaseTiming
+from tests.audits import take_account
 from tests.daemons import DUE
 from tests.fates.faults import Saboteur
-from tests.fates.nights.judge import SECOND, judge
+from tests.fates.nights.judge import SECOND, judge, judge_audit
 from tests.fates.nights.plan import apply_edit
 from tests.fates.run import run_repeatably
 from tests.fates.world import World
@@ -44,7 +45,8 @@ async def _run(plan):
         assert healed < SECOND - CALM, "the faults of the plan last too long"
         await world.wait_until(SECOND + PATIENCE - DUE)
         evidence = world.collect(healed, SECOND)
-    return evidence, judge(plan, evidence)
+        account = await take_account(world.current[plan.machines[-1]], DUE)
+    return evidence, [*judge(plan, evidence), *judge_audit(plan, evidence, account)]
 
 
 def run_plan(plan):

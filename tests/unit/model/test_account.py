@@ -44,6 +44,7 @@ def judge(history, first=AT, last=AT, cuts=()):
         ([run("unknown", fail_reason="interrupted")], "not_done", "interrupted"),
         ([run("cancelled", fail_reason="cancelled")], "not_done", "cancelled"),
         ([run("cancelled", fail_reason="replaced")], "left_out", "cancelled"),
+        ([run("unknown"), run("cancelled", attempt=1, fail_reason="replaced")], "left_out", "cancelled"),
         ([run("failure"), run("success", attempt=1, trigger="retry")], "done", "success"),
         ([run("failure"), run("success", trigger="manual")], "done", "success"),
         ([run("failure"), run("success", None, trigger="manual")], "not_done", "failure"),
@@ -176,6 +177,8 @@ def make_chain(*rows, schedule="* * * * *", **limits):
         (make_chain([run("success")], [skip("not-admitted")]), "left_out", None),
         (make_chain([run("success")], [skip("missed-by-rule")]), "not_done", None),
         (make_chain([skip("not-admitted")]), "left_out", None),
+        (make_chain([], [skip("not-admitted")], due_after=900, origin="restart"), "unknown", None),
+        (make_chain(*reversed([[skip("not-admitted")], [run("success")]])), "left_out", None),
         (make_chain([], [skip("not-admitted")], due_after=0, complete_after=900), "unknown", None),
     ],
 )
