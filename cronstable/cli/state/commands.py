@@ -6,7 +6,7 @@ import json
 import logging
 import os
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from typing import Final, TypeAlias
@@ -14,10 +14,12 @@ from typing import Final, TypeAlias
 import anyio
 import click
 
+from cronstable.cli.loading import load_once
 from cronstable.cli.registry import DEFAULT_CONFIG
 from cronstable.cli.state import archive
 from cronstable.cli.state import copy as copying
 from cronstable.cli.state.check import find_damage
+from cronstable.cli.state.repeats import list_repeated_jobs
 from cronstable.configured_store import ConfiguredStore
 from cronstable.engine.state.garbage_collection import Deleted, GarbageScan
 from cronstable.engine.state.rules.retention import Retention, find_former_nodes
@@ -198,7 +200,7 @@ def restore_command(config: str, file: str, force: bool, as_json: bool) -> None:
     """Restore the backup FILE into an empty store, and verify it.
 
     Run the command again to resume an interrupted restore. With --force, streams and documents that differ are
-    replaced. Those that are not in FILE are kept.
+    replaced. Those that are not in FILE are kept. A warning names the jobs that `onMissed` may repeat.
     """
 
     async def work(store: StateStore, info: StoreInfo, configured: ConfiguredStore) -> None:
@@ -216,9 +218,22 @@ def restore_command(config: str, file: str, force: bool, as_json: bool) -> None:
         with _show_progress("restoring", 2 * len(items)) as advance:
             await copying.copy_all(copying.iterate_async(items), store, copied, advance, replace=force)
             mismatches = await copying.verify(copied, store, advance)
+        _warn_of_repeats(config, items)
         _report_copy(copied, mismatches, as_json)
 
     _run_on_store(config, work)
+
+
+def _warn_of_repeats(path: str, items: Sequence[archive.Item]) -> None:
+    loaded = load_once(path, offline=True).config
+    names = None if loaded is None else list_repeated_jobs(items, loaded.jobs, SystemClock().now().wall)
+    if names is None or names:
+        jobs = "any job with `onMissed`" if names is None else _format_names(names)
+        click.echo(
+            f"cronstable: warning: `onMissed` will start the occurrences of {jobs} since the backup, even if they "
+            "have run; to prevent that, set `onMissed: skip` until a daemon has recorded them as missed",
+            err=True,
+        )
 
 
 @state_command.command("migrate")

@@ -114,8 +114,14 @@ def find_close_match(word: str, candidates: list[str]) -> str | None:
     folded = {candidate.lower(): candidate for candidate in candidates}
     if word.lower() in folded:
         return folded[word.lower()]
-    found = difflib.get_close_matches(word, candidates, n=1, cutoff=0.6)
-    return found[0] if found else None
+    found = difflib.get_close_matches(word, candidates, cutoff=0.6)
+    # A weak match may be an abbreviation, such as `cmd`, but only if it begins alike.
+    alike = (each for each in found if each[0].lower() == word[0].lower() or _is_near(word, each))
+    return next(alike, None)
+
+
+def _is_near(word: str, other: str) -> bool:
+    return difflib.SequenceMatcher(None, other, word).ratio() >= 0.65
 
 
 def quote(value: object) -> str:
