@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+import audit
 import burst
 import failover
 import flow
@@ -36,6 +37,7 @@ SCENARIOS = (
     "validate",
     "calendars",
     "idle",
+    "audit",
     *once.STORES,
     *failover.BACKENDS,
     *runners.ENGINES,
@@ -43,7 +45,8 @@ SCENARIOS = (
 SIZES = (1_000, 10_000, 100_000)
 TOOLS = {
     **dict.fromkeys(
-        ("burst-postgres", "sustained", "after", "pool", "once-postgres"), ("initdb", "apt-get install postgresql")
+        ("burst-postgres", "sustained", "after", "pool", "audit", "once-postgres"),
+        ("initdb", "apt-get install postgresql"),
     ),
     **dict.fromkeys(("etcd", "once-etcd"), ("etcd", "apt-get install etcd-server")),
     "gossip": ("openssl", "apt-get install openssl"),
@@ -84,6 +87,8 @@ def build_scenario(name: str, options: argparse.Namespace) -> Scenario:
         return Scenario(burst.list_columns(store), partial(burst.measure, due=options.due, store=store), sizes)
     if name == "sustained":
         return Scenario(sustained.COLUMNS, partial(sustained.measure, seconds=options.seconds), (300,))
+    if name == "audit":
+        return Scenario(audit.COLUMNS, audit.measure, (200, 2000))
     if name == "after":
         return Scenario(flow.AFTER_COLUMNS, flow.measure_after, (1000,))
     if name == "pool":

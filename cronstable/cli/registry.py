@@ -14,6 +14,7 @@ COMPLETE_VARIABLE: Final = "_CRONSTABLE_COMPLETE"
 
 COMMANDS: Final = MappingProxyType(
     {
+        "audit": ("say which work of a period is not done, and how to repair it", "remote.history.audit:audit_command"),
         "backfill": ("run the occurrences of a range that have not succeeded", "remote.backfill:backfill_command"),
         "calendar": ("export a node's upcoming runs as a calendar", "remote.plan:calendar_command"),
         "cancel": ("cancel the active runs of a job", "remote.cancel:cancel_command"),
@@ -34,7 +35,7 @@ COMMANDS: Final = MappingProxyType(
         "rerun": ("repeat a failed occurrence and the jobs that follow it", "remote.rerun:rerun_command"),
         "resume": ("resume paused jobs", "remote.control:resume_command"),
         "run": ("start a job now, or run a past occurrence again", "remote.run:run_command"),
-        "runs": ("list the recent runs of a job", "remote.list_status:runs_command"),
+        "runs": ("list the recent runs of a job, or of all", "remote.history.runs:runs_command"),
         "schema": ("print the JSON Schema of the configuration", "schema:schema_command"),
         "simulate": ("test your jobs on simulated nodes, with faults", "simulate:simulate_command"),
         "status": ("show the status of a node's jobs", "remote.list_status:status_command"),
@@ -49,7 +50,7 @@ COMMANDS: Final = MappingProxyType(
 
 TASKS: Final = MappingProxyType(
     {
-        "see what happened": ("status", "runs", "logs", "why", "list", "next"),
+        "see what happened": ("status", "audit", "runs", "logs", "why", "list", "next"),
         "start, repair and stop work": ("run", "rerun", "backfill", "cancel", "pause", "resume"),
         "write jobs": ("init", "import", "explain", "diff", "schema", "simulate", "test-alert"),
         "operate nodes": ("health", "drain", "undrain", "state", "plugins", "completion"),
@@ -58,5 +59,5 @@ TASKS: Final = MappingProxyType(
 )
 """The groups in which ``--help`` lists the subcommands. The daily ones come first."""
 
-REPLACEABLE: Final = frozenset({"backfill", "drain", "health", "rerun", "test-alert", "undrain"})
+REPLACEABLE: Final = frozenset({"audit", "backfill", "drain", "health", "rerun", "test-alert", "undrain"})
 """The commands added after 2.0. A plugin may already use such a name, so its command takes precedence."""

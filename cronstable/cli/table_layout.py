@@ -1,8 +1,8 @@
-"""Fits a table into a terminal without cutting off any text. Widths count terminal cells, not characters."""
+"""Fits a table into a terminal and cuts off only optional text. Widths count terminal cells, not characters."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from typing import Final
 
 from rich.console import Console
@@ -11,20 +11,30 @@ from rich.text import Text
 GAP: Final = 2
 INDENT: Final = 4
 MIN_FLEXIBLE_WIDTH: Final = 20
+MIN_CUT_WIDTH: Final = 12
 
 
-def fit_table(console: Console, table: Sequence[Sequence[Text]], stack: Sequence[str], flexible: str) -> Iterator[Text]:
+def fit_table(
+    console: Console, table: Sequence[Sequence[Text]], stack: Sequence[str], flexible: str, optional: Container[str]
+) -> Iterator[Text]:
     """Yield the text of each row of ``table``, whose first row holds the headings.
 
     Columns that do not fit move below their row: first those in ``stack``, then the others from the right. The column
-    ``flexible`` shrinks instead. After a cell that is too long for it, the row continues on the next line.
+    ``flexible`` shrinks instead. After a cell that is too long for it, the row continues on the next line. An
+    ``optional`` column is left out instead of moved. If it is the last, it is cut to the remaining room.
     """
     headings, room = [cell.plain for cell in table[0]], console.width
     rows = [dict(zip(headings, row, strict=True)) for row in table]
     widths = _choose_widths(rows, room, stack, flexible)
+    last, spare = headings[-1], room - sum(widths.values()) - GAP * len(widths)
+    if last in optional and last not in widths and spare >= MIN_CUT_WIDTH:
+        widths[last] = spare
+        for row in rows:
+            row[last].truncate(spare, overflow="ellipsis")
+    moved = [key for key in headings if key not in widths and key not in optional]
     yield from _align(rows[0], widths, room)
     for row in rows[1:]:
-        below = [Text.assemble((f"{key.lower()}: ", "dim"), row[key]) for key in row if key not in widths and row[key]]
+        below = [Text.assemble((f"{key.lower()}: ", "dim"), row[key]) for key in moved if row[key]]
         yield Text("\n").join([*_align(row, widths, room), *_indent(console, below, max(2, room - INDENT))])
 
 

@@ -5,14 +5,15 @@ from __future__ import annotations
 import json
 import re
 import sys
-from collections.abc import Iterator, Sequence
-from datetime import UTC, datetime
+from collections.abc import Container, Iterator, Sequence
+from datetime import UTC, datetime, tzinfo
 from typing import TYPE_CHECKING, Final
 
 import click
 from msgspec import Struct
 
 from cronstable.model.job import Json
+from cronstable.model.printable import is_printable
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
 
 _ESCAPE: Final = re.compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)?|[@-_]?)")
 _COLOUR: Final = re.compile(r"\x1b\[[0-9;]*m")
+_UTC_TIME: Final = re.compile(r"\b\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ\b")
 _UNITS: Final = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
 
 GOOD: Final = "green"
@@ -50,14 +52,18 @@ def show_json(value: object) -> None:
 
 
 def show_table(
-    headings: Sequence[str], rows: Sequence[Sequence[Cell]], stack: Sequence[str] = (), flexible: str = "JOB"
+    headings: Sequence[str],
+    rows: Sequence[Sequence[Cell]],
+    stack: Sequence[str] = (),
+    flexible: str = "JOB",
+    optional: Container[str] = (),
 ) -> None:
     """Print a table that fits the terminal (see ``fit_table``). Without a terminal, print one plain line per row."""
     if is_terminal():
         from rich.console import Console
 
         console = Console(highlight=False)
-        for text in render_table(console, headings, rows, stack, flexible):
+        for text in render_table(console, headings, rows, stack, flexible, optional):
             # The terminal wraps a name that is wider than itself, so the name can still be copied in one piece.
             console.print(text, soft_wrap=True)
         return
@@ -73,6 +79,7 @@ def render_table(
     rows: Sequence[Sequence[Cell]],
     stack: Sequence[str] = (),
     flexible: str = "JOB",
+    optional: Container[str] = (),
 ) -> Iterator[Text]:
     """Yield the headings and each row as text for rich, which handles NO_COLOR itself."""
     from rich.text import Text
@@ -80,13 +87,26 @@ def render_table(
     from cronstable.cli.table_layout import fit_table
 
     table = [[Cell(heading, "bold") for heading in headings], *rows]
-    return fit_table(console, [[Text(cell.text, cell.style) for cell in row] for row in table], stack, flexible)
+    return fit_table(
+        console, [[Text(cell.text, cell.style) for cell in row] for row in table], stack, flexible, optional
+    )
+
+
+def insert_column(headings: list[str], rows: list[list[Cell]], heading: str, cells: Sequence[Cell]) -> None:
+    """Add a column before the last one, which holds free text."""
+    headings.insert(-1, heading)
+    for row, cell in zip(rows, cells, strict=True):
+        row.insert(-1, cell)
 
 
 def sanitize(text: object) -> str:
     """Return ``text`` as one line, with escape sequences removed and control characters escaped."""
     words = _ESCAPE.sub("", str(text))
-    return words if words.isprintable() else json.dumps(words, ensure_ascii=False)[1:-1]
+    if is_printable(words):
+        return words
+    # JSON escapes only the ASCII controls.
+    escaped = json.dumps(words, ensure_ascii=False)[1:-1]
+    return "".join(char if is_printable(char) else f"\\u{ord(char):04x}" for char in escaped)
 
 
 def sanitize_output(text: str) -> str:
@@ -119,10 +139,18 @@ def format_duration(seconds: Json) -> str:
     return f"{seconds:.1f} s" if seconds < 60 else format_span(seconds)
 
 
-def format_time(iso: Json) -> str:
-    """Format an API timestamp like 2026-11-30T19:50:00Z. Return "" if it is missing or invalid."""
+def format_time(iso: Json, zone: tzinfo | None = UTC) -> str:
+    """Format an API timestamp like 2026-11-30T19:50:00Z or 2026-11-30T20:50:00+01:00, or return "" if it is invalid.
+
+    The ``zone`` None stands for local time.
+    """
     moment = parse_time(iso)
-    return "" if moment is None else moment.strftime("%Y-%m-%dT%H:%M:%SZ")
+    return "" if moment is None else moment.astimezone(zone).isoformat(timespec="seconds").replace("+00:00", "Z")
+
+
+def convert_times(text: str, zone: tzinfo | None) -> str:
+    """Return a message with its UTC times, such as 2026-11-30T19:50:00Z, in ``zone``."""
+    return _UTC_TIME.sub(lambda match: format_time(match[0], zone) or match[0], text)
 
 
 def parse_time(iso: Json) -> datetime | None:

@@ -104,6 +104,7 @@ async def test_a_failure_stays_undone_with_its_child_until_it_is_repaired(setup)
         assert child["text"] == "skipped: invoice failed"
         command = "cronstable rerun invoice --scheduled-at 2027-01-15T08:01:00+00:00"
         assert parent["repair"]["command"] == child["repair"]["command"] == command
+        assert count(await audit(node, without="charge")) == {"done": 4, "left_out": 3, "not_done": 1}
         assert list_undone(await audit(node, job="ch*")) == [("charge", 1, 1, "not-admitted")]
 
         await fleet.nodes[0].do(StartRun("invoice"))

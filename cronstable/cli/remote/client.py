@@ -86,9 +86,9 @@ class NodeClient:
     token_source: str = ""
     """The file or variable that ``token`` came from."""
 
-    def get(self, path: str) -> dict[str, Json]:
+    def get(self, path: str, timeout: Seconds = NODE_TIMEOUT) -> dict[str, Json]:
         """Fetch the JSON object at ``path``, or raise ``NodeError``."""
-        return self._parse_object(*self._exchange("GET", path))
+        return self._parse_object(*self._exchange("GET", path, timeout=timeout))
 
     def get_rows(self, path: str) -> list[dict[str, Json]]:
         """Fetch the list of JSON objects at ``path``, or raise ``NodeError``."""

@@ -1,9 +1,8 @@
-"""The commands ``list``, ``status`` and ``runs``, which show the jobs and runs of a running node."""
+"""The commands ``list`` and ``status``, which show the jobs of a running node."""
 
 from __future__ import annotations
 
 import math
-import shlex
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
@@ -12,15 +11,16 @@ from typing import Final
 
 import click
 
-from cronstable.cli.remote.client import NodeClient, build_job_path, to_rows
+from cronstable.cli.remote.client import NodeClient, to_rows
 from cronstable.cli.remote.node_options import EPILOG, JOB, build_query, node_options, ran_on_option
+from cronstable.cli.remote.time_of_day import choose_shown_zone
 from cronstable.cli.remote.waiting import (
+    explain_end,
     explain_reason,
     explain_skip,
     format_pools,
     format_retry,
     format_waiting,
-    name_attempt,
 )
 from cronstable.cli.schedule_tools import Length, read_clock
 from cronstable.cli.terminal import (
@@ -28,13 +28,13 @@ from cronstable.cli.terminal import (
     BUSY,
     DIM,
     GOOD,
-    OUTCOMES,
     WARNING,
     Cell,
     format_age,
     format_duration,
     format_span,
     format_time,
+    insert_column,
     is_terminal,
     parse_time,
     render_table,
@@ -45,21 +45,22 @@ from cronstable.cli.terminal import (
 from cronstable.model.decision import is_missed
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
-from cronstable.model.runs import explain_failure
 
 Row = Mapping[str, Json]
 
 _STATES: Final = {
-    "stuck": BAD, "failed": BAD, "interrupted": BAD, "missed": BAD, "retrying": BAD, "blocked": BAD, "running": BUSY,
-    "waiting": BUSY, "ok": GOOD, "cancelled": WARNING, "unknown": WARNING, "paused": WARNING,
+    "stuck": BAD, "failed": BAD, "interrupted": BAD, "missed": BAD, "undone": BAD, "retrying": BAD, "blocked": BAD,
+    "running": BUSY, "waiting": BUSY, "ok": GOOD, "cancelled": WARNING, "unknown": WARNING, "paused": WARNING,
     "skipped": DIM, "not known here": DIM, "no run yet": DIM, "disabled": DIM,
 }  # fmt: skip
 """The colour of each job state, in the order in which ``status`` lists them."""
 _OUTCOME_STATES: Final = {"success": "ok", "failure": "failed"}
-_TROUBLE: Final = ("stuck", "failing", "missed", "retrying", "blocked")
+_TROUBLE: Final = ("stuck", "failing", "missed", "undone", "retrying", "blocked")
 """The values of a job's health that need a person."""
 _STATUS_STACK: Final = ("NOTE", "TOOK", "EXIT")
 """The columns of ``status`` that move below their row first on a narrow terminal."""
+_STATUS_OPTIONAL: Final = ("TOOK", "EXIT")
+"""Those of them that are left out instead."""
 
 
 @click.command("list", epilog=EPILOG)
@@ -82,13 +83,19 @@ def list_command(patterns: tuple[str, ...], node: NodeClient, ran_on: str | None
     if as_json:
         show_json(entries)
         return
+    if is_terminal():
+        entries = _order_chains(entries)
     headings = ["JOB", "SCHEDULE", "WHEN", "NEXT", "COMMAND"]
     rows = [[*_format_job(entry), _format_next(entry), Cell(sanitize(entry.get("command")), DIM)] for entry in entries]
+    for heading, key in (("AFTER", "parents"), ("POOL", "pools")) if is_terminal() else ():
+        if any(entry.get(key) for entry in entries):
+            insert_column(headings, rows, heading, [Cell(sanitize(", ".join(_list(each, key)))) for each in entries])
     if _is_cluster(entries):
-        _insert_column(headings, rows, "LAST", [_format_last(entry) for entry in entries])
+        insert_column(headings, rows, "LAST", [_format_last(entry) for entry in entries])
     if any("runner" in entry for entry in entries):
-        _insert_column(headings, rows, "RUNNER", [Cell(sanitize(entry.get("runner", "command"))) for entry in entries])
-    show_table(headings, rows, stack=("COMMAND", "RUNNER", "WHEN", "LAST", "SCHEDULE"))
+        insert_column(headings, rows, "RUNNER", [Cell(sanitize(entry.get("runner", "command"))) for entry in entries])
+    optional = ("COMMAND", "RUNNER", "SCHEDULE", "LAST")
+    show_table(headings, rows, stack=(*optional, "WHEN", "AFTER", "POOL"), optional=optional)
     if note := next((entry["runs_note"] for entry in entries if entry.get("runs_note")), None):
         click.echo(f"cronstable: {sanitize(note)}", err=True)
 
@@ -134,7 +141,7 @@ def status_command(
         else:
             for cell in _format_summary(summary):
                 click.echo(cell.text)
-            show_table(*_build_status_table(entries, read_clock(context)), _STATUS_STACK)
+            show_table(*_build_status_table(entries, read_clock(context)), _STATUS_STACK, optional=_STATUS_OPTIONAL)
         if not watch:
             return
         threading.Event().wait(interval)
@@ -155,7 +162,9 @@ def _watch(
                 summary, entries = node.get(f"/summary{build_query(node=ran_on)}"), _fetch_jobs(node, ran_on, patterns)
                 lines = [Text(cell.text, style=cell.style) for cell in _format_summary(summary)]
                 headings, rows = _build_status_table(entries, read_clock(context))
-                header, *jobs = render_table(console, headings, rows[: console.height], _STATUS_STACK)
+                header, *jobs = render_table(
+                    console, headings, rows[: console.height], _STATUS_STACK, optional=_STATUS_OPTIONAL
+                )
                 lines += [Text(), header]
                 room = console.height - 1 - sum(len(line.wrap(console, console.width)) for line in lines)
                 heights = accumulate(len(job.wrap(console, console.width)) for job in jobs)
@@ -167,62 +176,26 @@ def _watch(
             threading.Event().wait(interval)
 
 
-@click.command("runs", epilog=EPILOG)
-@click.argument("job", type=JOB)
-@node_options
-@ran_on_option
-@click.option("-n", "count", type=click.IntRange(1, 100_000), default=20, show_default=True, help="Runs to show.")
-@click.option("--json", "as_json", is_flag=True, help="Print the response of GET /jobs/JOB/runs as JSON.")
-def runs_command(job: str, node: NodeClient, ran_on: str | None, count: int, as_json: bool) -> None:
-    """List the last runs and skips of JOB on a running node, newest first.
-
-    \b
-    cronstable runs nightly-backup --url http://node-a:8080
-    cronstable runs nightly-backup -n 3 --json
-
-    Exit code: 0 on success, 1 if the request fails or the job is unknown, 2 for wrong usage.
-    """
-    document = node.get(build_job_path(job, f"/runs{build_query(limit=count, node=ran_on)}"))
-    if as_json:
-        show_json(document)
-        return
-    runs, stats = to_rows(document.get("runs")), document.get("stats")
-    if isinstance(stats, dict) and stats.get("total"):
-        rate = stats.get("success_rate")
-        rate_text = f", {rate:.0%} successful" if isinstance(rate, int | float) else ""
-        total = format_count(stats["total"], "run")
-        counts = (row.get("skipped_count") for row in runs if row.get("skip_reason"))
-        skips = sum(count if isinstance(count, int) else 1 for count in counts)
-        skip_text = f"; {format_count(skips, 'occurrence')} below did not run" if skips else ""
-        click.echo(f"{total}{rate_text}, average {format_duration(stats.get('avg_duration')) or '-'}{skip_text}")
-    headings, rows = ["STARTED", "OUTCOME", "EXIT", "TOOK", "BY", "RUN", "REASON"], [_format_run(row) for row in runs]
-    if len({str(row.get("node")) for row in runs}) > 1:
-        _insert_column(headings, rows, "NODE", [Cell(sanitize(row.get("node"))) for row in runs])
-    if any("handle" in row for row in runs):
-        _insert_column(headings, rows, "HANDLE", [Cell(sanitize(row.get("handle", "")), DIM) for row in runs])
-    for heading, texts in _list_request_columns(runs):
-        if any(texts):
-            _insert_column(headings, rows, heading, [Cell(sanitize(text)) for text in texts])
-    show_table(headings, rows, stack=("REASON", "PARAMS", "HANDLE", "BY", "FOR", "NODE", "TOOK", "EXIT"))
+def _list(entry: Row, key: str) -> list[str]:
+    return [str(each) for each in names] if isinstance(names := entry.get(key), list) else []
 
 
-def _list_request_columns(runs: Sequence[Row]) -> Iterator[tuple[str, list[str]]]:
-    """Yield the columns that say which time each run was for, and which parameters it had."""
-    yield "FOR", [format_time(row.get("scheduled_at")) for row in runs]
-    given = (params if isinstance(params := row.get("params"), dict) else {} for row in runs)
-    yield "PARAMS", [" ".join(f"{name}={shlex.quote(str(value))}" for name, value in each.items()) for each in given]
-
-
-def _get_label(row: Row, key: str) -> str:
-    """Return the label of a run's caller, or "" if the caller had no token."""
-    return "" if row.get(key) in (None, "anonymous") else sanitize(row[key])
-
-
-def _insert_column(headings: list[str], rows: list[list[Cell]], heading: str, cells: Sequence[Cell]) -> None:
-    """Add a column before the last one, which holds free text."""
-    headings.insert(-1, heading)
-    for row, cell in zip(rows, cells, strict=True):
-        row.insert(-1, cell)
+def _order_chains(entries: Sequence[dict[str, Json]]) -> list[dict[str, Json]]:
+    """Return the jobs with each child right below the last of its parents."""
+    by_name = {str(entry.get("name")): entry for entry in entries}
+    missing = {name: {*_list(entry, "parents")} & by_name.keys() for name, entry in by_name.items()}
+    children: dict[str, list[str]] = {}
+    for name in reversed(by_name):
+        for parent in missing[name]:
+            children.setdefault(parent, []).append(name)
+    ordered, ready = dict[str, None](), [name for name in reversed(by_name) if not missing[name]]
+    while ready:
+        ordered[name := ready.pop()] = None
+        for child in children.get(name, ()):
+            missing[child].discard(name)
+            ready += [] if missing[child] else [child]
+    # A third party's rule may have a cycle.
+    return [by_name[name] for name in {**ordered, **dict.fromkeys(by_name)}]
 
 
 def _is_cluster(entries: Sequence[Row]) -> bool:
@@ -234,7 +207,7 @@ def _split_by_node(entry: Row) -> list[Row]:
     nodes = to_rows(entry.get("nodes"))
     if len(nodes) < 2:
         return [entry]
-    per_node = ("running", "running_on", "failure_streak", "retry", "queued", "health", "incident")
+    per_node = ("running", "running_on", "failure_streak", "retry", "queued", "health", "incident", "undone")
     shared, waiting = {key: entry[key] for key in entry if key not in per_node}, to_rows(entry.get("waiting", []))
     retries = {str(retry.get("node")): {"retry": retry} for retry in to_rows([entry.get("retry")])}
     trouble = {
@@ -261,38 +234,6 @@ def _format_last(entry: Row) -> Cell:
     parts = [(_get_state(part), _name_nodes(part)) for part in _split_by_node(entry)]
     text = ", ".join(f"{state} on {nodes}" if nodes else state for state, nodes in parts)
     return Cell(text, _STATES.get(_get_state(entry), ""))
-
-
-def _format_run(row: Row) -> list[Cell]:
-    outcome, code = str(row.get("outcome")), row.get("exit_code")
-    by = name_attempt(row) or str(row.get("trigger") or "")
-    skipped, failed = row.get("skip_reason"), _explain_end(row)
-    reason = explain_skip(skipped, row.get("skip_detail")) if skipped else "" if failed == outcome else failed
-    if starter := _get_label(row, "started_by"):
-        by += f" ({starter})"
-    if canceller := _get_label(row, "cancelled_by"):
-        reason = f"by {canceller}{f': {reason}' if reason else ''}"
-    if isinstance(count := row.get("skipped_count"), int) and count > 1:
-        first, last = format_time(row.get("scheduled_at")), format_time(row.get("skipped_until"))
-        reason = f"{count} occurrences from {first} to {last}: {reason}"
-    return [
-        Cell(format_time(row.get("started_at")) or format_time(row.get("finished_at"))),
-        Cell("missed", WARNING) if is_missed(str(skipped)) else Cell(outcome, OUTCOMES.get(outcome, "")),
-        Cell("" if code is None else str(code)),
-        Cell(format_duration(row.get("duration"))),
-        Cell(by),
-        Cell(str(row.get("run_id") or ""), DIM),
-        Cell(sanitize(reason)),
-    ]
-
-
-def _explain_end(run: Row) -> str:
-    """Return why a run failed. The kernel ends a process that exhausts the memory with SIGKILL."""
-    text = explain_failure(str(run.get("fail_reason") or ""))
-    if not text.endswith("(SIGKILL)"):
-        return text
-    peak = next((used.get("max_rss_bytes") for used in to_rows([run.get("resources")])), None)
-    return f"{text}, perhaps out of memory{f'; its peak was {peak / 2**20:,.0f} MiB' if isinstance(peak, int) else ''}"
 
 
 def _get_state(entry: Row) -> str:
@@ -379,7 +320,7 @@ def _build_status_table(entries: Sequence[Row], now: float) -> tuple[list[str], 
     headings = ["STATE", "JOB", "LAST", "EXIT", "TOOK", "NEXT", "NOTE"]
     rows = [_format_status(entry, now) for entry in ordered]
     if _is_cluster(entries):
-        _insert_column(headings, rows, "NODE", [Cell(_name_nodes(entry)) for entry in ordered])
+        insert_column(headings, rows, "NODE", [Cell(_name_nodes(entry)) for entry in ordered])
     return headings, rows
 
 
@@ -397,18 +338,34 @@ def _format_status(entry: Row, now: float) -> list[Cell]:
     ]
 
 
+def _describe_active(entry: Row, now: float) -> Iterator[str]:
+    """Yield the age of the oldest active run, and the names of the runs in their engine."""
+    if not (runs := to_rows(entry.get("running_on"))):
+        return
+    yield from (f"running as {run['handle']}" for run in runs if "handle" in run)
+    started, usual = parse_time(runs[0].get("started_at")), format_duration(entry.get("usual_duration"))
+    again = " again" if entry.get("health") in _TROUBLE[1:] else ""
+    age = "" if started is None else f" for {format_span(now - started.timestamp())}"
+    yield f"running{again}{age}{usual and f', usually {usual}'}{f', and {len(runs) - 1} more' if runs[1:] else ''}"
+
+
+def _describe_undone(entry: Row) -> Iterator[str]:
+    for undone in to_rows([entry.get("undone")]):
+        first = next(iter(to_rows(undone.get("series"))), {}).get("first")
+        since = format_time(first, choose_shown_zone(entry))
+        yield f"{undone.get('count')} not done, see `cronstable audit --since {since}`"
+
+
 def _format_note(entry: Row, run: Row, now: float) -> str:
     paused, sla = entry.get("paused"), entry.get("sla")
-    notes = [f"running as {live['handle']}" for live in to_rows(entry.get("running_on")) if "handle" in live]
-    if entry.get("health") in _TROUBLE[1:] and entry.get("running_on"):
-        notes.append("running again")
+    notes = [*_describe_active(entry, now), *_describe_undone(entry)]
     if entry.get("health_note"):
         notes.append(str(entry["health_note"]))
     if entry.get("removed"):
         notes.append("not in this node's configuration")
     if isinstance(paused, dict):
-        until, note = parse_time(paused.get("until")), paused.get("note")
-        text = f"until {until:%Y-%m-%dT%H:%M:%SZ}{f': {note}' if note else ''}" if until else str(note or "")
+        until, note = format_time(paused.get("until"), choose_shown_zone(entry)), paused.get("note")
+        text = f"until {until}{f': {note}' if note else ''}" if until else str(note or "")
         notes.append(f"paused {text}" if entry.get("health") in _TROUBLE else text)
     if isinstance(sla, dict) and sla.get("state") == "late":
         notes.append("late")
@@ -423,7 +380,7 @@ def _format_note(entry: Row, run: Row, now: float) -> str:
         several = f"{count} occurrences: " if isinstance(count, int) and count > 1 else ""
         notes.append(several + explain_skip(run["skip_reason"], None))
     elif run.get("outcome") == "failure" and run.get("fail_reason"):
-        notes.append(_explain_end(run))
+        notes.append(explain_end(run))
     return "; ".join(notes)
 
 
@@ -443,7 +400,7 @@ def _format_summary(summary: Row) -> list[Cell]:
     if isinstance(cluster, dict) and cluster.get("enabled") and "stopping" not in conditions:
         lines.append(_format_cluster(cluster, conditions))
     lines += [Cell(sanitize(text)) for text in format_pools(to_rows(summary.get("pools", [])))]
-    for reason, text in conditions.items():
+    for reason, text in _join_store_errors(conditions).items():
         lines.append(
             Cell(sanitize(text), WARNING if reason in ("stopping", "drained") or reason.endswith("-warning") else BAD)
         )
@@ -452,6 +409,15 @@ def _format_summary(summary: Row) -> list[Cell]:
     if isinstance(reload, dict) and reload.get("ok") is False:
         lines.append(Cell(f"the configuration could not be reloaded: {reload.get('error')}", BAD))
     return lines
+
+
+def _join_store_errors(conditions: Row) -> Row:
+    """Return the conditions with one error for both stores, if they are one server."""
+    cluster, state = (str(conditions.get(key, "")).partition(": ")[2] for key in ("cluster-store", "state-store"))
+    if not cluster or cluster != state:
+        return conditions
+    joined = {**conditions, "cluster-store": f"the cluster's store fails, and so does the state store: {cluster}"}
+    return {reason: text for reason, text in joined.items() if reason != "state-store"}
 
 
 def _format_nodes(nodes: Row, summary: Row) -> Cell:

@@ -8,7 +8,7 @@ import threading
 from collections import deque
 from collections.abc import Collection, Generator, Iterable, Mapping, Sequence
 from contextlib import closing
-from datetime import datetime
+from datetime import datetime, tzinfo
 from http import HTTPStatus
 from typing import Final
 
@@ -29,7 +29,9 @@ from cronstable.cli.remote.client import (
 )
 from cronstable.cli.remote.node_options import EPILOG, JOB, build_query, node_options, ran_on_option
 from cronstable.cli.remote.run_ids import expand_run_id, require_run
-from cronstable.cli.terminal import format_time, parse_time, sanitize, sanitize_output
+from cronstable.cli.remote.time_of_day import find_zone
+from cronstable.cli.remote.waiting import name_outcome
+from cronstable.cli.terminal import convert_times, format_time, is_terminal, parse_time, sanitize, sanitize_output
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
 
@@ -85,10 +87,15 @@ class _RunPrinter(Struct, kw_only=True):
         other = None if run.get("node") == self.summary.get("node_name") else run.get("node")
         if self.shown:
             history = [] if self.follow else self.node.get_runs(self.job, build_query(node=self.ran_on))
-            _print_heading(history, self.shown, other)
+            if heading := _format_heading(history, self.shown, other):
+                in_zone = bool(history) and is_terminal()
+                _print_notice(convert_times(heading, self._find_zone()) if in_zone else heading)
         # The other node's clock may be ahead, which must not cut off a finished run.
         if other is not None and self._cutoff is not None and _is_over(self.node, self.job, self.shown):
             self._cutoff = None
+
+    def _find_zone(self) -> tzinfo | None:
+        return find_zone(self.node.get(build_job_path(self.job, "?removed=true")))
 
     def _end(self, end: dict[str, Json]) -> None:
         if self.run_id and end.get("reason") == "no-output":
@@ -151,17 +158,17 @@ def logs_command(
         wanted = newest if printer.in_cluster else None
 
 
-def _print_heading(history: Sequence[Mapping[str, Json]], run_id: str, other: Json) -> None:
+def _format_heading(history: Sequence[Mapping[str, Json]], run_id: str, other: Json) -> str:
     """Say which run is shown, unless it is this node's and nothing has happened to the job since."""
     at = next((i for i, row in enumerate(history) if row.get("run_id") == run_id), None)
     if other is None and not at:
-        return
+        return ""
     text = f"run {run_id}{'' if other is None else f' on {other}'}"
     if at is not None:
-        text += f", started {format_time(history[at].get('started_at'))}: {history[at].get('outcome')}"
+        text += f", started {format_time(history[at].get('started_at'))}: {name_outcome(history[at])}"
     if at and history[0].get("skip_reason"):
         text += f"; the job was skipped later, at {format_time(history[0].get('finished_at'))}"
-    _print_notice(sanitize(text))
+    return sanitize(text)
 
 
 def _show(message: Message, times: bool, as_json: bool) -> None:

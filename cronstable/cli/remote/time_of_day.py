@@ -13,6 +13,7 @@ from msgspec import Struct
 from cronstable.cli.remote.client import NodeError
 from cronstable.cli.remote.why_not_due import is_in_dst_gap
 from cronstable.cli.schedule_tools import read_iso
+from cronstable.cli.terminal import is_terminal
 from cronstable.cron.clock_changes import UTC_NAMES
 from cronstable.model.job import Json
 
@@ -90,6 +91,19 @@ def get_job_zone(entry: Mapping[str, Json]) -> tzinfo | None:
         return ZoneInfo(name) if isinstance(name, str) else None
     except (KeyError, ValueError, OSError):
         raise NodeError(f"the job's time zone {name!r} is not known here; give T with an offset") from None
+
+
+def find_zone(entry: Mapping[str, Json]) -> tzinfo | None:
+    """Return the job's time zone for output: None for local time, and UTC if the zone is not known here."""
+    try:
+        return get_job_zone(entry) if "timezone" in entry else UTC
+    except NodeError:
+        return UTC
+
+
+def choose_shown_zone(entry: Mapping[str, Json]) -> tzinfo | None:
+    """Return the job's time zone on a terminal, because times are typed in it. Scripts get UTC."""
+    return find_zone(entry) if is_terminal() else UTC
 
 
 def parse_time_of_day(text: str) -> time | None:

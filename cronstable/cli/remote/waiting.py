@@ -1,14 +1,16 @@
-"""Puts waiting attempts, retries, pools and the skips of admission rules into words."""
+"""Puts the ends of runs, waiting attempts, retries, pools and the skips of admission rules into words."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, TypeAlias
 
-from cronstable.cli.schedule_tools import format_rfc3339
-from cronstable.cli.terminal import format_span, is_terminal, parse_time, sanitize
+from cronstable.cli.remote.client import to_rows
+from cronstable.cli.remote.time_of_day import choose_shown_zone
+from cronstable.cli.terminal import format_span, format_time, is_terminal, parse_time, sanitize
 from cronstable.model.decision import because
 from cronstable.model.job import Json
+from cronstable.model.runs import explain_failure, is_interruption
 
 MAX_POOLS_SHOWN: Final = 10
 MAX_NAMES_SHOWN: Final = 5
@@ -24,6 +26,21 @@ def explain_reason(reason: Json, detail: Json) -> str:
 def explain_skip(reason: Json, detail: Json) -> str:
     """Return ``explain_reason``'s words. Piped output also has the code, because scripts look for it."""
     return explain_reason(reason, detail) + ("" if is_terminal() else f" ({reason})")
+
+
+def explain_end(run: Row) -> str:
+    """Return why a run failed. The kernel ends a process that exhausts the memory with SIGKILL."""
+    text = explain_failure(str(run.get("fail_reason") or ""))
+    if not text.endswith("(SIGKILL)"):
+        return text
+    peak = next((used.get("max_rss_bytes") for used in to_rows([run.get("resources")])), None)
+    return f"{text}, perhaps out of memory{f'; its peak was {peak / 2**20:,.0f} MiB' if isinstance(peak, int) else ''}"
+
+
+def name_outcome(run: Row) -> str:
+    """Return a run's outcome in the word that ``status`` has for it too."""
+    is_interrupted = run.get("outcome") == "unknown" and is_interruption(str(run.get("fail_reason")))
+    return "interrupted" if is_interrupted else str(run.get("outcome"))
 
 
 def name_attempt(run: Row) -> str:
@@ -51,7 +68,7 @@ def format_retry(entry: Row, now: float) -> str:
     if not isinstance(retry := entry.get("retry"), dict) or (due := parse_time(retry.get("nextRetryAt"))) is None:
         return ""
     limit = "" if retry.get("maxAttempts") is None else f" of {retry['maxAttempts']}"
-    left, at = due.timestamp() - now, format_rfc3339(int(due.timestamp()))
+    left, at = due.timestamp() - now, format_time(retry.get("nextRetryAt"), choose_shown_zone(entry))
     when = f"in {format_span(left + 0.999)}, at {at}" if left > 0 else f"due since {at}"
     where = f" on {retry['node']}" if "node" in retry and "runs_source" in entry else ""
     return sanitize(f"retry {retry.get('attempt')}{limit} {when}{where}")

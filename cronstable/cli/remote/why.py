@@ -12,8 +12,8 @@ from msgspec import Struct, structs
 
 from cronstable.cli.remote.client import NodeClient, NodeError, build_job_path, to_rows
 from cronstable.cli.remote.node_options import JOB, node_options
-from cronstable.cli.remote.time_of_day import TimeArgument, get_job_zone, parse_moment
-from cronstable.cli.remote.waiting import explain_reason, explain_skip, format_retry, name_attempt
+from cronstable.cli.remote.time_of_day import TimeArgument, choose_shown_zone, get_job_zone, parse_moment
+from cronstable.cli.remote.waiting import explain_reason, explain_skip, format_retry, name_attempt, name_outcome
 from cronstable.cli.remote.why_history import HISTORY, add_history, add_waiting, find_latest, is_detail
 from cronstable.cli.remote.why_not_due import (
     fetch_latest_exclusion,
@@ -22,7 +22,7 @@ from cronstable.cli.remote.why_not_due import (
     format_not_due,
 )
 from cronstable.cli.schedule_tools import format_rfc3339, read_clock
-from cronstable.cli.terminal import format_duration, sanitize, show_json
+from cronstable.cli.terminal import convert_times, format_duration, sanitize, show_json
 from cronstable.model.decision import RULE_SKIPS, VERDICT_TEXTS, Reason, is_missed
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
@@ -128,17 +128,18 @@ def why_command(context: click.Context, job: str, when: str | None, node: NodeCl
             gaps = _describe_decisions(found.matches, found.history, facts.answer)
             show_json({"job": job, "decisions": gaps, "schedule": dict(schedule), **facts.answer.fleet})
         else:
-            _print_lines(_format_not_due_answer(facts, found, moment, schedule))
+            _print_lines(facts, _format_not_due_answer(facts, found, moment, schedule))
         return
     conditions = _fetch_conditions(node)
     notes = list(_format_notes(facts, found, conditions))
     if not found.matches and not found.excluded:
-        raise NodeError("\n".join([_explain_no_match(facts, moment), *notes]))
+        message = "\n".join([_explain_no_match(facts, moment), *notes])
+        raise NodeError(convert_times(message, choose_shown_zone(facts.entry)))
     if as_json:
         show_json(_describe_answer(facts, found, conditions))
     else:
-        _print_lines(_format_answer(facts, found))
-        _print_lines(notes)
+        _print_lines(facts, _format_answer(facts, found))
+        _print_lines(facts, notes)
 
 
 def _fetch_facts(node: NodeClient, job: str, now: float) -> _JobFacts:
@@ -266,9 +267,9 @@ def _fetch_conditions(node: NodeClient) -> list[dict[str, Json]]:
         return []
 
 
-def _print_lines(lines: Iterable[str]) -> None:
+def _print_lines(facts: _JobFacts, lines: Iterable[str]) -> None:
     for line in lines:
-        click.echo(line)
+        click.echo(convert_times(line, choose_shown_zone(facts.entry)))
 
 
 def _fetch_decisions(node: NodeClient, job: str) -> Decisions:
@@ -535,9 +536,10 @@ def _format_origin(run: Row, decision: Row) -> str:
 
 
 def _format_outcome(run: Row) -> str:
-    outcome, duration, reason = run["outcome"], run["duration"], run["fail_reason"]
+    outcome, duration, reason = name_outcome(run), run["duration"], run["fail_reason"]
     elapsed = f" in {format_duration(duration)}" if isinstance(duration, int | float) else ""
-    return f"{outcome}{elapsed}" + (f": {explain_failure(str(reason))}" if reason and reason != outcome else "")
+    cause = explain_failure(str(reason)).removeprefix(f"{outcome}: ") if reason and reason != outcome else ""
+    return f"{outcome}{elapsed}{cause and f': {sanitize(cause)}'}"
 
 
 def _format_evidence(name: str, value: Json) -> str:

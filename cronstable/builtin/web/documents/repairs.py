@@ -19,7 +19,7 @@ class RepairAdvisor:
 
     def __init__(self, snapshot: HostSnapshot) -> None:
         self._snapshot = snapshot
-        urls = ((each.name, each.address or "") for each in list_members(snapshot))
+        urls = ((each.name, each.address or "") for each in list_members(snapshot) if each.name != snapshot.node_name)
         self._addresses = {name: url for name, url in urls if url.startswith(("http://", "https://"))}
         self._parents = {name for scopes in snapshot.scopes.values() for scope in scopes for name in scope.parents}
         info = None if snapshot.state is None else snapshot.state.info
@@ -51,6 +51,7 @@ class RepairAdvisor:
             "to": format_time(last),
             "force": "--force" in options,
             "node": history.node,
+            "here": history.node in (None, self._snapshot.node_name),
             "address": address,
             "command": shlex.join(["cronstable", action, *words]),
             "note": self._explain(history, series, count, address),

@@ -20,4 +20,7 @@ def describe_trends(name: str, snapshot: HostSnapshot, records: Sequence[RunReco
         windows[label] = compute_stats(within[::-1])
     state = snapshot.state
     source = "durable" if state is not None and state.info is not None and state.error is None else "memory"
-    return {"name": name, "source": source, "generated_at": format_time(wall), "windows": windows}
+    oldest = records[-1].order if records else wall
+    partial: list[Json] = [label for label, length in WINDOWS if length is not None and oldest > wall - length]
+    covered = {"since": format_time(oldest) if records else None, "partial": partial}
+    return {"name": name, "source": source, "generated_at": format_time(wall), **covered, "windows": windows}

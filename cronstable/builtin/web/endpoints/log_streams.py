@@ -12,7 +12,7 @@ from msgspec import Struct, to_builtins
 
 from cronstable.api import ClusterRuns, Coverage, Host, HostSnapshot, Job, JobRuns, Json, Line, LiveRun, RunRecord
 from cronstable.builtin.web.documents.as_json import format_time
-from cronstable.builtin.web.documents.cluster_runs import get_coverage, get_job_runs
+from cronstable.builtin.web.documents.cluster_runs import get_coverage, get_job_runs, list_members
 from cronstable.builtin.web.server.context import MAX_RUNS, NODE, ApiContext
 from cronstable.builtin.web.server.event_log import KINDS, EventLog
 from cronstable.builtin.web.server.responses import fail, parse_flag, respond_json
@@ -68,7 +68,7 @@ class LogStreamEndpoints:
     async def _stream_logs(self, request: web.Request) -> web.StreamResponse:
         _, job = await self._context.find_job_or_removed(request)
         snapshot, node = await self._context.read_cluster(request, job)
-        newest = _find_newest_run(get_job_runs(snapshot, job, node), snapshot.node_name)
+        newest = _find_newest_run(get_job_runs(snapshot, job, node), snapshot)
         position = _find_start_position(self._context.host, snapshot, job, request, newest)
         origin = await self._find_origin(snapshot, job, position.run, node)
         tail = OutputTail(
@@ -146,11 +146,18 @@ def _parse_line_number(text: str) -> int | None:
     return int(text) if text.isascii() and text.isdigit() and len(text) < 16 else None
 
 
-def _find_newest_run(runs: JobRuns, own_node: str) -> str:
+def _find_newest_run(runs: JobRuns, snapshot: HostSnapshot) -> str:
     """Return the id of the newest active run, preferably this node's, or else of the last run."""
-    if runs.running:
-        return max(reversed(runs.running), key=lambda pair: pair[0] == own_node)[1].key.run_id
-    return "" if runs.last is None else runs.last.run.key.run_id
+    silent = {member.name for member in list_members(snapshot) if member.status == "silent"}
+    if active := [pair for pair in reversed(runs.running) if pair[0] not in silent]:
+        return max(active, key=lambda pair: pair[0] == snapshot.node_name)[1].key.run_id
+    last = None if runs.last is None else runs.last.run
+    if not runs.running and (last is None or not last.interrupted):
+        return "" if last is None else last.key.run_id
+    # A lost node's run is listed as active for a while, and then gets its row after those of newer runs.
+    known: list[LiveRun | RunRecord] = [*filter(None, [last]), *runs.history, *(run for _, run in runs.running)]
+    started = (run for run in known if run.key.run_id)
+    return max(started, key=lambda run: run.started_at or run.key.scheduled_at or 0).key.run_id
 
 
 def _find_start_position(host: Host, snapshot: HostSnapshot, job: Job, request: web.Request, newest: str) -> Position:

@@ -42,7 +42,10 @@ _PERIOD: Final = (
     Query("from", "Begin at this time, in RFC 3339 or Unix seconds", _TEXT),
     Query("to", "End with this time, in RFC 3339 or Unix seconds", _TEXT),
 )
-_CUTS: Final = Query("cuts", "Add cells, which begin at these comma-separated Unix seconds", _TEXT)
+_OF_AUDIT: Final = (
+    Query("without", "Leave out the job with this name", _TEXT),
+    Query("cuts", "Add cells, which begin at these comma-separated Unix seconds", _TEXT),
+)
 _FILTERS: Final = (
     Query("outcome", f"Only these, separated by commas: {', '.join(OUTCOMES)}", _TEXT),
     Query("run", "Only the run with this ID", _TEXT),
@@ -59,12 +62,13 @@ class PeriodEndpoints:
         self._context = context
         self._reads = anyio.Semaphore(READS_AT_ONCE)
 
-    @get("/audit", "Say which occurrences of a period are done", "Audit", 400, 404, 504, query=(*_PERIOD, _CUTS))
+    @get("/audit", "Say which occurrences of a period are done", "Audit", 400, 404, 504, query=(*_PERIOD, *_OF_AUDIT))
     async def _get_audit(self, request: web.Request) -> web.Response:
         first, last = _parse_period(request, self._context.wall, DAY)
         if last - first > MAX_DAYS * DAY:
             fail(400, f"an audit covers at most {MAX_DAYS} days; choose a shorter period")
         names, cuts = _select_jobs(request, self._context.host.snapshot()), _parse_cuts(request)
+        names = [name for name in names if name != request.query.get("without")]
         if cuts is not None and len(names) * (len(cuts) + 1) > MAX_CELLS:
             fail(400, f"that would be more than {MAX_CELLS} cells; name fewer jobs or cuts")
         document = AuditDocument(await self._context.refresh_runs(), first, last, cuts)

@@ -1,8 +1,12 @@
 """The rows of `status` and `runs` say what will really happen, and what did, in words."""
 
+from datetime import UTC
+from zoneinfo import ZoneInfo
+
 import pytest
 
-from cronstable.cli.remote.list_status import _format_run, _format_status
+from cronstable.cli.remote.history.runs import format_run
+from cronstable.cli.remote.list_status import _format_status, _join_store_errors
 
 SOON, LATER = "1970-01-01T00:01:00+00:00", "1970-01-01T02:00:00+00:00"
 
@@ -32,7 +36,7 @@ def test_next_is_the_next_real_start(keys, text):
     ],
 )
 def test_a_repeat_is_called_a_retry_or_a_rerun(keys, by):
-    assert _format_run({"outcome": "success", **keys})[4].text == by
+    assert format_run({"outcome": "success", **keys}, UTC)[4].text == by
 
 
 @pytest.mark.parametrize(
@@ -49,4 +53,34 @@ def test_a_signal_is_named(code, words):
         "fail_reason": f"failsWhen=nonzeroReturn and retcode={code}",
         "resources": {"max_rss_bytes": 2**31},
     }
-    assert _format_run(row)[-1].text == words
+    assert format_run(row, UTC)[-1].text == words
+
+
+def test_an_interrupted_run_has_one_word_and_the_time_of_its_job():
+    row = {"outcome": "unknown", "fail_reason": "interrupted: may have started", "finished_at": LATER}
+    texts = [cell.text for cell in format_run(row, ZoneInfo("Europe/Berlin"))]
+    assert (texts[0], texts[1], texts[-1]) == ("1970-01-01T03:00:00+01:00", "interrupted", "may have started")
+
+
+@pytest.mark.parametrize(
+    ("keys", "note"),
+    [
+        ({"running_on": [{"started_at": SOON}], "usual_duration": 12}, "running for 1 min 30 s, usually 12.0 s"),
+        ({"running_on": [{"started_at": SOON}] * 2, "health": "failing"}, "running again for 1 min 30 s, and 1 more"),
+        (
+            {"health": "undone", "undone": {"count": 2, "series": [{"first": SOON}]}},
+            "2 not done, see `cronstable audit --since 1970-01-01T00:01:00Z`",
+        ),
+    ],
+)
+def test_the_note_has_active_and_undone_work(keys, note):
+    assert _format_status({"name": "a", **keys}, 150)[-1].text == note
+
+
+@pytest.mark.parametrize(("error", "lines"), [("refused", 1), ("read-only", 2)])
+def test_an_error_of_both_stores_is_named_once(error, lines):
+    conditions = {
+        "cluster-store": "the cluster's store fails: refused",
+        "state-store": f"the state store fails: {error}",
+    }
+    assert len(_join_store_errors(conditions)) == lines

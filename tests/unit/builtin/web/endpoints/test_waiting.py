@@ -20,7 +20,8 @@ from cronstable.api import (
     RunRecord,
     WaitingAttempt,
 )
-from cronstable.cli.remote.list_status import runs_command, status_command
+from cronstable.cli.remote.history.runs import runs_command
+from cronstable.cli.remote.list_status import status_command
 from cronstable.cli.remote.why import why_command
 from cronstable.model.decision import REASON_KINDS, ReasonKind
 

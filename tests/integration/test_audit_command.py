@@ -1,0 +1,120 @@
+"""``audit`` and ``runs`` on a real daemon whose store has some bad nights. Each printed repair is pasted."""
+
+import json
+import logging
+import re
+import shlex
+import subprocess
+import sys
+import threading
+import time
+from datetime import datetime
+from zoneinfo import ZoneInfo
+
+import anyio
+import pytest
+import yaml
+
+from cronstable.api import ConfiguredStore, Outcome, RunKey, RunRecord, Schedule
+from cronstable.cli.main import run
+from cronstable.engine.state.rules.records import encode, encode_run
+
+pytestmark = pytest.mark.integration
+
+ZONE = ZoneInfo("Asia/Kolkata")
+HOUR = (datetime.now(ZONE).hour + 12) % 24
+LINE = f"0 {HOUR} * * *"
+"""Half a day away, so that nothing falls due during a test."""
+NIGHTS = Schedule.parse(LINE, job_name="", zone=ZONE).fires(int(time.time()) - 6 * 86_400, int(time.time()), 9)
+PAST = {
+    "invoice": "success failure success failure failure success",
+    "charge": "success not-admitted success not-admitted not-admitted success",
+    "back up": "success interrupted success downtime downtime paused",
+}
+
+
+def format_night(number):
+    return datetime.fromtimestamp(NIGHTS[number], ZONE).isoformat()
+
+
+def make_row(job, at, word):
+    if word in ("success", "failure", "interrupted"):
+        outcome, key = Outcome(word.replace("interrupted", "unknown")), RunKey(f"{len(job)}-{at}", job, at)
+        reason = {"failure": "failsWhen=nonzeroReturn and retcode=3", "interrupted": word}.get(word)
+        return RunRecord(key, outcome, None, at, at + 2.0, 2.0, reason)
+    detail = "invoice failed" if word == "not-admitted" else None
+    return RunRecord(RunKey("", job, at), Outcome.SKIPPED, None, None, at + 3.0, None, None, word, skip_detail=detail)
+
+
+async def store_past(config):
+    async with ConfiguredStore(config).open(logging.getLogger()) as (store, _):
+        for job, words in PAST.items():
+            for at, word in zip(NIGHTS, words.split(), strict=True):
+                await store.append(f"runs/{job}", encode(encode_run(make_row(job, at, word), "old")))
+
+
+@pytest.fixture
+def send(tmp_path, free_ports, capsys):
+    """Return a function that runs a command line, and returns its exit code and its stdout."""
+    url, config = f"http://127.0.0.1:{free_ports(1)[0]}", tmp_path / "shop.yaml"
+    command = f"echo $CRONSTABLE_JOB_NAME $CRONSTABLE_SCHEDULED_AT >> {tmp_path}/done"
+    nightly = {"schedule": LINE, "timezone": ZONE.key}
+    jobs = [
+        {"name": job, "command": command, **({"after": ["invoice"]} if job == "charge" else nightly)} for job in PAST
+    ]
+    jobs.append({"name": "long", "command": "sleep 600", "schedule": "@manual"})
+    config.write_text(yaml.safe_dump({"jobs": jobs, "web": {"listen": [url]}, "state": {"path": f"{tmp_path}/state"}}))
+    anyio.run(store_past, config)
+
+    def send(line):
+        code = run(shlex.split(line.replace("URL", f"--url {url}")))
+        return code, capsys.readouterr().out
+
+    arguments = [sys.executable, "-m", "cronstable", "-c", str(config), "--shutdown-grace", "0"]
+    with subprocess.Popen(arguments, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as daemon:
+        try:
+            assert send("health --wait 60 URL")[0] == 0
+            yield send
+        finally:
+            daemon.terminate()
+
+
+def wait_for(condition):
+    deadline = time.monotonic() + 90
+    while not condition():
+        assert time.monotonic() < deadline
+        threading.Event().wait(0.2)
+
+
+def test_the_printed_repairs_do_the_undone_work_once(send, tmp_path):
+    code, text = send("audit --since 7d URL")
+    assert code == 1
+    assert text.splitlines()[0].endswith(" to now: 18 due, 8 done, 1 left out on purpose, 9 not done")
+    assert f"invoice  {format_night(1)}  failed: exit 3; blocks charge   cronstable rerun invoice " in text
+    assert f"charge   {format_night(1)}  skipped: invoice failed; the repair of invoice also repairs it\n" in text
+    assert f"{format_night(3)} to {format_night(4)} (2 occurrences)  missed: no daemon was running" in text
+    assert send(f"audit 'back*' --from {format_night(5)[:10]} URL")[0] == 0
+    assert send(f"audit invoice --from {format_night(0)[:16]} --to {format_night(0)[:10]} URL")[1].count(" 1 done") == 1
+
+    repairs = re.findall(r"   cronstable (.*)", text)
+    assert [each.split()[0] for each in repairs] == ["rerun", "rerun", "backfill", "backfill"]
+    assert [send(each)[0] for each in repairs] == [0] * 4
+    wait_for(lambda: json.loads(send("audit --since 7d --json URL")[1])["done"] == 17)
+    assert send("audit --since 7d URL")[0] == 0
+    done = (tmp_path / "done").read_text().splitlines()
+    assert len(done) == len(set(done)) == 9
+
+
+def test_runs_lists_many_jobs_and_the_active_run(send):
+    lines = send(f"runs --since 7d --until {format_night(3)[:16]} --outcome failed,interrupted URL")[1].splitlines()
+    assert lines[0].split()[:3] == ["STARTED", "JOB", "OUTCOME"]
+    shown = sorted(tuple(re.split(r"  +", line)[:3]) for line in lines[1:])
+    first, later = format_night(1), format_night(3)
+    assert shown == [(first, "back up", "interrupted"), (first, "invoice", "failure"), (later, "invoice", "failure")]
+    assert {each["job"] for each in json.loads(send("runs '*c*e' --json URL")[1])["runs"]} == {"invoice", "charge"}
+    assert "due " in send(f"why invoice {first} URL")[1]
+
+    assert send("run long URL")[0] == 0
+    wait_for(lambda: "running" in send("runs long URL")[1])
+    for command in ("runs long", "runs", "status long"):
+        assert re.search(r"running .*for \d", send(f"{command} URL")[1]), command
