@@ -36,17 +36,19 @@ LAST_TIME: Final = 4_102_444_799
 """The end of 2099."""
 
 _TEXT: Final = {"type": "string"}
+_SINCE: Final = "Begin so many seconds before now"
 _PERIOD: Final = (
     Query("job", "A job's name or a glob pattern; may be repeated", _TEXT),
-    Query("since", "Begin so many seconds before now", {"type": "integer", "minimum": 1, "maximum": 999_999_999}),
     Query("from", "Begin at this time, in RFC 3339 or Unix seconds", _TEXT),
     Query("to", "End with this time, in RFC 3339 or Unix seconds", _TEXT),
 )
 _OF_AUDIT: Final = (
+    Query("since", _SINCE, {"type": "integer", "minimum": 1, "maximum": MAX_DAYS * DAY}),
     Query("without", "Leave out the job with this name", _TEXT),
     Query("cuts", "Add cells, which begin at these comma-separated Unix seconds", _TEXT),
 )
 _FILTERS: Final = (
+    Query("since", _SINCE, {"type": "integer", "minimum": 1, "maximum": 999_999_999}),
     Query("outcome", f"Only these, separated by commas: {', '.join(OUTCOMES)}", _TEXT),
     Query("run", "Only the run with this ID", _TEXT),
     Query("before", "The `next` of the previous page", _TEXT),
@@ -65,7 +67,7 @@ class PeriodEndpoints:
     @get("/audit", "Say which occurrences of a period are done", "Audit", 400, 404, 504, query=(*_PERIOD, *_OF_AUDIT))
     async def _get_audit(self, request: web.Request) -> web.Response:
         first, last = _parse_period(request, self._context.wall, DAY)
-        if last - first > MAX_DAYS * DAY:
+        if last - first >= MAX_DAYS * DAY:
             fail(400, f"an audit covers at most {MAX_DAYS} days; choose a shorter period")
         names, cuts = _select_jobs(request, self._context.host.snapshot()), _parse_cuts(request)
         names = [name for name in names if name != request.query.get("without")]
