@@ -114,6 +114,8 @@ class RunnerBackend:
     ``describe(settings)`` returns the line that is shown in place of a command. It must contain no secret.
     ``idempotent``: a second ``start`` of an attempt returns the first run. Only then is an unconfirmed start repeated.
     ``durable``: runs outlive their daemon, and another daemon can follow them.
+    ``node_local(settings)`` returns True if each node may have its own engine. In a cluster, a durable run then stays
+    with its node, as a command does. ``follow`` must return a ``lost`` end for a handle of another engine.
     ``cancellable``: ``cancel`` works. Without it, settings that end runs are refused.
     ``capture_stdout``: the default of the job key ``captureStdout``.
     ``verbatim``: the keys, at any depth of the section, in whose values ``${VAR}`` is not expanded, such as scripts.
@@ -127,6 +129,7 @@ class RunnerBackend:
     describe: Callable[[Any], str] | None = None
     idempotent: bool = False
     durable: bool = True
+    node_local: Callable[[Any], bool] | None = None
     cancellable: bool = True
     lifespan: str | None = None
     capture_stdout: bool = False

@@ -152,6 +152,8 @@ def build_launcher(parts: Components, deps: Dependencies) -> None:
     )
     parts.durable_runs = DurableRuns(
         current=parts.current,
+        cluster=parts.cluster_manager,
+        runners=parts.runner_factories,
         remote=parts.remote_runs,
         lists=parts.run_lists,
         history=parts.run_history,
@@ -220,6 +222,7 @@ def build_recovery(parts: Components, deps: Dependencies) -> None:
         claims=parts.local_claims,
         run_claims=parts.run_claims,
         cluster=parts.cluster_manager,
+        state=parts.state_client,
         gate=parts.gate,
         runners=parts.runner_factories,
         clock=parts.clock,

@@ -20,7 +20,7 @@ from cronstable.model.admission import NO_PERMIT, ActiveAttempt
 from cronstable.model.clock import EpochSeconds, Instant
 from cronstable.model.decision import Reason
 from cronstable.model.job import Job, Json
-from cronstable.model.open_run import OpenRun
+from cronstable.model.open_run import Fate, OpenRun
 from cronstable.model.runs import Outcome
 
 
@@ -144,6 +144,20 @@ class OpenLog(TermView):
         session, notes = self.session, self.session.handover
         found = session.runs.find_adoptable(session.state, notes, session.durable).items()
         return [(describe_claim(run, claim, started=True), notes.is_kept(run)) for run, claim in found]
+
+    def is_in_live_note(self, run_id: str, boot: float) -> bool:
+        """Return True if the handover note of a living process lists the run as active."""
+        return any(run_id in note.active for note in self.session.handover.list_live_notes(boot))
+
+    def is_abandoned(self, run_id: str) -> bool:
+        """Return True if no live process has listed the run for one ttl of this term."""
+        return self.session.handover.is_abandoned(run_id)
+
+    def presume_finished_if_awaited(self, run_id: str) -> None:
+        """Count a run as finished if its stopping node waited for it, and the store has expired that node's note."""
+        claim = self._ledger.open.get(run_id)
+        if claim is not None and claim.draining and not self.session.handover.has_listed(run_id):
+            self.session.runs.record_fate(run_id, Fate.FINISHED)
 
     def give_up(self, run_id: str, now: Instant, *, may_repeat: bool) -> None:
         """Stop offering a durable run for adoption. With ``may_repeat``, its start may be sent again."""

@@ -17,6 +17,7 @@ from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.recovery.durable_runs import DurableRun, DurableRuns
 from cronstable.engine.runs.launcher import Launcher
 from cronstable.engine.runs.runner_factories import RunnerFactories
+from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import ConcurrencyPolicy, Job
 from cronstable.model.open_run import OpenRun
@@ -46,6 +47,7 @@ class ClaimedRuns(RunObserver):
     _claims: LocalClaims
     _run_claims: RunClaims
     _cluster: ClusterManager
+    _state: StateClient
     _gate: Gate
     _runners: RunnerFactories
     _clock: Clock
@@ -97,7 +99,12 @@ class ClaimedRuns(RunObserver):
         for found, is_kept in log.list_adoptable():
             if (job := jobs.get(found.key.job)) is None:
                 continue
-            if is_kept:
+            is_local = self._runners.is_node_local(job)
+            if is_local and log.is_in_live_note(found.key.run_id, boot):
+                continue  # Its node finishes it. The note applies `concurrencyPolicy`, as it does for a command.
+            # A node that has lost the lease gets one ttl to write its note.
+            may_return = is_local and found.node != self._current.node and not log.is_abandoned(found.key.run_id)
+            if is_kept or may_return:
                 held.append(job)
             else:
                 self._run_claims.adopt(found.key.run_id)
@@ -132,5 +139,11 @@ class ClaimedRuns(RunObserver):
         self._run_claims.confirm(run_id)
 
     def give_up(self, job: Job, run: OpenRun, *, has_row: bool) -> None:
-        if (log := self._claims.open_log) is not None:
-            log.give_up(run.key.run_id, self._clock.now(), may_repeat=self._runners.is_idempotent(job) and not has_row)
+        if (log := self._claims.open_log) is None:
+            return
+        is_local = self._runners.is_node_local(job)
+        # A second start is harmless only in the same engine.
+        may_repeat = self._runners.is_idempotent(job) and not (has_row or is_local)
+        log.give_up(run.key.run_id, self._clock.now(), may_repeat=may_repeat)
+        if is_local and not (has_row or self._state.shared):
+            log.presume_finished_if_awaited(run.key.run_id)

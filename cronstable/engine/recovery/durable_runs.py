@@ -15,19 +15,21 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from cronstable.config.current import Current
+from cronstable.election.manager import ClusterManager
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.journal.request import RunRequest, build_variables
 from cronstable.engine.runs.launcher import Adoption, RunLeft
 from cronstable.engine.runs.lease_guard import LeaseGuard
 from cronstable.engine.runs.remote_run import RemoteRuns
+from cronstable.engine.runs.runner_factories import RunnerFactories
 from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.run_lists import RunLists
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.decision import Decision, DecisionRecord, Reason, Verdict
 from cronstable.model.job import Job
 from cronstable.model.open_run import OpenRun
-from cronstable.model.runs import LiveRun, Outcome, RunRecord
+from cronstable.model.runs import LiveRun, Outcome, RunRecord, is_lost
 from cronstable.plugin.errors import PluginError
 
 RECHECK_INTERVAL: Final[Seconds] = 1.0
@@ -83,6 +85,8 @@ class DurableRuns(RunObserver):
     """
 
     _current: Current
+    _cluster: ClusterManager
+    _runners: RunnerFactories
     _remote: RemoteRuns
     _lists: RunLists
     _history: RunHistory
@@ -142,7 +146,9 @@ class DurableRuns(RunObserver):
         except PluginError as error:
             self._log.error("job %s: run %s cannot be followed: %s", request.job.name, request.key.run_id, error)
             return None
-        return await remote.resume(handle, started_at)
+        record = await remote.resume(handle, started_at)
+        # The run may be going on in another node's engine, so a failure would be a guess.
+        return None if record is not None and is_lost(record) and self._stays_with_node(request.job) else record
 
     async def _supervise(self, run: DurableRun, work: Callable[[], Awaitable[RunRecord]]) -> RunRecord:
         """Await ``work``, and return its record once that may be stored. Raise ``RunLeft`` if the run is left first."""
@@ -216,10 +222,14 @@ class DurableRuns(RunObserver):
     def _is_movable(self, run: DurableRun) -> bool:
         """Return True if another daemon could record the run's end.
 
-        It could not after a reload has removed the job or changed its runner. At a stop, this daemon also keeps a run
-        that succeeded at once, because its engine may have no record of it.
+        It could not if it has another engine, or after a reload has removed the job or changed its runner. At a stop,
+        this daemon also keeps a run that succeeded at once, because its engine may have no record of it.
         """
-        if run.is_instant and self._current.stopping:
+        if self._stays_with_node(run.request.job) or (run.is_instant and self._current.stopping):
             return False
         job = self._current.jobs.get(run.request.job.name)
         return job is not None and job.runner == run.request.job.runner
+
+    def _stays_with_node(self, job: Job) -> bool:
+        """Return True if the job's next owner may have another engine. A single daemon is its own successor."""
+        return self._cluster.elects and self._runners.is_node_local(job)

@@ -117,7 +117,10 @@ class ListedOverlap:
             self._journal.record(job, at, Decision(Verdict.SKIP, _BEHIND_WAITING[job.options.concurrency_policy]))
             return
         self._waiting[job.name] = at
-        refusal = await self._wait(job, at) if self._may_be_listed(job) else None
+        # A run that stays with its node is not taken over, so only that node can end it.
+        refusal = await self._wait_for_peers(job, at) if self._runners.is_node_local(job) else None
+        if refusal is None and self._may_be_listed(job):
+            refusal = await self._wait(job, at)
         refusal = refusal or await self._wait_for_peers(job, at)
         del self._waiting[job.name]
         if refusal is None and self._current.stopping:

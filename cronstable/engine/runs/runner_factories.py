@@ -35,6 +35,14 @@ class RunnerFactories:
         """Return True if another daemon can follow the job's runs."""
         return job.runner is not None and self._backends[job.runner].descriptor.durable
 
+    def is_node_local(self, job: Job) -> bool:
+        """Return True if other nodes may not reach the engine in which this node starts the job's runs."""
+        ask = None if job.runner is None else self._backends[job.runner].descriptor.node_local
+        try:
+            return ask is not None and ask(job.runner_settings)
+        except Exception:  # noqa: BLE001 - a plugin can raise anything, and it is always safe to keep a run
+            return True
+
     def is_idempotent(self, job: Job) -> bool:
         """Return True if a second start of one attempt of the job is harmless."""
         return job.runner is not None and self._backends[job.runner].descriptor.idempotent

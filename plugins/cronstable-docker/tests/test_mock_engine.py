@@ -177,9 +177,9 @@ async def node(docker, open_node):
     return await open_node(docker.environ)
 
 
-def record(handle, reason=None, attempt=0):
-    key = RunKey("run", "backup", 1_800_000_000, attempt)
-    return replace(RunRecord(key, Outcome.FAILURE, 1, 1.0, 2.0, 1.0, reason), handle=handle)
+def record(handle):
+    key = RunKey("run", "backup", 1_800_000_000)
+    return replace(RunRecord(key, Outcome.FAILURE, 1, 1.0, 2.0, 1.0), handle=handle)
 
 
 async def test_composes_keys_become_the_fields_of_the_api(docker, open_node):
@@ -415,24 +415,10 @@ async def test_a_removed_container_has_the_exit_code_in_the_event_log(docker, no
     one, request = node.runner(image="tool"), node.request()
     handle = await one.start(request)
     docker.containers.clear()
-    assert (await node.follow(one, handle))[0].failure == f"the result is unknown: the container {handle} was removed"
+    assert (await node.follow(one, handle))[0].failure == f"the result is unknown: the engine has no container {handle}"
     docker.events = [{"Action": "die", "Actor": {"Attributes": {"name": handle, "exitCode": "9"}}}]
     assert await node.runner(image="tool").find(request.occurrence) == handle
     assert (await node.run(request, image="tool"), len(docker.started)) == ((RunEnd(9), {}), 1)
-
-
-async def test_a_run_that_may_be_on_another_engine_is_retried_only_on_request(docker, node):
-    end, _ = await node.follow(node.runner(image="tool"), "backup-of-another-node")
-    request = node.request()
-    reason = f"lost: {end.failure}"
-    for attempt in (1, 2):
-        node.host.shown["history"] = {"backup": [record("name", reason, attempt - 1)]}
-        retry = replace(request, occurrence=replace(request.occurrence, attempt=attempt))
-        with pytest.raises(StartRefused, match="onUnfinishedClaim: rerun") as raised:
-            await node.run(retry, image="tool")
-        reason = str(raised.value)
-    node.host.shown["jobs"] = {"backup": SimpleNamespace(options=JobOptions(raw={"onUnfinishedClaim": "rerun"}))}
-    assert (await node.run(retry, image="tool"))[0] == RunEnd()
 
 
 async def test_no_run_starts_beside_one_that_could_not_be_ended(docker, node):

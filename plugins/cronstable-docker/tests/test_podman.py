@@ -223,7 +223,7 @@ async def test_a_successor_follows_on_the_same_engine_and_knows_nothing_on_anoth
         stranger = await open_node(other.environ)
         assert await stranger.runner(**section).find(request.occurrence) is None
         end, _ = await stranger.follow(stranger.runner(**section), handle)
-    assert (end.lost, "unknown" in end.failure, "another engine" in end.failure) == (True, True, True)
+    assert (end.lost, "unknown" in end.failure, "has no container" in end.failure) == (True, True, True)
     successor = (await open_node(podman.environ)).runner(**section)
     found = await successor.find(request.occurrence)
     (podman.shared / "go").touch()

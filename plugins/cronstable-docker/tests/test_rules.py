@@ -5,6 +5,7 @@ import sys
 from dataclasses import replace
 
 import pytest
+from cronstable_docker import cronstable_runners
 from cronstable_docker.address import choose_address
 from cronstable_docker.images import HUB, split_image
 from cronstable_docker.processes import Members, Process, parse_listing
@@ -15,6 +16,26 @@ from cronstable_docker.spec import name_run
 from cronstable.api import InvalidSettings, Occurrence, TlsFiles
 
 NEW, RUNNING = {"image": "tool"}, {"service": "app", "command": "date"}
+
+
+@pytest.mark.parametrize(
+    ("host", "is_local"),
+    [
+        (None, True),
+        ("unix:///run/podman/podman.sock", True),
+        ("tcp://LocalHost:2375", True),
+        ("127.0.0.2:2375", True),
+        ("https://[::1]", True),
+        ("tcp://0.0.0.0:2375", True),
+        ("tcp://host.docker.internal:2375", True),
+        ("tcp://docker:2376", False),
+        ("https://localhost.example.com", False),
+        ("http://192.0.2.7", False),
+    ],
+)
+def test_only_an_engine_on_the_network_is_the_same_for_all_nodes(host, is_local):
+    (backend,) = cronstable_runners()
+    assert backend.node_local(parse(NEW | ({"host": host} if host else {}))) is is_local
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from cronstable.api import CliCommand, RunnerBackend, hookimpl
 from cronstable_docker.schema import SCHEMA, VERBATIM
-from cronstable_docker.settings import parse
+from cronstable_docker.settings import is_node_local, parse
 
 
 @hookimpl
@@ -22,6 +22,7 @@ def cronstable_runners() -> Iterable[RunnerBackend]:
         schema=SCHEMA,
         parse=parse,
         describe=str,
+        node_local=is_node_local,
         capture_stdout=True,
         verbatim=VERBATIM,
     )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Mapping
+from ipaddress import ip_address
 from typing import Final
 from urllib.parse import urlsplit
 
@@ -14,6 +15,7 @@ from cronstable.api import TlsFiles
 DEFAULT_HOST: Final = "unix:///var/run/docker.sock"
 PLAIN_PORT: Final = 2375
 TLS_PORT: Final = 2376
+_OWN_MACHINE: Final = ("localhost", "host.docker.internal", "host.containers.internal")
 
 
 class Address(Struct, frozen=True):
@@ -25,6 +27,16 @@ class Address(Struct, frozen=True):
 
     def __str__(self) -> str:
         return self.socket or self.url
+
+    @property
+    def is_local(self) -> bool:
+        """True if the address means another engine on each machine."""
+        name = (urlsplit(self.url).hostname or "").removesuffix(".")
+        try:
+            address = ip_address(name)
+        except ValueError:
+            return self.socket is not None or name in _OWN_MACHINE or name.endswith(".localhost")
+        return address.is_loopback or address.is_unspecified
 
 
 def parse_address(host: str, tls: TlsFiles, *, wants_tls: bool = False) -> Address:

@@ -47,12 +47,11 @@ class ContainerRun:
     def __init__(self, name: str, engine: Engine, shared: Shared, host: Host) -> None:
         self._name, self._engine, self._shared, self._host = name, engine, shared, host
 
-    async def follow(self, write: WriteOutput, *, is_adopted: bool, has_limit: bool) -> RunEnd:
+    async def follow(self, write: WriteOutput, *, has_limit: bool) -> RunEnd:
         """Copy the container's log, and return its end."""
         clock, position, delay = self._host.clock, _Position(write), POLL_INTERVAL
         give_up_at = clock.now().boot + UNSTARTED_TIMEOUT
         while (found := await self._engine.inspect(self._name)) is not None:
-            is_adopted = False
             if found.state.has_ended:
                 await self._copy_rest(found, position)
                 return describe_container(found.state, has_limit=has_limit)
@@ -63,7 +62,7 @@ class ContainerRun:
                 return await self._recall() or RunEnd(NOT_STARTED, "the container was created, but never started")
             await clock.sleep(delay)
             delay = min(delay * 2, MAX_POLL_INTERVAL)
-        return await self._recall() or describe_absence(self._name, is_adopted=is_adopted)
+        return await self._recall() or describe_absence(self._name)
 
     async def _recall(self) -> RunEnd | None:
         if (exit_code := await self._engine.recall_exit_code(self._name)) is None:

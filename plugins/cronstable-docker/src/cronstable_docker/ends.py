@@ -11,17 +11,11 @@ NOT_STARTED: Final = 127
 KILLED: Final = 137
 UNSTARTED_TIMEOUT: Final[Seconds] = 60.0
 """How long a follower waits for a container or exec that exists and has not started."""
-ELSEWHERE: Final = "may still be running on another engine"
-"""The words that mark a run about which this node's engine knows nothing."""
 
 
-def describe_absence(container: str, *, is_adopted: bool) -> RunEnd:
-    """Return the end of a run whose container the engine does not have. Only an adopted run can be elsewhere."""
-    if is_adopted:
-        cause = f"this node's engine has no container {container}, so the run {ELSEWHERE}"
-    else:
-        cause = f"the container {container} was removed"
-    return describe_unknown(cause)
+def describe_absence(container: str) -> RunEnd:
+    """Return the end of a run whose container was removed, or is in another engine."""
+    return describe_unknown(f"the engine has no container {container}")
 
 
 def describe_unknown(cause: str) -> RunEnd:

@@ -86,7 +86,6 @@ class ExecRun:
         self._shell = Shell(engine, handle.container, user)
         self._confirmed = anyio.Event()
         self._output: Output | None = None
-        self._is_adopted = True
         self._has_warned = False
 
     # -- starting -----------------------------------------------------------------------------------------------------
@@ -94,7 +93,6 @@ class ExecRun:
     async def start(self, *, is_wrapped: bool, timeout: Seconds) -> None:
         """Send the start, exactly once. If its answer is in doubt, ``follow`` asks the engine what has happened."""
         output = self._output = Output()
-        self._is_adopted = False
         self._shared.spawn(partial(self._attach, output, is_wrapped))
         with anyio.move_on_after(timeout):
             await self._confirmed.wait()
@@ -176,7 +174,7 @@ class ExecRun:
 
     async def _describe_absence(self) -> RunEnd:
         if await self._engine.inspect(self.handle.container) is None:
-            return describe_absence(self.handle.container, is_adopted=self._is_adopted)
+            return describe_absence(self.handle.container)
         return describe_unknown("the engine has forgotten the command, as it does when it restarts")
 
     async def _describe_end(self, exit_code: int) -> RunEnd:

@@ -22,7 +22,7 @@ from cronstable.api import (
 from cronstable_docker.client import Engine, repeat_in_outage
 from cronstable_docker.compose import Project
 from cronstable_docker.containers import ContainerRun
-from cronstable_docker.ends import ELSEWHERE, NOT_STARTED
+from cronstable_docker.ends import NOT_STARTED
 from cronstable_docker.execs import ExecHandle, ExecRun, find_exec, prepare_exec
 from cronstable_docker.launch import Launch
 from cronstable_docker.objects import Container
@@ -52,7 +52,7 @@ class DockerRunner:
     async def start(self, request: StartRequest) -> str:
         """Start the run. If a pull takes longer than the host waits, it goes on during ``follow``."""
         self._job = request.occurrence.job
-        self._check_earlier_runs(request.occurrence)
+        self._check_unended_runs(self._job)
         deadline = anyio.current_time() + START_TIMEOUT
         try:
             with anyio.fail_after(PREPARE_TIMEOUT):
@@ -108,19 +108,12 @@ class DockerRunner:
             raise StartRefused(launch.refusal)
         return name
 
-    def _check_earlier_runs(self, occurrence: Occurrence) -> None:
+    def _check_unended_runs(self, job: str) -> None:
         """Refuse to start beside a run that the host has given up, and that may still be working."""
-        options = self._get_options(occurrence.job)
-        if options.concurrency_policy is not ConcurrencyPolicy.ALLOW:
+        if self._get_options(job).concurrency_policy is not ConcurrencyPolicy.ALLOW:
             for handle, stop in self._shared.stops.items():
-                if stop.job == occurrence.job and not stop.done.is_set() and (earlier := ExecHandle.parse(handle)):
+                if stop.job == job and not stop.done.is_set() and (earlier := ExecHandle.parse(handle)):
                     raise StartRefused(f"run {earlier.run_id} could not be ended, and is still running")
-        if occurrence.attempt and not options.rerun_unfinished:
-            rows = self._host.snapshot().history.get(occurrence.job, ())
-            previous = (occurrence.scheduled_at, occurrence.attempt - 1)
-            matching = [row for row in rows if (row.key.nominal_time, row.key.attempt) == previous]
-            if matching and ELSEWHERE in (max(matching, key=lambda row: row.finished_at).fail_reason or ""):
-                raise StartRefused(f"an earlier attempt {ELSEWHERE}; `onUnfinishedClaim: rerun` allows a retry")
 
     async def follow(self, handle: str, write: WriteOutput) -> RunEnd:
         """Copy both streams, and return the run's end."""
@@ -133,7 +126,7 @@ class DockerRunner:
                 return RunEnd(NOT_STARTED, f"launch failed: {launch.refusal}")
         self._shared.cleanup.add(handle, engine)
         container = ContainerRun(handle, engine, self._shared, self._host)
-        return await container.follow(write, is_adopted=launch is None, has_limit=self._settings.mem_limit is not None)
+        return await container.follow(write, has_limit=self._settings.mem_limit is not None)
 
     async def cancel(self, handle: str, grace: Seconds) -> None:
         """Begin to end the run. ``follow`` returns only when the end is confirmed."""

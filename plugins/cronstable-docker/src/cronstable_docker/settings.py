@@ -95,6 +95,11 @@ def parse(section: Mapping[str, Any]) -> Settings:
     return Settings(**keys | {"tls": tls, "digest": hashlib.sha256(work.encode()).hexdigest()})
 
 
+def is_node_local(settings: Settings) -> bool:
+    """Return True unless the job names an engine on the network. ``DOCKER_HOST`` may differ between the nodes."""
+    return settings.host is None or parse_address(settings.host, settings.tls).is_local
+
+
 def _refuse(path: KeyPath, message: str, hint: str) -> NoReturn:
     raise InvalidSettings([Problem(path, message, hint=hint)])
 
