@@ -127,6 +127,7 @@ from cronstable.plugin.contract.commands import Actor as Actor
 from cronstable.plugin.contract.commands import CancelRun as CancelRun
 from cronstable.plugin.contract.commands import Command as Command
 from cronstable.plugin.contract.commands import CommandOutcome as CommandOutcome
+from cronstable.plugin.contract.commands import DismissOccurrences as DismissOccurrences
 from cronstable.plugin.contract.commands import Done as Done
 from cronstable.plugin.contract.commands import Drain as Drain
 from cronstable.plugin.contract.commands import NoSuchJob as NoSuchJob

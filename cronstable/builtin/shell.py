@@ -132,6 +132,7 @@ def build_environment(variables: Mapping[str, Json]) -> dict[str, str]:
         "ALERT": variables["alert"],
         "STREAK": variables["streak"],
         "FAILING_SINCE": variables["failing_since"],
+        "UNDONE": variables["undone"],
     }
     for stream in ("stdout", "stderr"):
         kept = str(variables[stream] or "")

@@ -15,11 +15,15 @@ COMPLETE_VARIABLE: Final = "_CRONSTABLE_COMPLETE"
 COMMANDS: Final = MappingProxyType(
     {
         "audit": ("say which work of a period is not done, and how to repair it", "remote.history.audit:audit_command"),
-        "backfill": ("run the occurrences of a range that have not succeeded", "remote.backfill:backfill_command"),
+        "backfill": (
+            "run the occurrences of a range that have not succeeded",
+            "remote.repair.backfill:backfill_command",
+        ),
         "calendar": ("export a node's upcoming runs as a calendar", "remote.plan:calendar_command"),
         "cancel": ("cancel the active runs of a job", "remote.cancel:cancel_command"),
         "completion": ("print the completion script for bash, zsh or fish", "completion:completion_command"),
         "diff": ("compare a node's jobs with a configuration", "remote.diff:diff_command"),
+        "dismiss": ("give up occurrences that are not done", "remote.repair.dismiss:dismiss_command"),
         "drain": ("make a node hand over and stop leading", "remote.control:drain_command"),
         "duplicates": ("list jobs that run the same command", "remote.plan:duplicates_command"),
         "explain": ("explain a cron expression in plain words", "schedule_tools:explain_command"),
@@ -32,7 +36,7 @@ COMMANDS: Final = MappingProxyType(
         "pause": ("pause the schedules of jobs for a while", "remote.control:pause_command"),
         "plugins": ("list the installed plugins and their health", "plugins:plugins_command"),
         "pressure": ("show the minutes in which most jobs start", "remote.plan:pressure_command"),
-        "rerun": ("repeat a failed occurrence and the jobs that follow it", "remote.rerun:rerun_command"),
+        "rerun": ("repeat a failed occurrence and the jobs that follow it", "remote.repair.rerun:rerun_command"),
         "resume": ("resume paused jobs", "remote.control:resume_command"),
         "run": ("start a job now, or run a past occurrence again", "remote.run:run_command"),
         "runs": ("list the recent runs of a job, or of all", "remote.history.runs:runs_command"),
@@ -51,7 +55,7 @@ COMMANDS: Final = MappingProxyType(
 TASKS: Final = MappingProxyType(
     {
         "see what happened": ("status", "audit", "runs", "logs", "why", "list", "next"),
-        "start, repair and stop work": ("run", "rerun", "backfill", "cancel", "pause", "resume"),
+        "start, repair and stop work": ("run", "rerun", "backfill", "dismiss", "cancel", "pause", "resume"),
         "write jobs": ("init", "import", "explain", "diff", "schema", "simulate", "test-alert"),
         "operate nodes": ("health", "drain", "undrain", "state", "plugins", "completion"),
         "plan schedules": ("calendar", "pressure", "suggest", "duplicates"),
@@ -59,5 +63,5 @@ TASKS: Final = MappingProxyType(
 )
 """The groups in which ``--help`` lists the subcommands. The daily ones come first."""
 
-REPLACEABLE: Final = frozenset({"audit", "backfill", "drain", "health", "rerun", "test-alert", "undrain"})
+REPLACEABLE: Final = frozenset({"audit", "backfill", "dismiss", "drain", "health", "rerun", "test-alert", "undrain"})
 """The commands added after 2.0. A plugin may already use such a name, so its command takes precedence."""

@@ -33,6 +33,7 @@ def assemble(first: LoadResult, config: Config, deps: Dependencies) -> Daemon:
         permits=parts.pool_permits,
         repairs=parts.repairs,
         rerunning=parts.rerunning,
+        dismissing=parts.dismissing,
         pausing=parts.pausing,
         draining=parts.draining,
         cancelling=parts.run_sharing.cancelling,
@@ -86,6 +87,7 @@ def list_observers(parts: Components) -> list[RunObserver]:
         parts.run_events,
         parts.outcomes,
         parts.metrics_collector,
+        parts.undone_list,
         parts.alerts,
         parts.reports,
         parts.lateness_watch,
@@ -124,6 +126,8 @@ def list_phases(parts: Components) -> Phases:
             parts.admissions.load,
             parts.metrics_collector.load,
             parts.reports.load,
+            parts.undone_list.load,
+            parts.undone_watch.load,
             parts.reboot_jobs.wake,
         ],
         restore_steps=[
@@ -183,6 +187,7 @@ def _list_service_loops(parts: Components) -> list[Step]:
         parts.run_sharing.run,
         parts.run_sharing.serve,
         parts.run_sharing.follow_term,
+        parts.undone_watch.run,
         parts.status_exchange.run_during_stop,
     ]
 
@@ -200,6 +205,7 @@ def _list_scheduling_loops(parts: Components) -> list[Step]:
         parts.retry_scan.run,
         parts.lateness_watch.run,
         parts.pinned_jobs.run,
+        parts.undone_watch.plan,
         parts.alerts.run,
         parts.cluster_events.watch_leader,
         parts.store_events.run,

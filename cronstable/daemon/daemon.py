@@ -373,6 +373,7 @@ class Daemon:
             tally=parts.metrics_collector.view(transitions, parts.reports.counts),
             cluster_runs=parts.run_sharing,
             histories=parts.cluster_histories,
+            undone=parts.undone_list.view,
             blocked=parts.local_claims.blocked,
             clock_ahead=parts.local_claims.clock_ahead,
             drained=self._cluster.is_drained,

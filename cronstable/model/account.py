@@ -18,7 +18,7 @@ from cronstable.model.job import Job
 from cronstable.model.results import find_result, is_done
 from cronstable.model.runs import INTERRUPTED, Outcome, Params, RunRecord
 
-DISMISSED: Final = "dismissed"
+DISMISSED: Final = Reason.DISMISSED.value
 """The reason in the row with which an operator gives occurrences up."""
 NO_RECORD: Final = "no-record"
 NO_HISTORY: Final = "no-history"
@@ -76,6 +76,8 @@ class Series:
         if (row := self.row) is None or row.outcome is Outcome.SUCCESS:
             return _TEXTS.get(self.cause, self.cause)
         if row.outcome is Outcome.SKIPPED:
+            if self.cause == DISMISSED:
+                return f"dismissed by {row.key.started_by}: {row.skip_detail}"
             verb = "missed" if row.missed else "skipped"
             return f"{verb}: {because(self.cause, row.skip_detail)}"
         if row.outcome is Outcome.FAILURE:
@@ -126,6 +128,18 @@ class JobHistory:
             else:
                 found.append(each)
         return found
+
+    def is_dismissed(self, row: RunRecord) -> bool:
+        """Return True if a dismissal, also of an ancestor, has left none of a row's occurrences undone."""
+        seen = {self.job.name}
+        for history in (family := [self]):
+            family += (each for each in history.parents if each.job.name not in seen)
+            seen.update(each.job.name for each in history.parents)
+        at = row.key.scheduled_at
+        if at is None or not any(each.skip_reason == DISMISSED for history in family for each in history.rows):
+            return False
+        found = {each.standing for each in replace(self, rows=[row, *self.rows]).judge(at, row.skipped_until or at)}
+        return found - {Standing.DONE} == {Standing.LEFT_OUT}
 
     # -- the rows by time ---------------------------------------------------------------------------------------------
 

@@ -101,6 +101,7 @@ class Reason(StrEnum):
     TOO_MANY_WAITING = "too-many-waiting", "it had to wait, and there was no room for another waiting attempt"
     CANCELLED = "cancelled", "it was cancelled while it waited"
     RULE_ERROR = "rule-error", "an admission rule failed; see the log"
+    DISMISSED = "dismissed", "an operator has dismissed it"
 
 
 class ReasonKind(Enum):
@@ -124,7 +125,7 @@ _CODES: Final = {
     ReasonKind.NOT_HERE: """not-leader not-owner no-quorum conflict converging deadline-passed stale-view
         due-before-term manager-absent gate-error fenced claim-taken started-unclaimed""",
     ReasonKind.ASKED_FOR: """concurrency-forbid queue-full slot-held paused disabled cancelled last-not-succeeded
-        not-admitted retry-settled reboot-already-ran""",
+        not-admitted retry-settled reboot-already-ran dismissed""",
     ReasonKind.MISSED: """stopping late-resync downtime outside-window fate-unknown job-not-remembered catch-up-off
         coalesced starting-deadline log-full store-unavailable start-failed missed-by-rule wait-expired wait-abandoned
         too-many-waiting rule-error""",

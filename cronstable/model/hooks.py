@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, Literal, TypeAlias
 
+from cronstable.model.account import Series
 from cronstable.model.clock import Seconds
 from cronstable.model.runs import Outcome
 
@@ -33,12 +34,15 @@ class Alert:
 
     ``streak``: the number of failed runs in a row. ``since``: wall time of the first of them.
     ``last_success_at``: wall time of the last success before them, if one is known.
+    ``undone``: the occurrences that keep the incident open although the job has succeeded since, oldest first. The
+    ``event`` of such a message is ``onFailure``, and its ``record`` is the row of the first.
     """
 
     kind: Literal["failing", "reminder", "recovered"]
     streak: int
     since: float
     last_success_at: float | None = None
+    undone: tuple[Series, ...] = field(default=(), repr=False)
 
 
 def select_hooks(outcome: Outcome, *, will_retry: bool) -> tuple[JobEvent, ...]:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from cronstable.model.clock import EpochSeconds
-from cronstable.model.runs import Outcome, Params, RunKey, RunRecord, Trigger, rank_certainty
+from cronstable.model.runs import Outcome, Params, RunKey, RunRecord, Trigger, merge_rows, rank_certainty
 
 OUTCOME_ORDER: Final = (Outcome.SKIPPED, Outcome.UNKNOWN, Outcome.CANCELLED, Outcome.FAILURE, Outcome.SUCCESS)
 """Of two results of one attempt, the later in this list is the true one. The claim log stores these positions."""
@@ -56,6 +56,14 @@ def find_result(
         if row.key.scheduled_at is None and is_done(row) and all(ended < row.finished_at for ended in reruns):
             return row
     return max(attempts, key=lambda row: (row.key.attempt, OUTCOME_ORDER.index(row.outcome), row.missed), default=None)
+
+
+def find_interrupted(
+    rows: Iterable[RunRecord], at: EpochSeconds, given: Params = (), defaults: Params = ()
+) -> RunRecord | None:
+    """Return the last run for an occurrence if its result is unknown. That may be a manual run."""
+    last = merge_rows(1, (row for row in select_rows(rows, at, given, defaults) if row.key.run_id))
+    return last[0] if last and last[0].outcome is Outcome.UNKNOWN else None
 
 
 def is_done(result: RunRecord | None) -> bool:

@@ -127,7 +127,7 @@ class RunRecord:
     ``skipped_until``, ``skipped_count``: the last time and the number of the occurrences that a gap row stands for.
     ``sorts_at``: replaces ``finished_at`` in the order of rows, if a wrong clock dated the row. It is not stored.
     ``cancelled_by``: the label of the caller who cancelled the run.
-    ``skip_detail``: an admission rule's reason for the skip, in words.
+    ``skip_detail``: the reason of an admission rule or of an operator for the skip, in words.
     ``param_values``: all parameters as the run had them, including the defaults. Rows from before 2.3 lack them.
     ``raw_output``: (stream, text) pairs with secrets, only if the job asks for unmasked output. It is not stored.
     ``line_key``: an opaque text that identifies the command of a crontab job, whose name may pass to another line.
@@ -220,7 +220,9 @@ def identify_row(record: RunRecord, own_node: str | None = None) -> RowId:
         return key.run_id, None, None, None
     if key.scheduled_at is None or record.outcome is not Outcome.SKIPPED:
         return "", record.finished_at, None, None
-    reason = f"{record.skip_reason}/{key.attempt}" if key.attempt else record.skip_reason or ""
+    # An occurrence can be dismissed again after a rerun has failed.
+    repeat = record.finished_at if record.skip_reason == Reason.DISMISSED else key.attempt
+    reason = f"{record.skip_reason}/{repeat}" if repeat else record.skip_reason or ""
     return "", key.scheduled_at, reason, None if own_node is None else record.node or own_node
 
 

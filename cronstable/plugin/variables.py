@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from datetime import UTC, datetime
 from types import MappingProxyType
 from typing import Final
 
-from cronstable.model.decision import STUCK, UNSTORED, because
+from cronstable.model.decision import UNSTORED
 from cronstable.model.job import Json
 from cronstable.model.output import truncate_output
-from cronstable.model.printable import format_count
-from cronstable.model.runs import Outcome, RunRecord, Trigger, explain_failure
+from cronstable.model.runs import Outcome, explain_failure
 from cronstable.plugin.contract.notifier import (
     SAMPLE_NAME,
     HealthChange,
@@ -22,8 +21,8 @@ from cronstable.plugin.contract.notifier import (
     QuorumLoss,
     Report,
 )
+from cronstable.plugin.report_text import describe_missed, format_message, format_subject
 
-NAMED_JOBS: Final = 10
 _EMPTY_ENVIRONMENT: Final[Mapping[str, str]] = MappingProxyType({})
 _HEALTH_TEXTS: Final[Mapping[HealthEvent, tuple[str, str]]] = {
     "quorum_recovery": (
@@ -108,6 +107,7 @@ def _build_event_variables(
         "fail_reason": facts["message"],
         "fail_text": facts["message"],
         "name": node,
+        "node": node,
         "host": host,
         "success": False,
         "at": _format_time(at),
@@ -142,6 +142,7 @@ _RUN_VARIABLES: Final = (
     "alert",
     "streak",
     "failing_since",
+    "undone",
     "blocked",
     "url",
 )
@@ -155,6 +156,7 @@ def _build_report_variables(report: Report, environ: Mapping[str, str]) -> dict[
         **dict.fromkeys(_RUN_VARIABLES),
         "event": report.event,
         "name": job.name,
+        "node": record.node or report.node or None,
         "host": report.host,
         "success": report.event == "onSuccess",
         "outcome": record.outcome.value,
@@ -197,94 +199,19 @@ def _build_report_variables(report: Report, environ: Mapping[str, str]) -> dict[
         variables |= {
             "alert": report.alert.kind,
             "streak": report.alert.streak,
+            "undone": sum(each.count for each in report.alert.undone),
             "failing_since": _format_time(report.alert.since),
             "last_success_at": _format_time(report.alert.last_success_at),
         }
         if record.outcome is Outcome.SKIPPED:
-            variables["fail_reason"] = _describe_missed(record)
+            variables["fail_reason"] = describe_missed(record) if report.event == "onFailure" else None
     if record.skip_reason == UNSTORED:
         variables["fail_reason"] = record.skip_detail
     reason = explain_failure(str(variables["fail_reason"] or ""))
     variables["fail_text"] = reason or None
-    variables["subject"] = _format_subject(report)
-    variables["message"] = _format_message(report, reason, stdout, stderr)
+    variables["subject"] = format_subject(report)
+    variables["message"] = format_message(report, reason, stdout, stderr)
     return variables
-
-
-def _describe_missed(record: RunRecord) -> str:
-    if record.skip_reason == STUCK:
-        return record.skip_detail or STUCK
-    first, last, reason = _format_time(record.key.scheduled_at), _format_time(record.skipped_until), record.skip_reason
-    due = f"at {first}" if last in (None, first) else f"from {first} to {last}"
-    runs = format_count(record.occurrences, "run")
-    return f"missed {runs}, due {due}: {because(reason or '', record.skip_detail)} ({reason})"
-
-
-def _format_subject(report: Report) -> str:
-    name = report.job.name
-    if report.record.skip_reason == UNSTORED:
-        return f"Cron job '{name}' may run twice"
-    if report.alert is not None:
-        phrases = {"failing": "is failing", "reminder": "is still failing", "recovered": "has recovered"}
-        if report.record.skip_reason == STUCK:
-            phrases |= {"failing": "is stuck", "reminder": "has not succeeded since it got stuck"}
-        elif report.record.outcome is Outcome.SKIPPED:
-            phrases["failing"] = f"missed {format_count(report.record.occurrences, 'run')}"
-            phrases["reminder"] = "has not succeeded since it missed a run"
-        return f"Cron job '{name}' {phrases[report.alert.kind]}"
-    match report.event:
-        case "onSuccess":
-            return f"Cron job '{name}' succeeded"
-        case "onFailure":
-            return f"Cron job '{name}' failed"
-        case "onPermanentFailure":
-            return f"Cron job '{name}' failed for good"
-        case "onLate":
-            return f"Cron job '{name}' is late"
-
-
-def _format_message(report: Report, reason: str, stdout: str | None, stderr: str | None) -> str:
-    """Return the report as text. A success without output gives an empty string, which suppresses the mail."""
-    streams = [f"{name}:\n{text.rstrip()}" for name, text in (("stdout", stdout), ("stderr", stderr)) if text]
-    if report.event == "onSuccess" and not streams and report.alert is None:
-        return ""
-    return "\n\n".join([_format_details(report, reason), *streams]) + "\n"
-
-
-def _format_details(report: Report, reason: str) -> str:
-    record, alert = report.record, report.alert
-    scheduled = _format_time(record.key.nominal_time) or ""
-    lines = [("job", report.job.name), ("reason", reason), ("scheduled for", scheduled), ("host", report.host)]
-    if record.skip_reason == UNSTORED:
-        return _join_lines([*lines, ("run", record.key.run_id), ("details", report.url or "")])
-    if (alert is not None or record.interrupted) and record.node != report.host:
-        lines += [("node", record.node or "")]
-    if alert is not None:
-        lines += [("failures in a row", str(alert.streak)), ("first failure", _format_second(alert.since))]
-        label = "previous success" if alert.kind == "recovered" else "last success"
-        lines += [(label, _format_second(alert.last_success_at) or "none known")]
-    if record.outcome is not Outcome.SKIPPED:
-        code = "" if record.exit_code is None else str(record.exit_code)
-        took = "" if record.duration is None else f"{record.duration:.1f} s"
-        retry = str(record.key.attempt) if record.key.trigger is Trigger.RETRY else ""
-        lines += [("exit code", code), ("started", _format_second(record.started_at)), ("took", took)]
-        lines += [("retry", retry), ("run", record.key.run_id)]
-    more = f" and {len(report.blocked) - NAMED_JOBS} more" if len(report.blocked) > NAMED_JOBS else ""
-    lines += [("blocks", ", ".join(report.blocked[:NAMED_JOBS]) + more)]
-    name, needs_repair = shlex.quote(report.job.name), report.event == "onPermanentFailure"
-    if record.skip_reason == STUCK:
-        lines += [("to look", f"cronstable logs {name}"), ("to end it", f"cronstable cancel {name}")]
-    elif (needs_repair or (alert is not None and alert.kind != "recovered")) and record.key.scheduled_at is not None:
-        lines += [("to repair", f"cronstable rerun {name} --scheduled-at {scheduled}")]
-    return _join_lines([*lines, ("details", report.url or "")])
-
-
-def _join_lines(lines: Iterable[tuple[str, str]]) -> str:
-    return "\n".join(f"{name}: {text}" for name, text in lines if text)
-
-
-def _format_second(at: float | None) -> str:
-    return "" if at is None else datetime.fromtimestamp(at, UTC).isoformat(timespec="seconds")
 
 
 def _format_time(at: float | None) -> str | None:

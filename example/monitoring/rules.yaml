@@ -31,6 +31,12 @@ groups:
         annotations:
           summary: "{{ $labels.job_name }} missed runs"
           description: Occurrences that should have run never will. `cronstable runs JOB` shows when and why.
+      - alert: CronstableJobUndone
+        expr: max by (cluster, namespace, service, job, job_name) (cronstable_job_health{health="undone"})
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.job_name }} has work that is not done"
+          description: An earlier occurrence needs `cronstable rerun` or `cronstable dismiss`. `cronstable audit` lists it.
       - alert: CronstableJobStuck
         expr: max by (cluster, namespace, service, job, job_name) (cronstable_job_health{health="stuck"})
         labels: {severity: page}

@@ -52,6 +52,7 @@ tests:
       - {series: 'cronstable_job_permanent_failures_total{instance="a",job_name="pay"}', values: 30+0x5 31+0x5}
       - {series: 'cronstable_job_health{instance="a",job_name="export",health="missed"}', values: 1+0x10}
       - {series: 'cronstable_job_health{instance="b",job_name="export",health="missed"}', values: 1+0x10}
+      - {series: 'cronstable_job_health{instance="a",job_name="bill",health="undone"}', values: 1+0x10}
       - {series: 'cronstable_job_health{instance="a",job_name="backup",health="stuck"}', values: 1+0x10}
       - {series: 'cronstable_job_health{instance="b",job_name="backup",health="stuck"}', values: 1+0x10}
       - {series: 'cronstable_state_available{instance="a"}', values: 0+0x10}
@@ -61,5 +62,6 @@ tests:
         exp_samples:
           - {labels: '{alertname="CronstableJobFailed",job_name="pay"}', value: 1}
           - {labels: '{alertname="CronstableJobMissed",job_name="export"}', value: 1}
+          - {labels: '{alertname="CronstableJobUndone",job_name="bill"}', value: 1}
           - {labels: '{alertname="CronstableJobStuck",job_name="backup"}', value: 1}
           - {labels: '{alertname="CronstableStateStoreDown"}', value: 1}

@@ -106,3 +106,24 @@ def test_a_second_run_for_a_time_is_asked_about_or_warned_of(shop, monkeypatch, 
     _, said = shop.send(*start)
     assert ("".join(questions) + said).count(f"{NIGHTS[0]} has already succeeded") == 1
     assert (len(shop.list_done("charge")), len(questions)) == (runs, answer is not None)
+
+
+def test_a_dismissal_covers_what_is_undone_and_can_be_rerun(shop):
+    rerun, reason = ("rerun", "users", "--wait", "--scheduled-at"), ("--reason", "sent by hand")
+    shop.breaks("users", 0).touch()
+    assert [shop.send(*rerun, night, "--force")[0] for night in NIGHTS[:2]] == [1, 1]
+    for arguments in (reason, RANGE, (*RANGE[:2], *reason), (*RANGE, "--scheduled-at", NIGHTS[0], *reason)):
+        assert shop.send("dismiss", "users", *arguments)[0] == 2
+    listed = f"1 occurrence of users:\n  {NIGHTS[0].replace('Z', '+00:00')} (failed: exit 1)\n"
+    assert f"would dismiss {listed}" in shop.send("dismiss", "users", *RANGE, "--dry-run")[1]
+    code, said = shop.send("dismiss", "users", "--scheduled-at", NIGHTS[0][:10], *reason)
+    assert (code, said) == (
+        0,
+        f"dismissed {listed}descendants that were skipped for that time are given up too: report\n",
+    )
+    code, said = shop.send("dismiss", "users", *RANGE, *reason)
+    assert (code, "nothing is dismissed" in said) == (1, True)
+    assert "sent by hand" in shop.send("runs", "users")[1]
+    shop.breaks("users", 0).unlink()
+    shop.send(*rerun, NIGHTS[0])
+    assert shop.list_done("users") == [1, 0]

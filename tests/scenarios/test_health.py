@@ -98,10 +98,10 @@ async def test_a_missed_run_stays_an_incident_until_it_is_repaired():
         assert await site.judge("export") == "missed"
         lines = template_variables(site.messages[0])["message"].splitlines()
         assert lines[2] == "scheduled for: 2027-01-15T08:30:00+00:00"
-        assert lines[-3:] == [
+        assert lines[4:7] == [
             "blocks: mail",
             "to repair: cronstable rerun export --scheduled-at 2027-01-15T08:30:00+00:00",
-            "details: https://cron.example.org/#/jobs/job/export/history",
+            f"details: https://cron.example.org/#/jobs/job/export/why/{DUE + 1800}",
         ]
         await follower.do(RerunOccurrence("export", DUE + 1800))
         await anyio.sleep(40)

@@ -5,7 +5,7 @@ import anyio
 import pytest
 from msgspec.structs import replace
 
-from cronstable.api import NotDelivered
+from cronstable.api import DismissOccurrences, NotDelivered, RerunOccurrence
 from cronstable.builtin import mail
 from tests.daemons import DUE, Fleet, Node, virtual
 from tests.lost_work.world import NAMES, Gossip, GossipNode
@@ -196,3 +196,16 @@ async def test_a_deferred_mail_that_nobody_has_follows_a_corrected_address(monke
         await node.reload({**world.jobs[0], **configure("ops@x")})
         await anyio.sleep(MINUTE)
     assert got == ["ops@x"]
+
+
+@pytest.mark.parametrize("hooks", [["onFailure"], ["alert"], ["onFailure", "alert"]])
+@pytest.mark.parametrize("command", [RerunOccurrence("pay", DUE), DismissOccurrences("pay", DUE, DUE, "gone")])
+@virtual
+async def test_an_incident_closes_only_when_nothing_is_undone(hooks, command):
+    async with World({"onMissed": "run-all", **dict.fromkeys(hooks, PAGER)}, state="local").running() as world:
+        node = await world.start()
+        await world.run(False, True, True)
+        assert set(world.pages) == {"open"}
+        await node.do(command)
+        await anyio.sleep(10)
+        assert world.pages[-1] == "close"

@@ -2,8 +2,7 @@
 
 import pytest
 
-from cronstable.api import CancelRun, Done, OccurrenceStatus, Refused, RerunOccurrence, StartRun
-from cronstable.plugin.variables import _format_details
+from cronstable.api import CancelRun, Done, OccurrenceStatus, Refused, RerunOccurrence, StartRun, template_variables
 from tests.daemons import DUE, REPORT, virtual
 from tests.unit.engine.admission.test_waiting import Flow, child, job
 
@@ -145,7 +144,7 @@ async def test_other_work_releases_no_child_and_announces_no_recovery(election, 
         runs = node.snapshot().cluster_runs.get_job(node.snapshot().jobs["pay"])
         assert (night.alerts, night.list_runs("receipt"), runs.last.failing, runs.streak) == (["failing"], [], True, 1)
         command = "to repair: cronstable rerun pay --scheduled-at 2027-01-15T08:00:00+00:00"
-        assert command in _format_details(night.messages[0], "exit 1")
+        assert command in template_variables(night.messages[0])["message"]
         await node.do(RerunOccurrence("pay"))
         await night.wait_until(120)
         assert (night.alerts, len(night.list_runs("receipt"))) == (["failing", "recovered"], 1)

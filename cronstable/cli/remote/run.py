@@ -16,6 +16,7 @@ from cronstable.cli.remote.client import (
     NodeClient,
     NodeError,
     build_job_path,
+    to_rows,
 )
 from cronstable.cli.remote.node_options import EPILOG, JOB, build_query, node_options
 from cronstable.cli.remote.overlap import can_ask, start_with_consent
@@ -55,8 +56,8 @@ def run_command(
     repair a failed occurrence together with its children, use `cronstable rerun`.
 
     T is a time such as 2026-11-30T02:30, or 02:30 for today. Without an offset it is in the job's time zone. The job
-    gets it in CRONSTABLE_SCHEDULED_AT. A future T is refused. If T has succeeded or the job was not due then, a
-    terminal asks first, and a script gets a warning.
+    gets it in CRONSTABLE_SCHEDULED_AT. A future T is refused, and so is one whose run was interrupted. If T has
+    succeeded or the job was not due then, a terminal asks first, and a script gets a warning.
 
     \b
     cronstable run nightly-backup --url http://node-a:8080
@@ -67,14 +68,17 @@ def run_command(
     does not succeed or the node loses track of it.
     """
     moment = None if when is None else parse_moment(when)
-    entry = node.get(build_job_path(job)) if params or moment is not None else {}
+    ask = not yes and can_ask()
+    entry = node.get(build_job_path(job)) if params or moment is not None or ask else {}
+    if ask and moment is None and not params:
+        _offer_repair(entry)
     body: dict[str, Json] = {}
     if params:
         check_params(node, entry, params)
         body["params"] = {**params}
     post, started = partial(node.post, body=body or None), f"started {job}"
     if moment is not None:
-        at = format_rfc3339(_choose_time(node, job, entry, moment, force=force, ask=not yes and can_ask()))
+        at = format_rfc3339(_choose_time(node, job, entry, moment, force=force, ask=ask))
         # Without a key of its own, a second start for the same time would count as a repeated delivery.
         post = partial(node.post, body=body | {"scheduledAt": at}, key=SystemIds().token(16))
         started += f" for {at}"
@@ -103,6 +107,15 @@ def run_command(
     took = f" in {duration}" if (duration := format_duration(run.get("duration"))) else ""
     _print_result(run, as_json, f"{job}: {outcome}{took}{detail}")
     return 0 if outcome == "success" else 1
+
+
+def _offer_repair(entry: dict[str, Json]) -> None:
+    """Ask before a run without a time if the job has undone work, which that run does not repair."""
+    series = (each for undone in to_rows([entry.get("undone")]) for each in to_rows(undone.get("series")))
+    if (repair := next((found for each in series for found in to_rows([each.get("repair")])), None)) is not None:
+        click.echo(f"The job has work that is not done. To repair it: {sanitize(repair.get('command'))}", err=True)
+        if not click.confirm("Start a new run instead?", err=True):
+            raise click.ClickException("not started")
 
 
 def _choose_time(

@@ -22,6 +22,7 @@ from cronstable.engine.claims.open_gaps import OpenGaps
 from cronstable.engine.claims.outbox_store import OutboxStore
 from cronstable.engine.claims.run_claims import RunClaims
 from cronstable.engine.claims.skips import LoggedSkips
+from cronstable.engine.commands.dismissing import Dismissing
 from cronstable.engine.commands.draining import Draining
 from cronstable.engine.commands.late_successes import LateSuccesses
 from cronstable.engine.commands.pausing import Pausing
@@ -69,6 +70,7 @@ from cronstable.engine.peers.self_description import SelfDescription
 from cronstable.engine.peers.sharing import RunSharing
 from cronstable.engine.peers.status_exchange import StatusExchange
 from cronstable.engine.peers.stop_notices import StopNotices
+from cronstable.engine.peers.undone_watch import UndoneWatch
 from cronstable.engine.recovery.claimed_runs import ClaimedRuns
 from cronstable.engine.recovery.durable_runs import DurableRuns
 from cronstable.engine.recovery.interruptions import Interruptions
@@ -89,6 +91,7 @@ from cronstable.engine.reporting.reports import Reports
 from cronstable.engine.reporting.silent_nodes import SilentNodes
 from cronstable.engine.reporting.store_events import StoreEvents
 from cronstable.engine.reporting.stuck_runs import StuckRuns
+from cronstable.engine.reporting.undone import UndoneList
 from cronstable.engine.retry.earlier_starts import EarlierStarts
 from cronstable.engine.retry.ends import RetryEnds
 from cronstable.engine.retry.job_checks import JobChecks
@@ -197,6 +200,7 @@ class Components:
     admissions: Admissions
 
     # runs.build_reporting
+    undone_list: UndoneList
     reports: Reports
     cluster_events: ClusterEvents
     store_events: StoreEvents
@@ -309,6 +313,7 @@ class Components:
     own_history: OwnHistory
     run_sharing: RunSharing
     cluster_histories: ClusterHistories
+    undone_watch: UndoneWatch
     lost_work: LostWork
 
     # operators.build_monitoring
@@ -326,6 +331,7 @@ class Components:
     pool_permits: PoolPermits
     repairs: Repairs
     rerunning: Rerunning
+    dismissing: Dismissing
     late_successes: LateSuccesses
 
     # retries.build_timer

@@ -5,6 +5,7 @@ from __future__ import annotations
 from cronstable.daemon.components.components import Components
 from cronstable.daemon.dependencies import Dependencies
 from cronstable.daemon.plugin_observers import DaemonContext, PluginObservers
+from cronstable.engine.commands.dismissing import Dismissing
 from cronstable.engine.commands.draining import Draining
 from cronstable.engine.commands.late_successes import LateSuccesses
 from cronstable.engine.commands.pausing import Pausing
@@ -63,7 +64,7 @@ def build_monitoring(parts: Components, deps: Dependencies) -> None:
 
 
 def build_commands(parts: Components) -> None:
-    """Build what pauses jobs, drains nodes, checks manual starts and reruns occurrences."""
+    """Build what pauses jobs, drains nodes, checks manual starts, and reruns and dismisses occurrences."""
     parts.pausing = Pausing(
         current=parts.current,
         cluster=parts.cluster_manager,
@@ -100,6 +101,7 @@ def build_commands(parts: Components) -> None:
         occurrences=parts.occurrence_lookup,
         lookups=parts.status_lookups,
         runs=parts.run_sharing,
+        undone=parts.undone_list,
         status_exchange=parts.status_exchange,
         calls=parts.leader_calls,
         clock=parts.clock,
@@ -116,6 +118,17 @@ def build_commands(parts: Components) -> None:
         calls=parts.leader_calls,
         clock=parts.clock,
         log=parts.log,
+    )
+    parts.dismissing = Dismissing(
+        current=parts.current,
+        gate=parts.gate,
+        state=parts.state_client,
+        history=parts.run_history,
+        journal=parts.journal,
+        undone=parts.undone_list,
+        runs=parts.run_sharing,
+        histories=parts.cluster_histories,
+        clock=parts.clock,
     )
     parts.late_successes = LateSuccesses(
         tasks=parts.tasks,

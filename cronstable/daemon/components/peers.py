@@ -22,6 +22,7 @@ from cronstable.engine.peers.self_description import SelfDescription
 from cronstable.engine.peers.sharing import RunSharing
 from cronstable.engine.peers.status_exchange import StatusExchange
 from cronstable.engine.peers.stop_notices import StopNotices
+from cronstable.engine.peers.undone_watch import UndoneWatch
 from cronstable.system.shared_call import SharedCall
 
 
@@ -80,6 +81,7 @@ def build_replica(parts: Components) -> None:
         live=parts.active_runs.get_live_runs,
         is_busy=parts.own_work.is_busy,
         on_silent=parts.run_lists.request_scan,
+        on_row=parts.undone_list.on_recorded,
         has_peers=parts.own_work.has_peers,
         own_waits=WaitLog(parts.self_description.read_waits),
         departures=parts.departures,
@@ -136,6 +138,7 @@ def build_sharing(parts: Components) -> None:
         peer_feed=parts.peer_feed,
         notices=parts.stop_notices,
         open_work=parts.open_work_list,
+        undone=parts.undone_list,
         own_history=parts.own_history,
     )
     parts.cluster_histories = ClusterHistories(
@@ -151,6 +154,16 @@ def build_sharing(parts: Components) -> None:
         runs=parts.run_sharing,
         exchange=parts.daemon_host.find_exchange,
         clock=parts.clock,
+    )
+    parts.undone_watch = UndoneWatch(
+        current=parts.current,
+        gate=parts.gate,
+        undone=parts.undone_list,
+        histories=parts.cluster_histories,
+        alerts=parts.alerts,
+        threads=parts.daemon_host.threads,
+        clock=parts.clock,
+        log=parts.log,
     )
     parts.lost_work = LostWork(
         state=parts.state_client,

@@ -23,6 +23,7 @@ from cronstable.engine.reporting.cluster_events import ClusterEvents
 from cronstable.engine.reporting.outcomes import Outcomes
 from cronstable.engine.reporting.reports import Reports
 from cronstable.engine.reporting.store_events import StoreEvents
+from cronstable.engine.reporting.undone import UndoneList
 from cronstable.engine.runs.command import RunTools
 from cronstable.engine.runs.launcher import Launcher
 from cronstable.engine.runs.lease_guard import LeaseGuard
@@ -73,7 +74,9 @@ def build_admission(parts: Components) -> None:
 
 def build_reporting(parts: Components, deps: Dependencies) -> None:
     """Build what turns the results of runs into reports and alerts."""
+    parts.undone_list = UndoneList(current=parts.current, gate=parts.gate, history=parts.run_history)
     parts.reports = Reports(
+        undone=parts.undone_list,
         tasks=parts.tasks,
         current=parts.current,
         notifiers=deps.plugins.notifiers,
@@ -100,6 +103,7 @@ def build_reporting(parts: Components, deps: Dependencies) -> None:
         gate=parts.gate,
         scopes=parts.job_scopes,
         reports=parts.reports,
+        undone=parts.undone_list,
     )
     parts.outcomes = Outcomes(
         tasks=parts.tasks,

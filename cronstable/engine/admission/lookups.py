@@ -22,7 +22,7 @@ from cronstable.model.admission import OccurrenceStatus, ParentOccurrence
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import because
 from cronstable.model.job import Job
-from cronstable.model.results import find_result, name_occurrence, select_rows, stands_for
+from cronstable.model.results import find_interrupted, find_result, name_occurrence, select_rows, stands_for
 from cronstable.model.runs import Outcome, RunRecord
 
 POLL_INTERVAL: Final[Seconds] = 0.5
@@ -225,6 +225,9 @@ class StatusLookups:
             # A manual run has succeeded. The last attempt may have no row.
             return OccurrenceEnd(OccurrenceStatus.SUCCESS, last, None)
         status = OccurrenceStatus.UNKNOWN if result is None or result.attempt < last else STATUSES[result.outcome]
+        if status is not OccurrenceStatus.SUCCESS and (run := find_interrupted(rows, at)) and not run.key.scheduled_at:
+            # A manual run may have done the work.
+            return OccurrenceEnd(OccurrenceStatus.INTERRUPTED, last, None)
         return OccurrenceEnd(status, last, explain_skip(row) if row and status is OccurrenceStatus.SKIPPED else None)
 
     def _explain_wait(self, name: str, at: EpochSeconds) -> str | None:

@@ -1,4 +1,4 @@
-"""Executes operator commands (start, rerun, cancel, pause, resume, drain, shut down) and logs who gave each one."""
+"""Executes operator commands, such as a start, a rerun or a pause, and logs who gave each one."""
 
 from __future__ import annotations
 
@@ -13,12 +13,14 @@ from msgspec.structs import replace as replace_fields
 
 from cronstable.config.current import Current
 from cronstable.config.validation.params import InvalidParams, accept_values
+from cronstable.engine.commands.dismissing import Dismissing
 from cronstable.engine.commands.draining import Draining
 from cronstable.engine.commands.idempotent_starts import IdempotentStarts
 from cronstable.engine.commands.pausing import Pausing
 from cronstable.engine.commands.pool_permits import PoolPermits
 from cronstable.engine.commands.repairs import Repairs
 from cronstable.engine.commands.rerunning import Rerunning
+from cronstable.engine.commands.rules.dismissals import MAX_REASON
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.active import ActiveRuns
@@ -37,6 +39,7 @@ from cronstable.plugin.contract.commands import (
     CancelRun,
     Command,
     CommandOutcome,
+    DismissOccurrences,
     Done,
     Drain,
     NoSuchJob,
@@ -65,6 +68,7 @@ class Commands(RunObserver):
     _permits: PoolPermits
     _repairs: Repairs
     _rerunning: Rerunning
+    _dismissing: Dismissing
     _pausing: Pausing
     _draining: Draining
     _cancelling: Cancelling
@@ -87,8 +91,8 @@ class Commands(RunObserver):
             outcome = await self._start(command, by)
         elif isinstance(command, RerunOccurrence):
             outcome = await self._rerunning.do(command, by.label)
-            if command.dry_run:
-                return outcome
+        elif isinstance(command, DismissOccurrences):
+            outcome = await self._dismissing.do(command, by.label)
         elif isinstance(command, CancelRun):
             outcome = await self._cancelling.cancel(command, by.label)
         elif isinstance(command, Pause | Resume | PauseJobs | ResumeJobs):
@@ -98,8 +102,9 @@ class Commands(RunObserver):
         else:
             self._shutdown()
             outcome = Done()
-        asked, answer = _describe_command(command), _describe_outcome(command, outcome)
-        self._log.info("%s", _escape(f"{asked} by {by.label} ({by.channel}): {answer}"))
+        if not (isinstance(command, RerunOccurrence | DismissOccurrences) and command.dry_run):
+            asked, answer = _describe_command(command), _describe_outcome(command, outcome)
+            self._log.info("%s", _escape(f"{asked} by {by.label} ({by.channel}): {answer}"))
         return outcome
 
     async def _start(self, command: StartRun, by: Actor) -> CommandOutcome:
@@ -198,6 +203,8 @@ def _describe_command(command: Command) -> str:
             return f"{'forced ' if command.force else ''}start of job {job}"
         case RerunOccurrence(job, _, force):
             return f"{'forced ' if force else ''}rerun of job {job}"
+        case DismissOccurrences(job, _, _, reason):
+            return f'dismissal of job {job} with the reason "{reason[:MAX_REASON]}"'
         case CancelRun(job, all_nodes):
             return f"cancellation of job {job}{' on all nodes' if all_nodes else ''}"
         case Pause() | PauseJobs():
@@ -237,6 +244,9 @@ def _describe_outcome(command: Command, outcome: CommandOutcome) -> str:
     if outcome.reruns:
         count = format_count(len(outcome.reruns), "occurrence")
         detail = f"{count} from {_format_time(outcome.reruns[0].scheduled_at)}"
+    if outcome.dismissed:
+        count = format_count(sum(each.count for each in outcome.dismissed), "occurrence")
+        detail = f"{count} from {_format_time(outcome.dismissed[0].first)}"
     repeat = "a repeated delivery" if outcome.duplicate else None
     return ", ".join(filter(None, ("done", detail, repeat, outcome.message)))
 

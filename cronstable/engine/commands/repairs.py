@@ -14,11 +14,13 @@ from msgspec.structs import replace
 from cronstable.config.current import Current
 from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.admission.lookups import OccurrenceReader, StatusLookups, explain_skip
+from cronstable.engine.commands.rules.dismissals import point_to_rerun
 from cronstable.engine.commands.rules.repairs import (
     AskHold,
     PastWork,
     UnfinishedWork,
     WorkFacts,
+    explain_interrupted,
     explain_repeat,
     explain_retrying,
     list_warnings,
@@ -28,17 +30,19 @@ from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.journal.recent_runs import RecentRuns
 from cronstable.engine.peers.leader_calls import ANSWER_TIMEOUT, LeaderCalls
 from cronstable.engine.peers.status_exchange import StatusExchange
+from cronstable.engine.reporting.undone import UndoneList
 from cronstable.engine.retry.lookup import RetryLookup
 from cronstable.engine.retry.retries import Retries
 from cronstable.engine.retry.rules.policy import read_retry_policy
 from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.rules.records import decode_run, encode_run
+from cronstable.model.account import JobHistory
 from cronstable.model.attempt import Attempt
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.cluster_runs import JobRuns
 from cronstable.model.decision import Reason
 from cronstable.model.job import Job
-from cronstable.model.results import find_result, is_done, stands_for
+from cronstable.model.results import find_interrupted, find_result, is_done, stands_for
 from cronstable.model.runs import RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
 from cronstable.plugin.contract.commands import Refused, StartRun
@@ -76,6 +80,7 @@ class Repairs(RunObserver):
     _occurrences: OccurrenceReader
     _lookups: StatusLookups
     _runs: ClusterRuns
+    _undone: UndoneList
     _status_exchange: StatusExchange
     _calls: LeaderCalls
     _clock: Clock
@@ -93,6 +98,14 @@ class Repairs(RunObserver):
 
     async def take(self, attempt: Attempt, command: StartRun) -> Checked | Refused:
         """Hold the retry of the attempt's work, and check whether that work is done. Call ``release`` in any case."""
+        checked = await self._check(attempt, command)
+        if isinstance(checked, Refused) or checked.at is not None or attempt.params:
+            return checked
+        job, now = attempt.job, int(self._clock.now().wall)
+        advice = point_to_rerun(self._undone.list_own(job.name), self._build_history(job), now)
+        return Checked(None, "; ".join(filter(None, (checked.warning, advice))) or None)
+
+    async def _check(self, attempt: Attempt, command: StartRun) -> Checked | Refused:
         job, run_id, at = attempt.job, attempt.run_id or "", attempt.requested_for
         if not (read_retry_policy(job.options.raw).allows(1) or (at is not None and job.schedule.timed)):
             return Checked(at)
@@ -103,6 +116,8 @@ class Repairs(RunObserver):
             return Refused(refusal, admission="wait")
         if command.once and (refusal := explain_repeat(found)):
             return Refused(refusal, repeats=True)
+        if not command.force and (refusal := explain_interrupted(found)):
+            return Refused(refusal, admission="skip")
         if found.has_retry:
             self._retries.covered.add(run_id)
         if found.has_retry or is_asked:
@@ -212,14 +227,25 @@ class Repairs(RunObserver):
         """Read the result for ``at`` from the stored history and from the rows that the nodes share."""
         rows = await self._occurrences.read_rows(job, at, is_thorough=True)
         defaults = tuple(job.options.fill_params(()).items())
-        result = find_result((*(rows or ()), *runs.history), at, request.given, defaults)
+        known = (*(rows or ()), *runs.history)
+        result = find_result(known, at, request.given, defaults)
         is_ruled_out = result is not None and result.skip_reason in (Reason.NOT_ADMITTED, Reason.MISSED_BY_RULE)
+        interrupted = None if job.options.rerun_unfinished else find_interrupted(known, at, request.given, defaults)
         return PastWork(
             result,
             skip=explain_skip(result) if result is not None and is_ruled_out else None,
             is_store_away=rows is None,
             lacks_other_nodes=self._scopes.is_elected(job) and self._runs.get_coverage().source == "none",
+            interrupted=None if interrupted is None else interrupted.key.run_id,
         )
+
+    def _build_history(self, job: Job) -> JobHistory:
+        """Return the recent rows of a job and of the parents that it requires."""
+        required = (name for scope in self._current.config.rules.scopes.get(job.name, ()) for name in scope.required)
+        parents = [
+            JobHistory(each, self._get_runs(each).history) for each in map(self._current.jobs.get, required) if each
+        ]
+        return JobHistory(job, self._get_runs(job).history, parents=parents)
 
     def _get_runs(self, job: Job) -> JobRuns:
         return self._runs.get_job(job, None if self._scopes.get(job).all_runs else self._current.node)

@@ -66,6 +66,7 @@ class RerunPlan(Struct, frozen=True, omit_defaults=True):
     reruns: tuple[Rerun, ...] = ()
     refusal: str | None = None
     is_temporary: bool = False
+    needs_force: bool = False  # the request would be accepted with ``force``
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -97,13 +98,15 @@ class Rerunning:
         except OSError as error:
             return Refused(f"nothing is repeated, because {error}", temporary=True)
         if command.dry_run and plan.reruns:
-            return Done(reruns=plan.reruns, message=plan.refusal)
+            return Done(reruns=plan.reruns, message=plan.refusal, repeats=plan.needs_force)
         if plan.refusal is None:
             try:
                 plan = await self._ask(job, AskRerun(plan.reruns, by[:MAX_LABEL]))
             except OSError as error:
                 return Refused(f"the rerun is not confirmed, because {error}; it may still take effect", temporary=True)
-        return Done(reruns=plan.reruns) if plan.refusal is None else Refused(plan.refusal, temporary=plan.is_temporary)
+        if plan.refusal is not None:
+            return Refused(plan.refusal, temporary=plan.is_temporary, repeats=plan.needs_force)
+        return Done(reruns=plan.reruns)
 
     async def repeat_skipped(self, parent: str, at: EpochSeconds, wanted: Collection[ParentOccurrence]) -> bool:
         """Repeat the ``wanted`` descendants of a successful occurrence, if they are still skipped.
@@ -148,7 +151,7 @@ class Rerunning:
             return RerunPlan(refusal="nothing is repeated, because the state store does not answer", is_temporary=True)
         if is_claimed and self._claims.open_log is None:
             raise OSError("the leader has changed")
-        return RerunPlan(reruns, self._check_statuses(reruns, force=request.force) or self._check_gate(job))
+        return self._check(job, reruns, force=request.force)
 
     async def _choose_time(self, job: Job, wanted: EpochSeconds | None, now: int) -> EpochSeconds | RerunPlan:
         """Return the occurrence to repeat, by default the newest, or a refusal if ``wanted`` is no past occurrence."""
@@ -177,11 +180,12 @@ class Rerunning:
                 reruns[name, time] = self._describe(jobs[name], time, ending)
         return tuple(reruns[each] for each in occurrences)
 
-    def _check_statuses(self, reruns: Sequence[Rerun], *, force: bool) -> str | None:
-        """Return why the occurrences may not be repeated in their present state, or None."""
-        if self._has_free_retry(reruns[0]):
-            return None
-        return explain_refusal([(each.job, each.scheduled_at, each.status) for each in reruns], force=force)
+    def _check(self, job: Job, reruns: tuple[Rerun, ...], *, force: bool) -> RerunPlan:
+        """Return the plan, with a refusal if the occurrences may not be repeated in their present state."""
+        statuses = [(each.job, each.scheduled_at, each.status) for each in reruns]
+        if self._has_free_retry(reruns[0]) or (refusal := explain_refusal(job, statuses, force=force)) is None:
+            return RerunPlan(reruns, self._check_gate(job))
+        return RerunPlan(reruns, refusal, needs_force=explain_refusal(job, statuses, force=True) is None)
 
     async def _was_due(self, job: Job, at: EpochSeconds) -> bool:
         """Return True if a time has a result, which it may have from an earlier schedule."""

@@ -19,6 +19,7 @@ from cronstable.engine.state.history import MAX_SEARCHED_ROWS
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Job
 from cronstable.model.runs import RunRecord
+from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -58,7 +59,7 @@ class OccurrenceLookup:
 
     async def read_rows(self, job: Job, at: EpochSeconds, *, is_thorough: bool) -> Sequence[RunRecord] | None:
         stored: Sequence[RunRecord] | None = ()
-        for limit in (HISTORY_LENGTH, MAX_SEARCHED_ROWS) if self._state.configured else ():
+        for limit in (HISTORY_LENGTH, MAX_SEARCHED_ROWS, MAX_HISTORY_ROWS) if self._state.configured else ():
             stored = await self._history_reader.read_rows(job, limit)
             if stored is None or len(stored) < limit or not is_thorough or stored[0].finished_at < at:
                 break

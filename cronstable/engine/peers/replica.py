@@ -42,6 +42,7 @@ class Replica:
     live: Callable[[], Mapping[str, Sequence[LiveRun]]]
     _is_busy: Callable[[], bool]
     _on_silent: Callable[[], None]
+    _on_row: Callable[[RunRecord], None]  # for each new row of another node
     _has_peers: Callable[[], bool]
     own_waits: WaitLog
     departures: Departures
@@ -112,6 +113,7 @@ class Replica:
         old = set(map(id, before))
         days = self._days.setdefault(job, {})
         for row in (row for row in self.table.get_rows(job, node) if id(row) not in old):
+            self._on_row(row)
             if (count := _count_new(row, before)) > 0:
                 counted = row if count == row.occurrences else replace(row, skipped_count=count)
                 days[node] = (days.get(node) or Day(self._started_at)).counting(counted, now)

@@ -44,6 +44,7 @@ from cronstable.engine.peers.status_exchange import StatusExchange
 from cronstable.engine.peers.stop_notices import StopNotices
 from cronstable.engine.peers.store_feed import BUSY_INTERVAL, StoreFeed
 from cronstable.engine.peers.store_requests import StoreRequests
+from cronstable.engine.reporting.undone import UndoneList
 from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Seconds
@@ -91,6 +92,7 @@ class RunSharing(RunObserver):
     _peer_feed: PeerFeed
     _notices: StopNotices
     _open_work: OpenWorkList
+    _undone: UndoneList
     _own_history: OwnHistory
 
     def __attrs_post_init__(self) -> None:
@@ -277,6 +279,7 @@ class RunSharing(RunObserver):
             if job is not None and self._list_unknown_nodes():
                 with anyio.move_on_after(MAX_WAIT):
                     await self._store.load(job)
+        await self._undone.refresh()
 
     def get_job(self, job: Job, node: str | None = None) -> JobRuns:
         self._replica.copy_own_running()

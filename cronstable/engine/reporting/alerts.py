@@ -25,23 +25,28 @@ from cronstable.engine.reporting.reports import Reports
 from cronstable.engine.reporting.rules.alerts import (
     AlertPolicy,
     Incident,
+    MissedRow,
     add_failure,
     add_missed,
-    add_success,
+    add_recovery,
     confirm,
+    ends_streak,
     note_failed_time,
     parse_policy,
     send_if_due,
 )
+from cronstable.engine.reporting.rules.undone import list_required
+from cronstable.engine.reporting.undone import UndoneList
 from cronstable.engine.scope import JobScopes, is_every_node
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.rules.records import decode_run, encode_run, make_stream_name
+from cronstable.model.account import DISMISSED, JobHistory
 from cronstable.model.clock import Seconds, time_until_next_tick
-from cronstable.model.hooks import Alert
+from cronstable.model.hooks import FAILURE_EVENTS, Alert
 from cronstable.model.job import Job
 from cronstable.model.output import shorten_output
-from cronstable.model.results import LastRun, outdates
-from cronstable.model.runs import Outcome, RunRecord
+from cronstable.model.results import LastRun
+from cronstable.model.runs import Outcome, RunRecord, merge_rows
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import Report
 from cronstable.system.delivery_queue import DeliveryQueue
@@ -55,6 +60,7 @@ QUEUE_LIMIT: Final = 50_000
 """The most updates that wait for the store. One outage can fail every job, with a few updates each."""
 SEARCHED_ROWS: Final = (20, 1000)
 """How many history rows are searched for the last success, first and at most."""
+DISMISSALS_KEPT: Final = 8
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -69,6 +75,7 @@ class Alerts(RunObserver):
     _gate: Gate
     _scopes: JobScopes
     _reports: Reports
+    _undone: UndoneList
 
     def __attrs_post_init__(self) -> None:
         self._queue = DeliveryQueue(
@@ -83,6 +90,8 @@ class Alerts(RunObserver):
         self._pages = InheritedPages(
             current=self._current, state=self._state, reports=self._reports, queue=self._queue, host=self._host
         )
+        self._missed: dict[str, list[MissedRow]] = {}  # by incident: the rows of a queued update that has not begun
+        self._dismissals: dict[str, Sequence[RunRecord]] = {}  # by job: the latest rows that a read has found
 
     async def finish(self) -> None:
         """Wait briefly for queued updates at shutdown."""
@@ -112,27 +121,80 @@ class Alerts(RunObserver):
         policy = _find_policy(job)
         if policy is None or event == "onLate":
             return
-        last = None if is_every_node(job) else self._recent.get_last_runs().get(job.name)
-        is_good = last is not None and last.run.outcome is Outcome.SUCCESS and not last.failing
-        good = last.run.finished_at if last is not None and is_good else 0.0
-        if event == "onPermanentFailure" and report.record.finished_at < good <= self._now():
-            # The end of an old retry sequence can become known after a later run has succeeded.
+        if event == "onPermanentFailure" and self._is_overtaken(job, report.record):
             return
         record = shorten_output(report.record)
         row = encode_run(record, self._current.node)
 
         async def change(incident: Incident | None) -> Incident | None:
             if event == "onSuccess":
-                if incident is None or not outdates(record.key, incident.failed_time):
-                    return incident
-                return add_success(incident, row, policy, self._now())
-            incident = note_failed_time(await self._open(job, incident, record.finished_at), record.key)
+                return incident and await self._add_success(job, incident, record, policy)
+            incident = note_failed_time(await self._open(job, incident, record.finished_at), record)
             return add_failure(incident, row, policy, self._now(), final=event == "onPermanentFailure")
 
         self._submit(self._name_incident(job), change, record, job)
 
     def on_restored(self, job: str, rows: Sequence[RunRecord]) -> None:
         self._pages.note_rows(job, rows)
+
+    def _is_overtaken(self, job: Job, failure: RunRecord) -> bool:
+        """Return True if a later run has succeeded. The end of an old retry sequence can become known after that."""
+        last = None if is_every_node(job) else self._recent.get_last_runs().get(job.name)
+        if last is None or last.run.outcome is not Outcome.SUCCESS or last.failing:
+            return False
+        if job.name in self._undone.counted and failure.key.scheduled_at not in (None, last.run.key.nominal_time):
+            return False
+        return failure.finished_at < last.run.finished_at <= self._now()
+
+    async def _add_success(self, job: Job, incident: Incident, success: RunRecord, policy: AlertPolicy) -> Incident:
+        """End the streak if the success does. Only that reads the history, and not each success."""
+        is_tracked = self._undone.is_tracked(job.name)
+        needs_time = is_tracked or bool(self._current.config.rules.list_blocked(job.name))
+        if not ends_streak(incident, success, needs_time=needs_time):
+            return incident
+        undone = await self._undone.read_for_alert(job.name, int(incident.since)) if is_tracked else ()
+        row = encode_run(success, self._current.node)
+        return add_recovery(incident, row, policy, self._now(), has_undone=bool(undone))
+
+    def review_undone(self, job: Job, rows: Sequence[RunRecord], *, has_changed: bool) -> None:
+        """Close the incidents that a repair or a dismissal has settled. The job's ``rows`` were just read."""
+        dismissals = [row for row in rows if row.skip_reason == DISMISSED]
+        known = self._dismissals.get(job.name, ())
+        if is_dismissed := any(row not in known for row in dismissals[-DISMISSALS_KEPT:]):
+            self._dismissals[job.name] = merge_rows(DISMISSALS_KEPT, known, dismissals)
+        if not (rows and (has_changed or is_dismissed)):
+            return
+        names = (job.name, *list_required(self._current.config.rules, [job.name]))
+        for each in filter(None, map(self._gate.jobs.get, names)):
+            self._close_if_settled(each)
+            if has_changed and (is_dismissed or self._gate.may_start(each)):
+                success = Report("onSuccess", each, rows[-1], self._current.hostname)
+                self._reports.close_incidents(success, FAILURE_EVENTS)
+
+    def _close_if_settled(self, job: Job) -> None:
+        """Close the job's incident if nothing is undone, and a success or a dismissal has ended its streak."""
+        is_store_away = self._state.configured and not self._state.is_open
+        if (policy := _find_policy(job)) is None or is_store_away or self._undone.list_for_alert(job.name):
+            return
+
+        async def change(incident: Incident | None) -> Incident | None:
+            if incident is None or not incident.is_open:
+                return incident
+            dismissal = self._find_dismissal(job, incident)
+            # This node may not have the latest rows yet.
+            is_ended = incident.waits_for_repair or dismissal is not None
+            if not is_ended or await self._undone.read_for_alert(job.name, int(incident.since)):
+                return incident
+            row = incident.run if dismissal is None else encode_run(dismissal, self._current.node)
+            return add_recovery(incident, row, policy, self._now(), has_undone=False)
+
+        self._submit(self._name_incident(job), change)
+
+    def _find_dismissal(self, job: Job, incident: Incident) -> RunRecord | None:
+        """Return the latest dismissal, if an operator has given up the last failure of the incident's streak."""
+        dismissals = self._dismissals.get(job.name, ())
+        failure = decode_run(job.name, incident.run) if dismissals and incident.is_failing else None
+        return dismissals[-1] if failure is not None and JobHistory(job, dismissals).is_dismissed(failure) else None
 
     def on_missed(self, job: Job, record: RunRecord) -> None:
         self.count_missed(job, record, self._recent.count_new(record))
@@ -142,36 +204,39 @@ class Alerts(RunObserver):
         policy = _find_policy(job)
         if policy is None or not policy.on_missed or not new:
             return
-        row = encode_run(record, self._current.node)
+        name, row = self._name_incident(job), MissedRow(record, encode_run(record, self._current.node), new)
+        if (waiting := self._missed.get(name)) is not None:
+            # One outage often has several rows, with different reasons.
+            waiting.append(row)
+            return
+        rows = [row]
 
         async def change(incident: Incident | None) -> Incident | None:
+            if self._missed.get(name) is rows:
+                del self._missed[name]
             incident = await self._open(job, incident, record.key.scheduled_at or record.finished_at)
-            return add_missed(note_failed_time(incident, record.key), record, row, new, policy, self._now())
+            return add_missed(incident, rows, policy, self._now())
 
-        self._submit(self._name_incident(job), change, record, job)
+        self._submit(name, change, record, job)
+        self._missed[name] = rows
 
     def list_failing(self) -> list[str]:
         """Return the jobs that have an open incident, as far as this node knows."""
-        alerted = (incident.job for incident in self._incidents.known.values() if incident.kind != "recovered")
+        alerted = (incident.job for incident in self._incidents.known.values() if incident.is_failing)
         return [*alerted, *self._reports.pages.list_jobs()]
 
     def note_runs_elsewhere(self, job: Job, last: LastRun | None) -> None:
         """End a job's incident if a node that does not share it has had a success since."""
         self._pages.note_last_run(job, last)
         incident = None if _find_only_node(job) else self._incidents.known.get(self._name_incident(job))
-        is_open = incident is not None and incident.kind != "recovered"
-        if (
-            incident
-            and is_open
-            and last
-            and last.run.outcome is Outcome.SUCCESS
-            and last.run.finished_at > incident.since
-        ):
+        if incident is None or last is None or not incident.is_failing:
+            return
+        if last.run.outcome is Outcome.SUCCESS and last.run.finished_at > incident.since:
             self.on_report(Report("onSuccess", job, last.run, self._current.hostname))
 
     async def _open(self, job: Job, incident: Incident | None, since: float) -> Incident:
-        """Return the job's open incident, or a new one."""
-        if incident is not None and incident.kind != "recovered":
+        """Return the incident of the job's present streak, or a new one."""
+        if incident is not None and incident.is_failing:
             return incident
         return Incident(job.name, {}, since, self._now(), await self._find_last_success(job, since))
 
@@ -187,6 +252,8 @@ class Alerts(RunObserver):
             if wanted or self._incidents.known:
                 names = await self._incidents.list_outdated()
                 for name, known in self._incidents.known.items():
+                    if known.waits_for_repair and known.job in jobs:
+                        self._close_if_settled(jobs[known.job])
                     if check % CHECKS_PER_READ == 0 or self._review(name, known) != known:
                         names.add(name)
                 for name in sorted(names):
@@ -210,16 +277,23 @@ class Alerts(RunObserver):
                 # A reload may have removed the job while it ran.
                 self._send(name, after, record or decode_run(after.job, after.run), self._gate.jobs.get(after.job, job))
 
+        # A later row of missed runs must not overtake this update.
+        self._missed.pop(name, None)
         self._queue.submit(name, update)
 
     def _send(self, name: str, incident: Incident, record: RunRecord | None, job: Job | None) -> None:
         policy = _find_policy(job)
         if job is None or policy is None or record is None or incident.kind is None:
             return
+        undone = self._undone.list_for_alert(job.name) if incident.waits_for_repair else ()
+        if incident.waits_for_repair and not undone:
+            return  # The incident is about to be closed, or this node has not read the history yet.
         self._host.log.info("job %s: alert: %s (failures in a row: %d)", job.name, incident.kind, incident.streak)
-        alert = Alert(incident.kind, incident.streak, incident.since, incident.last_success_at)
+        alert = Alert(incident.kind, incident.streak, incident.since, incident.last_success_at, undone)
+        record = next((each.row for each in undone if each.row is not None), record)
         self._reports.send_alert(
-            Report("onSuccess" if alert.kind == "recovered" else "onFailure", job, record, alert=alert),
+            # Receivers close a paging incident at a success, so an open incident sends none.
+            Report("onFailure" if incident.is_open else "onSuccess", job, record, alert=alert),
             {reporter: policy.reporters.get(reporter) for reporter in incident.undelivered},
             lambda reporter: self._submit(name, _if_present(lambda latest: confirm(latest, incident, reporter))),
         )

@@ -1,6 +1,8 @@
-"""Names messages and the errors of notifiers, for the log and the API."""
+"""Names messages, their pages in the dashboard, and the errors of notifiers."""
 
 from __future__ import annotations
+
+from urllib.parse import quote
 
 from cronstable.plugin.contract.notifier import HealthChange, LeaderChange, Message, QuorumLoss, Report
 from cronstable.plugin.errors import InvalidSettings, NotDelivered
@@ -23,6 +25,16 @@ def name_event(message: Message) -> str:
 def describe_message(message: Message) -> str:
     """Return the subject of a message for a log line."""
     return f"{f'job {message.job.name}' if isinstance(message, Report) else 'notify'}: {name_event(message)}"
+
+
+def name_page(report: Report) -> str:
+    """Return the dashboard's page for the report's run or skip, or else for its job."""
+    key, job = report.record.key, f"jobs/job/{quote(report.job.name, safe='')}"
+    if report.alert is not None and report.alert.undone:
+        return "incidents"
+    if report.event == "onLate" or not (key.run_id or key.scheduled_at):
+        return f"{job}/history"
+    return f"{job}/log/{quote(key.run_id, safe='')}" if key.run_id else f"{job}/why/{key.scheduled_at}"
 
 
 def describe_error(error: Exception) -> str:

@@ -18,7 +18,6 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import cast
-from urllib.parse import quote
 
 import anyio
 from anyio.abc import TaskGroup
@@ -28,10 +27,11 @@ from msgspec import Struct, field, structs
 from cronstable.config.current import Current
 from cronstable.config.report_sections import ADDRESS_KEYS, owns_mask_key, parse_notifier_settings
 from cronstable.engine.journal.observer import Observers, RunObserver
-from cronstable.engine.reporting.descriptions import describe_error, describe_message, name_event
+from cronstable.engine.reporting.descriptions import describe_error, describe_message, name_event, name_page
 from cronstable.engine.reporting.rules.pages import OpenPages
 from cronstable.engine.reporting.rules.resending import KEEP_TRYING, LIMIT, Backlog
 from cronstable.engine.reporting.rules.undelivered import ReportRoute, Undelivered
+from cronstable.engine.reporting.undone import UndoneList
 from cronstable.model.clock import Seconds
 from cronstable.model.events import UndeliveredReport
 from cronstable.model.hooks import FAILURE_EVENTS, JobEvent
@@ -151,6 +151,7 @@ class Reports(RunObserver):
     _notifiers: Mapping[str, Provided[NotifierBackend]]
     _make: MakeNotifier
     _host: Host
+    _undone: UndoneList
     _observers: Observers
 
     def __attrs_post_init__(self) -> None:
@@ -190,7 +191,9 @@ class Reports(RunObserver):
         return bool(self._list_pagers(job, events))
 
     def close_incidents(self, success: Report, events: Sequence[JobEvent]) -> None:
-        """Queue the closing of the incidents that these hooks may have opened."""
+        """Queue the closing of the incidents that these hooks may have opened, unless an occurrence is undone."""
+        if not events or self._undone.list_for_alert(success.job.name):
+            return
         for key, section in self._list_pagers(success.job, events).items():
             # The message of `onSuccess` closes the incident too.
             if key not in self._list_pagers(success.job, ["onSuccess"]):
@@ -279,11 +282,10 @@ class Reports(RunObserver):
     def _add_advice(self, report: Report) -> Report:
         config, name = self._current.config, report.job.name
         base = config.sections.get("web", {}).get("publicUrl")
-        url = (
-            f"{base.rstrip('/')}/#/jobs/job/{quote(name, safe='')}/history" if isinstance(base, str) and base else None
-        )
+        url = f"{base.rstrip('/')}/#/{name_page(report)}" if isinstance(base, str) and base else None
         is_final = report.event == "onPermanentFailure" or (report.alert is not None and report.event == "onFailure")
-        return replace(report, url=url, blocked=config.rules.list_blocked(name) if is_final else ())
+        blocked = config.rules.list_blocked(name) if is_final else ()
+        return replace(report, url=url, blocked=blocked, node=self._current.node)
 
     def _choose_output(self, message: Message, name: str, section: Mapping[str, Json]) -> Message:
         is_masked = section.get(MASK_KEY) is not False or owns_mask_key(self._notifiers[name].descriptor)

@@ -34,6 +34,7 @@ from cronstable.model.open_run import OpenRun
 from cronstable.model.printable import format_count
 from cronstable.model.results import select_results
 from cronstable.model.runs import Outcome, RunRecord, merge_rows
+from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS
 from cronstable.system.wakeup import EventWakeup
 
 MAX_SEARCHED_ROWS: Final = 1000
@@ -67,6 +68,8 @@ class RunHistory:
     _log: logging.Logger
 
     def __attrs_post_init__(self) -> None:
+        self.with_undone: set[str] = set()
+        """The jobs that have or may have an undone occurrence. Their histories keep ``MAX_HISTORY_ROWS``."""
         self._known: set[str] = set()
         self._read_at: dict[str, float] = {}
         self._restored = anyio.Event()
@@ -86,6 +89,8 @@ class RunHistory:
         job, keep = record.key.job, policy.max_runs_per_job
         if keep is not None and job in self._current.config.rules.parents:
             keep = max(keep, MAX_SEARCHED_ROWS)
+        if keep is not None and job in self.with_undone:
+            keep = max(keep, MAX_HISTORY_ROWS)
         if write := self._state.write(WriteKind.RUN_RECORD, make_stream_name("runs", job), row, keep=keep):
             self._writes.append(write)
             if record.outcome is not Outcome.SUCCESS:

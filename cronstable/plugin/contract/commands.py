@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Literal, TypeAlias
 
+from cronstable.model.account import Series
 from cronstable.model.admission import OccurrenceStatus
 from cronstable.model.cluster_runs import CancelReport
 
@@ -27,8 +28,9 @@ class StartRun:
     ``params`` holds (name, value) pairs for parameters that the job declares. A key that is repeated with other values
     is refused.
 
-    ``force`` starts the job even if an admission rule objects, for example because a pool is full, or a retry of
-    the same time is active. ``once`` refuses a time that has succeeded or is in progress, in place of a warning.
+    ``force`` starts the job even if an admission rule objects, for example because a pool is full. It also
+    starts a time whose retry is active, or whose run was interrupted. ``once`` refuses a time that has succeeded or is
+    in progress, in place of a warning.
     """
 
     job: str
@@ -66,6 +68,20 @@ class Rerun:
     attempt: int
     status: OccurrenceStatus
     detail: str | None = field(default=None, repr=False, compare=False)
+
+
+@dataclass(frozen=True, slots=True)
+class DismissOccurrences:
+    """A command to give up a job's occurrences from the Unix time ``first`` to ``last`` that are not done.
+
+    The history records the sender and the ``reason``. ``dry_run`` only lists the occurrences.
+    """
+
+    job: str
+    first: int
+    last: int
+    reason: str
+    dry_run: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,7 +156,17 @@ class Shutdown:
 
 
 Command: TypeAlias = (
-    StartRun | RerunOccurrence | CancelRun | Pause | Resume | PauseJobs | ResumeJobs | Drain | Undrain | Shutdown
+    StartRun
+    | RerunOccurrence
+    | DismissOccurrences
+    | CancelRun
+    | Pause
+    | Resume
+    | PauseJobs
+    | ResumeJobs
+    | Drain
+    | Undrain
+    | Shutdown
 )
 
 
@@ -155,7 +181,10 @@ class Done:
     ``detail`` is their number. ``message`` describes the result for people. After a start, it is a warning.
 
     After a ``RerunOccurrence``, ``reruns`` lists the occurrences, the named one first. In a dry run, ``message`` says
-    why the command would be refused.
+    why the command would be refused, and ``repeats`` is as in ``Refused``.
+
+    After ``DismissOccurrences``, ``dismissed`` lists the occurrences as they were before, and ``message`` is a warning.
+    ``blocked`` names the descendants that need the job. Their skips for these occurrences are given up too.
     """
 
     detail: str | int | None = None
@@ -165,6 +194,9 @@ class Done:
     confirmed: bool | None = field(default=None, repr=False)
     message: str | None = field(default=None, repr=False)
     reruns: tuple[Rerun, ...] = field(default=(), repr=False)
+    repeats: bool = field(default=False, repr=False)
+    dismissed: tuple[Series, ...] = field(default=(), repr=False)
+    blocked: tuple[str, ...] = field(default=(), repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,7 +213,8 @@ class Refused:
     ``invalid``: the command or a parameter is wrong. ``admission`` is set if ``StartRun.force`` would override
     the refusal. It is ``wait`` if the cause may pass, as with a full pool.
 
-    ``repeats`` is set if ``StartRun.once`` has refused a time that has succeeded or is in progress.
+    ``repeats`` is set if ``StartRun.once`` has refused a time that has succeeded or is in progress. It is also set if
+    ``RerunOccurrence.force`` would override the refusal.
     """
 
     reason: str

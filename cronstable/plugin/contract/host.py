@@ -9,6 +9,7 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Literal, Protocol, TypeAlias
 
 from cronstable.cron.exclusions import NamedCalendar
+from cronstable.model.account import Series
 from cronstable.model.admission import PoolUse, RuleScope, WaitingAttempt
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.cluster_view import Blocked, ClusterView, JobDifference
@@ -166,6 +167,8 @@ class HostSnapshot:
     """The use of each pool. Only the leader sees the runs of other nodes."""
     histories: Histories | None = None
     """Access to the past of the jobs on all nodes."""
+    undone: Mapping[str, Mapping[str | None, Sequence[Series]]] = field(default_factory=lambda: MappingProxyType({}))
+    """What is undone of the jobs with ``onMissed: run-all`` and their descendants, by job and ``JobHistory.node``."""
 
 
 class Host(Protocol):

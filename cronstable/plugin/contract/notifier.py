@@ -21,7 +21,8 @@ class Report:
 
     ``host`` is the machine's name. ``facts`` describes the exceeded limit in an ``onLate`` report.
     ``alert`` is set in the messages of a job's ``alert`` section. Their ``event`` is ``onFailure`` or ``onSuccess``.
-    ``blocked``: the descendants that a failure keeps from running. ``url``: the job's page under ``web.publicUrl``.
+    ``blocked``: the descendants that a failure keeps from running. ``url``: the run's page under ``web.publicUrl``.
+    ``node`` is the name of the sending node.
     """
 
     event: JobEvent
@@ -32,6 +33,7 @@ class Report:
     alert: Alert | None = None
     blocked: tuple[str, ...] = field(default=(), repr=False)
     url: str | None = field(default=None, repr=False)
+    node: str = field(default="", repr=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from dataclasses import replace
 from datetime import UTC
+from zoneinfo import ZoneInfo
 
 from hypothesis import given
 from hypothesis import strategies as st
 
 from cronstable.cron.expression import Schedule
-from cronstable.model.hooks import JobEvent, Lateness
+from cronstable.model.hooks import Alert, JobEvent, Lateness
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.output import OUTPUT_TAIL, truncate_output
 from cronstable.model.runs import Outcome, Resources, RunKey, RunRecord, Trigger
@@ -41,8 +42,9 @@ def test_a_failure_message_has_the_reason_and_both_streams() -> None:
     found = template_variables(report())
     assert found["subject"] == "Cron job 'backup' failed"
     assert found["message"] == (
-        "job: backup\n"
         "reason: exit 3\n"
+        "error: disk full\n"
+        "job: backup\n"
         "scheduled for: 2026-01-01T00:00:00+00:00\n"
         "host: host-1\n"
         "exit code: 3\n"
@@ -50,9 +52,26 @@ def test_a_failure_message_has_the_reason_and_both_streams() -> None:
         "took: 1.5 s\n"
         "retry: 2\n"
         "run: r1\n\n"
-        "stdout:\ndone\n\n"
-        "stderr:\ndisk full\n"
+        "stderr:\ndisk full\n\n"
+        "stdout:\ndone\n"
     )
+
+
+def test_an_alert_names_its_node_and_has_times_in_the_zone_of_its_job() -> None:
+    schedule = Schedule.parse("0 1 * * *", job_name="backup", zone=ZoneInfo("Europe/Berlin"))
+    job = Job("backup", "backup", schedule, JobOptions(raw={"description": "Copies the\nledger."}))
+    own = Report("onFailure", job, RECORD, "vm", alert=Alert("failing", 1, WALL), node="node-a")
+    found = template_variables(own)
+    assert str(found["message"]).splitlines()[3:8] == [
+        "description: Copies the ledger.",
+        "scheduled for: 2026-01-01T01:00:00+01:00",
+        "node: node-a",
+        "host: vm",
+        "to repair: cronstable rerun backup --scheduled-at 2026-01-01T01:00:00+01:00",
+    ]
+    assert (found["node"], found["scheduled_at"], found["undone"]) == ("node-a", "2026-01-01T00:00:00+00:00", 0)
+    text = str(template_variables(replace(own, record=replace(RECORD, node="node-b")))["message"])
+    assert "node: node-b\nto repair" in text
 
 
 def test_all_documented_variables_are_present() -> None:

@@ -16,6 +16,7 @@ from cronstable.api import (
     FleetReport,
     HostSnapshot,
     Job,
+    JobHistory,
     Json,
     Lateness,
     LeaderChanged,
@@ -25,6 +26,7 @@ from cronstable.api import (
     Pause,
     PeerView,
     QuorumChanged,
+    Reason,
     Reloaded,
     Resources,
     RunFinished,
@@ -221,13 +223,21 @@ def describe_job_parts(
     after: dict[str, Json] = {
         "never_fires": has_no_future_run(snapshot, job),
         "schedule_findings": [{"message": text} for text in job.schedule.findings()],
-        "last_run": describe_run(history[-1]) if history else None,
+        "last_run": None if (last := find_last_row(job, history)) is None else describe_run(last),
         "failing": _is_failing(snapshot, job),
         "history": describe_history(history),
         "paused": None if paused is None else describe_pause(paused),
         **_describe_optional_fields(snapshot, job),
     }
     return before, after
+
+
+def find_last_row(job: Job, rows: Sequence[RunRecord]) -> RunRecord | None:
+    """Return a job's newest row. A dismissal counts only if it is about the row before it."""
+    last = next((row for row in reversed(rows) if row.skip_reason != Reason.DISMISSED), None)
+    if last is None or (last is not rows[-1] and JobHistory(job, rows).is_dismissed(last)):
+        return rows[-1] if rows else None
+    return last
 
 
 def describe_history(records: Sequence[RunRecord]) -> Json:

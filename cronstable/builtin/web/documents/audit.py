@@ -64,18 +64,7 @@ class AuditDocument:
             root = each.blocked_by
             if root is not None:
                 self._blocked.setdefault(root.job, []).append((root, history.node, each.job))
-            entry: dict[str, Json] = {
-                "job": each.job,
-                "node": history.node,
-                "timezone": name_zone(history.job),
-                "first": format_time(each.first),
-                "last": format_time(each.last),
-                "count": each.count,
-                **_describe_cause(each),
-                "blocked_by": None if root is None else {"job": root.job, "scheduled_at": format_time(root.first)},
-                "repair": self._advisor.describe(history, each),
-            }
-            self._undone.append((each, history.node, entry))
+            self._undone.append((each, history.node, describe_undone(self._advisor, history, each)))
 
     def _describe_beginning(self, history: JobHistory, found: Sequence[Series]) -> Json:
         """Return where the history begins, if the period has earlier times of the schedule."""
@@ -108,6 +97,22 @@ class AuditDocument:
             "jobs": self._jobs,
             **({"truncated": True} if self._is_cut else {}),
         }
+
+
+def describe_undone(advisor: RepairAdvisor, history: JobHistory, series: Series) -> dict[str, Json]:
+    """Return a series that is not done, with its cause and its repair."""
+    root = series.blocked_by
+    return {
+        "job": series.job,
+        "node": history.node,
+        "timezone": name_zone(history.job),
+        "first": format_time(series.first),
+        "last": format_time(series.last),
+        "count": series.count,
+        **_describe_cause(series),
+        "blocked_by": None if root is None else {"job": root.job, "scheduled_at": format_time(root.first)},
+        "repair": advisor.describe(history, series),
+    }
 
 
 def _count(found: Iterable[Series]) -> Counter[Standing]:

@@ -26,7 +26,7 @@ ENTRIES_PER_TURN: Final = 20
 # Tuples compare their items by identity first, so comparing the unchanged parts of two snapshots is cheap.
 _get_status_inputs = attrgetter("next_fires", "live", "waiting")
 _get_run_inputs = attrgetter(
-    "history", "last_runs", "paused", "reboot_pending", "retries", "late", "queued", "resources", "scopes"
+    "history", "last_runs", "paused", "reboot_pending", "retries", "late", "queued", "resources", "scopes", "undone"
 )
 _get_cluster_inputs = attrgetter("election_configured", "cluster", "slots", "blocked", "drained", "stopping")
 
@@ -90,7 +90,7 @@ class JobsDocument:
         for name, job in snapshot.jobs.items():
             runs, retry = get_job_runs(snapshot, job, self._node), retries.get(name)
             admission = snapshot.scopes.get(name, ()), waiting.get(name, ())
-            entry, health = self._entries.get(name), judge.judge(job)
+            entry, health = self._entries.get(name), judge.judge_in_detail(job)
             inputs = _collect_inputs(snapshot, job), runs, coverage, admission, retry, health
             if entry is None or entry.inputs != inputs:
                 encoded += 1

@@ -13,6 +13,7 @@ from cronstable.builtin.web.documents.as_json import (
     describe_history,
     describe_key,
     describe_run,
+    find_last_row,
     format_time,
     summarize,
 )
@@ -96,15 +97,15 @@ def describe_job_runs(job: Job, runs: JobRuns, coverage: Coverage) -> dict[str, 
     return fields
 
 
-def find_shown_run(runs: JobRuns) -> RunRecord | None:
+def find_shown_run(job: Job, runs: JobRuns) -> RunRecord | None:
     """Return the row that stands for a job: the latest, unless that would hide a failure on another node."""
     if runs.nodes and runs.last is not None and runs.last.failing:
         return runs.last.run
-    return runs.history[-1] if runs.history else None
+    return find_last_row(job, runs.history)
 
 
 def _describe_state(job: Job, runs: JobRuns) -> dict[str, Json]:
-    last = find_shown_run(runs)
+    last = find_shown_run(job, runs)
     return {
         "last_run": None
         if last is None

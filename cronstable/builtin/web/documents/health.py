@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from functools import cached_property
 from typing import Final, Literal, TypeAlias
 
 from msgspec import Struct
@@ -13,21 +14,29 @@ from cronstable.api import (
     ConcurrencyPolicy,
     HostSnapshot,
     Job,
+    JobHistory,
     JobRuns,
     Json,
     Outcome,
     PeerStatus,
     Reason,
     RunRecord,
+    Series,
     Trigger,
 )
 from cronstable.builtin.web.documents.admission import find_retries, find_waiting
 from cronstable.builtin.web.documents.as_json import SPREAD, describe_run, format_time
+from cronstable.builtin.web.documents.audit import describe_undone
 from cronstable.builtin.web.documents.cluster_runs import get_coverage, get_job_runs, list_members
 from cronstable.builtin.web.documents.removed_jobs import add_removed, is_on_other_node
+from cronstable.builtin.web.documents.repairs import RepairAdvisor
 
-HealthName: TypeAlias = Literal["stuck", "retrying", "failing", "missed", "blocked", "running", "ok"]
+HealthName: TypeAlias = Literal["stuck", "retrying", "failing", "missed", "undone", "blocked", "running", "ok"]
 
+_PlacedSeries: TypeAlias = tuple[str | None, Series]
+"""A series and its node, which is None unless each node runs the job for itself."""
+
+LISTED_SERIES: Final = 10
 MIN_LATE_JOBS: Final = 20
 MAX_DELAY: Final = 3.0
 RECENT: Final = 30.0
@@ -35,15 +44,20 @@ RECENT: Final = 30.0
 
 
 class JobHealth(Struct, frozen=True):
-    """A job's health. ``incident`` is the row that needs a person. ``note`` says that the job has no node."""
+    """A job's health. ``incident`` is the row that needs a person. ``note`` says that the job has no node.
+
+    ``undone`` is the job's field of that name.
+    """
 
     name: HealthName
     incident: RunRecord | None = None
     note: str | None = None
+    undone: Json = None
 
     def describe(self) -> dict[str, Json]:
-        """Return the fields ``health`` and ``incident`` of a job."""
+        """Return the fields ``health``, ``incident`` and ``undone`` of a job."""
         fields: dict[str, Json] = {"health": self.name, **({"health_note": self.note} if self.note else {})}
+        fields |= {} if self.undone is None else {"undone": self.undone}
         if (run := self.incident) is None:
             return fields
         names = {"run_id": run.key.run_id or None, "scheduled_at": format_time(run.key.nominal_time), "node": run.node}
@@ -76,6 +90,23 @@ class HealthJudge:
             return trouble
         return JobHealth("running") if runs.running else _OK
 
+    def judge_in_detail(self, job: Job) -> JobHealth:
+        """Like ``judge``, but also list the job's undone occurrences."""
+        health, undone = self.judge(job), self._list_undone(job)
+        return (
+            replace(health, undone=_describe_series(self._snapshot, self._advisor, job, undone)) if undone else health
+        )
+
+    @cached_property
+    def _advisor(self) -> RepairAdvisor:
+        return RepairAdvisor(self._snapshot)
+
+    def _list_undone(self, job: Job) -> list[_PlacedSeries]:
+        if job.name not in self._snapshot.undone:
+            return []
+        retry = self._retries.get(job.name)
+        return _list_series(self._snapshot, job, self._node, None if retry is None else retry[1].scheduled_at)
+
     def count(self) -> dict[str, Json]:
         """Return the number of jobs with each health that occurs."""
         return {**Counter(self.judge(job).name for job in add_removed(self._snapshot).jobs.values())}
@@ -86,13 +117,16 @@ class HealthJudge:
             waits = [each.since for place, each in waiting if each.pool is not None and node in (None, place)]
             if (stuck := part.find_stuck(waits)) is not None:
                 return JobHealth("stuck", stuck)
-        failure = _find_failure(runs)
+        failure = self._find_failure(job, runs)
         if job.name in self._retries or any(run.key.trigger is Trigger.RETRY for _, run in runs.running):
             return JobHealth("retrying", failure)
         if failure is not None:
             return JobHealth("failing", failure)
-        if (missed := _find_missed(runs)) is not None:
-            return JobHealth("missed", missed)
+        for missed in filter(None, (part.missed for part in runs.nodes.values() or (runs,))):
+            if not self._is_given_up(job, runs, missed):
+                return JobHealth("missed", missed)
+        if undone := self._list_undone(job):
+            return JobHealth("undone", undone[0][1].row)
         is_due = job.schedule.timed and job.name not in self._snapshot.paused
         if (is_due and job.options.cluster_policy in self._stopped) or self._lacks_parent(job, runs):
             return JobHealth("blocked")
@@ -105,25 +139,52 @@ class HealthJudge:
         names = (name for scope in self._snapshot.scopes.get(job.name, ()) for name in scope.required)
         for parent in filter(None, map(self._snapshot.jobs.get, names)):
             rows = get_job_runs(self._snapshot, parent, self._node).history
+            rows = tuple(row for row in rows if row.skip_reason != Reason.DISMISSED)
             earlier = (row for row in rows if 0 < (row.key.scheduled_at or 0) <= (skip.key.scheduled_at or 0))
             result = max(earlier, key=lambda row: (row.key.scheduled_at, row.order), default=None)
             if result is None or result.outcome is not Outcome.SUCCESS:
-                return True
+                return not self._is_given_up(job, runs, skip)
         return False
 
+    def _find_failure(self, job: Job, runs: JobRuns) -> RunRecord | None:
+        """Return the last run if it was interrupted, or else the failure that makes the job fail."""
+        for last in filter(None, (part.last for part in (runs, *runs.nodes.values()))):
+            row = last.run if last.run.interrupted else last.judged if last.failing else None
+            if row is not None and not self._is_given_up(job, runs, row):
+                return row
+        return None
 
-def _find_failure(runs: JobRuns) -> RunRecord | None:
-    """Return the last run if it was interrupted, or else the failure that makes the job fail."""
-    for last in filter(None, (part.last for part in (runs, *runs.nodes.values()))):
-        if last.run.interrupted:
-            return last.run
-        if last.failing:
-            return last.judged
-    return None
+    def _is_given_up(self, job: Job, runs: JobRuns, row: RunRecord) -> bool:
+        """Return True if an operator has dismissed a row's occurrences, or those for which they were skipped."""
+        parents: dict[str, list[JobHistory]] = {job.name: []}
+        histories = {job.name: JobHistory(job, runs.nodes.get(row.node or "", runs).history, parents=parents[job.name])}
+        for name in (queue := [job.name] if row.outcome is Outcome.SKIPPED else []):
+            required = (each for scope in self._snapshot.scopes.get(name, ()) for each in scope.required)
+            for parent in filter(None, map(self._snapshot.jobs.get, required)):
+                if parent.name not in histories:
+                    rows = get_job_runs(self._snapshot, parent, self._node).history
+                    histories[parent.name] = JobHistory(parent, rows, parents=parents.setdefault(parent.name, []))
+                    queue.append(parent.name)
+                parents[name].append(histories[parent.name])
+        return histories[job.name].is_dismissed(row)
 
 
-def _find_missed(runs: JobRuns) -> RunRecord | None:
-    return next((part.missed for part in runs.nodes.values() or (runs,) if part.missed is not None), None)
+def _list_series(snapshot: HostSnapshot, job: Job, node: str | None, retried: int | None) -> list[_PlacedSeries]:
+    """Return a job's undone series on all nodes or on ``node``, oldest first. The time ``retried`` has not ended."""
+    by_node = (each for each in snapshot.undone.get(job.name, {}).items() if node is None or each[0] in (None, node))
+    found = [(place, each) for place, series in by_node for each in series if not each.first == each.last == retried]
+    return sorted(found, key=lambda pair: pair[1].first)
+
+
+def _describe_series(snapshot: HostSnapshot, advisor: RepairAdvisor, job: Job, undone: list[_PlacedSeries]) -> Json:
+    """Return a job's field ``undone`` for the result of ``_list_series``."""
+    items: list[Json] = []
+    for node, series in undone[:LISTED_SERIES]:
+        root = None if series.blocked_by is None else snapshot.jobs.get(series.blocked_by.job)
+        if root is not None or series.blocked_by is None:  # A reload may just have removed the ancestor.
+            history = JobHistory(job, (), node, parents=() if root is None else [JobHistory(root, (), node)])
+            items.append(describe_undone(advisor, history, series))
+    return {"count": sum(series.count for _, series in undone), "series": items}
 
 
 def _list_stopped_policies(snapshot: HostSnapshot) -> tuple[ClusterPolicy, ...]:

@@ -40,7 +40,8 @@ class RepairAdvisor:
         else:
             # A pause holds back a rerun, but not a manual run.
             action, options = "run" if job.name in self._snapshot.paused else "rerun", ["--scheduled-at", begin]
-            options += ["--force"] if series.may_have_run and action == "rerun" else []
+            needs_force = series.may_have_run if action == "rerun" else series.cause == "interrupted"
+            options += ["--force"] if needs_force else []
         address = None if history.node is None else self._addresses.get(history.node)
         options += [] if address is None else ["--url", address]
         words = [*options, "--", job.name] if job.name.startswith("-") else [job.name, *options]

@@ -1,4 +1,4 @@
-"""The endpoints that start a run, repeat an occurrence, and stop the daemon."""
+"""The endpoints that start a run, repeat or dismiss an occurrence, and stop the daemon."""
 
 from __future__ import annotations
 
@@ -15,13 +15,21 @@ from cronstable.api import (
     Json,
     OccurrenceStatus,
     RunFinished,
+    Series,
     Shutdown,
     Verdict,
     because,
 )
 from cronstable.builtin.web.documents.as_json import format_time
 from cronstable.builtin.web.endpoints.overlap import ON_OVERLAP, check_overlap
-from cronstable.builtin.web.endpoints.start_request import FORCE, KEY_HEADER, ON_REPEAT, parse_rerun, parse_start
+from cronstable.builtin.web.endpoints.start_request import (
+    FORCE,
+    KEY_HEADER,
+    ON_REPEAT,
+    parse_dismissal,
+    parse_rerun,
+    parse_start,
+)
 from cronstable.builtin.web.server.context import ApiContext
 from cronstable.builtin.web.server.event_log import EventLog
 from cronstable.builtin.web.server.responses import fail, respond_json
@@ -110,9 +118,24 @@ class ActionEndpoints:
             }
             for each in done.reruns
         ]
-        texts = {"refusal": done.message, "warning": _warn_of_repeats(done)}
+        texts: dict[str, Json] = {"refusal": done.message, "repeats": done.repeats, "warning": _warn_of_repeats(done)}
         notes = {name: text for name, text in texts.items() if text}
         return respond_json({"job": command.job, "dry_run": command.dry_run, "occurrences": occurrences, **notes})
+
+    @post("/jobs/{name}/dismiss", "Give up undone occurrences", "Dismissed", 400, 404, 409, 503, body="Dismiss")
+    async def _dismiss(self, request: web.Request) -> web.Response:
+        command = await parse_dismissal(request)
+        done = await self._context.run_command(request, command)
+        return respond_json(
+            {
+                "job": command.job,
+                "dry_run": command.dry_run,
+                "count": sum(each.count for each in done.dismissed),
+                "dismissed": [*map(_describe_dismissed, done.dismissed)],
+                "blocks": [*done.blocked],
+                **_add_warning({}, done),
+            }
+        )
 
     @post("/shutdown", "Stop the daemon as SIGTERM does", "ShuttingDown")
     async def _shut_down(self, request: web.Request) -> web.Response:
@@ -126,9 +149,14 @@ def _add_warning(overlap: dict[str, Json], done: Done) -> dict[str, Json]:
     return overlap | {"warning": text} if text else overlap
 
 
+def _describe_dismissed(series: Series) -> Json:
+    first, last = format_time(series.first), format_time(series.last)
+    return {"first": first, "last": last, "count": series.count, "cause": str(series.cause), "text": series.text}
+
+
 def _warn_of_repeats(done: Done) -> str | None:
     """Name the descendants that a rerun repeats although they have or may have succeeded."""
-    doubtful = (OccurrenceStatus.SUCCESS, OccurrenceStatus.UNKNOWN)
+    doubtful = (OccurrenceStatus.SUCCESS, OccurrenceStatus.UNKNOWN, OccurrenceStatus.INTERRUPTED)
     names = [*dict.fromkeys(each.job for each in done.reruns[1:] if each.status in doubtful)]
     return f"it also repeats work that has or may have succeeded: {', '.join(names)}" if names else None
 

@@ -101,7 +101,7 @@ class QueryEndpoints:
         waiting = admission.find_waiting(snapshot, node).get(job.name, ())
         entry |= admission.describe_admission(snapshot.scopes.get(job.name, ()), waiting)
         entry |= admission.describe_retry(admission.find_retries(snapshot, node).get(job.name))
-        entry |= HealthJudge(snapshot, node).judge(job).describe()
+        entry |= HealthJudge(snapshot, node).judge_in_detail(job).describe()
         return respond_json(entry | cluster_runs.describe_job_runs(job, runs, coverage))
 
     @get("/jobs/{name}/runs", "List a job's latest runs and skips", "Runs", 400, 404, query=(_LIMIT, NODE))

@@ -1,14 +1,15 @@
-"""Reads the idempotency key, the scheduled time and the parameters of a request to start or rerun a job."""
+"""Reads the idempotency key, the scheduled time and the parameters of a request to start, rerun or dismiss."""
 
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 from datetime import datetime
 from typing import Final
 
 from aiohttp import web
 
-from cronstable.api import Job, Json, RerunOccurrence, StartRun
+from cronstable.api import DismissOccurrences, Job, Json, RerunOccurrence, StartRun
 from cronstable.builtin.web.server.responses import fail, parse_flag
 from cronstable.builtin.web.server.routes import Query
 
@@ -47,17 +48,36 @@ def is_refused(request: web.Request, query: Query) -> bool:
 
 async def parse_rerun(request: web.Request) -> RerunOccurrence:
     """Return the command that a request describes, or fail with 400. A misspelt key must not repeat the wrong time."""
-    try:
-        body: Json = json.loads(await request.read() or b"{}")
-    except (ValueError, RecursionError):
-        body = None
-    if not isinstance(body, dict) or not body.keys() <= {"scheduledAt", "force", "dryRun"}:
-        fail(400, "the body must be a JSON object with no other keys than scheduledAt, force and dryRun")
+    body = await _read_object(request, ("scheduledAt", "force", "dryRun"))
     force, dry_run = body.get("force", False), body.get("dryRun", False)
     if not (isinstance(force, bool) and isinstance(dry_run, bool)):
         fail(400, "force and dryRun must be true or false")
     scheduled_at = _parse_time("scheduledAt", body.get("scheduledAt"))
     return RerunOccurrence(request.match_info["name"], scheduled_at, force, dry_run)
+
+
+async def parse_dismissal(request: web.Request) -> DismissOccurrences:
+    """Return the command that a request describes, or fail with 400."""
+    body = await _read_object(request, ("scheduledAt", "from", "to", "reason", "dryRun"))
+    at, first, last = (_parse_time(key, body.get(key)) for key in ("scheduledAt", "from", "to"))
+    if at is not None and first is last is None:
+        first = last = at
+    elif at is not None or first is None or last is None:
+        fail(400, "give either scheduledAt, or from and to")
+    reason, dry_run = body.get("reason", ""), body.get("dryRun", False)
+    if not (isinstance(reason, str) and isinstance(dry_run, bool)):
+        fail(400, "reason must be text, and dryRun true or false")
+    return DismissOccurrences(request.match_info["name"], first, last, reason, dry_run)
+
+
+async def _read_object(request: web.Request, keys: Sequence[str]) -> dict[str, Json]:
+    try:
+        body: Json = json.loads(await request.read() or b"{}")
+    except (ValueError, RecursionError):
+        body = None
+    if not isinstance(body, dict) or not body.keys() <= {*keys}:
+        fail(400, f"the body must be a JSON object with no other keys than {', '.join(keys[:-1])} and {keys[-1]}")
+    return body
 
 
 def _parse_key(request: web.Request) -> str | None:

@@ -48,7 +48,7 @@ class WorkFacts(Struct, frozen=True, omit_defaults=True):
 
     ``has_retry``: a retry waits. ``is_retrying``: one is active. ``is_open``: another run waits or is active.
     ``success``: the id of the run that has done the work. ``skip``: why an admission rule has skipped it.
-    ``unchecked``: what could not be found out, and why.
+    ``unchecked``: what could not be found out, and why. ``interrupted``: the id of a run that may have done the work.
     """
 
     at: EpochSeconds | None
@@ -58,10 +58,12 @@ class WorkFacts(Struct, frozen=True, omit_defaults=True):
     success: str | None = None
     skip: str | None = None
     unchecked: str | None = None
+    interrupted: str | None = None
 
     def merge(self, own: WorkFacts) -> WorkFacts:
         """Add to the leader's facts what only the asking node may know, which are its own runs."""
-        return replace(self, success=self.success or own.success, is_open=self.is_open or own.is_open)
+        success, interrupted = self.success or own.success, self.interrupted or own.interrupted
+        return replace(self, success=success, interrupted=interrupted, is_open=self.is_open or own.is_open)
 
 
 class UnfinishedWork(Struct, frozen=True):
@@ -81,6 +83,7 @@ class PastWork(Struct, frozen=True):
     skip: str | None  # why an admission rule has skipped it
     is_store_away: bool
     lacks_other_nodes: bool  # other nodes may have run the job, and this one cannot see their rows
+    interrupted: str | None  # the run that may have done the work, unless the job is safe to repeat
 
 
 def sum_up_work(request: AskHold, at: EpochSeconds, unfinished: UnfinishedWork, past: PastWork) -> WorkFacts:
@@ -98,6 +101,7 @@ def sum_up_work(request: AskHold, at: EpochSeconds, unfinished: UnfinishedWork, 
         success=success,
         skip=past.skip,
         unchecked=_explain_unchecked(unfinished, past),
+        interrupted=None if has_retry or request.takes_time else past.interrupted,
     )
 
 
@@ -123,6 +127,14 @@ def explain_repeat(found: WorkFacts) -> str | None:
     if found.is_retrying:
         return f"a retry of {_name(found)} is running"
     return f"another run for {_name(found)} waits or is running" if found.is_open else None
+
+
+def explain_interrupted(found: WorkFacts) -> str | None:
+    """Return the refusal of a manual run for a time whose run was interrupted, or None."""
+    if found.interrupted is None or found.success is not None:
+        return None
+    cause = f"run {found.interrupted} for {_name(found)} was interrupted, so it may have succeeded"
+    return f"not started: {cause}; check its work, and force the start if it is not done"
 
 
 def list_warnings(request: AskHold, found: WorkFacts, *, is_parent: bool) -> Iterator[str]:

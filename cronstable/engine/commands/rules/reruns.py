@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from graphlib import CycleError, TopologicalSorter
-from typing import Final
+from typing import Final, TypeAlias
 
 from cronstable.model.admission import JobRules, OccurrenceStatus
 from cronstable.model.clock import EpochSeconds
@@ -13,6 +13,8 @@ from cronstable.model.occurrence import format_scheduled_at
 
 MAX_RERUNS: Final = 200
 """The most occurrences that one command repeats."""
+
+_Occurrence: TypeAlias = tuple[str, EpochSeconds, OccurrenceStatus]
 
 
 def list_occurrences(
@@ -52,17 +54,27 @@ def _list_times(job: Job, first: EpochSeconds, last: EpochSeconds) -> Sequence[E
     return () if newest is None or newest < first else (newest,)
 
 
-def explain_refusal(statuses: Sequence[tuple[str, EpochSeconds, OccurrenceStatus]], *, force: bool) -> str | None:
+def needs_force(job: Job, status: OccurrenceStatus) -> bool:
+    """Return True if an occurrence has or may have succeeded, and the job is not known to be safe to repeat."""
+    if status is OccurrenceStatus.INTERRUPTED:
+        return not job.options.rerun_unfinished
+    return status in (OccurrenceStatus.SUCCESS, OccurrenceStatus.UNKNOWN)
+
+
+def explain_refusal(job: Job, statuses: Sequence[_Occurrence], *, force: bool) -> str | None:
     """Return why these occurrences may not be repeated, or None. The one that the operator named comes first."""
     for name, at, status in statuses:
         if status is OccurrenceStatus.PENDING:
             return explain_pending(name, at)
     name, at, status = statuses[0]
-    if force or status not in (OccurrenceStatus.SUCCESS, OccurrenceStatus.UNKNOWN):
+    if force or not needs_force(job, status):
         return None
+    if status is OccurrenceStatus.INTERRUPTED:
+        remedy = "check its work, and force the rerun (--force) if it is not done"
+        return f"{name} for {format_scheduled_at(at)} was interrupted, so it may have succeeded; {remedy}"
     left = [each for each in statuses[1:] if each[2] is not OccurrenceStatus.SUCCESS]
     if status is OccurrenceStatus.SUCCESS and left:
-        parent, child = (f"{job} for {format_scheduled_at(time)}" for job, time, _ in (statuses[0], left[0]))
+        parent, child = (f"{each} for {format_scheduled_at(time)}" for each, time, _ in (statuses[0], left[0]))
         return f"{parent} has succeeded, but {child} has not; name that job, or force the rerun"
     fact = "has succeeded" if status is OccurrenceStatus.SUCCESS else "has no known result, so it may have succeeded"
     manual = "" if status is OccurrenceStatus.SUCCESS else "; if the run that failed was manual, use `cronstable run`"

@@ -13,7 +13,7 @@ from msgspec import Struct
 from cronstable.engine.journal.rules.row_order import order_stored
 from cronstable.engine.peers.rules.fates import list_known
 from cronstable.model.cluster_runs import JobRuns
-from cronstable.model.decision import ELECTION_SKIPS
+from cronstable.model.decision import ELECTION_SKIPS, Reason
 from cronstable.model.results import LastRun, get_failed_time, outdates, update_last_run
 from cronstable.model.runs import LiveRun, Outcome, RunRecord, merge_rows
 
@@ -139,7 +139,9 @@ def _find_missed(rows: Sequence[RunRecord]) -> RunRecord | None:
         return None
     last = missed.skipped_until or missed.key.scheduled_at or 0
     for row in rows:
-        is_later = row.order > missed.order or (row.key.nominal_time or 0) >= last
+        # A late run for an older time says nothing about the missed one, unless a wrong clock has dated that.
+        is_older = (row.key.scheduled_at or last) < (missed.key.scheduled_at or 0) <= row.finished_at
+        is_later = (row.order > missed.order and not is_older) or (row.key.nominal_time or 0) >= last
         if row.outcome is Outcome.SUCCESS and is_later and outdates(row.key, get_failed_time(missed.key)):
             return None
     return missed
@@ -187,8 +189,9 @@ def _drop_election_skips(rows: Sequence[RunRecord], active: Sequence[tuple[str, 
 def _drop_covered_skips(rows: Sequence[RunRecord]) -> tuple[RunRecord, ...]:
     """Remove the skips of occurrences that another node ran. A gap row covers other occurrences too."""
     ran = {row.key.scheduled_at: row.node for row in rows if row.key.run_id and row.key.scheduled_at is not None}
-    return tuple(
-        row
-        for row in rows
-        if row.key.run_id or row.occurrences > 1 or ran.get(row.key.scheduled_at or 0, row.node) == row.node
-    )
+
+    def is_covered(row: RunRecord) -> bool:
+        is_single_skip = not row.key.run_id and row.occurrences == 1 and row.skip_reason != Reason.DISMISSED
+        return is_single_skip and ran.get(row.key.scheduled_at or 0, row.node) != row.node
+
+    return tuple(row for row in rows if not is_covered(row))

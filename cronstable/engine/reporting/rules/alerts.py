@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, Final, Literal
 
 from msgspec import Struct
@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
 from cronstable.model.results import get_failed_time, outdates
-from cronstable.model.runs import RunKey, RunRecord
+from cronstable.model.runs import RunRecord
 
 REPEAT_AFTER: Final[Seconds] = 86_400.0
 RESEND_DELAY: Final[Seconds] = 300.0
@@ -53,6 +53,7 @@ class Incident(Struct, frozen=True, rename="camel"):
     ``undelivered``: the reporters that have not confirmed that message. ``messages``: the number of messages so far.
     ``gaps``: the first time, the reason and the count of the latest rows of missed runs, to recognise a repeated one.
     ``failed_time``: which success ends the streak. See ``outdates``.
+    ``waits_for_repair``: a success has ended the streak, but occurrences are still undone.
     """
 
     job: str
@@ -68,11 +69,22 @@ class Incident(Struct, frozen=True, rename="camel"):
     undelivered: tuple[str, ...] = ()
     gaps: tuple[tuple[int | None, str | None, int], ...] = ()
     failed_time: int | None = None
+    waits_for_repair: bool = False
+
+    @property
+    def is_failing(self) -> bool:
+        """True until a success ends the streak."""
+        return self.kind != "recovered" and not self.waits_for_repair
+
+    @property
+    def is_open(self) -> bool:
+        """True if the job is failing, or has occurrences that wait for a repair."""
+        return self.kind != "recovered" or self.waits_for_repair
 
     @property
     def closed(self) -> bool:
         """True if the job has recovered and no message is left to deliver."""
-        return self.kind == "recovered" and (not self.undelivered or self.resends >= MAX_RESENDS)
+        return not self.is_open and (not self.undelivered or self.resends >= MAX_RESENDS)
 
     @property
     def transmission(self) -> tuple[float, int, int]:
@@ -91,40 +103,63 @@ def add_failure(
     return send_if_due(incident, policy, now)
 
 
-def add_missed(
-    incident: Incident, record: RunRecord, run: Mapping[str, Json], new: int, policy: AlertPolicy, now: float
-) -> Incident:
-    """Count missed runs as failures that no retry follows. This node has not seen ``new`` of them before."""
-    gap = (record.key.scheduled_at, record.skip_reason)
-    counted = max((count for *known, count in incident.gaps if tuple(known) == gap), default=0)
-    if (new := min(new, record.occurrences - counted)) > 0:
-        gaps = (*incident.gaps, (*gap, record.occurrences))[-GAPS_KEPT:]
-        incident = replace(incident, run=run, streak=incident.streak + new, gaps=gaps)
+class MissedRow(Struct, frozen=True):
+    """A row of missed runs, also as it is stored. This node has not seen ``new`` of its occurrences before."""
+
+    record: RunRecord
+    stored: Mapping[str, Json]
+    new: int
+
+
+def add_missed(incident: Incident, rows: Iterable[MissedRow], policy: AlertPolicy, now: float) -> Incident:
+    """Count missed runs as failures that no retry follows. One message covers all the rows."""
+    for row in rows:
+        record = row.record
+        gap = (record.key.scheduled_at, record.skip_reason)
+        counted = max((count for *known, count in incident.gaps if tuple(known) == gap), default=0)
+        incident = note_failed_time(incident, record)
+        if (new := min(row.new, record.occurrences - counted)) > 0:
+            gaps = (*incident.gaps, (*gap, record.occurrences))[-GAPS_KEPT:]
+            incident = replace(incident, run=row.stored, streak=incident.streak + new, gaps=gaps)
     if incident.kind is None:
         return _send(replace(incident, kind="failing"), policy, now)
     return send_if_due(incident, policy, now)
 
 
-def note_failed_time(incident: Incident, failed: RunKey) -> Incident:
-    """Have the streak wait for a success that outdates this run, unless it waits for a broader one."""
-    return (
-        replace(incident, failed_time=get_failed_time(failed)) if outdates(failed, incident.failed_time) else incident
-    )
-
-
-def add_success(incident: Incident, run: Mapping[str, Json], policy: AlertPolicy, now: float) -> Incident:
-    """End the streak. A streak that caused no alert ends without a message."""
-    if incident.kind == "recovered":
+def note_failed_time(incident: Incident, failed: RunRecord) -> Incident:
+    """Have the streak wait for a success that outdates this row, unless it waits for a broader one."""
+    if not outdates(failed.key, incident.failed_time) or _is_for_older_time(failed, incident):
         return incident
-    recovered = replace(incident, kind="recovered", run=run)
-    return recovered if incident.kind is None else _send(recovered, policy, now)
+    return replace(incident, failed_time=failed.skipped_until or get_failed_time(failed.key))
+
+
+def ends_streak(incident: Incident, success: RunRecord, *, needs_time: bool) -> bool:
+    """Return True if a success ends the streak. With ``needs_time``, a failed occurrence needs a run with a time."""
+    if not incident.is_failing or (needs_time and incident.failed_time and success.key.nominal_time is None):
+        return False
+    return outdates(success.key, incident.failed_time) and not _is_for_older_time(success, incident)
+
+
+def _is_for_older_time(row: RunRecord, incident: Incident) -> bool:
+    """A failed time that is later than the row's end comes from a wrong clock, and does not count."""
+    at = row.skipped_until or row.key.scheduled_at
+    return at is not None and at < (incident.failed_time or 0) <= row.finished_at
+
+
+def add_recovery(
+    incident: Incident, run: Mapping[str, Any], policy: AlertPolicy, now: float, *, has_undone: bool
+) -> Incident:
+    """End the streak or the wait for a repair. A streak that caused no alert ends without a message."""
+    if incident.kind is None:
+        return replace(incident, kind="recovered", run=run)
+    return _send(replace(incident, kind="recovered", run=run, waits_for_repair=has_undone), policy, now)
 
 
 def send_if_due(incident: Incident, policy: AlertPolicy, now: float) -> Incident:
     """Send a reminder, or resend an undelivered message, if its time has come."""
     # A clock that was set back a long way must not silence the reminders.
     waited = abs(now - incident.sent_at)
-    if incident.kind in ("failing", "reminder") and 0 < policy.repeat_after <= waited:
+    if incident.kind is not None and incident.is_open and 0 < policy.repeat_after <= waited:
         return _send(replace(incident, kind="reminder"), policy, now)
     if incident.undelivered and incident.resends < MAX_RESENDS and waited >= RESEND_DELAY * 2**incident.resends:
         return replace(incident, resends=incident.resends + 1)

@@ -10,8 +10,9 @@ from click.testing import CliRunner
 
 from cronstable.builtin.web.documents import planning
 from cronstable.builtin.web.documents.as_json import describe_key, describe_runs, format_time
-from cronstable.cli.remote import backfill, node_options
+from cronstable.cli.remote import node_options
 from cronstable.cli.remote.client import ConnectionLost, ErrorResponse
+from cronstable.cli.remote.repair import backfill
 from cronstable.cli.remote.run import run_command
 from cronstable.cron.expression import Schedule
 from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
@@ -30,6 +31,7 @@ class FakeNode:
         self.time, self.schedule = START + 10.5 * HOUR, Schedule.parse("0 * * * *", job_name="a", zone=UTC)
         self.entry = {"enabled": True, "timezone": "UTC", "params": [{"name": "R", "default": "eu"}]}
         self.state, self.keys = {"open": True, "topology": "shared", "max_runs_per_job": 1000}, {}
+        self.forced = []
         self.rows, self.runs, self.by_key, self.starts, self.drained_at = [], [], {}, [], None
         self.failing, self.retries, self.lost_answers, self.most_at_once, self.interrupt_at = set(), False, 0, 0, None
 
@@ -81,6 +83,7 @@ class FakeNode:
         return [{"name": "a", **self.entry}]
 
     def post(self, path, body=None, key=None):
+        self.forced += [body["scheduledAt"]] * ("force=true" in path)
         duplicate = key in self.by_key
         if not duplicate:
             at, run_id = int(datetime.fromisoformat(body["scheduledAt"]).timestamp()), f"new{len(self.starts)}"
@@ -119,6 +122,18 @@ def test_only_occurrences_without_a_success_run_oldest_first_and_one_at_a_time(n
     assert (fill().return_value, node.starts, node.most_at_once) == (0, [1, 2, 3, 5], 1)
     assert (fill("-p", "R=eu").return_value, len(node.starts)) == (0, 4)
     assert (fill("-p", "R=us").return_value, node.starts[4:]) == (0, [0, 1, 2, 3, 4])
+
+
+@pytest.mark.parametrize("is_safe", [False, True])
+def test_an_interrupted_time_needs_force_unless_the_job_is_safe_to_repeat(node, is_safe):
+    node.keys = {"onUnfinishedClaim": "rerun"} if is_safe else {}
+    node.add_row(0, "failure")
+    node.add_row(1, "unknown", fail_reason="interrupted")
+    result = fill(last="01:00")
+    assert (result.return_value, node.starts) == ((0, [0, 1]) if is_safe else (1, [0]))
+    assert ("an interrupted run may have succeeded" in result.stderr) != is_safe
+    assert (fill("--force", last="01:00").return_value, node.starts) == (0, [0, 1])
+    assert node.forced == ([] if is_safe else ["2027-01-15T01:00:00Z"])
 
 
 @pytest.mark.parametrize(("options", "first"), [((), [0, 1, 2]), (("--keep-going",), [0, 1, 2, 3, 4, 5])])
@@ -273,3 +288,10 @@ def test_what_it_cannot_do_is_refused_before_any_start(node, state, options, mes
 def test_run_starts_a_past_time_as_often_as_it_is_asked(node, options, starts, message):
     results = [CliRunner().invoke(run_command, ["a", "--scheduled-at", *options]) for _ in range(2)]
     assert (node.starts, message in results[0].output) == (starts, True)
+
+
+def test_a_terminal_is_pointed_to_the_repair_before_a_run_without_a_time(node, monkeypatch):
+    monkeypatch.setattr("cronstable.cli.remote.run.can_ask", lambda: True)
+    node.entry["undone"] = {"count": 1, "series": [{"repair": {"command": "cronstable rerun a"}}]}
+    result = CliRunner().invoke(run_command, ["a"], input="n\n")
+    assert (result.exit_code, node.starts, "To repair it: cronstable rerun a" in result.stderr) == (1, [], True)

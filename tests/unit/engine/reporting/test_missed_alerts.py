@@ -5,10 +5,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from cronstable.api import Outcome, RunKey, RunRecord, template_variables
+from cronstable.api import Outcome, Pause, RunKey, RunRecord, template_variables
+from cronstable.config.crontabs.lines import CrontabLines
 from cronstable.engine.journal.recent_runs import RecentRuns
 from cronstable.engine.reporting.metrics import MetricsCollector
-from cronstable.engine.reporting.rules.alerts import AlertPolicy, Incident, add_missed
+from cronstable.engine.reporting.rules.alerts import AlertPolicy, Incident, MissedRow, add_missed
 from cronstable.engine.state.rules.records import decode, encode
 from cronstable.testing.clock import VirtualClock
 from tests.daemons import DUE, REPORT, Fleet, virtual
@@ -53,7 +54,7 @@ def test_a_gap_that_another_leader_repeats_counts_only_its_new_occurrences():
     incident, policy = Incident("job", {}, DUE, DUE), AlertPolicy({}, 0.0, 3, True)
     for first, count, streak in ((DUE, 4, 4), (DUE + 600, 1, 5), (DUE, 4, 5), (DUE, 6, 7)):
         row = RunRecord(RunKey("", "job", first), Outcome.SKIPPED, None, None, DUE, None, skipped_count=count)
-        incident = add_missed(incident, row, {}, count, policy, DUE)
+        incident = add_missed(incident, [MissedRow(row, {}, count)], policy, DUE)
         assert (incident.streak, incident.kind, incident.messages) == (streak, "failing", 1)
 
 
@@ -82,7 +83,7 @@ async def test_an_incident_from_a_fast_clock_does_not_outrank_a_later_recovery()
 
 def test_a_repeated_gap_adds_only_its_new_occurrences_to_the_counts():
     clock, job = VirtualClock(wall=DUE), SimpleNamespace(name="job")
-    current = SimpleNamespace(node="a", jobs={})
+    current = SimpleNamespace(node="a", jobs={}, lines=CrontabLines())
     recent = RecentRuns(clock, current)
     metrics = MetricsCollector(current=current, recent=recent, clock=clock)
     for count, total in ((4, 4), (4, 4), (6, 6), (5, 6)):
@@ -92,3 +93,18 @@ def test_a_repeated_gap_adds_only_its_new_occurrences_to_the_counts():
         assert metrics.get_jobs()["job"].missed == total
         assert [row.skipped_count for row in recent.get_history()["job"]] == [total]
         assert [counts[-1] for _, counts in recent.get_daily_counts()["job"].quarters(DUE)] == [total]
+
+
+@virtual
+async def test_the_rows_of_one_outage_cause_one_alert_that_counts_them_all():
+    job = {"name": "job", "command": "true", "schedule": "* * * * *", "alert": {"onMissed": True, **REPORT}}
+    async with Fleet(job, state="local").running() as fleet:
+        node = await fleet.start()
+        await fleet.wait_until(10)
+        # The pause divides the outage into two rows of missed runs.
+        await node.do(Pause("job", DUE + 150, since=DUE + 100))
+        await node.stop()
+        await fleet.wait_until(250)
+        node = await fleet.start(wait=20)
+        assert [row.occurrences for row in node.get_rows() if row.missed] == [1, 2]
+        assert [template_variables(each)["subject"] for each in fleet.messages] == ["Cron job 'job' missed 3 runs"]

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from datetime import UTC
 from itertools import pairwise
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import anyio
 import pytest
@@ -46,7 +47,7 @@ INFO = PluginInfo(name="post", distribution="acme-post", version="1.0", module="
 
 
 def configure(notify: Json) -> SimpleNamespace:
-    return SimpleNamespace(jobs=(), rules=NO_RULES, sections={} if notify is None else {"notify": notify})
+    return SimpleNamespace(jobs=(), cluster=None, rules=NO_RULES, sections={} if notify is None else {"notify": notify})
 
 
 @dataclass
@@ -123,6 +124,7 @@ def world(body: Callable[[World], Awaitable[None]]) -> World:
 
         tasks = anyio.create_task_group()
         reports = Reports(
+            undone=Mock(list_for_alert=lambda job: ()),
             tasks=tasks,
             current=current,
             notifiers={"post": Provided(backend, INFO), "fax": Provided(other, INFO)},
@@ -290,6 +292,7 @@ def test_a_notifier_can_set_its_own_timeout() -> None:
         backend = Provided(NotifierBackend(name="post", factory="m:f"), INFO)
         tasks = anyio.create_task_group()
         reports = Reports(
+            undone=Mock(list_for_alert=lambda job: ()),
             tasks=tasks,
             current=Current(configure(None), "host-1"),
             notifiers={"post": backend},
@@ -319,6 +322,7 @@ def test_an_exception_in_longest_send_loses_only_that_message() -> None:
         backend = Provided(NotifierBackend(name="post", factory="m:f"), INFO)
         tasks = anyio.create_task_group()
         reports = Reports(
+            undone=Mock(list_for_alert=lambda job: ()),
             tasks=tasks,
             current=Current(configure(None), "host-1"),
             notifiers={"post": backend},

@@ -2,11 +2,12 @@
 
 import pytest
 
-from cronstable.api import InvalidSettings, Refused, RerunOccurrence, StartRun
+from cronstable.api import DismissOccurrences, InvalidSettings, Refused, RerunOccurrence, StartRun
 from cronstable.builtin.web.settings import parse
 
 pytestmark = pytest.mark.anyio
 
+ISO = '"2027-01-15T08:00:00Z"'
 AT = 1_800_000_000
 
 
@@ -50,6 +51,12 @@ async def test_a_request_becomes_a_command_or_is_refused(serve, host, make_job, 
         ("rerun", '{"scheduledAt": "02:30"}', None),
         ("rerun", "[]", None),
         ("rerun", "{", None),
+        ("dismiss", f'{{"scheduledAt": {ISO}, "reason": "x"}}', DismissOccurrences("a", AT, AT, "x")),
+        ("dismiss", f'{{"from": {ISO}, "to": {ISO}, "dryRun": true}}', DismissOccurrences("a", AT, AT, "", True)),
+        ("dismiss", f'{{"from": {ISO}, "reason": "x"}}', None),
+        ("dismiss", f'{{"scheduledAt": {ISO}, "from": {ISO}, "to": {ISO}, "reason": "x"}}', None),
+        ("dismiss", f'{{"scheduledAt": {ISO}, "reason": 1}}', None),
+        ("dismiss", '{"reason": "x"}', None),
     ],
 )
 async def test_forcing_and_rerunning_take_only_exact_requests(serve, host, make_job, path, body, command):

@@ -11,9 +11,9 @@ from typing import Final
 
 from msgspec import Struct
 
-from cronstable.cli.remote.backfill_driver import MAX_ROWS, fetch_rows
-from cronstable.cli.remote.backfill_rules import Row, SeenRuns, find_covered
 from cronstable.cli.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_rows
+from cronstable.cli.remote.repair.backfill_driver import MAX_ROWS, fetch_rows
+from cronstable.cli.remote.repair.backfill_rules import Row, SeenRuns, find_covered
 from cronstable.cli.remote.start_options import LAST_TIME, list_occurrences, read_param_options
 from cronstable.cli.remote.time_of_day import get_job_zone
 from cronstable.cli.terminal import sanitize
@@ -44,11 +44,18 @@ class Left(Struct, frozen=True):
     """The times of a range that have not succeeded, and that no parent's success has made needless.
 
     ``covered``: they have succeeded under an earlier schedule. ``blocked``: each with a parent that has not succeeded.
+    ``interrupted``: their last run may have succeeded.
     """
 
     todo: list[EpochSeconds]
     covered: list[EpochSeconds]
     blocked: dict[EpochSeconds, str]
+    interrupted: list[EpochSeconds]
+
+    @property
+    def count(self) -> int:
+        """The number of times that are not known to be done."""
+        return len(self.todo) + len(self.blocked) + len(self.interrupted)
 
 
 class Planner:
@@ -115,7 +122,13 @@ class Planner:
                 blocked.setdefault(at, f"its parent {name} has not {'failed' if when == 'failure' else 'succeeded'}")
         blocked = {at: why for at, why in sorted(blocked.items()) if at not in needless}
         todo = [at for at in open_times if at not in blocked and at not in needless]
-        return Left(todo, sorted(covered), blocked)
+        interrupted = self._find_interrupted(job, todo)
+        return Left([at for at in todo if at not in interrupted], sorted(covered), blocked, sorted(interrupted))
+
+    def _find_interrupted(self, job: PastRuns, times: Sequence[EpochSeconds]) -> set[EpochSeconds]:
+        """Return the times that only ``force`` repeats."""
+        is_allowed = self._force or job.keys.get("onUnfinishedClaim") == "rerun"
+        return set() if is_allowed else set(filter(job.evidence.is_interrupted, times))
 
     def _check_parent(
         self, name: str, when: str, times: Sequence[EpochSeconds]

@@ -142,6 +142,10 @@ class SeenRuns:
         """Return the run that says how the occurrence has ended."""
         return find_result(self._rows.get(at, {}).values(), at, self.params, self._defaults)
 
+    def is_interrupted(self, at: EpochSeconds) -> bool:
+        """Return True if the occurrence's last run has no known result, so that it may have succeeded."""
+        return at in self._latest and self._latest[at].row.get("outcome") == Outcome.UNKNOWN
+
     def list_times(self) -> Iterable[EpochSeconds]:
         """Return the times that have a finished run."""
         return self._rows

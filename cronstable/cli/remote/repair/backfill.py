@@ -12,11 +12,11 @@ import click
 from msgspec import Struct
 
 from cronstable.cli.registry import FAILED, OK
-from cronstable.cli.remote.backfill_driver import Backfill, BackfillPlan, Event, Step
-from cronstable.cli.remote.backfill_plan import MAX_OCCURRENCES, Left, PastRuns, Planner
-from cronstable.cli.remote.backfill_rules import Row, SeenRuns, find_beginning, find_horizon
 from cronstable.cli.remote.client import NodeClient, NodeError, build_job_path
 from cronstable.cli.remote.node_options import EPILOG, JOB, node_options
+from cronstable.cli.remote.repair.backfill_driver import Backfill, BackfillPlan, Event, Step
+from cronstable.cli.remote.repair.backfill_plan import MAX_OCCURRENCES, Left, PastRuns, Planner
+from cronstable.cli.remote.repair.backfill_rules import Row, SeenRuns, find_beginning, find_horizon
 from cronstable.cli.remote.start_options import check_params, list_occurrences, param_option, read_node_time
 from cronstable.cli.remote.time_of_day import get_job_zone, parse_moment
 from cronstable.cli.schedule_tools import format_rfc3339
@@ -84,8 +84,8 @@ def backfill_command(
     T is a time such as 2026-11-30T02:30:00Z, a date, or 02:30 for today. The last two are in the job's time zone. The
     range may hold 5,000 occurrences. The same command continues after a failure or Ctrl-C. It needs a state store.
 
-    Without --force, it leaves out a time whose parent has not succeeded, and one that has succeeded under an earlier
-    schedule. It starts no run on a drained node.
+    Without --force, it leaves out a time whose parent has not succeeded, one whose run was interrupted, and one that
+    has succeeded under an earlier schedule. It starts no run on a drained node.
 
     \b
     cronstable backfill export --from 2026-11-01 --to 2026-11-30 --dry-run
@@ -108,9 +108,9 @@ def backfill_command(
             codes.append(_fill(node, planner, planner.read(child), due, options, timer, checks_parents=True))
             continue
         left = planner.find_left(planner.read(child), due, checks_parents=True)
-        if count := len(left.todo) + len(left.blocked):
+        if left.count:
             remedy = "backfill it in shorter ranges" if with_children else "--with-children runs them"
-            _note(f"{child} comes after {job}, and has {_count(count)} left; {remedy}")
+            _note(f"{child} comes after {job}, and has {_count(left.count)} left; {remedy}")
             codes += [FAILED] if with_children else []
     return INTERRUPTED if INTERRUPTED in codes else OK if set(codes) == {OK} else FAILED
 
@@ -131,10 +131,10 @@ def _fill(
     todo, horizon, beginning = left.todo, find_horizon(rows, kept), find_beginning(rows)
     if not options.force and (unknown := [at for at in todo if at <= horizon or at < beginning]):
         raise click.ClickException(_explain_too_old(unknown, kept if unknown[0] <= horizon else None))
-    succeeded, count = sum(evidence.get_success(at) is not None for at in times), len(todo) + len(left.blocked)
-    _note(f"{job}: {_count(len(times))} in the range, {succeeded} succeeded, {count} left")
+    succeeded = sum(evidence.get_success(at) is not None for at in times)
+    _note(f"{job}: {_count(len(times))} in the range, {succeeded} succeeded, {left.count} left")
     _explain_left_out(left, can_force=not options.force)
-    code = FAILED if left.blocked and not options.dry_run else OK
+    code = FAILED if left.count > len(todo) and not options.dry_run else OK
     if not todo:
         return code
     if times[0] <= find_horizon(rows, kept, len(todo)):
@@ -155,7 +155,9 @@ def _fill(
         return code
     if history.entry.get("enabled") is False:
         raise NodeError(f"{node.label}: the job is disabled")
-    plan = BackfillPlan(job, parallel, policy != "Allow", options.keep_going, horizon, "clusterPolicy" in history.entry)
+    forced = frozenset(filter(evidence.is_interrupted, todo) if options.force else ())
+    can_drain = "clusterPolicy" in history.entry
+    plan = BackfillPlan(job, parallel, policy != "Allow", options.keep_going, horizon, can_drain, forced)
     return _execute(job, Backfill(node, plan, evidence, timer), todo) or code
 
 
@@ -164,6 +166,11 @@ def _explain_left_out(left: Left, *, can_force: bool) -> None:
         _warn(
             f"{_name_times(left.covered)} left out, because the job has succeeded at other times in the same periods, "
             "as under an earlier schedule or zone; --force runs them"
+        )
+    if left.interrupted:
+        _warn(
+            f"{_name_times(left.interrupted)} left out, because an interrupted run may have succeeded; "
+            "check its work, and use --force if it is not done"
         )
     for why in dict.fromkeys(left.blocked.values()):
         times = [at for at, each in left.blocked.items() if each == why]

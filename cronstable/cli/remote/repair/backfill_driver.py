@@ -11,8 +11,8 @@ from typing import Final, Protocol, TypeVar
 
 from msgspec import Struct
 
-from cronstable.cli.remote.backfill_rules import SETTLE_TIME, Row, Run, SeenRuns
 from cronstable.cli.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_rows
+from cronstable.cli.remote.repair.backfill_rules import SETTLE_TIME, Row, Run, SeenRuns
 from cronstable.cli.schedule_tools import format_rfc3339
 from cronstable.cli.terminal import format_duration
 from cronstable.model.clock import EpochSeconds, Seconds
@@ -66,7 +66,10 @@ class Event(Struct, frozen=True):
 
 
 class BackfillPlan(Struct, frozen=True):
-    """How to run ``job``. ``exclusive``: start only while it is idle. ``horizon``: see ``find_horizon``."""
+    """How to run ``job``. ``exclusive``: start only while it is idle. ``horizon``: see ``find_horizon``.
+
+    ``forced``: the times that are started although their run was interrupted.
+    """
 
     job: str
     parallel: int
@@ -74,6 +77,7 @@ class BackfillPlan(Struct, frozen=True):
     keep_going: bool
     horizon: float
     can_drain: bool
+    forced: frozenset[EpochSeconds]
 
 
 class _Flight(Struct):
@@ -166,7 +170,8 @@ class Backfill:
         if self._plan.can_drain and (node := self._insist(self._find_drained)[0]) is not None:
             return Event(at, Step.STOPPED, f"not started, because {node} is drained; continue on another node")
         body: dict[str, Json] = {"scheduledAt": format_rfc3339(at), "params": dict(self._evidence.values)}
-        path = build_job_path(self._plan.job, "/start?onOverlap=refuse&onRepeat=refuse")
+        force = "&force=true" if at in self._plan.forced else ""
+        path = build_job_path(self._plan.job, f"/start?onOverlap=refuse&onRepeat=refuse{force}")
         try:
             answer, is_repeated = self._insist(partial(self._node.post, path, body, self._evidence.make_key(at)))
         except ErrorResponse as error:

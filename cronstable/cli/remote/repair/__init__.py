@@ -1,0 +1,1 @@
+"""The commands that repeat occurrences or give them up."""

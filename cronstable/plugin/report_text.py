@@ -1,0 +1,178 @@
+"""Writes the subject and the text of a job's report. Times are in the job's zone, as commands read them."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable, Iterator
+from datetime import UTC, datetime, tzinfo
+from typing import Final, TypeAlias
+
+from cronstable.model.account import Series
+from cronstable.model.decision import STUCK, UNSTORED, Reason, because
+from cronstable.model.hooks import Alert
+from cronstable.model.printable import format_count
+from cronstable.model.runs import INTERRUPTED, Outcome, RunRecord, Trigger
+from cronstable.plugin.contract.notifier import Report
+
+NAMED_JOBS: Final = 10
+NAMED_SERIES: Final = 5
+MAX_ERROR_LENGTH: Final = 300
+_EVENT_PHRASES: Final = {
+    "onSuccess": "succeeded",
+    "onFailure": "failed",
+    "onPermanentFailure": "failed for good",
+    "onLate": "is late",
+}
+_LOST_NODE_TEXTS: Final = {
+    INTERRUPTED: "interrupted: its node went down, and the run has no known result",
+    f"{INTERRUPTED}: may have started": "interrupted: its node went down, and the run may have started",
+}
+
+_Line: TypeAlias = tuple[str, str]
+"""A label and its text. A line without text is left out."""
+
+
+def format_subject(report: Report) -> str:
+    """Return what has happened to the job, in one line."""
+    if report.record.skip_reason == UNSTORED:
+        phrase = "may run twice"
+    else:
+        phrase = _EVENT_PHRASES[report.event] if report.alert is None else _name_alert(report.record, report.alert)
+    return f"Cron job '{report.job.name}' {phrase}"
+
+
+def _name_alert(record: RunRecord, alert: Alert) -> str:
+    if alert.undone:
+        left = _count_undone(alert)
+        return f"runs again, but {left}" if alert.kind == "recovered" else f"still needs a repair: {left}"
+    if alert.kind == "recovered":
+        return "has recovered" if record.skip_reason != Reason.DISMISSED else "needs no repair any more"
+    is_first = alert.kind == "failing"
+    if record.skip_reason == STUCK:
+        return "is stuck" if is_first else "has not succeeded since it got stuck"
+    if record.outcome is Outcome.SKIPPED:
+        runs = format_count(max(record.occurrences, alert.streak), "run")
+        return f"missed {runs}" if is_first else "has not succeeded since it missed a run"
+    if record.interrupted:
+        return "was interrupted" if is_first else "has not succeeded since it was interrupted"
+    return "is failing" if is_first else "is still failing"
+
+
+def _count_undone(alert: Alert) -> str:
+    count = sum(each.count for each in alert.undone)
+    return f"{format_count(count, 'occurrence')} {'is' if count == 1 else 'are'} not done"
+
+
+def describe_missed(record: RunRecord, zone: tzinfo | None = UTC) -> str:
+    """Return the reason of an alert about a skip."""
+    if record.skip_reason == STUCK:
+        return record.skip_detail or STUCK
+    first, last = (_format_time(at, zone) for at in (record.key.scheduled_at, record.skipped_until))
+    due = f"at {first}" if last in ("", first) else f"from {first} to {last}"
+    runs, reason = format_count(record.occurrences, "run"), record.skip_reason
+    return f"missed {runs}, due {due}: {because(reason or '', record.skip_detail)} ({reason})"
+
+
+def format_message(report: Report, reason: str, stdout: str | None, stderr: str | None) -> str:
+    """Return the report as text. A success without output gives an empty string, which suppresses the mail."""
+    if report.alert is not None and (report.alert.undone or report.alert.kind == "recovered"):
+        return _format_recovery(report, report.alert) + "\n"
+    streams = [f"{name}:\n{text.rstrip()}" for name, text in (("stderr", stderr), ("stdout", stdout)) if text]
+    if report.event == "onSuccess" and not streams:
+        return ""
+    lines = [*_list_cause(report, reason, stderr), *_list_place(report)]
+    if report.record.skip_reason == UNSTORED:
+        lines += [("run", report.record.key.run_id), ("details", report.url or "")]
+    else:
+        lines += [*_list_advice(report), ("details", report.url or ""), *_list_streak(report), *_list_run(report)]
+    return "\n\n".join([_join_lines(lines), *streams]) + "\n"
+
+
+def _list_cause(report: Report, reason: str, stderr: str | None) -> Iterator[_Line]:
+    record = report.record
+    if report.alert is not None and record.missed:
+        reason = describe_missed(record, report.job.schedule.zone)
+    yield "reason", _LOST_NODE_TEXTS.get(reason, reason)
+    if record.outcome is Outcome.FAILURE and stderr:
+        yield "error", stderr.rstrip().rpartition("\n")[2].strip()[:MAX_ERROR_LENGTH]
+
+
+def _list_place(report: Report) -> Iterator[_Line]:
+    job, node = report.job, report.record.node or report.node
+    yield "job", job.name
+    yield "description", " ".join(job.options.description.split())
+    yield "scheduled for", _format_time(report.record.key.nominal_time, job.schedule.zone)
+    yield "node", node
+    # The machine that sends the report need not be the one that ran the job.
+    if report.host != node and report.node in ("", node):
+        yield "host", report.host
+
+
+def _list_advice(report: Report) -> Iterator[_Line]:
+    job, record, name = report.job, report.record, shlex.quote(report.job.name)
+    more = f" and {len(report.blocked) - NAMED_JOBS} more" if len(report.blocked) > NAMED_JOBS else ""
+    yield "blocks", ", ".join(report.blocked[:NAMED_JOBS]) + more
+    is_final = report.event == "onPermanentFailure" or report.alert is not None
+    if record.skip_reason == STUCK:
+        yield from (("to look", f"cronstable logs {name}"), ("to end it", f"cronstable cancel {name}"))
+    elif is_final and record.key.scheduled_at is not None:
+        at = _format_time(record.key.scheduled_at, job.schedule.zone)
+        needs_force = record.outcome is Outcome.UNKNOWN and not job.options.rerun_unfinished
+        if needs_force:
+            yield "check first", "the run may have succeeded, so repeating it needs --force"
+        yield "to repair", f"cronstable rerun {name} --scheduled-at {at}{' --force' if needs_force else ''}"
+        if record.occurrences > 1:
+            yield "to list all", f"cronstable audit {name} --from {at}"
+
+
+def _list_streak(report: Report) -> Iterator[_Line]:
+    if (alert := report.alert) is not None:
+        yield "failures in a row", str(alert.streak)
+        yield "first failure", _format_time(alert.since, report.job.schedule.zone)
+        yield "last success", _format_time(alert.last_success_at, report.job.schedule.zone) or "none known"
+
+
+def _list_run(report: Report) -> Iterator[_Line]:
+    if (record := report.record).outcome is not Outcome.SKIPPED:
+        yield "exit code", "" if record.exit_code is None else str(record.exit_code)
+        yield "started", _format_time(record.started_at, report.job.schedule.zone)
+        yield "took", "" if record.duration is None else f"{record.duration:.1f} s"
+        yield "retry", str(record.key.attempt) if record.key.trigger is Trigger.RETRY else ""
+        yield "run", record.key.run_id
+
+
+def _format_recovery(report: Report, alert: Alert) -> str:
+    """Return one line, and more only if occurrences are still undone."""
+    name, record, zone = report.job.name, report.record, report.job.schedule.zone
+    if alert.undone:
+        lines = [line for each in alert.undone[:NAMED_SERIES] for line in _list_undone(each, zone)]
+        if len(alert.undone) > NAMED_SERIES:
+            lines += [("to list all", f"cronstable audit --from {_format_time(alert.undone[0].first, zone)}")]
+        return f"{name} runs again, but {_count_undone(alert)}.\n{_join_lines([*lines, ('details', report.url or '')])}"
+    if record.skip_reason == Reason.DISMISSED:
+        return f"{record.key.started_by} has dismissed the work of {name} that was not done: {record.skip_detail}"
+    failures = format_count(alert.streak, "failure")
+    return f"{name} has recovered after {failures} since {_format_time(alert.since, zone)}."
+
+
+def _list_undone(series: Series, zone: tzinfo | None) -> Iterator[_Line]:
+    """Describe a series. The commands for a skipped child name the ancestor that it waits for."""
+    first, last = _format_time(series.first, zone), _format_time(series.last, zone)
+    times = first if series.count == 1 else f"{format_count(series.count, 'occurrence')} from {first} to {last}"
+    yield "not done", f"{series.job}, {times}: {series.text}"
+    if series.blocked_by is None:
+        name, force = shlex.quote(series.job), " --force" if series.may_have_run else ""
+        if force:
+            yield "check first", "the run may have succeeded, so repeating it needs --force"
+        label = "to repair" if series.count == 1 else "to repair the first"
+        yield label, f"cronstable rerun {name} --scheduled-at {first}{force}"
+        span = f"--scheduled-at {first}" if series.count == 1 else f"--from {first} --to {last}"
+        yield "to give up", f"cronstable dismiss {name} {span} --reason WHY"
+
+
+def _join_lines(lines: Iterable[_Line]) -> str:
+    return "\n".join(f"{name}: {text}" for name, text in lines if text)
+
+
+def _format_time(at: float | None, zone: tzinfo | None) -> str:
+    return "" if at is None else datetime.fromtimestamp(at, UTC).astimezone(zone).isoformat(timespec="seconds")
