@@ -104,7 +104,7 @@ class Counters:
         changed = [name for name, counts in jobs.items() if self._written.get(name) is not counts]
         changed += [name for name in self._written if name not in jobs]
         names = group_by_shard(jobs)
-        for part in group_by_shard(changed):
+        for part in sorted(group_by_shard(changed)):
             data = encode_counters({name: jobs[name] for name in names.get(part, ())})
             data |= {} if is_last else {RUNNING: True}
             self._state.write(WriteKind.COUNTERS, self._get_stream(part), data, keep=RECORDS_KEPT[WriteKind.COUNTERS])

@@ -110,13 +110,17 @@ def judge_skips(evidence):
             yield "alert-per-descendant", f"{message.event} for a skip of {name} at {show_time(message.at)}"
 
 
+def _order_parent(parent):
+    return *parent[1:], parent[0].job.name
+
+
 def _judge_skip(evidence, track, row):
     detail = row.record.skip_detail or ""
     words = set(re.findall(r"[\w-]+", detail))
     # A successor may write the row of a skip that its predecessor decided.
     configs = [jobs for life in track.lives for jobs in life.get_configs(min(row.at, row.made), row.made)]
     parents = {each for jobs in configs for each in _list_parents(evidence, jobs, row.job, row.at, row.life)}
-    named = sorted((each for each in parents if each[0].job.name in words), key=lambda each: each[1:])
+    named = sorted((each for each in parents if each[0].job.name in words), key=_order_parent)
     if not named:
         # The log has no room for a rule's words, so they are lost if the leader dies before it stores the row.
         is_copied = not detail and row.record.finished_at < row.made - 1
@@ -124,7 +128,7 @@ def _judge_skip(evidence, track, row):
     # After a rename, the reason has the new name for the result of the parent that is gone.
     present = row.life.get_configs(row.made, row.made)[-1]
     if any(row.at < _find_load(row.life, parent.job.name) for parent, _, _ in named):
-        named += sorted((each for each in parents if each[0].job.name not in present), key=lambda each: each[1:])
+        named += sorted((each for each in parents if each[0].job.name not in present), key=_order_parent)
     said = {end for word, end in WORDS.items() if word in words}
     lies = [_find_lie(evidence, row, said, *each) for each in named]
     if named and all(lies):
