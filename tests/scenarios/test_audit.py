@@ -7,7 +7,7 @@ import anyio
 import pytest
 from msgspec import structs
 
-from cronstable.api import FleetReport, Outcome, Pause, RerunOccurrence, RunKey, RunRecord, StartRun
+from cronstable.api import Done, FleetReport, Outcome, Pause, RerunOccurrence, RunKey, RunRecord, StartRun
 from cronstable.builtin.web.server.responses import ApiError
 from cronstable.engine.peers.rules import messages
 from cronstable.engine.state.rules.records import encode_run
@@ -315,6 +315,31 @@ async def test_a_paused_job_is_repaired_by_a_manual_run():
         await node.do(StartRun("-a b", scheduled_at=DUE))
         await anyio.sleep(1)
         assert count(await audit(node)) == {"done": 1}
+
+
+async def repair(node, undone):
+    """Send the repair of a series as its command would."""
+    how = undone["repair"]
+    keys = {"job": how["job"], "scheduled_at": to_seconds(how["from"]), "force": how["force"]}
+    assert isinstance(
+        done := await node.do({"run": StartRun, "rerun": RerunOccurrence}[how["action"]](**keys)), Done
+    ), done
+    await anyio.sleep(3)
+
+
+@pytest.mark.parametrize(("jobs", "action"), [(CHAIN[:1], "run"), (CHAIN[:2], "rerun")])
+@virtual
+async def test_the_repair_works_when_the_row_is_in_the_store_of_a_former_leader(jobs, action):
+    async with running("peers", *jobs, failures={("invoice", 0)}) as (fleet, node):
+        await fleet.wait_until(70)
+        assert [(each["repair"]["action"], each["repair"]["force"]) for each in (await audit(node))["undone"][:1]] == [
+            ("rerun", False)
+        ]
+        fleet.leader, fleet.failures = "b", ()
+        await fleet.wait_until(130)
+        undone = (await audit(node))["undone"][0]
+        await repair(node, undone)
+        assert (undone["repair"]["action"], count(await audit(node))) == (action, {"done": 3 * len(jobs)})
 
 
 @everywhere

@@ -191,6 +191,17 @@ async def test_a_node_that_sees_no_leader_says_so_once(trouble):
 
 
 @virtual
+async def test_a_job_that_is_running_during_an_outage_is_not_blocked():
+    site = Site(job("backup"), job("pay"), lengths={"backup": math.inf}, **CLUSTER)
+    async with site.running():
+        a = await site.start("a")
+        await site.wait_until(5)
+        a.election_down = True
+        await anyio.sleep(30)
+        assert (await site.judge("backup"), await site.judge("pay")) == ("running", "blocked")
+
+
+@virtual
 async def test_a_failing_job_that_only_another_node_has_is_counted():
     site = Site(job("shared"), bad={("tape", 0)}, **CLUSTER)
     async with site.running():

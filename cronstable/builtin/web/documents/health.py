@@ -127,7 +127,7 @@ class HealthJudge:
                 return JobHealth("missed", missed)
         if undone := self._list_undone(job):
             return JobHealth("undone", undone[0][1].row)
-        is_due = job.schedule.timed and job.name not in self._snapshot.paused
+        is_due = job.schedule.timed and job.name not in self._snapshot.paused and not runs.running
         if (is_due and job.options.cluster_policy in self._stopped) or self._lacks_parent(job, runs):
             return JobHealth("blocked")
         return None

@@ -6,7 +6,7 @@ import shlex
 from datetime import datetime
 from typing import Final
 
-from cronstable.api import HostSnapshot, JobHistory, Json, Series, Topology
+from cronstable.api import HostSnapshot, JobHistory, Json, Series, Topology, hrw_owner
 from cronstable.builtin.web.documents.as_json import format_time
 from cronstable.builtin.web.documents.cluster_runs import get_coverage, list_members
 
@@ -38,10 +38,8 @@ class RepairAdvisor:
             action, options = "backfill", ["--from", begin, "--to", end]
             options += ["--with-children"] if job.name in self._parents else []
         else:
-            # A pause holds back a rerun, but not a manual run.
-            action, options = "run" if job.name in self._snapshot.paused else "rerun", ["--scheduled-at", begin]
-            needs_force = series.may_have_run if action == "rerun" else series.cause == "interrupted"
-            options += ["--force"] if needs_force else []
+            action, needs_force = self._choose_start(history, series)
+            options = ["--scheduled-at", begin, *(["--force"] if needs_force else [])]
         address = None if history.node is None else self._addresses.get(history.node)
         options += [] if address is None else ["--url", address]
         words = [*options, "--", job.name] if job.name.startswith("-") else [job.name, *options]
@@ -57,6 +55,25 @@ class RepairAdvisor:
             "command": shlex.join(["cronstable", action, *words]),
             "note": self._explain(history, series, count, address),
         }
+
+    def _choose_start(self, history: JobHistory, series: Series) -> tuple[str, bool]:
+        """Return the command for the first occurrence of a series, and whether it needs ``--force``.
+
+        A pause holds back a rerun, but not a manual run. A rerun that finds no row must be forced, and would then also
+        repeat a success. So a manual run is safer, unless children must follow.
+        """
+        name, is_hidden = history.job.name, self._is_hidden_from_rerun(history, series)
+        if name in self._snapshot.paused or (is_hidden and name not in self._parents):
+            return "run", series.cause == "interrupted"
+        return "rerun", series.may_have_run or is_hidden
+
+    def _is_hidden_from_rerun(self, history: JobHistory, series: Series) -> bool:
+        """Return True if the node that repeats the occurrence has another store than the one with its row."""
+        rows, view = history.rows, self._snapshot.cluster
+        if self._has_history or history.node is not None or view is None or series.row is None:
+            return False
+        row = next((row for row in reversed(rows) if row.key.scheduled_at == series.first), series.row)
+        return (row.node or self._snapshot.node_name) != (hrw_owner(history.job.name, view.owners) or view.leader)
 
     def _list_backfill(self, history: JobHistory, series: Series) -> tuple[int, ...]:
         """Return the times of a backfill of the series, or none if ``backfill`` would refuse or misjudge them."""

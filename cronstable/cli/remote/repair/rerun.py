@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Mapping, Sequence
+from datetime import UTC, tzinfo
 from http import HTTPStatus
 from typing import Final
 
@@ -13,10 +14,10 @@ from cronstable.cli.registry import FAILED, OK
 from cronstable.cli.remote.client import ConnectionLost, ErrorResponse, NodeClient, NodeError, build_job_path, to_rows
 from cronstable.cli.remote.node_options import EPILOG, JOB, node_options
 from cronstable.cli.remote.overlap import can_ask
-from cronstable.cli.remote.start_options import read_node_time, read_time, resolve_moment
-from cronstable.cli.remote.time_of_day import parse_moment
+from cronstable.cli.remote.start_options import read_node_time, resolve_moment
+from cronstable.cli.remote.time_of_day import choose_shown_zone, parse_moment
 from cronstable.cli.schedule_tools import format_rfc3339
-from cronstable.cli.terminal import sanitize, show_json
+from cronstable.cli.terminal import convert_times, format_time, is_terminal, sanitize, show_json
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
@@ -55,15 +56,17 @@ def rerun_command(
     one of the jobs has still not succeeded, unless a parent's success rules it out.
     """
     path, body = build_job_path(job, "/rerun"), dict[str, Json](force=force)
-    if when is not None:
-        moment = parse_moment(when)
-        at, _ = resolve_moment(node, job, node.get(build_job_path(job)), moment, read_node_time(node))
+    moment = None if when is None else parse_moment(when)
+    entry = node.get(build_job_path(job)) if moment is not None or is_terminal() else {}
+    zone = choose_shown_zone(entry)
+    if moment is not None:
+        at, _ = resolve_moment(node, job, entry, moment, read_node_time(node))
         body["scheduledAt"] = format_rfc3339(at)
     if is_asked := dry_run or (not yes and can_ask()):
         plan = node.post(path, body | {"dryRun": True})
-        _show(plan, "would repeat", as_json=as_json and dry_run, err=not dry_run)
+        _show(plan, "would repeat", zone, as_json=as_json and dry_run, err=not dry_run)
         if refusal := plan.get("refusal"):
-            raise NodeError(f"{node.label}: {sanitize(refusal)}")
+            raise NodeError(f"{node.label}: {convert_times(sanitize(refusal), zone)}")
         if warning := plan.get("warning"):
             click.echo(f"cronstable: warning: {sanitize(warning)}", err=True)
         if dry_run:
@@ -74,18 +77,18 @@ def rerun_command(
         body["scheduledAt"] = _get_time(plan)
     response = node.post(path, body)
     if not (wait and as_json):
-        _show(response, "repeating", as_json=as_json, err=wait)
+        _show(response, "repeating", zone, as_json=as_json, err=wait)
     if (warning := response.get("warning")) and not is_asked:
         click.echo(f"cronstable: warning: {sanitize(warning)}", err=True)
     if not wait:
         return OK
-    ended = _wait_for_ends(node, path, response)
+    ended = _wait_for_ends(node, path, response, zone)
     if as_json:
         show_json(ended)
     else:
-        click.echo("\n".join(f"{_name(row)}: {_describe_status(row)}" for row in _list_rows(ended)))
+        click.echo("\n".join(f"{_name(row, zone)}: {_describe_status(row)}" for row in _list_rows(ended)))
     if left := _list_undone(_list_rows(ended)):
-        click.echo(f"cronstable: not done: {', '.join(map(_name, left))}", err=True)
+        click.echo(f"cronstable: not done: {', '.join(_name(row, zone) for row in left)}", err=True)
     return FAILED if left else OK
 
 
@@ -103,7 +106,7 @@ def _list_undone(rows: Sequence[Mapping[str, Json]]) -> list[Mapping[str, Json]]
     return undone
 
 
-def _wait_for_ends(node: NodeClient, path: str, response: Mapping[str, Json]) -> dict[str, Json]:
+def _wait_for_ends(node: NodeClient, path: str, response: Mapping[str, Json], zone: tzinfo | None) -> dict[str, Json]:
     """Return the statuses of the repeated occurrences once none is pending. Only the leader is sure to know them."""
     body: dict[str, Json] = {"scheduledAt": _get_time(response), "dryRun": True}
     names, pause, failures = {_name(row) for row in _list_rows(response)}, MIN_POLL, 0
@@ -124,7 +127,7 @@ def _wait_for_ends(node: NodeClient, path: str, response: Mapping[str, Json]) ->
             ends: list[Json] = [{key: value for key, value in row.items() if key != "attempt"} for row in rows]
             return {"job": plan.get("job"), "occurrences": ends}
         first = next(row for row in rows if row.get("status") == "pending")
-        if said != (said := f"waiting for {_name(first)}: {sanitize(first.get('detail') or 'it is running')}"):
+        if said != (said := f"waiting for {_name(first, zone)}: {sanitize(first.get('detail') or 'it is running')}"):
             click.echo(said, err=True)
 
 
@@ -138,19 +141,19 @@ def _get_time(document: Mapping[str, Json]) -> Json:
     return _list_rows(document)[0].get("scheduled_at")
 
 
-def _name(row: Mapping[str, Json]) -> str:
-    return f"{sanitize(row.get('job'))} for {format_rfc3339(int(read_time(row.get('scheduled_at')) or 0))}"
+def _name(row: Mapping[str, Json], zone: tzinfo | None = UTC) -> str:
+    return f"{sanitize(row.get('job'))} for {format_time(row.get('scheduled_at'), zone)}"
 
 
 def _describe_status(row: Mapping[str, Json]) -> str:
     return sanitize(f"{row.get('status')}: {row['detail']}" if row.get("detail") else row.get("status"))
 
 
-def _show(document: dict[str, Json], action: str, *, as_json: bool, err: bool) -> None:
+def _show(document: dict[str, Json], action: str, zone: tzinfo | None, *, as_json: bool, err: bool) -> None:
     if as_json:
         show_json(document)
         return
     rows = _list_rows(document)
     heading = "the rerun covers" if document.get("refusal") else action
-    lines = (f"  {_name(row)} ({_describe_status(row)})" for row in rows)
+    lines = (f"  {_name(row, zone)} ({_describe_status(row)})" for row in rows)
     click.echo("\n".join([f"{heading} {format_count(len(rows), 'occurrence')}:", *lines]), err=err)

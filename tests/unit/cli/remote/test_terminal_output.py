@@ -9,6 +9,7 @@ from cronstable.cli import terminal
 from cronstable.cli.remote import list_status, node_options, time_of_day
 from cronstable.cli.remote.client import ErrorResponse, NodeClient, create_client
 from cronstable.cli.remote.history import audit, runs
+from cronstable.cli.remote.repair import rerun
 from cronstable.cli.remote.why import why_command
 
 AT, NOW = "2026-11-30T01:30:00+00:00", "2026-11-30T07:00:00+00:00"
@@ -37,8 +38,9 @@ def send(monkeypatch):
 
         monkeypatch.setattr(NodeClient, "get", get)
         monkeypatch.setattr(NodeClient, "get_rows", get)
+        monkeypatch.setattr(NodeClient, "post", get)
         monkeypatch.setattr(node_options, "select_node", lambda url, **_: create_client(url or "http://127.0.0.1:1"))
-        for module in (terminal, time_of_day, list_status, audit, runs):
+        for module in (terminal, time_of_day, list_status, audit, runs, rerun):
             monkeypatch.setattr(module, "is_terminal", lambda: columns is not None)
         result = CliRunner().invoke(command, line.split(), env={"COLUMNS": str(columns or 80)}, standalone_mode=False)
         return result.return_value, result.stdout or str(result.exception)
@@ -110,6 +112,8 @@ def test_a_terminal_gets_the_zone_in_which_times_are_typed(send, columns, time):
     documents = {"/jobs/a": make_entry("a"), "/jobs/a/runs": {"runs": [RUN]}, "/jobs/a/decisions": {"decisions": []}}
     assert send(runs.runs_command, "a", documents, columns)[1].count(time) == 2
     assert send(why_command, "a", documents | {"/cluster": {}}, columns)[1].startswith(f"a, due {time}\n")
+    documents["/jobs/a/rerun"] = {"occurrences": [{"job": "a", "scheduled_at": AT, "status": "failure"}]}
+    assert f"a for {time} (failure)" in send(rerun.rerun_command, "a --dry-run", documents, columns)[1]
 
 
 def test_the_usual_duration_is_a_median_and_a_refused_start_is_no_occurrence(send):
