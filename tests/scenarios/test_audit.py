@@ -14,6 +14,7 @@ from cronstable.engine.state.rules.records import encode_run
 from cronstable.leadership import LeaseTiming
 from tests.audits import ask, count, to_seconds
 from tests.daemons import DUE, Fleet, Node, virtual
+from tests.scenarios.test_crontab_edits import COPY, OTHER, PURGE, Crontabs
 
 SETUPS = {
     "alone": {"state": "local"},
@@ -340,6 +341,21 @@ async def test_the_repair_works_when_the_row_is_in_the_store_of_a_former_leader(
         undone = (await audit(node))["undone"][0]
         await repair(node, undone)
         assert (undone["repair"]["action"], count(await audit(node))) == (action, {"done": 3 * len(jobs)})
+
+
+@pytest.mark.parametrize("how", ["reload", "restart"])
+@virtual
+async def test_the_account_of_a_crontab_follows_its_commands_to_their_new_names(how):
+    async with Crontabs([COPY, PURGE], state="local").running() as fleet:
+        node = await fleet.start()
+        await fleet.wait_until(10)
+        node = await fleet.edit(node, [PURGE, OTHER, COPY], how)
+        await fleet.wait_until(70)
+        account = await audit(node)
+        counts = {fleet.commands["a"][entry["name"]]: count(entry) for entry in account["jobs"]}
+        assert counts == {"purge": {"not_done": 2}, "copy": {"done": 2}, "other": {"done": 1}}
+        await repair(node, (await audit(node, to=DUE))["undone"][0])
+        assert fleet.ran.count("purge") == 3
 
 
 @everywhere

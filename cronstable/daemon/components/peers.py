@@ -112,7 +112,9 @@ def build_sharing(parts: Components) -> None:
         clock=parts.clock,
     )
     parts.own_history = OwnHistory(
+        current=parts.current,
         state=parts.state_client,
+        history=parts.run_history,
         gate=parts.gate,
         due=parts.due_queue,
         snapshots=parts.job_set_snapshots,

@@ -158,7 +158,7 @@ class ClusterHistories:
                 if exchange is None or node not in reached:
                     raise OSError("it is not in contact")
                 parts = await _fetch(exchange, node, request)
-                found = [_to_history(job, node, part) for job, part in zip(jobs, parts, strict=True)]
+                found = [await _parse_part(job, node, part) for job, part in zip(jobs, parts, strict=True)]
             except (OSError, ValueError) as error:
                 last = self._replica.get_update(node)
                 is_old = node in reached and last is not None and last.sender.lifetime is None
@@ -253,7 +253,8 @@ async def _fetch(exchange: PeerExchange, node: str, request: AskHistory) -> list
     raise ValueError("its answer does not end")
 
 
-def _to_history(job: Job, node: str, part: HistoryPart) -> ReachedRows:
+async def _parse_part(job: Job, node: str, part: HistoryPart) -> ReachedRows:
+    await anyio.lowlevel.checkpoint()  # The rows of many jobs at once would delay the start of runs.
     rows = [row for data in part.rows if (row := decode_run(job.name, data)) is not None]
     complete_after = -math.inf if part.complete_after is None else part.complete_after
     due_after = part.due_after if part.schedule == identify_schedule(job) else None

@@ -10,6 +10,7 @@ from typing import Final
 from attrs import define
 from msgspec import Struct
 
+from cronstable.config.current import Current
 from cronstable.cron.counting import count_occurrences
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.active import ActiveRuns
@@ -19,6 +20,7 @@ from cronstable.engine.peers.replica import Replica
 from cronstable.engine.peers.rules.merging import ROWS_KEPT
 from cronstable.engine.peers.rules.messages import PAGE_BYTES, AskHistory, HistoryPage, HistoryPart, encode, take_page
 from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.rules.records import decode_runs, encode_run, make_stream_name
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.fingerprint import identify_schedule
@@ -53,7 +55,9 @@ class ReachedRows(Struct, frozen=True):
 class OwnHistory:
     """The rows in this node's state store and memory."""
 
+    _current: Current
     _state: StateClient
+    _history: RunHistory
     _gate: Gate
     _due: DueQueue
     _snapshots: JobSetSnapshots
@@ -69,7 +73,7 @@ class OwnHistory:
         # An older failure in memory may have outlived the row of its repair.
         first = stored[0].order if stored and self._state.shared else -math.inf
         rows = [*(stored or ()), *(row for row in self._replica.table.list_newest(job.name) if row.order >= first)]
-        due_after = self._snapshots.find_start(job) if job.name in self._due else None
+        due_after = self._find_start(job) if job.name in self._due else None
         if stored is None:
             return ReachedRows(rows, math.inf, due_after, problem="the state store does not answer")
         if not self._state.configured:
@@ -81,18 +85,30 @@ class OwnHistory:
             return ReachedRows(rows, oldest, due_after)
         return ReachedRows(rows, max(oldest, self._due.since), due_after, self._due.is_original(job.name))
 
-    async def _read_stored(self, job: Job, since: EpochSeconds, limit: int) -> list[RunRecord] | None:
+    async def _read_stored(self, job: Job, since: EpochSeconds, limit: int) -> Sequence[RunRecord] | None:
         now = self._clock.now().wall
         expected = count_occurrences(job.schedule, since - 1, int(now)) if since and job.schedule.timed else limit
         count = min(limit, expected + expected // 8 + 2 * LATE_ROWS)
-        while (found := await self._state.read(make_stream_name("runs", job.name), limit=count)) is not None:
-            parse = partial(decode_runs, job.name, found, self._clock.now().wall)
-            is_small = len(found) <= ROWS_ON_THE_LOOP
-            rows = parse() if is_small else await self._threads.run(parse, timeout=PARSE_TIMEOUT, lane="web")
-            if len(found) < count or count >= limit or all(row.order < since for row in rows[:LATE_ROWS]):
+        while (rows := await self._read_newest(job.name, count)) is not None:
+            # A damaged row is left out, so a read that is a little short may not have reached the first.
+            if len(rows) < count - LATE_ROWS or count >= limit or all(row.order < since for row in rows[:LATE_ROWS]):
                 return rows
             count = min(limit, 4 * count)
         return None
+
+    async def _read_newest(self, name: str, count: int) -> Sequence[RunRecord] | None:
+        if name in self._current.lines.keys:
+            return await self._history.read_stored(name, count)
+        if (found := await self._state.read(make_stream_name("runs", name), limit=count)) is None:
+            return None
+        parse = partial(decode_runs, name, found, self._clock.now().wall)
+        is_small = len(found) <= ROWS_ON_THE_LOOP
+        return parse() if is_small else await self._threads.run(parse, timeout=PARSE_TIMEOUT, lane="web")
+
+    def _find_start(self, job: Job) -> EpochSeconds:
+        """Return since when the job has had its schedule. A crontab's line may have got its name from another."""
+        changes = self._current.lines.history.get(job.name, ())[1:]
+        return max([self._snapshots.find_start(job), *(int(at) for at, _ in changes)])
 
     async def answer(self, request: AskHistory) -> HistoryPage:
         """Return the rows of the first jobs that a peer asks for, as many as fit into a message."""

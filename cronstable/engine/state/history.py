@@ -132,6 +132,10 @@ class RunHistory:
         stored = await self._read(job, HISTORY_LENGTH)
         return None if stored is None else self._recent.combine(job, stored, HISTORY_LENGTH)
 
+    async def read_stored(self, job: str, limit: int) -> Sequence[RunRecord] | None:
+        """Return a job's newest stored rows, oldest first, or None if one of them cannot be read."""
+        return await self._read(job, limit)
+
     async def _read(
         self, job: str, limit: int, *, gaps: bool = False, with_results: bool = False
     ) -> Sequence[RunRecord] | None:

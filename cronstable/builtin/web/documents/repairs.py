@@ -68,8 +68,13 @@ class RepairAdvisor:
         return "rerun", series.may_have_run or is_hidden
 
     def _is_hidden_from_rerun(self, history: JobHistory, series: Series) -> bool:
-        """Return True if the node that repeats the occurrence has another store than the one with its row."""
+        """Return True if the node that repeats the occurrence would not find its row.
+
+        The row may be in another node's store, or under the former name of a crontab's line.
+        """
         rows, view = history.rows, self._snapshot.cluster
+        if history.job.options.from_crontab and series.first <= history.due_after:
+            return True
         if self._has_history or history.node is not None or view is None or series.row is None:
             return False
         row = next((row for row in reversed(rows) if row.key.scheduled_at == series.first), series.row)
