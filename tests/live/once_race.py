@@ -15,7 +15,7 @@ from multiprocessing.connection import wait
 
 from cronstable_once import Once
 
-SKEWS = (-18, -5, 0, 0, 1, 10, 31, 38)
+SKEWS = (-28, -5, 0, 0, 1, 10, 21, 28)
 """Seconds by which each process's clock is past the scheduled minute when it calls."""
 
 config, first, count, share = sys.argv[1], int(sys.argv[2]), int(sys.argv[3]), float(sys.argv[4])

@@ -59,15 +59,12 @@ def read_schedule(text: str, name: str, zone: tzinfo) -> Schedule:
 
 
 def choose_time(schedule: Schedule, now: float, tolerance: Seconds) -> int:
-    """Return the scheduled time that a call at ``now`` stands for, or raise ``CallRefused``.
-
-    Schedulers are often late and rarely early. So the middle third between two times counts as late for the first.
-    """
+    """Return the scheduled time that is nearest to a call at ``now``, or raise ``CallRefused``."""
     before, after = schedule.prev_before(math.floor(now) + 1), schedule.next_after(math.floor(now))
     late = math.inf if before is None else now - before
     early = math.inf if after is None else after - now
     is_late = before is not None and late <= tolerance + _measure_clock_change(schedule.zone, before, now)
-    if after is not None and early <= tolerance and (2 * early <= late or not is_late):
+    if after is not None and early <= tolerance and (early < late or not is_late):
         return after
     if before is not None and is_late:
         return before
