@@ -5,31 +5,38 @@ import socket
 import subprocess
 import sys
 import tempfile
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import yaml
-from playwright.sync_api import sync_playwright
+from playwright.sync_api import Page, sync_playwright
+
+from cronstable.cron.expression import Schedule
 
 CRONSTABLE = [sys.executable, "-m", "cronstable"]
+NOW = datetime.now(UTC)  # noqa: TID251 - the picture shows the real last week
 JOBS = (
-    ("nightly-backup", "30 2 * * *", "backup --all", "sleep 600"),
-    ("refresh-cache", "*/5 * * * *", "refresh-cache --quiet", "sleep 0.0$(($$ % 9))"),
-    ("send-invoices", "0 8 * * mon-fri", "billing send", "sleep 0.$(($$ % 4))"),
-    ("sync-inventory", "*/15 * * * *", "sync-inventory", "echo 'connection refused' >&2; exit 7"),
-    ("monthly-report", "0 6 L * *", "report --month", "sleep 0.$(($$ % 3))"),
+    {"name": "billing-usage", "schedule": "30 2 * * *", "onMissed": "run-all"},
+    {"name": "billing-invoice", "after": ["billing-usage"]},
+    {"name": "billing-charge", "after": ["billing-invoice"]},
+    {"name": "billing-mail", "after": ["billing-charge"]},
+    {"name": "backup-db", "schedule": "0 1 * * *"},
+    {"name": "backup-verify", "after": ["backup-db"]},
+    {"name": "export-orders", "schedule": "15 */6 * * *"},
+    {"name": "renew-certificates", "schedule": "15 4 * * *"},
+    {"name": "send-reminders", "schedule": "0 8 * * *"},
 )
-"""The name, schedule and command of each job, and a script that stands in for its program."""
+FAILURES = (("billing-invoice", 3, "T02"), ("export-orders", 5, "T12"), ("send-reminders", 2, "T08"))
+"""The job, how many days ago it failed, and the hour."""
 
 
 def write_config(directory: Path, url: str) -> Path:
-    """Write the sample programs and their configuration."""
-    for _, _, command, script in JOBS:
-        program = directory / command.split()[0]
-        program.write_text(f"#!/bin/sh\n{script}\n")
-        program.chmod(0o755)
+    """Write a configuration whose jobs do nothing, and fail at the times in ``FAILURES``."""
+    failures = directory / "failures"
+    failures.write_text("".join(f"{job} {NOW - timedelta(days):%Y-%m-%d}{hour}\n" for job, days, hour in FAILURES))
+    command = f'! echo "$CRONSTABLE_JOB_NAME $CRONSTABLE_SCHEDULED_AT" | grep -qFf {failures}'
     config = {
-        "defaults": {"environment": [{"key": "PATH", "value": f"{directory}:/usr/bin:/bin"}]},
-        "jobs": [{"name": name, "schedule": schedule, "command": command} for name, schedule, command, _ in JOBS],
+        "jobs": [{**job, "command": command} for job in JOBS],
         "cluster": {"backend": "filesystem", "nodeName": "cron-a", "filesystem": {"path": f"{directory}/shared"}},
         "state": {"path": f"{directory}/state", "topology": "shared"},
         "web": {"listen": [url]},
@@ -39,16 +46,28 @@ def write_config(directory: Path, url: str) -> Path:
     return path
 
 
+def fill_history(page: Page, url: str) -> None:
+    """Run each occurrence of the last week. A rerun takes the children along."""
+    api = page.request
+    for job in (job for job in JOBS if "schedule" in job):
+        schedule = Schedule.parse(job["schedule"], job_name=job["name"], zone=UTC)
+        for at in schedule.fires(int((NOW - timedelta(7)).timestamp()), int(NOW.timestamp()), 100):
+            body = {"scheduledAt": datetime.fromtimestamp(at, UTC).isoformat(), "force": True}
+            while not api.post(f"{url}/jobs/{job['name']}/rerun", data=body).ok:  # A new leader refuses at first.
+                page.wait_for_timeout(500)
+            while api.get(f"{url}/audit?since=604800").json()["open"]:
+                page.wait_for_timeout(100)
+    body = {"from": (NOW - timedelta(7)).isoformat(), "to": NOW.isoformat(), "reason": "sent by hand"}
+    api.post(f"{url}/jobs/send-reminders/dismiss", data=body, fail_on_status_code=True)
+
+
 def take_picture(url: str, chromium: str) -> None:
-    """Run the jobs a few times to fill their history, and save the dashboard."""
+    """Fill the history, and save the timeline."""
     with sync_playwright() as playwright:
-        page = playwright.chromium.launch(executable_path=chromium).new_page(viewport={"width": 1280, "height": 520})
-        for jobs in [JOBS, *[JOBS[1:]] * 15]:
-            for name, *_ in jobs:
-                page.request.post(f"{url}/jobs/{name}/start", fail_on_status_code=True)
-            page.wait_for_timeout(700)
-        page.goto(url)
-        page.get_by_text(JOBS[-1][0]).first.wait_for()
+        page = playwright.chromium.launch(executable_path=chromium).new_page(viewport={"width": 1280, "height": 625})
+        fill_history(page, url)
+        page.goto(f"{url}/#/timeline")
+        page.locator(".grid .f-failed").first.wait_for()
         page.wait_for_timeout(1500)
         page.screenshot(path=Path(__file__).with_name("dashboard.png"))
 

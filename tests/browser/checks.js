@@ -8,7 +8,7 @@
     const labels = [...(element.labels ?? [])].map((one) => one.textContent).join(" ");
     return (by || element.getAttribute("aria-label") || labels || element.textContent || "").trim();
   };
-  for (const element of document.querySelectorAll("button, a[href], input, select, [role=tab], [role=img], [role=table], [role=region], [role=tabpanel], dialog, nav, aside:not([hidden])")) {
+  for (const element of document.querySelectorAll("button, a[href], input, select, [role=tab], [role=img], [role=table], [role=grid], [role=gridcell], [role=region], [role=tabpanel], dialog, nav, aside:not([hidden])")) {
     if (visible(element) && !label(element)) problems.push(`no name: ${describe(element)}`);
   }
   const ids = [...document.querySelectorAll("[id]")].map((element) => element.id);
@@ -16,10 +16,10 @@
   for (const name of ["aria-controls", "aria-labelledby", "aria-describedby", "for"]) {
     for (const element of document.querySelectorAll(`[${name}]`)) if (!document.getElementById(element.getAttribute(name))) problems.push(`${name} leads nowhere: ${describe(element)}`);
   }
-  const within = { row: "[role=table], [role=rowgroup]", cell: "[role=row]", columnheader: "[role=row]", rowheader: "[role=row]", tab: "[role=tablist]" };
+  const within = { row: "[role=table], [role=rowgroup]", cell: "[role=row]", gridcell: "[role=row]", columnheader: "[role=row]", rowheader: "[role=row]", tab: "[role=tablist]" };
   for (const [role, parent] of Object.entries(within)) {
     for (const element of document.querySelectorAll(`[role=${role}]`)) {
-      if (!element.parentElement.closest(parent) && !element.closest(".lane.head")) problems.push(`${role} outside of ${parent}: ${describe(element)}`);
+      if (!element.parentElement.closest(parent)) problems.push(`${role} outside of ${parent}: ${describe(element)}`);
     }
   }
   const levels = [...document.querySelectorAll("h1, h2, h3, h4")].filter(visible).map((element) => Number(element.tagName[1]));

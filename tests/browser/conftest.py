@@ -80,16 +80,20 @@ class Daemon:
         self.wait_for(f"jobs/{job}/runs", lambda found: any(row["run_id"] == run for row in found["runs"]))
 
     def wait_for(self, path: str, holds: Callable[[Any], object]) -> None:
+        self.wait_until(lambda: self.get(path), holds)
+
+    def wait_until(self, ask: Callable[[], Any], holds: Callable[[Any], object]) -> None:
         deadline = time.monotonic() + DEADLINE
-        while not holds(found := self.get(path)):
+        while not holds(found := ask()):
             assert time.monotonic() < deadline, found
             select.select([], [], [], 0.05)
 
-    def request(self, method: str, path: str) -> Any:
+    def request(self, method: str, path: str, body: Any = None) -> Any:
         """Return the API's response, or None if the request fails."""
-        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=10.0)
+        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=DEADLINE if body else 10.0)
         try:
-            connection.request(method, f"/{path}", headers=self.headers)
+            headers = self.headers | ({"Content-Type": "application/json"} if body else {})
+            connection.request(method, f"/{path}", body and json.dumps(body), headers)
             return json.loads(connection.getresponse().read())
         except OSError:
             return None
@@ -200,6 +204,11 @@ def browser() -> Iterator[Browser]:
         )
         yield one
         one.close()
+
+
+def confirm(page: Page, button: str = "Run") -> None:
+    """Click a button of the open dialog."""
+    page.get_by_role("dialog").get_by_role("button", name=button, exact=True).click()
 
 
 class PageErrors:

@@ -2,10 +2,13 @@
 
 import re
 import signal
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
 from playwright.sync_api import expect
+
+from tests.browser.conftest import confirm
 
 AXE = Path(__file__).parents[2] / "node_modules/axe-core/axe.min.js"
 SERIOUS = """async () => (await axe.run({ resultTypes: ["violations"] })).violations
@@ -71,6 +74,16 @@ def test_urgent_jobs_come_first_with_their_reasons_in_words(troubled, open_page)
     expect(incident).to_contain_text("2 times in a row since")
 
 
+def test_no_click_starts_a_job_without_confirmation(troubled, open_page):
+    page = open_page(troubled.url)
+    posts = []
+    page.on("request", lambda request: request.method == "POST" and posts.append(request.url))
+    row(page, "a-fine").get_by_role("button", name="Run a-fine").dblclick()
+    confirm(page, "Cancel")
+    expect(page.locator("dialog")).to_have_count(0)
+    assert posts == []
+
+
 @pytest.mark.parametrize(("target", "key"), [(".name", "r"), ("[data-act=run]", "Enter"), ("[data-act=run]", "Space")])
 def test_no_key_starts_a_job_without_confirmation(troubled, open_page, target, key):
     before = len(troubled.get("jobs/a-fine")["history"])
@@ -124,6 +137,34 @@ def test_axe_finds_nothing_serious(troubled, open_page, scheme, width):
     page = open_page(troubled.url, size=(width, 844), color_scheme=scheme, reduced_motion="reduce")
     page.evaluate(AXE.read_text("utf-8"))
     assert list_problems(page, troubled.url, SERIOUS) == {}
+
+
+def test_an_interrupted_occurrence_is_repeated_only_by_force(daemons, open_page, tmp_path):
+    command = f"echo charged >> {tmp_path}/charges; test -e {tmp_path}/quick || {WHILE_DAEMON_LIVES}"
+    schedule = f"{datetime.now(UTC) - timedelta(hours=12):%M %H} * * *"
+    job = {"name": "charge", "command": command, "schedule": schedule, "onMissed": "run-all"}
+    node = daemons(job, name="cut", state={"path": f"{tmp_path}/state"})
+    node.wait_until_ready()
+    node.wait_until(lambda: node.request("POST", "jobs/charge/rerun", {"force": True}), lambda got: "error" not in got)
+    node.wait_until(lambda: tmp_path / "charges", Path.exists)
+    node.wait_for("state/documents?prefix=running/", lambda found: found["documents"])
+    node.signal(signal.SIGKILL)
+    node.process.wait(30)
+    (tmp_path / "quick").touch()
+    node.start()
+    node.wait_for("jobs/charge", lambda found: found and "undone" in found)
+    page = open_page(node.url)
+    undone, dialog = page.get_by_role("group", name="Not done"), page.get_by_role("dialog")
+    expect(undone).to_contain_text("It may have succeeded")
+    undone.get_by_role("button", name="Rerun").click()
+    expect(dialog).to_contain_text("It may already have succeeded.")
+    confirm(page, "Rerun anyway")
+    expect(dialog.get_by_label("Force it")).to_be_focused()
+    assert (tmp_path / "charges").read_text() == "charged\n"
+    dialog.get_by_label("Force it").check()
+    confirm(page, "Rerun anyway")
+    node.wait_for("jobs/charge", lambda found: found["health"] == "ok")
+    assert (tmp_path / "charges").read_text() == "charged\n" * 2
 
 
 def check_log_follows_another_node(page, runner, fixed):
@@ -184,7 +225,7 @@ def test_every_node_explains_the_failure_of_a_dead_leader(daemons, open_page, pa
         if node is survivors[0]:
             expect(incident).to_contain_text("Not running")
             incident.get_by_role("button", name="Run now").click()  # click 2
-            page.get_by_role("dialog").get_by_role("button", name="Run", exact=True).click()
+            confirm(page)
         expect(incident).to_contain_text(re.compile("running again for .* on node-b"))
         expect(page.locator('[data-name="cut"]')).to_contain_text("interrupted")
         expect(page.locator("#incident-count")).to_have_text("2")
@@ -192,8 +233,10 @@ def test_every_node_explains_the_failure_of_a_dead_leader(daemons, open_page, pa
         expect(page.locator("#drawer .content")).to_have_text(["ORA-01653"])
         page.get_by_role("link", name="Timeline").click()  # click 4
         expect(page.get_by_label("Leadership changes")).to_contain_text(re.compile("node-[bc] leads.*node-a leads"))
-        expect(row(page, "ledger").locator(".strip")).to_have_attribute("aria-label", re.compile(": 1 .*, 1 failed"))
-        expect(row(page, "cut").locator(".o-unknown")).to_have_attribute("title", re.compile(": 1 unknown$"))
+        page.get_by_role("link", name="Runs").click()
+        rows = page.get_by_role("table", name="Runs of all jobs").get_by_role("row")
+        expect(rows.filter(has_text="exit 3")).to_contain_text(re.compile("ledgerfailed.*node-a"))
+        expect(rows.filter(has_text="interrupted")).to_contain_text(re.compile("cut.*node-a"))
         page.close()
     check_log_follows_another_node(open_page(survivors[1].url), survivors[0], fixed)
     for node in survivors:

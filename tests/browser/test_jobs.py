@@ -12,6 +12,8 @@ from urllib.parse import urlsplit
 import pytest
 from playwright.sync_api import Page, Route, expect
 
+from tests.browser.conftest import confirm
+
 MANY = """(entry, count) => {
     // Made in the page: ten thousand entries would take longer on their way through the driver than all that is tested.
     const ask = window.fetch;
@@ -65,6 +67,7 @@ def test_a_run_is_started_followed_searched_and_cancelled(node: Any, open_page: 
     expect(row(page, "long")).to_contain_text("no run yet")
     with page.expect_response(lambda reply: reply.request.method == "POST") as started:
         row(page, "long").get_by_role("button", name="Run long").click()
+        confirm(page)
     assert started.value.status == 200
     expect(row(page, "long")).to_contain_text("running")
     row(page, "long").get_by_role("button", name="Log of long").click()
@@ -125,6 +128,7 @@ def test_the_drawer_shows_history_schedule_and_decisions(
     panel = page.get_by_role("tabpanel")
     expect(panel).to_contain_text("Europe/Berlin")
     page.locator("#drawer").get_by_role("button", name="Run now").click()
+    confirm(page)
     page.get_by_role("tab", name="History").click()
     expect(panel.locator(".scroll tbody tr")).to_contain_text("manual")
     page.keyboard.press("ArrowRight")
@@ -172,6 +176,7 @@ def test_the_why_tab_shows_decisions_and_unanswered_nodes(node: Any, open_page: 
 def test_the_keyboard_filters_searches_and_moves(node: Any, open_page: Any) -> None:
     page = open_page(node.url)
     row(page, "bad").get_by_role("button", name="Run bad").click()
+    confirm(page)
     expect(row(page, "bad")).to_contain_text("exit 3")
     expect(page).to_have_title(f"(1 failing) {node.get('summary')['node_name']} · cronstable")
     page.locator("#main").focus()
@@ -265,6 +270,7 @@ def test_an_incident_is_one_line_with_the_output_and_is_copied_as_markdown(daemo
     page.get_by_role("link", name="Jobs").click()
     for name in ("one|two", "bad", "good"):
         row(page, name).get_by_role("button", name="Run").click()
+        confirm(page)
         expect(row(page, name)).to_contain_text("ago")
     page.get_by_role("link", name="Incidents").click()
     expect(page.locator("#main .big")).to_have_text(re.compile(r"^2 jobs fail \(exit 3\) since .*UTC$"))
@@ -286,6 +292,7 @@ def test_an_incident_is_one_line_with_the_output_and_is_copied_as_markdown(daemo
     node.signal(signal.SIGHUP)
     expect(page.locator("#main .decisions li")).to_have_count(1)
     page.locator("#drawer").get_by_role("button", name="Run now").first.click()
+    confirm(page)
     expect(page.get_by_text("No failing jobs.")).to_be_visible()
 
 
@@ -297,6 +304,7 @@ def test_an_incident_is_reported_even_if_its_details_fail_to_load(
     node.wait_until_ready()
     page = open_page(node.url)
     row(page, "bad").get_by_role("button", name="Run").click()
+    confirm(page)
     expect(row(page, "bad")).to_contain_text("ago")
     page.route("**/jobs/bad/logs*", lambda route: route.fulfill(status=404, json={"error": "no such run"}))
     page.get_by_role("link", name="Incidents").click()
@@ -378,6 +386,7 @@ def test_resource_use_is_charted(daemons: Any, open_page: Any) -> None:
     page.goto(f"{node.url}#/jobs/job/busy/resources")
     expect(page.locator("#panel")).to_contain_text("No run was measured yet.")
     page.locator("#drawer").get_by_role("button", name="Run now").first.click()
+    confirm(page)
     node.wait_for("jobs/busy/resources", lambda found: any(len(run["series"]) >= 2 for run in found["live"]))
     node.request("POST", "jobs/busy/cancel")
     expect(page.locator("#panel .curve polyline")).to_have_count(2)

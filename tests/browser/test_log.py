@@ -56,6 +56,15 @@ def test_a_forgotten_run_is_not_shown_as_complete(node: Any, open_page: Any) -> 
     expect(page.locator(".lines .content")).to_have_text(["the first of many"])
 
 
+def test_output_with_a_gap_is_not_shown_as_complete(node: Any, open_page: Any) -> None:
+    page = open_page("about:blank")
+    events = {"run": {"run_id": "long"}, "gap": {"from": 1, "to": 9}, "line": {"line": "ten", "number": 10}, "end": {}}
+    body = "".join(f"event: {name}\ndata: {json.dumps(data)}\n\n" for name, data in events.items())
+    page.route("**/jobs/idle/logs", lambda route: route.fulfill(body=body, content_type="text/event-stream"))
+    page.goto(f"{node.url}#/jobs/job/idle/log")
+    expect(page.locator(".log-status")).to_have_text("Run long: the run has ended, and some lines are missing.")
+
+
 def test_the_drawer_uses_the_selected_time_zone(node_with_output: Any, open_page: Any) -> None:
     page = open_page(f"{node_with_output.url}#/jobs/job/talker/log", zone="Asia/Tokyo")
     line = page.locator(".lines .line").first

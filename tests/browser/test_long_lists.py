@@ -43,6 +43,16 @@ def test_show_older_runs_extends_the_history_in_place(busy, open_page):
     expect(ids.nth(99)).to_be_in_viewport()
 
 
+def test_show_older_runs_extends_the_list_of_all_runs(busy, open_page):
+    page = open_page(f"{busy.url}#/runs")
+    times, older = page.locator(".run-list td .name"), page.get_by_role("button", name="Show older runs")
+    expect(times).to_have_count(100)
+    older.press("Enter")
+    expect(times).to_have_count(RUNS + len(FAILING))
+    expect(older).to_be_hidden()
+    expect(times.nth(100)).to_be_focused()
+
+
 def test_select_all_covers_the_matching_jobs_that_are_off_screen(busy, open_page):
     def list_paused():
         return {job["name"] for job in busy.get("jobs") if job["paused"]}

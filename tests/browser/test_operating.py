@@ -8,6 +8,7 @@ import yaml
 from playwright.sync_api import expect
 
 from cronstable.cli.main import run
+from tests.browser.conftest import confirm
 
 DUE = "2026-01-01T02:30:00Z"
 JOBS = (
@@ -36,10 +37,6 @@ def pair(daemons, tmp_path_factory):
         node.stop()
 
 
-def confirm(page, button):
-    page.get_by_role("dialog").get_by_role("button", name=button, exact=True).click()
-
-
 def test_a_run_on_another_node_is_followed_asked_about_and_cancelled(pair, open_page, page_errors):
     a, b = pair
     page_errors.expected = ("409",)
@@ -48,6 +45,7 @@ def test_a_run_on_another_node_is_followed_asked_about_and_cancelled(pair, open_
     drawer = page.locator("#drawer")
     expect(drawer.locator(".lines .content")).to_have_text(["begun"])
     drawer.get_by_role("button", name="Run now").click()
+    confirm(page, "Run")
     expect(page.get_by_role("dialog")).to_contain_text("already running on a")
     assert b.get("jobs/single")["running"] is False
     confirm(page, "Run anyway")
@@ -126,6 +124,7 @@ def test_a_start_is_forced_into_a_full_pool_and_an_occurrence_is_rerun(daemons, 
     confirm(page, "Cancel")
 
     drawer.get_by_role("button", name="Run now").click()
+    confirm(page, "Run")
     expect(dialog).to_contain_text("Not started: pool db is full: hog.")
     confirm(page, "Run anyway")
     expect(toasts).to_contain_text("Started orders")

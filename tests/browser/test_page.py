@@ -12,6 +12,8 @@ from zoneinfo import ZoneInfo
 import pytest
 from playwright.sync_api import Page, expect
 
+from tests.browser.conftest import confirm
+
 HOSTILE = '<img src=x onerror="window.pwned=1">'
 ANIMATIONS_DONE = """() => Promise.all(document.getAnimations()
     .filter((one) => one.effect.getTiming().iterations !== Infinity).map((one) => one.finished.catch(() => null)))"""
@@ -28,6 +30,7 @@ VIEWS = (
     "cluster",
     "fleet",
     "timeline",
+    "runs",
     "schedule",
     "incidents",
     "jobs/job/bad/log",
@@ -117,6 +120,7 @@ def test_hostile_names_and_output_are_shown_and_do_nothing(node: Any, open_page:
     page = open_page(node.url)
     row = page.locator("[role=row][data-job]").filter(has_text=HOSTILE)
     row.get_by_role("button", name="Run").click()
+    confirm(page)
     expect(row).to_contain_text("ok in")
     row.locator(".name").click()
     expect(page.locator("#drawer h2")).to_have_text(f"{HOSTILE} a/b%2F\"'")
@@ -148,18 +152,16 @@ def test_hostile_data_of_peers_is_shown_and_does_nothing(node: Any, open_page: A
         "jobs": {HOSTILE: {**RUN, "last": {**LAST, "outcome": HOSTILE}}},
     }
     mock_response(page, "fleet", {**FLEET, "nodes": [there]})
-    mock_response(
-        page,
-        "activity",
-        {"jobs": {}, "days": {HOSTILE: {"since": HOSTILE, "quarters": [[HOSTILE, 1, 1, 1, 1, 1], [1, HOSTILE]]}}},
-    )
+    cell = {"index": 0, "standing": "not_done", "scheduled_at": LAST["finished_at"], "cause": HOSTILE, "text": HOSTILE}
+    mock_response(page, "audit", {"problems": [HOSTILE], "jobs": [{"name": "a", "node": HOSTILE, "cells": [cell]}]})
     page.goto(f"{node.url}#/cluster")
     expect(page.get_by_role("region", name="Peers")).to_contain_text(HOSTILE)
     expect(page.locator(".banner")).to_contain_text(f"more than one node is called {HOSTILE}")
     page.get_by_role("link", name="Fleet").click()
     expect(page.get_by_role("table", name="Jobs by nodes")).to_contain_text(HOSTILE)
     page.get_by_role("link", name="Timeline").click()
-    expect(page.get_by_text("Nothing is known to have run on this node")).to_be_visible()
+    expect(page.get_by_text(f"The timeline is incomplete: {HOSTILE}")).to_be_visible()
+    expect(page.locator(".grid .f-missed")).to_have_attribute("title", re.compile(f"{re.escape(HOSTILE)}$"))
     assert injected(page) == [None, 0]
 
 
@@ -219,6 +221,7 @@ def test_a_token_is_asked_for_kept_in_the_tab_and_its_scopes_are_respected(
     expect(run).not_to_have_attribute("aria-disabled", "true")
     with page.expect_response(lambda reply: reply.request.method == "POST") as started:
         run.click()
+        confirm(page)
     assert started.value.status == 200
     expect(page.locator('[data-job="a"]')).to_contain_text("ok in")
 
@@ -250,7 +253,7 @@ def test_leadership_moves_on_the_open_page_and_a_lost_node_comes_back(
     expect(page.locator("#lead")).to_have_text("first leads")
     # A new claim log starts no runs for five seconds, and those occurrences are not caught up. The first append opens
     # the term, and the second is a claim.
-    expect(page_of_first.get_by_label("Cluster")).to_contain_text(re.compile(r"Won([2-9]|\d\d)"))
+    expect(page_of_first.get_by_label("Cluster")).to_contain_text(re.compile(r"Claims won([2-9]|\d\d)"))
     page.evaluate("window.same = true")
     # A short freeze makes the leader miss occurrences without losing its lease.
     first.signal(signal.SIGSTOP)
@@ -263,7 +266,7 @@ def test_leadership_moves_on_the_open_page_and_a_lost_node_comes_back(
     expect(page.locator("#lead")).to_have_text("this node leads", timeout=15_000)
     expect(page.get_by_label("Cluster")).to_contain_text("second leads")
     expect(page.get_by_label("Cluster")).to_contain_text("a: started late")
-    expect(page.get_by_label("Cluster")).to_contain_text(re.compile(r"Won[1-9]\d*Not won\d+Started late[1-9]"))
+    expect(page.get_by_label("Cluster")).to_contain_text(re.compile(r"won[1-9]\d*Claims not won\d+Late starts\D+[1-9]"))
     assert page.evaluate("window.same") is True
     expect(page_of_first.locator(".banner")).to_contain_text("No contact with first")
     expect(page_of_first.locator("#link")).to_have_text("no contact")
@@ -291,6 +294,7 @@ def test_it_works_below_a_prefix(node: Any, open_page: Any) -> None:
     bad = page.locator('[data-job="bad"]')
     with page.expect_response(lambda reply: reply.request.method == "POST") as started:
         bad.get_by_role("button", name="Run bad").click()
+        confirm(page)
     assert started.value.status == 200
     expect(bad).to_contain_text("exit 3")
 
@@ -324,10 +328,11 @@ def test_times_are_shown_in_utc_or_in_the_zone_of_the_reader(
     shown = "%m-%d %H:%M:%S" if due - datetime.now(UTC) > timedelta(hours=20) else "%H:%M:%S"
     page = open_page(f"{node.url}#/jobs/job/bad/why", zone="Asia/Tokyo")
     expect(page.locator("#zone")).to_contain_text("UTC")
-    expect(page.locator('[data-job="spring"] .at')).to_have_text(due.strftime(shown))
+    expect(page.locator('[data-job="spring"] .at')).to_have_text(due.strftime(f"{shown} UTC"))
     page.locator("#zone").click()
     expect(page.locator("#zone")).to_contain_text("Asia/Tokyo")
-    expect(page.locator('[data-job="spring"] .at')).to_have_text(due.astimezone(ZoneInfo("Asia/Tokyo")).strftime(shown))
+    local = due.astimezone(ZoneInfo("Asia/Tokyo"))
+    expect(page.locator('[data-job="spring"] .at')).to_have_text(local.strftime(f"{shown} GMT+9"))
 
 
 # -- accessibility --
@@ -403,35 +408,14 @@ def test_the_fleet_matrix_shows_runs_and_silent_nodes(node: Any, open_page: Any,
     expect(bad.nth(1)).to_have_attribute("title", re.compile("^2026-01-01 01:00:00 "))
 
 
-def test_the_timeline_shows_where_the_failures_are(node: Any, open_page: Any) -> None:
-    page = open_page(f"{node.url}#/timeline")
-    expect(page.locator('[data-job="ticker"] .strip')).to_have_attribute(
-        "aria-label", re.compile(r"ticker: \d+ since .*, 0 failed")
-    )
-    expect(page.locator('[data-job="ticker"] .strip .o-ok')).not_to_have_count(0)
-    # This test started the node, so the earlier hours are shown as unknown.
-    expect(page.locator('[data-job="ticker"] .strip .no-data')).not_to_have_count(0)
-    expect(page.locator(".strip .no-data").first).to_have_css("background-image", re.compile("gradient"))
-    expect(page.get_by_text("complete since")).to_be_visible()
-
-
-def test_the_timeline_uses_the_daily_counts(node: Any, open_page: Any, mock_response: Any) -> None:
-    page = open_page("about:blank")
-    quarter = 900
-    last = int(datetime.fromisoformat(node.get("summary")["generated_at"]).timestamp()) // quarter * quarter
-    every = [[last - n * quarter, 15, 0, 0, 0, 0] for n in reversed(range(1, 97))]
-    at_night = [[at, 14, 1, 0, 0, 0] if n == 40 else [at, *counts] for n, (at, *counts) in enumerate(every)]
-    since = datetime.fromtimestamp(last - 10 * quarter, UTC).isoformat()
-    days = {
-        "whole": {"since": "2020-01-01T00:00:00+00:00", "quarters": at_night},
-        "late": {"since": since, "quarters": [[last - quarter, 0, 0, 0, 0, 7]]},
-    }
-    mock_response(page, "activity", {"jobs": {}, "days": days})
-    page.goto(f"{node.url}#/timeline")
-    whole, late = page.locator('[data-job="whole"] .strip'), page.locator('[data-job="late"] .strip')
-    expect(whole).to_have_attribute("aria-label", re.compile(r"^whole: 14(25|40) in 24 hours, 1 failed$"))
-    expect(whole.locator(".o-failed")).to_have_count(1)
-    expect(whole.locator(".no-data")).to_have_count(0)
-    expect(late).to_have_attribute("aria-label", re.compile(r"^late: 0 since \d{4}-\d\d-\d\d .*, 0 failed, 7 skipped$"))
-    expect(late.locator(".no-data").first).to_have_attribute("title", re.compile("^no data before "))
-    expect(late.locator(".o-skipped")).to_have_count(1)
+def test_the_timeline_paints_only_what_is_known(node: Any, open_page: Any) -> None:
+    page = open_page(f"{node.url}#/timeline?period=day")
+    cells = page.locator('[data-job="ticker"] .fate')
+    expect(cells).to_have_count(24)
+    expect(page.locator('[data-job="ticker"] [data-at]')).not_to_have_count(0)
+    # The tests started the node, so the earlier hours are shown as unknown.
+    expect(cells.first).to_have_attribute("title", re.compile("^not known before "))
+    expect(cells.first).to_have_css("background-image", re.compile("gradient"))
+    list_classes = "cells => cells.map((cell) => cell.className)"
+    shown = page.locator(".grid .fate[title]").evaluate_all(list_classes)
+    assert set(shown) <= set(page.get_by_label("Legend").locator(".fate").evaluate_all(list_classes))

@@ -9,6 +9,7 @@ import pytest
 from playwright.sync_api import expect
 
 from cronstable.cli.remote.client import NodeError, create_client
+from tests.browser.conftest import confirm
 
 
 class BasicAuthProxy(BaseHTTPRequestHandler):
@@ -68,6 +69,7 @@ def test_the_dashboard_needs_the_password_once_and_then_the_token(proxy, open_pa
     expect(page.locator("#link")).to_have_text("live")
     with page.expect_response(lambda reply: reply.request.method == "POST") as started:
         page.get_by_role("button", name="Run a").click()
+        confirm(page)
     assert started.value.status == 200
     assert [path for path in proxy.challenged if not path.startswith("/ui/")] == ["/"]
     page_errors.hosts.discard(f"joe:pw@{address}")

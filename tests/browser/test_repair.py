@@ -83,6 +83,8 @@ def test_one_button_on_a_follower_completes_the_chain(billing, open_page, chain,
     incident, dialog = page.locator(f'[data-name="{chain}-invoice"]'), page.get_by_role("dialog")
     if chain == "retried":
         expect(incident).to_contain_text(re.compile(f"retry 1 of 2, .* on {follower.get('cluster')['leader']}"))
+    else:
+        expect(incident).to_contain_text("Blocks plain-charge, plain-receipt.")
     incident.get_by_role("button", name="Rerun").click()
     expect(dialog).to_contain_text(f"{plan}: {chain}-invoice for {due[:10]} {due[11:19]}")
     expect(dialog.get_by_role("listitem")).to_contain_text([f"{chain}-charge", f"{chain}-receipt"])

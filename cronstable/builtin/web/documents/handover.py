@@ -59,4 +59,5 @@ def _iter_occurrences(snapshot: HostSnapshot) -> Iterator[tuple[int, str, str, s
 
 
 def _is_late(key: RunKey) -> bool:
-    return key.trigger is Trigger.CATCHUP and key.scheduled_at is not None
+    """Return True for a first attempt that started late. A rerun has the same trigger, and a higher attempt."""
+    return key.trigger is Trigger.CATCHUP and key.scheduled_at is not None and key.attempt == 0

@@ -62,7 +62,7 @@ class Dashboard:
             yield Route("GET", path, self._get_file, "Get a file of the dashboard", public=True)
 
     async def _get_file(self, request: web.Request) -> web.Response:
-        name = request.path.rpartition("/")[2] or PAGE
+        name = request.path.partition("/ui/")[2] or PAGE
         if (body := self._files.get(name)) is None:
             body = self._files[name] = await self._context.render_in_thread(lambda: _read_file(name))
         etag = f'"{hashlib.blake2b(body, digest_size=12).hexdigest()}"'
@@ -73,8 +73,9 @@ class Dashboard:
 
 
 def list_assets() -> tuple[str, ...]:
-    """Return the names of the dashboard's files, except the HTML page."""
-    return tuple(sorted(path.name for path in FOLDER.iterdir() if path.suffix in MEDIA_TYPES and path.name != PAGE))
+    """Return the paths of the dashboard's files below ``ui/``, except the HTML page."""
+    paths = (path for path in FOLDER.rglob("*") if path.suffix in MEDIA_TYPES and path.name != PAGE)
+    return tuple(sorted(path.relative_to(FOLDER).as_posix() for path in paths))
 
 
 def _read_file(name: str) -> bytes:

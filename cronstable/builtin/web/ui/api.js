@@ -31,10 +31,10 @@ export class Api extends EventTarget {
     this.#cache.clear();
   }
 
-  /** Fetch JSON. If it has not changed, return the same object as the last time. */
-  async get(path) {
+  /** Fetch JSON. If it has not changed, return the same object as the last time. `signal` replaces the timeout. */
+  async get(path, signal = undefined) {
     const cached = this.#cache.get(path);
-    const response = await this.#request("GET", path, cached ? { "If-None-Match": cached.etag } : {});
+    const response = await this.#request("GET", path, cached ? { "If-None-Match": cached.etag } : {}, null, signal);
     if (response.status === 304) return cached.body;
     const body = await readJson(response);
     const etag = response.headers.get("ETag");

@@ -29,9 +29,9 @@ const PEER_COLUMNS = ["Node", "Status", "Seen", "Job set", "Last error"];
 const MAX_LISTED_EVENTS = 8;
 const DAY_MS = 86_400_000;
 const LEASE_LABELS = {
-  holder: "Holder",
+  holder: "Held by",
   fence: "Fence",
-  expiry: "Expires",
+  expiry: "Lease expires",
   identity: "This node is",
   leaseId: "Lease",
   path: "Path",
@@ -110,7 +110,7 @@ function renderClusterCards(model) {
     renderRole(model),
     renderQuorum(cluster),
     cluster.lease ? renderLease(cluster.lease) : null,
-    cluster.claims ? renderClaims(cluster.claims) : null,
+    cluster.claims ? renderClaims(cluster) : null,
     renderHistory(model),
     cluster.lease ? null : renderPeers(cluster.peers),
   ];
@@ -142,27 +142,30 @@ function renderQuorum(cluster) {
     ["Needed", cluster.quorum],
     ["In agreement", agreeing],
   ];
-  const rows = cluster.lease ? [["Store", cluster.quorate ? "answers" : "no recent contact"]] : counts;
+  const rows = [...(cluster.lease ? [] : counts), ["Quorum", cluster.quorate ? "yes" : "no"]];
   const details = renderDetails([...rows, ["Job set", renderJobSetId(cluster.job_set_id)]]);
-  const [text, tone, icon] = cluster.quorate ? ["quorate", "good", "ok"] : ["not quorate", "bad", "warn"];
-  return renderCard("Quorum", tone, h("p", { class: "big" }, renderIcon(icon), text), details);
+  const [yes, no] = cluster.lease ? ["the store answers", "no contact"] : ["enough nodes agree", "too few nodes agree"];
+  const [text, tone, icon] = cluster.quorate ? [yes, "good", "ok"] : [no, "bad", "warn"];
+  return renderCard("Contact", tone, h("p", { class: "big" }, renderIcon(icon), text), details);
 }
 
 function renderLease(lease) {
   const rows = Object.entries(lease)
     .filter(([, value]) => value !== null)
     .map(([name, value]) => [LEASE_LABELS[name] ?? name, name === "expiry" ? renderExpiry(value) : formatValue(value)]);
-  return renderCard("Lease", "", h("p", { class: "big" }, lease.holder ?? "not held"), renderDetails(rows));
+  const text = lease.holder ? `reserved for ${lease.holder}` : "not reserved";
+  return renderCard("Leadership", "", h("p", { class: "big" }, text), renderDetails(rows));
 }
 
-function renderClaims(claims) {
+function renderClaims({ claims, leader, is_leader: isLeader }) {
   const rows = [
-    ["Won", claims.won],
-    ["Not won", claims.other],
-    ["Started late", claims.catch_ups],
+    ["Claims won", claims.won],
+    ["Claims not won", claims.other],
+    ["Late starts and reruns", claims.catch_ups],
   ];
-  const hint = renderHint("Each occurrence is claimed before it starts, so that no two nodes start it.");
-  return renderCard("Claims of this node", "", renderDetails(rows), hint);
+  const text = h("p", { class: "big" }, leader ? `start on ${isLeader ? "this node" : leader}` : "wait for a leader");
+  const hint = renderHint("The leader claims each occurrence, so that no two nodes start it. These are this node's claims.");
+  return renderCard("Leader jobs", "", text, hint, renderDetails(rows));
 }
 
 /** List the changes of leadership, and the occurrences that were started late or skipped during a handover. */

@@ -1,13 +1,16 @@
 // Modal dialogs. The native <dialog> element traps the focus and closes on Escape.
 
 import { h, renderButton, renderHint } from "./dom.js";
-import { capitalize, renderTime } from "./format.js";
+import { capitalize, formatCount, formatOccurrence, isInterrupted, renderTime } from "./format.js";
 import { listRunningNodes } from "./health.js";
+
+const MAX_LISTED_SERIES = 5;
 
 /** Show a dialog. Resolves to the result of `answer` if it is confirmed, or to null if it is dismissed.
  *
- * With `cautious`, the focus starts on the `no` button, so that a repeated Enter confirms nothing. */
-export function showDialog({ title, body, yes, no = "Cancel", danger = false, cautious = false, answer = () => true }) {
+ * With `cautious`, the focus starts on the `no` button, so that a repeated Enter confirms nothing.
+ * `better` is a choice that is recommended over `yes`. It has the `text` of its button, and the `value` to resolve to. */
+export function showDialog({ title, body, yes, no = "Cancel", danger, cautious, better, answer = () => true }) {
   return new Promise((resolve) => {
     const previousFocus = document.activeElement;
     const label = h("h2", { id: "dialog-title" }, title);
@@ -24,8 +27,13 @@ export function showDialog({ title, body, yes, no = "Cancel", danger = false, ca
       resolve(result);
     };
     const noButton = no ? renderButton(null, no, end, { quiet: true, autofocus: cautious }) : null;
-    const yesButton = h("button", { type: "submit", class: danger ? "danger" : "primary" }, yes);
-    const buttons = h("div", { class: "buttons" }, noButton, yesButton);
+    const choose = () => {
+      result = better.value;
+      end();
+    };
+    const betterButton = better ? renderButton("again", better.text, choose, { class: "primary" }) : null;
+    const yesButton = h("button", { type: "submit", class: danger ? "danger" : !better && "primary" }, yes);
+    const buttons = h("div", { class: "buttons" }, noButton, betterButton, yesButton);
     const form = h("form", { on: { submit } }, label, h("div", { class: "dialog-body" }, body), buttons);
     const dialog = h("dialog", { "aria-labelledby": "dialog-title", on: { close } }, form);
     document.body.append(dialog);
@@ -34,10 +42,12 @@ export function showDialog({ title, body, yes, no = "Cancel", danger = false, ca
   });
 }
 
-/** Ask whether to start a job on `node`, and for its parameters. Resolves to the request body, or to null.
+/** Ask whether to start a job on `node`, and for its parameters. Resolves to the request body, "rerun" or null.
  *
- * `earlier` is the run to repeat. Its `scheduled_at` is kept, and its parameters fill the form. */
-export function askRun(job, node, earlier) {
+ * `earlier` is the run to repeat. Its `scheduled_at` is kept, and its parameters fill the form.
+ * `undone` is a series whose rerun is offered first, or null. */
+export function askRun(job, node, earlier, undone) {
+  const mustForce = isInterrupted(earlier);
   const [scheduledAt, given] = [earlier.scheduled_at, earlier.param_values ?? earlier.params];
   const fields = (job.params ?? []).map((param, index) => createField(param, given?.[param.name], index));
   const filled = () => fields.filter(({ input }) => input.type !== "password" || input.value);
@@ -45,15 +55,38 @@ export function askRun(job, node, earlier) {
   return showDialog({
     title: `Run ${job.name} on ${node}?`,
     body: [
+      undone ? renderRerunOffer(undone) : null,
       scheduledAt ? h("p", {}, "It runs for ", renderTime(scheduledAt), ". No other job follows it.") : null,
+      job.parents ? h("p", {}, `A manual run does not wait for ${job.parents.join(", ")}.`) : null,
       job.retry && !scheduledAt ? h("p", {}, "With the same parameters, it takes the place of the retry.") : null,
       h("code", { class: "block" }, job.command),
       fields.map(({ label, input, hint }) => [label, input, hint]),
+      mustForce ? renderForce("The earlier run was interrupted. It may already have succeeded.") : null,
     ],
-    yes: "Run",
-    cautious: !fields.length,
+    yes: undone ? "Start a new run" : mustForce ? "Run anyway" : "Run",
+    better: undone && { text: "Rerun…", value: "rerun" },
+    danger: mustForce,
+    cautious: !fields.length || Boolean(undone),
     answer: () => ({ ...(scheduledAt && { scheduledAt }), ...(fields.length && { params: params() }) }),
   });
+}
+
+function renderRerunOffer({ job, first, text, repair }) {
+  const subject = repair.job === job ? "it" : `${repair.job} and then this job`;
+  return h(
+    "div",
+    { class: "note" },
+    h("p", {}, h("b", {}, renderTime(first, formatOccurrence(first)), " is not done")),
+    h("p", {}, `${capitalize(text)}.`),
+    h("p", {}, `Rerun repeats ${subject} for that time. A new run has no scheduled time, and repairs nothing.`),
+  );
+}
+
+/** Return a warning that work may be done twice, and a box without which the dialog cannot be confirmed. */
+function renderForce(warning) {
+  const box = h("input", { type: "checkbox", required: true });
+  const label = h("label", { class: "check" }, box, "Force it, even if the work is done twice");
+  return h("div", { class: "note" }, h("p", {}, h("b", {}, warning)), label);
 }
 
 function createField({ name, default: usual, choices, description, secret }, given, index) {
@@ -87,8 +120,8 @@ export function askForce(name, refusal) {
   return showDialog({ title: `Force a run of ${name}?`, body, yes: "Run anyway", danger: true, cautious: true });
 }
 
-/** Ask whether to repeat the occurrences of a dry run. With `mustForce`, the first has or may have succeeded. */
-export function askRerun(name, { occurrences, warning }, mustForce) {
+/** Ask whether to repeat the occurrences of a dry run. With `repeats`, the first has or may have succeeded. */
+export function askRerun(name, { occurrences, warning, repeats: mustForce }) {
   const [first, ...later] = occurrences;
   const describe = ({ job, scheduled_at: at, status, detail }) => [
     `${job} for `,
@@ -98,13 +131,45 @@ export function askRerun(name, { occurrences, warning }, mustForce) {
   const fact = first.status === "success" ? "It has already succeeded." : "It may already have succeeded.";
   const body = [
     h("p", {}, first.status === "pending" ? "The retry starts now: " : "This runs again: ", describe(first)),
-    mustForce ? h("p", { class: "error" }, fact) : null,
     h("p", {}, later.length ? "These follow in order:" : "No other job follows it."),
-    later.length ? h("ul", {}, later.map((each) => h("li", {}, describe(each)))) : null,
+    later.length
+      ? h(
+          "ul",
+          {},
+          later.map((each) => h("li", {}, describe(each))),
+        )
+      : null,
     warning ? h("p", { class: "error" }, `${capitalize(warning)}.`) : null,
+    mustForce ? renderForce(fact) : null,
   ];
   const yes = mustForce ? "Rerun anyway" : "Rerun";
   return showDialog({ title: `Rerun ${name}?`, body, yes, danger: mustForce, cautious: true });
+}
+
+/** Ask why the occurrences of a dry run are given up. `who` is the user's label. Resolves to the reason, or to null. */
+export function askDismiss(name, { dismissed, count, blocks, warning }, who) {
+  const renderSeries = ({ first, last, count: length, text }) => {
+    const end = length > 1 ? [" to ", renderTime(last, formatOccurrence(last))] : null;
+    return h("li", {}, renderTime(first, formatOccurrence(first)), end, ` (${text})`);
+  };
+  const more = dismissed.length - MAX_LISTED_SERIES;
+  const props = { id: "dismiss-reason", autofocus: true, required: true, maxlength: 300, autocomplete: "off" };
+  const reason = h("input", { ...props, pattern: ".*\\S.*", "aria-describedby": "dismiss-help" });
+  const record = `The history keeps the reason${who ? `, under the name ${who}` : ""}. You can still rerun the work later.`;
+  return showDialog({
+    title: `Dismiss ${formatCount(count, "occurrence")} of ${name}?`,
+    body: [
+      h("p", {}, "This work is given up. Nothing runs, and it is no longer an incident:"),
+      h("ul", {}, dismissed.slice(0, MAX_LISTED_SERIES).map(renderSeries), more > 0 && h("li", {}, `and ${more} more`)),
+      blocks.length ? h("p", {}, `What it blocks is given up with it: ${blocks.join(", ")}.`) : null,
+      warning ? h("p", { class: "error" }, `${capitalize(warning)}.`) : null,
+      h("label", { for: "dismiss-reason" }, "Reason"),
+      reason,
+      h("p", { id: "dismiss-help", class: "dim" }, record),
+    ],
+    yes: "Dismiss",
+    answer: () => reason.value.trim() || null,
+  });
 }
 
 /** Ask whether to cancel a job's runs. Resolves to {allNodes}, or to null. */
@@ -194,14 +259,15 @@ export function askToken(node, refused) {
 
 const KEYS = [
   ["/", "search"],
-  ["1 … 8", "filter by state"],
+  ["1 … 9", "filter by state"],
   ["j k ↓ ↑", "next and previous job"],
   ["Enter", "open the job"],
   ["r", "run it, after a confirmation"],
   ["c", "cancel it"],
   ["p", "pause or resume it"],
   ["x", "select it"],
-  ["g then j i c f t s", "go to jobs, incidents, cluster, fleet, timeline, schedule"],
+  ["← → ↓ ↑", "move in the timeline"],
+  ["g then j i t r c f s", "go to jobs, incidents, timeline, runs, cluster, fleet, schedule"],
   ["Esc", "close the drawer or dialog"],
   ["?", "this list"],
 ];

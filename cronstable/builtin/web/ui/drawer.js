@@ -1,10 +1,11 @@
 // The job drawer: a side panel with a job's log, history, schedule, flow, decisions, resources and settings.
 
 import { jobPath } from "./api.js";
+import { OccurrenceCard } from "./audit/occurrence.js";
 import { renderResources } from "./charts.js";
 import { h, renderButton, renderDim, renderHint, setChildren, setText, updateTree } from "./dom.js";
 import { hasFlow, renderFlow } from "./flow.js";
-import { capitalize, formatExit } from "./format.js";
+import { capitalize, formatCount, formatExit } from "./format.js";
 import { canCancel, describeProgress, describeWait, getRunState, getState } from "./health.js";
 import { Log } from "./log.js";
 import { STATES } from "./model.js";
@@ -29,7 +30,8 @@ export class Drawer {
   #actions;
   #name = null;
   #tab = "log";
-  #fixedRun = null;
+  #subject = null; // a run's id in the log tab, or an occurrence's Unix seconds in the "why" tab
+  #card = null;
   #log = null;
   #previousFocus = null;
   #renderedKey = null;
@@ -39,7 +41,7 @@ export class Drawer {
   #remoteChanged = false;
   #showsAllRelatives = false;
 
-  /** `actions` holds the callbacks run, cancel, pause, resume, show and close. */
+  /** `actions` holds the callbacks run, rerun, repair, dismiss, cancel, pause, resume, show and close. */
   constructor(element, model, api, actions) {
     this.#element = element;
     this.#model = model;
@@ -51,11 +53,11 @@ export class Drawer {
     return this.#name;
   }
 
-  /** Show a tab of a job, or the log of one run, and move the focus into the drawer. */
-  open(name, tab, run) {
+  /** Show a tab of a job, for one run or occurrence if `subject` is not null, and move the focus into the drawer. */
+  open(name, tab, subject) {
     const validTab = this.#listTabs(name).includes(tab) ? tab : "log";
     if (this.#name === name) {
-      if (this.#tab !== validTab || this.#fixedRun !== run) this.#switchTab(validTab, run);
+      if (this.#tab !== validTab || this.#subject !== subject) this.#switchTab(validTab, subject);
       return;
     }
     if (this.#element.hidden) this.#previousFocus = document.activeElement;
@@ -63,7 +65,7 @@ export class Drawer {
     this.#log = null;
     this.#name = name;
     this.#tab = validTab;
-    this.#fixedRun = run;
+    this.#subject = subject;
     this.#renderedKey = null;
     this.#renderedReasons = this.#model.reasons;
     this.#element.hidden = false;
@@ -76,10 +78,12 @@ export class Drawer {
     this.buttons = h("div", { class: "buttons" });
     const tabButtons = TABS.map(([key, text]) => this.#renderTabButton(key, text));
     this.tabs = h("div", { role: "tablist", "aria-label": "About this job", class: "tablist" }, tabButtons);
+    this.slot = h("div", { class: "slot" });
     this.panel = this.#createPanel();
     const close = renderButton("close", "Close", () => this.#actions.close(), { iconOnly: true, quiet: true });
     const title = h("div", { class: "title" }, h("h2", { tabindex: "-1" }, name), this.state, close);
-    setChildren(this.#element, h("header", {}, title, this.summary, this.buttons), this.tabs, this.panel);
+    setChildren(this.#element, h("header", {}, title, this.summary, this.buttons), this.tabs, this.slot, this.panel);
+    this.#createCard();
     this.refresh();
     this.#loadTab();
     if (!this.#element.contains(document.activeElement)) this.#element.querySelector("h2").focus();
@@ -89,6 +93,7 @@ export class Drawer {
     if (this.#element.hidden) return;
     this.#log?.close();
     this.#log = null;
+    this.#card = null;
     this.#name = null;
     this.#element.hidden = true;
     document.body.classList.remove("with-drawer");
@@ -128,9 +133,11 @@ export class Drawer {
 
   /** Update the line below the title, and follow another node's new run. Called once a second. */
   tick() {
+    this.#card?.refresh();
     const job = this.#model.jobs.get(this.#name);
     if (!job) return;
-    const failure = job.incident && `${job.running_on ? "last run: " : ""}${formatExit(job.incident)}`;
+    const isFailing = job.incident && job.state !== "undone";
+    const failure = isFailing && `${job.running_on ? "last run: " : ""}${formatExit(job.incident)}`;
     const handle = job.running_on?.[0].handle;
     const parts = [
       job.removed && "removed from the configuration",
@@ -141,6 +148,7 @@ export class Drawer {
       job.slow && "slower than usual",
       job.late,
       failure,
+      job.undone && `${formatCount(job.undone.count, "occurrence")} not done`,
       describeNodes(job),
     ];
     setText(this.summary, parts.filter(Boolean).join(" · "));
@@ -186,11 +194,13 @@ export class Drawer {
     const { name } = job;
     const cancel = renderButton("stop", "Cancel", () => this.#actions.cancel(name), { class: "danger" });
     if (job.removed) return cancel;
+    const rerun = () => {
+      const oldest = this.#model.jobs.get(name)?.undone?.series[0];
+      return oldest ? this.#actions.repair(oldest) : this.#actions.rerun(name);
+    };
     return [
-      job.enabled ? renderButton("running", "Run now", (event) => this.#actions.run(name, event)) : null,
-      job.enabled && !/^@(manual|reboot)$/i.test(job.schedule)
-        ? renderButton("again", "Rerun…", (event) => this.#actions.rerun(name, event))
-        : null,
+      job.enabled ? renderButton("running", "Run now", () => this.#actions.run(name)) : null,
+      job.enabled && !/^@(manual|reboot)$/i.test(job.schedule) ? renderButton("again", "Rerun…", rerun) : null,
       canCancel(job) ? cancel : null,
       job.paused
         ? renderButton("ok", "Resume", () => this.#actions.resume(name))
@@ -215,11 +225,11 @@ export class Drawer {
     );
   }
 
-  #switchTab(tab, run) {
+  #switchTab(tab, subject) {
     this.#log?.close();
     this.#log = null;
     this.#tab = tab;
-    this.#fixedRun = run;
+    this.#subject = subject;
     for (const button of this.tabs.children) {
       const chosen = button.id === `tab-${tab}`;
       button.setAttribute("aria-selected", String(chosen));
@@ -228,7 +238,16 @@ export class Drawer {
     const panel = this.#createPanel();
     this.panel.replaceWith(panel);
     this.panel = panel;
+    this.#createCard();
     this.#loadTab();
+  }
+
+  /** Put the facts of the address's run or occurrence above the tab. */
+  #createCard() {
+    const [tab, subject] = [this.#tab, this.#subject ?? ""];
+    const wanted = tab === "log" ? subject && { run: subject } : /^\d{1,10}$/.test(subject) && { at: subject * 1000 };
+    this.#card = wanted ? new OccurrenceCard(this.#model, this.#api, this.#actions, this.#name, wanted) : null;
+    setChildren(this.slot, this.#card?.element);
   }
 
   #createPanel() {
@@ -249,7 +268,7 @@ export class Drawer {
   async #loadTab() {
     const [name, tab, panel] = [this.#name, this.#tab, this.panel];
     if (tab === "log") {
-      this.#log = new Log(this.#api, name, this.#fixedRun);
+      this.#log = new Log(this.#api, name, this.#subject);
       setChildren(panel, this.#log.open());
       return;
     }
@@ -278,7 +297,7 @@ export class Drawer {
       const getTrends = () => (entry?.removed ? null : get("/trends"));
       const [history, trends] = await Promise.all([get(`/runs?limit=${this.#runLimit}`), getTrends()]);
       const mayRun = this.#model.refused === null && this.#model.jobs.get(name)?.enabled;
-      const runAgain = mayRun ? (event, run) => this.#actions.rerun(name, event, run) : null;
+      const runAgain = mayRun ? (run) => this.#actions.rerun(name, run) : null;
       const showLog = (run) => this.#actions.show(name, "log", run);
       const hasOlder = history.truncated && history.runs.length === this.#runLimit;
       const older = hasOlder ? renderButton(null, "Show older runs", () => this.#showOlderRuns()) : null;

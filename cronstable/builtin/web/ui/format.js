@@ -13,6 +13,7 @@ const TIME_FIELDS = {
   second: "2-digit",
   hourCycle: "h23",
 };
+const WEEKDAYS = ["Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat"];
 const formats = new Map();
 
 /** Return true if times are shown in UTC, and false for the browser's time zone. */
@@ -61,6 +62,17 @@ function getFormatter(zone) {
 /** Format a time as "19:50:00" in the selected zone. */
 export function formatClock(at) {
   return formatTime(at).slice(11, 19);
+}
+
+/** Format a scheduled time as "Fri 2026-11-27 02:30 UTC". Its seconds are left out if they are 0. */
+export function formatOccurrence(at, zone = undefined) {
+  const text = formatTime(at, zone);
+  return `${formatWeekday(text.slice(0, 10))} ${text.replace(/:00 /, " ")}`;
+}
+
+/** Return "Fri" for "2026-11-27". */
+export function formatWeekday(date) {
+  return WEEKDAYS[new Date(date).getUTCDay()];
 }
 
 /** Create a <time> element whose tooltip shows UTC and local time. `text` replaces the visible time. */

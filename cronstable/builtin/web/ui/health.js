@@ -18,13 +18,14 @@ const LIMITS = {
 /** Return the key in STATES for a finished run. */
 export function getRunState(run) {
   if (run.skip_reason === "stuck") return "stuck";
+  if (run.skip_reason === "dismissed") return "dismissed";
   if (run.missed) return "missed";
   return isInterrupted(run) ? "interrupted" : (OUTCOMES[run.outcome] ?? "unknown");
 }
 
 /** Return the key in STATES for a job entry. The node's `health` decides, and the rest only refines "ok". */
 export function getState(entry) {
-  if (["stuck", "retrying", "missed", "blocked"].includes(entry.health)) return entry.health;
+  if (["stuck", "retrying", "missed", "undone", "blocked"].includes(entry.health)) return entry.health;
   if (entry.incident) return getRunState(entry.incident);
   if (entry.running || entry.running_on) return "running";
   if (!entry.enabled) return "off";
@@ -45,7 +46,8 @@ export function assess(job) {
 
 /** Return a job's place in the default order: incidents, running, late or blocked, waiting, and then the rest. */
 export function rank(job) {
-  if (job.incident || job.health_note || job.state === "retrying") return 0;
+  if (job.state === "undone" && job.undone?.series.every((series) => series.blocked_by)) return 0.5; // after its cause
+  if (job.incident || job.undone || job.health_note || job.state === "retrying") return 0;
   if (job.state === "running") return job.slow || job.late ? 1 : 2;
   if (job.late || job.state === "blocked") return 3;
   return job.waiting ? 4 : 5;
@@ -110,4 +112,10 @@ function describeLateness(job) {
 export function nameAttempt({ attempt, trigger }) {
   if (!attempt) return null;
   return trigger === "catchup" || trigger === "manual" ? "rerun" : `retry\u00a0${attempt}`;
+}
+
+/** Return who started, cancelled or dismissed the run of a row, such as ["started by ops"]. */
+export function listPeople({ started_by: starter, cancelled_by: canceller, skip_reason: reason }) {
+  const verb = reason === "dismissed" ? "dismissed" : "started";
+  return [starter && `${verb} by ${starter}`, canceller && `cancelled by ${canceller}`].filter(Boolean);
 }

@@ -1,7 +1,8 @@
-// The Incidents view: a summary of the failing jobs, their latest output, and an export as Markdown.
+// The Incidents view: the failing jobs and the undone occurrences, their latest output, and an export as Markdown.
 
 import { jobPath } from "./api.js";
 import { renderAnsi, stripEscapes } from "./ansi.js";
+import { describeUndoneCount, renderSeriesList } from "./audit/undone.js";
 import { showDialog } from "./dialogs.js";
 import { h, renderButton, renderHidden, renderHint, setChildren, setText, updateChildren } from "./dom.js";
 import { capitalize, formatAge, formatClock, formatDetail, formatExit, formatTime, now, renderTime } from "./format.js";
@@ -95,14 +96,15 @@ export class IncidentsView {
     const lines = [];
     const last = {};
     let problem = "the node does not answer";
-    const onMessage = ({ event, data }) => {
+    const onMessage = ({ event, data, id }) => {
       const payload = JSON.parse(data || "{}");
       if (event === "end") {
         problem = payload.detail ?? null;
         return "stop";
       }
       if (event !== "line") return null;
-      lines.push({ ...payload, job: name });
+      // A saved line has only the time at which its run ended.
+      lines.push({ ...payload, at: id?.includes(":kept-") ? null : payload.at, job: name });
       if (lines.length > MAX_LINES_PER_JOB) lines.shift();
       last[payload.stream] = stripEscapes(String(payload.line)).trim() || last[payload.stream];
       return null;
@@ -121,8 +123,8 @@ export class IncidentsView {
     const inUse = this.#hovered || this.list.contains(document.activeElement);
     const places = new Map(inUse ? this.#incidents.map(({ name }, index) => [name, index]) : []);
     const getPlace = ({ name }) => places.get(name) ?? places.size;
-    this.#incidents = this.#model.failing
-      .map((job) => createIncident(job, this.#output.get(job.name)))
+    this.#incidents = this.#model.incidents
+      .map((job) => createIncident(job, this.#model.listUndone(job), this.#output.get(job.name)))
       .sort((a, b) => getPlace(a) - getPlace(b) || Date.parse(b.since) - Date.parse(a.since));
     setText(this.verdict, summarize(this.#incidents));
     this.copy.hidden = !this.#incidents.length;
@@ -137,7 +139,10 @@ export class IncidentsView {
   #drawCards(incidents) {
     const old = new Map([...this.list.children].map((card) => [card.dataset.name, card]));
     const cards = incidents.map(({ name }) => old.get(name) ?? h("li", { class: "bad", data: { name } }));
-    cards.forEach((card, index) => updateChildren(card, this.#renderIncident(incidents[index])));
+    cards.forEach((card, index) => {
+      const incident = incidents[index];
+      updateChildren(card, incident.isUndone ? this.#renderUndone(incident) : this.#renderFailure(incident));
+    });
     const same = cards.length === old.size && cards.every((card, index) => card === this.list.children[index]);
     if (same) return;
     const focused = document.activeElement;
@@ -145,10 +150,21 @@ export class IncidentsView {
     focused.focus({ preventScroll: true });
   }
 
-  #renderIncident({ name, job, last, since, count, output }) {
-    const refused = this.#model.refused ?? (job.removed ? `only ${last.node} has this job` : null);
-    const verb = last.scheduled_at ? "Rerun" : "Run now";
-    const guard = { "aria-disabled": refused && "true", title: refused };
+  #renderSubject(name, state, exit = state) {
+    const link = renderButton(null, name, () => this.#actions.open(name, "history"), { class: "name" });
+    return h("p", { class: "subject" }, link, " ", renderChip(state), " ", exit === state ? null : h("b", {}, exit));
+  }
+
+  /** Return the card of a job whose latest run is not the trouble. */
+  #renderUndone({ name, job, last, series, output }) {
+    return [
+      this.#renderSubject(name, "undone"),
+      last.run_id && output?.error ? renderErrorLine(output) : null,
+      renderSeriesList(job, series, this.#model, this.#actions),
+    ].filter(Boolean);
+  }
+
+  #renderFailure({ name, job, last, series, since, count, output }) {
     const [state, exit] = [getRunState(last), formatExit(last)];
     const times =
       count === "1"
@@ -158,37 +174,43 @@ export class IncidentsView {
     const when = last.missed ? describeMiss(last) : [times, formatAge(last.finished_at)];
     const reason = last.skip_reason && this.#model.explainReason(last.skip_reason, last.skip_detail);
     const where = job.runs_source && !last.missed ? ` on ${last.node}` : null;
-    const children = [...this.#model.jobs.values()].filter(
-      (child) => child.health === "blocked" && child.parents?.includes(name),
-    );
+    const children = series.length ? [] : this.#model.listDescendants(name, (child) => child.health === "blocked");
     return [
-      h(
-        "p",
-        { class: "subject" },
-        renderButton(null, name, () => this.#actions.open(name, "history"), { class: "name" }),
-        " ",
-        renderChip(state),
-        " ",
-        exit === state ? null : h("b", {}, exit),
-      ),
+      this.#renderSubject(name, state, exit),
       h("p", {}, reason ? `${capitalize(reason)}.` : formatDetail(last), renderHandle(last)),
       last.run_id ? renderErrorLine(output) : null,
       isStuck ? null : h("p", {}, when, where),
-      children.length ? h("p", {}, `Blocks ${children.map((child) => child.name).join(", ")}.`) : null,
+      children.length ? h("p", {}, `Blocks ${children.join(", ")}.`) : null,
       job.running_on
         ? h("p", {}, renderChip("running"), ` ${isStuck ? "" : "again "}${describeProgress(job)}`)
         : renderHint(describeIdle(job)),
       job.retry ? h("p", {}, renderChip("retrying"), ` ${describeRetry(job)}`) : null,
-      h(
-        "div",
-        { class: "buttons", data: { run: last.run_id ?? last.scheduled_at } },
-        isStuck
-          ? renderButton("stop", "Cancel the run", () => this.#actions.cancel(name), guard)
-          : renderButton("again", verb, (event) => this.#actions.rerun(name, event, last), guard),
-        job.retry ? renderButton("stop", "Cancel the retry", () => this.#actions.cancel(name), guard) : null,
-        last.run_id ? renderButton("log", "Output", () => this.#actions.show(name, "log", last.run_id)) : null,
-      ),
+      series.length ? renderSeriesList(job, series, this.#model, this.#actions) : null,
+      this.#renderButtons(job, series),
     ].filter(Boolean);
+  }
+
+  /** Return the buttons for a job's latest failure. An undone series that includes it has its own. */
+  #renderButtons({ name, incident: last, retry, removed }, series) {
+    const refused = this.#model.refused ?? (removed ? `only ${last.node} has this job` : null);
+    const guard = { "aria-disabled": refused && "true", title: refused };
+    const [at, isStuck] = [last.scheduled_at, last.skip_reason === "stuck"];
+    const isListed = series.some((each) => each.first <= at && at <= each.last);
+    const node = this.#model.jobs.get(name).nodes ? last.node : null;
+    const dismiss = () => this.#actions.dismiss({ job: name, first: at, last: last.skipped_until ?? at, node });
+    const repairs = [
+      renderButton("again", at ? "Rerun" : "Run now", () => this.#actions.rerun(name, last), guard),
+      at && !retry && !last.params ? renderButton(null, "Dismiss…", dismiss, guard) : null,
+    ];
+    return h(
+      "div",
+      { class: "buttons", data: { run: last.run_id ?? `${at} ${last.skipped_until}` } },
+      isStuck ? renderButton("stop", "Cancel the run", () => this.#actions.cancel(name), guard) : !isListed && repairs,
+      retry ? renderButton("stop", "Cancel the retry", () => this.#actions.cancel(name), guard) : null,
+      last.run_id && !isListed
+        ? renderButton("log", "Output", () => this.#actions.show(name, "log", last.run_id))
+        : null,
+    );
   }
 
   async #copy() {
@@ -210,19 +232,30 @@ export class IncidentsView {
   }
 }
 
-/** Return the incident of a failing job. The node's streak leaves out interrupted runs, so they are added here. */
-function createIncident(job, output) {
-  const { name, incident: last, failure_streak: streak } = job;
+/** Return the incident of a job and its undone `series`. */
+function createIncident(job, series, output) {
+  const isUndone = job.health === "undone" || !job.incident;
+  const facts = isUndone ? describeUndone(series) : describeFailure(job);
+  return { name: job.name, job, series, isUndone, ...facts, output: output?.run === facts.last.run_id ? output : null };
+}
+
+function describeUndone(series) {
+  const [{ first, text, run_id: run, ran_on: node }] = series;
+  const count = series.reduce((sum, each) => sum + each.count, 0);
+  return { last: { run_id: run, node, finished_at: series.at(-1).last }, cause: text, since: first, count: `${count}` };
+}
+
+/** The node's streak leaves out interrupted runs, so they are added here. */
+function describeFailure(job) {
+  const { incident: last, failure_streak: streak } = job;
   const outcomes = (job.nodes?.find(({ node }) => node === last.node) ?? job).history.map((run) => run.outcome);
   const unknown = outcomes.slice(outcomes.lastIndexOf("success") + 1).filter((outcome) => outcome === "unknown");
   const count = Math.max(1, (streak?.count ?? 0) + unknown.length);
   return {
-    name,
-    job,
     last,
+    cause: formatExit(last),
     since: streak?.since ?? (last.skip_reason ? (last.started_at ?? last.scheduled_at) : null) ?? last.finished_at,
     count: `${count}${count >= MAX_STREAK ? " or more" : ""}`,
-    output: output?.run === last.run_id ? output : null,
   };
 }
 
@@ -246,11 +279,15 @@ function renderErrorLine(output) {
 
 /** Summarize the incidents in one line. */
 function summarize(incidents) {
-  if (!incidents.length) return "No failing jobs.";
-  const since = formatShortTime(Math.min(...incidents.map((incident) => Date.parse(incident.since))));
-  const exits = new Set(incidents.map((incident) => formatExit(incident.last)));
-  const subject = incidents.length === 1 ? `${incidents[0].name} fails` : `${incidents.length} jobs fail`;
-  return `${subject} (${exits.size === 1 ? [...exits][0] : "different reasons"}) since ${since}`;
+  const failing = incidents.filter((incident) => !incident.isUndone);
+  const count = incidents.flatMap((incident) => incident.series).reduce((sum, each) => sum + each.count, 0);
+  const undone = count && describeUndoneCount(count);
+  if (!failing.length) return undone || "No failing jobs.";
+  const since = formatShortTime(Math.min(...failing.map((incident) => Date.parse(incident.since))));
+  const causes = new Set(failing.map((incident) => incident.cause));
+  const subject = failing.length === 1 ? `${failing[0].name} fails` : `${failing.length} jobs fail`;
+  const text = `${subject} (${causes.size === 1 ? [...causes][0] : "different reasons"}) since ${since}`;
+  return undone ? `${text}; ${undone}` : text;
 }
 
 /** Return the last output lines of all incidents in time order. */
@@ -277,9 +314,9 @@ export function formatMarkdown(incidents, summary) {
         ?.map((run) => run.length + 1) ?? []),
     ),
   );
-  const table = incidents.map(({ name, last, since, count, output }) => {
+  const table = incidents.map(({ name, last, cause, since, count, output }) => {
     const times = [formatTime(since, "UTC"), count, formatTime(last.finished_at, "UTC")];
-    const cells = [name, formatExit(last), ...times, last.run_id, last.node, output?.error ?? formatDetail(last)];
+    const cells = [name, cause, ...times, last.run_id, last.node, output?.error ?? formatDetail(last)];
     return `| ${cells.map(cell).join(" | ")} |`;
   });
   return [

@@ -24,6 +24,7 @@ export class Log {
   #node = null;
   #statusText = "Connecting…"; // the status line while connected
   #ended = false;
+  #hasGap = false;
   #frame = 0;
 
   /** `fixedRun` is the id of the run to show. With null, the log follows the latest run. */
@@ -125,6 +126,7 @@ export class Log {
     if (event === "run") this.#beginRun(payload.run_id, payload.started_at, payload.node);
     else if (event === "line") this.#add(payload);
     else if (event === "gap") {
+      this.#hasGap = true;
       this.#addNote(`lines ${payload.from} to ${payload.to} were overwritten before they could be read`);
     } else if (event === "end") {
       this.#ended = true;
@@ -139,7 +141,7 @@ export class Log {
     if (detail) return this.#run ? `${run}: output is missing: ${detail}.` : `No run is known: ${detail}.`;
     if (reason === "forgotten") return `${run}: the remaining output is no longer available.`;
     if (reason === "no-output" || !this.#hasLines()) return `${run}: no output was kept.`;
-    return `${run}: the output is complete.`;
+    return `${run}: ${this.#hasGap ? "the run has ended, and some lines are missing" : "the output is complete"}.`;
   }
 
   #hasLines() {
@@ -152,6 +154,7 @@ export class Log {
 
   #beginRun(run, startedAt, node) {
     this.#node = node;
+    this.#hasGap = false;
     const followsAnother = run && this.#run && run !== this.#run && this.#hasLines();
     if (followsAnother) this.#addNote(startedAt ? `run ${run} of ${formatTime(startedAt)}` : `run ${run}`);
     else this.#clear(); // the first run, or the same one from its first line

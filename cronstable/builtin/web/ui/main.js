@@ -1,45 +1,39 @@
 // The entry point: routing, the page header, job actions and keyboard shortcuts.
 
+import { JobActions } from "./actions.js";
 import { formatAddress, parseAddress, setOptions } from "./address.js";
-import { Api, jobPath } from "./api.js";
+import { Api } from "./api.js";
+import { RunsView } from "./audit/runs.js";
+import { TimelineView } from "./audit/timeline.js";
 import { ClusterView, describeConflict, describeRole, renderNodeLink } from "./cluster.js";
-import {
-  askCancel,
-  askForce,
-  askOverlap,
-  askPause,
-  askRepeat,
-  askRerun,
-  askRun,
-  askToken,
-  showKeys,
-} from "./dialogs.js";
+import { askToken, showKeys } from "./dialogs.js";
 import { h, renderButton, renderIcon, renderMessage, setChildren, setText } from "./dom.js";
 import { Drawer } from "./drawer.js";
 import { FleetView } from "./fleet.js";
 import { capitalize, formatAge, formatClock, getLocalZone, isUtc, now, renderTime, useUtc } from "./format.js";
-import { canCancel } from "./health.js";
 import { IncidentsView } from "./incidents.js";
 import { Model } from "./model.js";
 import { PlanningView } from "./planning.js";
 import { JobsView } from "./table.js";
-import { TimelineView } from "./timeline.js";
 
 const THEMES = ["auto", "light", "dark"];
-const MAX_NAME_BYTES = 6_000; // a request to pause jobs takes about 7 KiB of names
-const PROGRESS_AFTER_MS = 300;
+const VIEW_KEYS = { j: "jobs", i: "incidents", t: "timeline", r: "runs", c: "cluster", f: "fleet", s: "schedule" };
 const MILD_CONDITIONS = /-warning$|^drained$|^different-jobs$|^report-undelivered$/;
 const getElement = (id) => document.getElementById(id);
 
 const api = new Api();
 const model = new Model(api);
+const commands = new JobActions(model, api);
 const actions = {
   open: (name, tab) => show(name, tab),
-  run,
-  rerun,
-  cancel,
-  pause,
-  resume,
+  run: (name) => commands.run(name),
+  rerun: (name, earlier) => commands.rerun(name, earlier),
+  repair: (series) => commands.repair(series),
+  dismiss: (series) => commands.dismiss(series),
+  cancel: (name) => commands.cancel(name),
+  pause: (...names) => commands.pause(...names),
+  resume: (...names) => commands.resume(...names),
+  navigate,
   close: () => navigate(current),
   show,
   getOpenJob: () => drawer.name,
@@ -47,9 +41,10 @@ const actions = {
 const views = {
   jobs: new JobsView(model, actions),
   incidents: new IncidentsView(model, api, actions),
+  timeline: new TimelineView(model, api, actions),
+  runs: new RunsView(model, api, actions),
   cluster: new ClusterView(model),
   fleet: new FleetView(model, api, actions),
-  timeline: new TimelineView(model, api, actions),
   schedule: new PlanningView(model, api, actions),
 };
 const drawer = new Drawer(getElement("drawer"), model, api, { ...actions });
@@ -57,7 +52,7 @@ let current = null;
 let afterGKey = false;
 let asking = false;
 
-// -- routing: #/jobs, #/cluster, #/jobs/job/NAME/TAB, #/jobs/job/NAME/log/RUN --
+// -- routing: #/jobs, #/cluster, #/jobs/job/NAME/TAB, #/jobs/job/NAME/log/RUN, #/jobs/job/NAME/why/UNIX_SECONDS --
 
 function navigate(view, job = null, tab = null, run = null) {
   const pieces = job === null ? [view] : [view, "job", job, tab ?? "log", ...(run === null ? [] : [run])];
@@ -84,6 +79,7 @@ function route() {
       link.setAttribute("aria-current", link.dataset.view === view ? "page" : "false");
     }
   }
+  views[view].refresh("address");
   if (job) drawer.open(decode(job), tab, run ? decode(run) : null);
   else drawer.close();
   views.jobs.refresh("jobs");
@@ -109,167 +105,14 @@ function decode(piece) {
   }
 }
 
-// -- job actions --
-
-/** Start a manual run, or repeat an `earlier` one. A plain start by a click with a pointer needs no confirmation. */
-async function run(name, event, earlier = {}) {
-  const job = model.jobs.get(name);
-  if (isRefused() || !job) return;
-  const isPlain = event?.detail && !job.params && !job.retry && !earlier.outcome;
-  const body = isPlain ? {} : await askRun(job, getNodeName(), earlier);
-  if (!body) return;
-  // Without a new key, the node would start only one run for a scheduled time.
-  const headers = body.scheduledAt ? { "Idempotency-Key": crypto.getRandomValues(new Uint32Array(4)).join("-") } : {};
-  const query = new URLSearchParams({ onOverlap: "refuse", onRepeat: "refuse" });
-  const start = () =>
-    showProgress(`Starting ${name}…`, model.act([name], jobPath(name, `/start?${query}`), body, headers));
-  let { response, error } = await start();
-  // Each refusal that the user may overrule is asked about once.
-  for (const [field, ask, key, value] of [
-    ["overlaps", askOverlap, "onOverlap", "warn"],
-    ["repeats", askRepeat, "onRepeat", "warn"],
-    ["admission", askForce, "force", "true"],
-  ]) {
-    if (!error?.body[field]) continue;
-    if (!(await ask(name, error.message))) return;
-    query.set(key, value);
-    ({ response, error } = await start());
-  }
-  if (error) return showFailure(name, error);
-  const text = `Started ${name} (run ${response.run_id})`;
-  if (response.warning && !response.overlaps) showToast(`${text}: ${response.warning}`, "doubt");
-  else showToast(text);
-}
-
-/** Repeat the occurrence of the `earlier` run, or else the newest, after showing which occurrences that covers.
- *
- * A run that belongs to no occurrence, or had parameters of its own, is started again as a manual run. */
-async function rerun(name, event, earlier = null) {
-  if (isRefused()) return;
-  if (earlier && (!earlier.scheduled_at || earlier.params)) return run(name, event, earlier);
-  const send = (text, body) => showProgress(text, model.act([name], jobPath(name, "/rerun"), body));
-  const plan = await send(`Looking up ${name}…`, { dryRun: true, scheduledAt: earlier?.scheduled_at });
-  const isManual = ["manual", "retry"].includes(earlier?.trigger ?? "manual");
-  if (plan.error?.status === 409 && earlier && isManual) return run(name, event, earlier);
-  if (plan.error) return showFailure(name, plan.error);
-  const { occurrences, refusal } = plan.response;
-  const isEnded = occurrences.every(({ status }) => status !== "pending");
-  const force = isEnded && ["success", "unknown"].includes(occurrences[0].status);
-  if (refusal && !force) return showToast(`${name}: ${refusal}`, "doubt");
-  if (!(await askRerun(name, plan.response, force))) return;
-  const { error } = await send(`Repeating ${name}…`, { scheduledAt: occurrences[0].scheduled_at, force });
-  if (error) showFailure(name, error);
-  else showToast(`Repeating ${name}`);
-}
-
-async function cancel(name) {
-  const job = model.jobs.get(name);
-  if (isRefused() || !job) return;
-  if (!canCancel(job)) {
-    showToast(`${name} is not running`);
-    return;
-  }
-  const answer = await askCancel(job, getNodeName());
-  if (!answer) return;
-  const path = jobPath(name, `/cancel${answer.allNodes ? "?allNodes=true" : ""}`);
-  const { response, error } = await showProgress(`Cancelling ${name}…`, model.act([name], path));
-  if (error) return showFailure(name, error);
-  const nodes = (response.nodes ?? []).map(({ node }) => node).join(", ");
-  const text = `Cancelled ${name}${nodes && ` on ${nodes}`}`;
-  if (response.note) showToast(`${text}: ${response.note}`, "doubt");
-  else showToast(text);
-}
-
-async function pause(...names) {
-  if (isRefused()) return;
-  const body = await askPause(describeJobs(names));
-  if (body) await changePause(names, "pause", body, ["Pausing", "Paused"]);
-}
-
-async function resume(...names) {
-  if (!isRefused()) await changePause(names, "resume", {}, ["Resuming", "Resumed"]);
-}
-
-/** Pause or resume jobs, and say how far the command has reached. */
-async function changePause(selected, verb, body, [doing, done]) {
-  const names = selected.filter((name) => !model.jobs.get(name)?.removed);
-  if (!names.length) return showToast(`${describeJobs(selected)}: not in this node's configuration`, "error");
-  const send = (jobs) => model.act(jobs, verb, { ...body, jobs });
-  let [count, answer, failure] = [0, {}, null];
-  for (const part of splitNames(names)) {
-    const { response, error } = await showProgress(`${doing} ${describeJobs(names)}…`, send(part));
-    failure = error;
-    if (error) break;
-    count += part.length;
-    if (answer.confirmed !== false) answer = response;
-  }
-  const subject = describeJobs(names.slice(0, count));
-  if (count && answer.confirmed === false) showToast(`${capitalize(verb)} of ${subject}: ${answer.message}`, "doubt");
-  else if (count) showToast(`${done} ${subject}${answer.message ? `; ${answer.message}` : ""}`);
-  if (failure) showFailure(describeJobs(names.slice(count)), failure);
-}
-
-/** Split job names into lists that fit into one request each. */
-function splitNames(names) {
-  const parts = [];
-  let size = Infinity;
-  for (const name of names) {
-    const length = new Blob([JSON.stringify(name)]).size + 1;
-    if (size + length > MAX_NAME_BYTES) [parts[parts.length], size] = [[], 0];
-    parts.at(-1).push(name);
-    size += length;
-  }
-  return parts;
-}
-
-/** Return true, and say why, if the user may not control jobs. */
-function isRefused() {
-  if (model.refused !== null) showToast(model.refused, "error");
-  return model.refused !== null;
-}
-
-function getNodeName() {
-  return model.summary?.node_name ?? "this node";
-}
-
-function describeJobs(names) {
-  return names.length === 1 ? names[0] : `${names.length} jobs`;
-}
-
-function showFailure(subject, error) {
-  if (error.status === 0) showToast(`${subject}: ${error.message}; the command may have taken effect`, "doubt");
-  else showToast(`${subject}: ${error.message}`, error.status >= 500 ? "doubt" : "error");
-}
-
-/** Show `text` until `request` is answered, and return the answer. */
-async function showProgress(text, request) {
-  const toast = h("p", { class: "toast" }, renderIcon("waiting"), text);
-  const timer = setTimeout(() => getElement("toasts").append(toast), PROGRESS_AFTER_MS);
-  const answer = await request;
-  clearTimeout(timer);
-  toast.remove();
-  return answer;
-}
-
-/** Show a message. An "error" stays longer. A "doubt" about a command's effect stays until it is closed. */
-function showToast(text, kind = "ok") {
-  const toast = h("p", { class: `toast ${kind}` }, renderIcon(kind === "ok" ? "ok" : "warn"), text);
-  const close = () => toast.remove();
-  if (kind === "doubt") toast.append(renderButton("close", "Dismiss", close, { iconOnly: true, quiet: true }));
-  else setTimeout(close, kind === "error" ? 10_000 : 4_000);
-  getElement("toasts").append(toast);
-}
-
 // -- header and banners --
 
 function drawRole() {
   const { text, tone, icon } = describeRole(model);
-  const { cluster } = model;
   if (getElement("lead").dataset.text === text) return;
   getElement("lead").dataset.text = text;
   getElement("lead").className = `lead ${tone}`;
   setChildren(getElement("lead"), text ? [renderIcon(icon), h("span", {}, text)] : null);
-  getElement("lead").title = cluster?.lease?.fence ? `fence ${cluster.lease.fence}` : "";
 }
 
 /** Hide the Fleet view unless the nodes share their status. Its address still explains how to turn that on. */
@@ -389,7 +232,7 @@ function drawConnection() {
 }
 
 function updateTitle() {
-  const failing = model.failing.length;
+  const failing = model.incidents.length;
   setText(getElement("incident-count"), model.version ? String(failing) : "");
   getElement("incident-count").classList.toggle("bad", failing > 0);
   const title = [drawer.name, model.summary?.node_name, "cronstable"].filter(Boolean).join(" · ");
@@ -489,7 +332,7 @@ document.addEventListener("keydown", (event) => {
   if (event.ctrlKey || event.metaKey || event.altKey || (typing && event.target.type !== "checkbox")) return;
   if (afterGKey) {
     afterGKey = false;
-    const view = { j: "jobs", c: "cluster", f: "fleet", t: "timeline", s: "schedule", i: "incidents" }[event.key];
+    const view = VIEW_KEYS[event.key];
     if (view) navigate(view);
     event.preventDefault();
   } else if (event.key === "g") {

@@ -28,6 +28,8 @@ export const STATES = {
   unknown: { text: "unknown", icon: "unknown", tone: "warn" },
   skipped: { text: "skipped", icon: "skipped", tone: "dim" },
   missed: { text: "missed", icon: "skipped", tone: "bad" },
+  undone: { text: "not done", icon: "warn", tone: "bad" },
+  dismissed: { text: "dismissed", icon: "off", tone: "dim" },
   stuck: { text: "stuck", icon: "warn", tone: "bad" },
   blocked: { text: "blocked", icon: "skipped", tone: "warn" },
   waiting: { text: "waiting", icon: "waiting", tone: "run" },
@@ -122,9 +124,25 @@ export class Model extends EventTarget {
     this.#stale.add(name);
   }
 
-  /** The jobs that are failing, missed or stuck. */
-  get failing() {
-    return [...this.jobs.values()].filter((job) => job.incident);
+  /** The jobs that need a person. A child whose undone work is all listed under an ancestor is left out. */
+  get incidents() {
+    const isIncident = (job) => (job.incident && job.health !== "undone") || this.listUndone(job).length;
+    return [...this.jobs.values()].filter(isIncident);
+  }
+
+  /** Return a job's undone series, without those that wait for an undone series of an ancestor. */
+  listUndone(job) {
+    const isListed = ({ job: name, scheduled_at: at }) =>
+      this.jobs.get(name)?.undone?.series.some(({ first, last }) => first <= at && at <= last);
+    return job.undone?.series.filter(({ blocked_by: root }) => !root || !isListed(root)) ?? [];
+  }
+
+  /** Return the descendants of a job that pass `test`, nearest first. The search ends at one that does not. */
+  listDescendants(name, test) {
+    const candidates = [...this.jobs.values()].filter((job) => job.parents && test(job));
+    const found = new Set([name]);
+    for (const parent of found) for (const job of candidates) if (job.parents.includes(parent)) found.add(job.name);
+    return [...found].slice(1);
   }
 
   /** Mark the jobs that have become slow or late. Called once a second. */

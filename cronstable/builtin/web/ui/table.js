@@ -1,6 +1,7 @@
 // The Jobs view: filters, search and the job table.
 
 import { setOptions } from "./address.js";
+import { renderUndoneSummary } from "./audit/undone.js";
 import { renderSparkline } from "./charts.js";
 import {
   h,
@@ -20,6 +21,7 @@ import {
   formatAge,
   formatDuration,
   formatExit,
+  formatOccurrence,
   formatSpan,
   formatTime,
   now,
@@ -40,14 +42,17 @@ import { Selection } from "./selection.js";
 
 const FILTERS = [
   ["all", "all", () => true],
-  ["failing", "failing", (job) => Boolean(job.incident)],
+  ["failing", "failing", (job) => Boolean(job.incident) && job.state !== "undone"],
   ["running", "running", (job) => Boolean(job.running || job.running_on)],
   ["ok", "ok", (job) => job.state === "ok"],
   ["paused", "paused", (job) => Boolean(job.paused)],
   ["off", "off", (job) => !job.enabled || job.never_fires],
   ["late", "late or slow", (job) => Boolean(job.late) || job.slow],
   ["waiting", "waiting", (job) => Boolean(job.waiting) || job.state === "waiting"],
+  ["undone", "not done", (job) => Boolean(job.undone)],
+  ["blocked", "blocked", (job) => job.state === "blocked"],
 ];
+const RARE_FILTERS = ["undone", "blocked"]; // shown only while a job matches
 const getLastRunTime = (job) => (job.last_run ? Date.parse(job.last_run.finished_at) : 0);
 const COLUMNS = [
   ["state", "State", (a, b) => rank(a) - rank(b)],
@@ -119,6 +124,7 @@ export class JobsView {
         keydown: (event) => this.#handleSearchKey(event),
       },
     });
+    this.undone = h("div");
     this.pools = h("div", { class: "pools", role: "group", "aria-label": "Pools", hidden: true });
     this.count = h("p", { class: "visually-hidden", role: "status" });
     this.head = h("div", { role: "row", class: "row head" });
@@ -145,7 +151,7 @@ export class JobsView {
     this.#drawHeader();
     const search = h("label", { class: "search" }, renderIcon("search"), this.search);
     const bar = h("div", { class: "bar" }, this.pills, search);
-    const parts = [bar, this.pools, this.count, this.#selection.bar, this.table, this.empty];
+    const parts = [this.undone, bar, this.pools, this.count, this.#selection.bar, this.table, this.empty];
     const view = h("section", { "aria-label": "Jobs" }, parts);
     this.#hovered = false;
     requestAnimationFrame(() => this.#arrange());
@@ -188,7 +194,7 @@ export class JobsView {
     else if (name !== null && event.key === "c") this.#actions.cancel(name);
     else if (name !== null && event.key === "p") this.#togglePause(name);
     else if (name !== null && event.key === "x") this.#selection.toggle(name);
-    else if (/^[1-8]$/.test(event.key)) this.#setFilter(FILTERS[Number(event.key) - 1][0]);
+    else if (/^[1-9]$/.test(event.key)) this.#setFilter(FILTERS[Number(event.key) - 1][0]);
     else return false;
     return true;
   }
@@ -297,6 +303,7 @@ export class JobsView {
 
   #drawCounts() {
     const jobs = [...this.#model.jobs.values()];
+    updateTree(this.undone, renderUndoneSummary(this.#model, this.#actions));
     if (!this.pills.children.length) this.pills.append(...FILTERS.map((filter, i) => this.#renderPill(filter, i)));
     const hasRules = jobs.some((job) => job.parents || job.pools);
     FILTERS.forEach(([name, , predicate], index) => {
@@ -304,7 +311,8 @@ export class JobsView {
       const pill = this.pills.children[index];
       setText(pill.lastChild, this.#model.version ? String(count) : "");
       pill.classList.toggle("some", count > 0);
-      pill.hidden = name === "waiting" && name !== this.#filter && !count && !hasRules;
+      const isRare = name === "waiting" ? !hasRules : RARE_FILTERS.includes(name);
+      pill.hidden = isRare && name !== this.#filter && !count;
       pill.setAttribute("aria-pressed", String(name === this.#filter));
     });
     const shown = this.#order.length;
@@ -313,7 +321,12 @@ export class JobsView {
   }
 
   #renderPill([name, text], index) {
-    const props = { type: "button", class: `pill t-${name}`, data: { filter: name }, title: `key ${index + 1}` };
+    const props = {
+      type: "button",
+      class: `pill t-${name}`,
+      data: { filter: name },
+      title: index < 9 && `key ${index + 1}`,
+    };
     return h("button", { ...props, on: { click: () => this.#setFilter(name) } }, h("span", {}, text), h("b"));
   }
 
@@ -385,7 +398,7 @@ export class JobsView {
     const cancelRefusal = refused ?? (canCancel(job) ? null : "the job is not running");
     const [pauseIcon, pauseVerb] = job.paused ? ["ok", "Resume"] : ["paused", "Pause"];
     const buttons = [
-      createButton("run", "running", "Run", (event) => this.#actions.run(name, event), runRefusal),
+      createButton("run", "running", "Run", () => this.#actions.run(name), runRefusal),
       createButton("cancel", "stop", "Cancel", () => this.#actions.cancel(name), cancelRefusal),
       createButton("pause", pauseIcon, pauseVerb, () => this.#togglePause(name), pauseRefusal),
       createButton("log", "log", "Log of", () => this.#actions.open(name, "log"), null),
@@ -412,6 +425,10 @@ export class JobsView {
     }
     if (job.health_note && !job.incident) return [job.health_note, null];
     if (job.waiting) return [job.waiting[0].detail, describeWait(job.waiting[0])];
+    if (job.state === "undone" && job.undone?.series.length) {
+      const [{ text, first }] = job.undone.series;
+      return [text, renderTime(first, formatOccurrence(first))];
+    }
     const run = job.incident ?? job.last_run;
     if (!run) return [job.runs_note ? "not known" : "never", null];
     const age = [renderTime(run.finished_at, formatAge(run.finished_at)), on(run.node)];
@@ -436,7 +453,7 @@ export class JobsView {
     if (at.dataset.due !== String(dueAt)) {
       at.dataset.due = String(dueAt);
       const from = dueAt - now() > SHOW_DATE_AFTER_MS ? "YYYY-".length : "YYYY-MM-DD ".length;
-      setChildren(at, dueAt === null ? null : renderTime(dueAt, formatTime(dueAt).slice(from, 19)));
+      setChildren(at, dueAt === null ? null : renderTime(dueAt, formatTime(dueAt).slice(from)));
     }
   }
 }
@@ -479,6 +496,7 @@ function renderTags(job) {
   const all = [];
   const absence = job.incident ? `only on ${job.incident.node}` : "removed";
   if (job.removed) all.push(h("span", { class: "tag warn", title: "not in this node's configuration" }, absence));
+  if (job.undone?.count > 1) all.push(h("span", { class: "tag bad" }, `${job.undone.count} not done`));
   if (job.slow) all.push(h("span", { class: "tag warn", title: "at least twice its usual duration" }, "slow"));
   if (job.late && job.state !== "late") all.push(h("span", { class: "tag warn", title: job.late }, "late"));
   if (job.running_on && !["running", "stuck"].includes(job.state)) all.push(h("span", { class: "tag run" }, "running"));

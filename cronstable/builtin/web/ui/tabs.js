@@ -22,7 +22,7 @@ import {
   getLocalZone,
   renderTime,
 } from "./format.js";
-import { describeRetry, describeWait, getRunState, nameAttempt } from "./health.js";
+import { describeRetry, describeWait, getRunState, listPeople, nameAttempt } from "./health.js";
 import { STATES } from "./model.js";
 import { renderChip, renderHandle, describeNextRun } from "./table.js";
 
@@ -37,6 +37,11 @@ const OVERLAP_POLICIES = {
   Replace: "a new run ends the active one",
   Queue: "a new run waits for the active one",
 };
+const MISSED_POLICIES = {
+  skip: "an occurrence during downtime is not made up",
+  "run-once": "one run makes up for downtime",
+  "run-all": "every occurrence counts, and is made up after downtime",
+};
 const DST_NOTES = {
   moved: "clocks go forward: this time is missing on that day, and moved to the end of the gap",
   "first pass": "clocks go back: this time occurs twice, this is the first",
@@ -47,7 +52,7 @@ const TIME_EVIDENCE = new Set(["expiry", "first", "last", "until"]);
 
 /** Render the responses of /runs and /trends.
  *
- * `explain` takes a reason code and a rule's words, and `showLog` a run id. `runAgain` takes a click and a row, or is null. */
+ * `explain` takes a reason code and a rule's words, and `showLog` a run id. `runAgain` takes a row, or is null. */
 export function renderHistory({ runs, stats }, trends, callbacks) {
   if (!runs.length) return h("p", { class: "empty" }, "No run is known.");
   const rows = runs.map((run) => renderRun(run, callbacks));
@@ -55,7 +60,7 @@ export function renderHistory({ runs, stats }, trends, callbacks) {
     renderStatistics(stats),
     renderBars(runs.slice(0, MAX_BARS)),
     trends && renderTrends(trends),
-    renderScrollRegion("Runs", renderTable(HISTORY_COLUMNS, rows, { class: "plain stacked" })),
+    renderScrollRegion("Runs", renderTable(HISTORY_COLUMNS, rows, { class: "plain history" })),
   ];
 }
 
@@ -117,15 +122,11 @@ function renderRun(run, { explain, showLog, runAgain }) {
   const link = renderLink(run.run_id, () => showLog(run.run_id), { class: "name mono", title: "the log of this run" });
   const due = renderDue(run);
   const params = Object.entries(run.params ?? {}).map(([name, value]) => `${name}=${value}`);
-  const people = [
-    run.started_by && `started by ${run.started_by}`,
-    run.cancelled_by && `cancelled by ${run.cancelled_by}`,
-  ];
-  const facts = [due, ...params, ...people].filter(Boolean).map((fact) => h("div", { class: "dim fact" }, fact));
+  const facts = [due, ...params, ...listPeople(run)].filter(Boolean).map((fact) => h("div", { class: "dim fact" }, fact));
   const data = { again: run.run_id ?? run.scheduled_at };
   const again =
     runAgain &&
-    renderButton("again", run.scheduled_at ? "Rerun" : "Run now", (event) => runAgain(event, run), {
+    renderButton("again", run.scheduled_at ? "Rerun" : "Run now", () => runAgain(run), {
       iconOnly: true,
       quiet: true,
       class: "quiet icon-only again",
@@ -322,6 +323,9 @@ export function renderJobDetails(job, keys) {
     ["Zone", job.timezone ?? (job.utc ? "UTC" : "local time of the node")],
     ["Cluster policy", job.clusterPolicy],
     ["Overlap", describeOverlap(job, keys.concurrencyPolicy ?? "Allow")],
+    ["Timeout", keys.executionTimeout ? formatLimit(keys.executionTimeout) : "none"],
+    ["If missed", describeOnMissed(keys)],
+    ["Retries", describeRetries(keys.onFailure?.retry)],
     ["Pool", job.pools?.join(", ")],
     ["After", job.parents?.join(", ")],
     ["Alert", describeAlert(keys.alert)],
@@ -346,6 +350,19 @@ export function renderJobDetails(job, keys) {
 function describeOverlap(job, policy) {
   const scope = job.concurrencyScope === "cluster" ? ", in the whole cluster" : job.runs_source ? ", on each node" : "";
   return `${policy}: ${OVERLAP_POLICIES[policy]}${policy === "Allow" ? "" : scope}`;
+}
+
+function formatLimit(seconds) {
+  return Number.isInteger(seconds) ? formatSpan(seconds) : formatDuration(seconds);
+}
+
+function describeOnMissed({ onMissed = "skip", startingDeadlineSeconds: deadline }) {
+  const limit = deadline ? `; no run starts more than ${formatLimit(deadline)} late` : "";
+  return `${onMissed}: ${MISSED_POLICIES[onMissed]}${limit}`;
+}
+
+function describeRetries({ maximumRetries: count = 0 } = {}) {
+  return count < 0 ? "without limit" : count && `up to ${count}`;
 }
 
 function describeAlert(alert) {

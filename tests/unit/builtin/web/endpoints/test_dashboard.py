@@ -6,6 +6,7 @@ import json
 import re
 from html.parser import HTMLParser
 from typing import Any
+from urllib.parse import urljoin
 
 import pytest
 
@@ -63,8 +64,8 @@ async def test_all_referenced_files_exist_and_are_relative(serve: Any) -> None:
     assert wanted == {"ui/style.css", "ui/main.js"}
     for name in list_assets():
         imported = re.findall(r'from "([^"]+)"', (FOLDER / name).read_text("utf-8"))
-        assert [path for path in imported if not path.startswith("./")] == []
-        wanted |= {f"ui/{path.removeprefix('./')}" for path in imported}
+        assert [path for path in imported if not path.startswith(("./", "../"))] == []
+        wanted |= {urljoin(f"ui/{name}", path) for path in imported}
     async with serve() as call:
         answers = {name: (await call("GET", f"/{name}")).status for name in wanted}
     assert set(answers.values()) == {200}
@@ -104,6 +105,6 @@ def test_no_script_parses_text_as_markup() -> None:
     banned = re.compile(
         r"innerHTML|outerHTML|insertAdjacentHTML|document\.write|DOMParser|\beval\(|new Function|srcdoc"
     )
-    texts = {path.name: path.read_text("utf-8") for path in FOLDER.iterdir() if path.suffix in MEDIA_TYPES}
+    texts = {path.name: path.read_text("utf-8") for path in FOLDER.rglob("*") if path.suffix in MEDIA_TYPES}
     assert {name: found for name, text in texts.items() if (found := banned.findall(text))} == {}
     assert {name for name, text in texts.items() if re.search(r"https?://(?!www\.w3\.org/)", text)} == set()

@@ -1,0 +1,217 @@
+// What the buttons do to jobs. Each action asks first, sends its command and shows the answer.
+
+import { jobPath } from "./api.js";
+import { auditPath } from "./audit/periods.js";
+import { askCancel, askDismiss, askForce, askOverlap, askPause, askRepeat, askRerun, askRun } from "./dialogs.js";
+import { h, renderButton, renderIcon } from "./dom.js";
+import { capitalize, formatCount, formatExit } from "./format.js";
+import { canCancel } from "./health.js";
+
+const MAX_NAME_BYTES = 6_000; // a request to pause jobs takes about 7 KiB of names
+const PROGRESS_AFTER_MS = 300;
+const DAY_MS = 86_400_000;
+
+export class JobActions {
+  #model;
+  #api;
+
+  constructor(model, api) {
+    this.#model = model;
+    this.#api = api;
+  }
+
+  /** Start a manual run, or repeat an `earlier` one. A job with an undone occurrence offers its rerun first. */
+  async run(name, earlier = null) {
+    const job = this.#model.jobs.get(name);
+    if (this.#isRefused() || !job) return;
+    const undone = earlier ? null : await this.#findUndone(job);
+    const body = await askRun(job, this.#getNodeName(), earlier ?? {}, undone);
+    if (body === "rerun") await this.repair(undone);
+    else if (body) await this.#start(name, body);
+  }
+
+  /** Return the series that the node holds against a job, with the fields of `undone` in GET /audit, or null. */
+  async #findUndone({ name, undone, incident, health, nodes, last_run: last }) {
+    const isHere = ({ node }) => !nodes || !node || node === this.#getNodeName();
+    if (undone) return undone.series.find(isHere) ?? null;
+    if (["failing", "missed"].includes(health) && incident?.scheduled_at && !incident.params && isHere(incident)) {
+      const first = incident.scheduled_at;
+      return { job: name, first, text: formatExit(incident), repair: { job: name, from: first } };
+    }
+    if (health !== "blocked" || !last?.skip_reason) return null;
+    const request = this.#api.get(auditPath([name], Date.parse(last.finished_at) - DAY_MS)).catch(() => null);
+    return (await showProgress(`Looking up ${name}…`, request))?.undone.findLast(isHere) ?? null;
+  }
+
+  async #start(name, body) {
+    // Without a new key, the node would start only one run for a scheduled time.
+    const headers = body.scheduledAt ? { "Idempotency-Key": crypto.getRandomValues(new Uint32Array(4)).join("-") } : {};
+    const query = new URLSearchParams({ onOverlap: "refuse", onRepeat: "refuse" });
+    const start = () =>
+      showProgress(`Starting ${name}…`, this.#model.act([name], jobPath(name, `/start?${query}`), body, headers));
+    let { response, error } = await start();
+    // Each refusal that the user may overrule is asked about once.
+    for (const [field, ask, key, value] of [
+      ["overlaps", askOverlap, "onOverlap", "warn"],
+      ["repeats", askRepeat, "onRepeat", "warn"],
+      ["admission", askForce, "force", "true"],
+    ]) {
+      if (!error?.body[field]) continue;
+      if (!(await ask(name, error.message))) return;
+      query.set(key, value);
+      ({ response, error } = await start());
+    }
+    if (error) return showFailure(name, error);
+    const text = `Started ${name} (run ${response.run_id})`;
+    if (response.warning && !response.overlaps) showToast(`${text}: ${response.warning}`, "doubt");
+    else showToast(text);
+  }
+
+  /** Repair the first occurrence of an undone series as the node advises. That may repeat an ancestor. */
+  async repair({ repair: { action, job, from, node } }) {
+    if (this.#isElsewhere(job, node)) return;
+    if (action === "run") await this.run(job, { scheduled_at: from });
+    else await this.rerun(job, { scheduled_at: from, trigger: "schedule" });
+  }
+
+  /** Repeat the occurrence of the `earlier` run, or else the newest, after showing which occurrences that covers.
+   *
+   * A run that belongs to no occurrence, or had parameters of its own, is started again as a manual run. */
+  async rerun(name, earlier = null) {
+    if (this.#isRefused()) return;
+    if (earlier && (!earlier.scheduled_at || earlier.params)) return this.run(name, earlier);
+    const send = (text, body) => showProgress(text, this.#model.act([name], jobPath(name, "/rerun"), body));
+    const plan = await send(`Looking up ${name}…`, { dryRun: true, scheduledAt: earlier?.scheduled_at });
+    const isManual = ["manual", "retry"].includes(earlier?.trigger ?? "manual");
+    if (plan.error?.status === 409 && earlier && isManual) return this.run(name, earlier);
+    if (plan.error) return showFailure(name, plan.error);
+    const { occurrences, refusal, repeats: force = false } = plan.response;
+    if (refusal && !force) return showToast(`${name}: ${refusal}`, "doubt");
+    if (!(await askRerun(name, plan.response))) return;
+    const { error } = await send(`Repeating ${name}…`, { scheduledAt: occurrences[0].scheduled_at, force });
+    if (error) showFailure(name, error);
+    else showToast(`Repeating ${name}`);
+  }
+
+  /** Give up the undone occurrences of `job` from `first` to `last`, after showing them and asking for a reason. */
+  async dismiss({ job: name, first, last, node = null }) {
+    if (this.#isRefused() || this.#isElsewhere(name, node)) return;
+    const send = (text, body) =>
+      showProgress(text, this.#model.act([name], jobPath(name, "/dismiss"), { from: first, to: last, ...body }));
+    const plan = await send(`Looking up ${name}…`, { dryRun: true });
+    if (plan.error) return showFailure(name, plan.error);
+    const reason = await askDismiss(name, plan.response, this.#model.caller?.label);
+    if (!reason) return;
+    const { response, error } = await send(`Dismissing ${name}…`, { reason });
+    if (error) return showFailure(name, error);
+    for (const child of response.blocks) this.#model.invalidate(child);
+    const text = `Dismissed ${formatCount(response.count, "occurrence")} of ${name}`;
+    if (response.warning) showToast(`${text}: ${response.warning}`, "doubt");
+    else showToast(text);
+  }
+
+  /** Return true, and say so, if an occurrence of a job that runs on every node belongs to another node. */
+  #isElsewhere(name, node) {
+    const isElsewhere = Boolean(node) && node !== this.#getNodeName();
+    if (isElsewhere) showToast(`${name}: this occurrence belongs to ${node}; use the dashboard of that node`, "error");
+    return isElsewhere;
+  }
+
+  async cancel(name) {
+    const job = this.#model.jobs.get(name);
+    if (this.#isRefused() || !job) return;
+    if (!canCancel(job)) {
+      showToast(`${name} is not running`);
+      return;
+    }
+    const answer = await askCancel(job, this.#getNodeName());
+    if (!answer) return;
+    const path = jobPath(name, `/cancel${answer.allNodes ? "?allNodes=true" : ""}`);
+    const { response, error } = await showProgress(`Cancelling ${name}…`, this.#model.act([name], path));
+    if (error) return showFailure(name, error);
+    const nodes = (response.nodes ?? []).map(({ node }) => node).join(", ");
+    const text = `Cancelled ${name}${nodes && ` on ${nodes}`}`;
+    if (response.note) showToast(`${text}: ${response.note}`, "doubt");
+    else showToast(text);
+  }
+
+  async pause(...names) {
+    if (this.#isRefused()) return;
+    const body = await askPause(describeJobs(names));
+    if (body) await this.#changePause(names, "pause", body, ["Pausing", "Paused"]);
+  }
+
+  async resume(...names) {
+    if (!this.#isRefused()) await this.#changePause(names, "resume", {}, ["Resuming", "Resumed"]);
+  }
+
+  /** Pause or resume jobs, and say how far the command has reached. */
+  async #changePause(selected, verb, body, [doing, done]) {
+    const names = selected.filter((name) => !this.#model.jobs.get(name)?.removed);
+    if (!names.length) return showToast(`${describeJobs(selected)}: not in this node's configuration`, "error");
+    const send = (jobs) => this.#model.act(jobs, verb, { ...body, jobs });
+    let [count, answer, failure] = [0, {}, null];
+    for (const part of splitNames(names)) {
+      const { response, error } = await showProgress(`${doing} ${describeJobs(names)}…`, send(part));
+      failure = error;
+      if (error) break;
+      count += part.length;
+      if (answer.confirmed !== false) answer = response;
+    }
+    const subject = describeJobs(names.slice(0, count));
+    if (count && answer.confirmed === false) showToast(`${capitalize(verb)} of ${subject}: ${answer.message}`, "doubt");
+    else if (count) showToast(`${done} ${subject}${answer.message ? `; ${answer.message}` : ""}`);
+    if (failure) showFailure(describeJobs(names.slice(count)), failure);
+  }
+
+  /** Return true, and say why, if the user may not control jobs. */
+  #isRefused() {
+    if (this.#model.refused !== null) showToast(this.#model.refused, "error");
+    return this.#model.refused !== null;
+  }
+
+  #getNodeName() {
+    return this.#model.summary?.node_name ?? "this node";
+  }
+}
+
+/** Split job names into lists that fit into one request each. */
+function splitNames(names) {
+  const parts = [];
+  let size = Infinity;
+  for (const name of names) {
+    const length = new Blob([JSON.stringify(name)]).size + 1;
+    if (size + length > MAX_NAME_BYTES) [parts[parts.length], size] = [[], 0];
+    parts.at(-1).push(name);
+    size += length;
+  }
+  return parts;
+}
+
+function describeJobs(names) {
+  return names.length === 1 ? names[0] : `${names.length} jobs`;
+}
+
+function showFailure(subject, error) {
+  if (error.status === 0) showToast(`${subject}: ${error.message}; the command may have taken effect`, "doubt");
+  else showToast(`${subject}: ${error.message}`, error.status >= 500 ? "doubt" : "error");
+}
+
+/** Show `text` until `request` is answered, and return the answer. */
+async function showProgress(text, request) {
+  const toast = h("p", { class: "toast" }, renderIcon("waiting"), text);
+  const timer = setTimeout(() => document.getElementById("toasts").append(toast), PROGRESS_AFTER_MS);
+  const answer = await request;
+  clearTimeout(timer);
+  toast.remove();
+  return answer;
+}
+
+/** Show a message. An "error" stays longer. A "doubt" about a command's effect stays until it is closed. */
+function showToast(text, kind = "ok") {
+  const toast = h("p", { class: `toast ${kind}` }, renderIcon(kind === "ok" ? "ok" : "warn"), text);
+  const close = () => toast.remove();
+  if (kind === "doubt") toast.append(renderButton("close", "Close", close, { iconOnly: true, quiet: true }));
+  else setTimeout(close, kind === "error" ? 10_000 : 4_000);
+  document.getElementById("toasts").append(toast);
+}

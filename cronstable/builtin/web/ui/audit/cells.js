@@ -1,0 +1,125 @@
+// The parts of the timeline's grid: the order of its rows, its cells, its column headings and its legend.
+
+import { h, renderIcon } from "../dom.js";
+import { compareNames, formatOccurrence, formatTime, formatWeekday } from "../format.js";
+import { getDate } from "./periods.js";
+
+/** The icon and the legend's text for each look of a cell. */
+const FATES = {
+  done: ["ok", "done"],
+  failed: ["failed", "failed or cancelled"],
+  interrupted: ["unknown", "interrupted"],
+  missed: ["alert", "missed"],
+  blocked: ["skipped", "blocked by a parent"],
+  open: ["waiting", "in progress"],
+  spared: ["off", "left out or dismissed"],
+  unknown: [null, "not known"],
+  none: [null, "nothing due"],
+};
+const BY_STANDING = { done: "done", left_out: "spared", open: "open", unknown: "unknown" };
+const BY_CAUSE = { failure: "failed", cancelled: "failed", interrupted: "interrupted", "not-admitted": "blocked" };
+const WORDS = { done: "done", left_out: "left out", open: "in progress", unknown: "not known", not_done: "not done" };
+const MONTHS = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
+
+/** Return the chains of `jobs`, ordered by name. A chain lists { job, depth }, each job after its parents. */
+export function listChains(jobs) {
+  const sorted = jobs.toSorted((a, b) => compareNames(a.name, b.name));
+  const nodes = new Map(sorted.map((job) => [job.name, { job, depth: 0, parents: [], children: [] }]));
+  for (const node of nodes.values()) {
+    node.parents = [...new Set(node.job.parents)].flatMap((name) => nodes.get(name) ?? []);
+    for (const parent of node.parents) parent.children.push(node);
+  }
+  const placed = new Set();
+  const chains = [];
+  for (const start of nodes.values()) {
+    if (placed.has(start) || start.parents.length) continue;
+    const members = new Set([start]);
+    for (const node of members) for (const other of [...node.parents, ...node.children]) members.add(other);
+    const stack = [...members].filter((node) => !node.parents.length).reverse();
+    const chain = [];
+    while (stack.length) {
+      const node = stack.pop();
+      placed.add(node);
+      chain.push({ job: node.job, depth: node.depth });
+      for (const child of node.children.toReversed()) {
+        child.depth = Math.max(child.depth, node.depth + 1);
+        if (child.parents.every((parent) => placed.has(parent))) stack.push(child);
+      }
+    }
+    chains.push(chain);
+  }
+  return chains;
+}
+
+/** Return the counts that are not 0 as [standing, text], such as ["done", "1,199 done"]. */
+export function listCounts(counts) {
+  const found = Object.entries(WORDS).filter(([standing]) => counts[standing]);
+  return found.map(([standing, words]) => [standing, `${counts[standing].toLocaleString("en")} ${words}`]);
+}
+
+/** Render the cell at `index` of a job's `account`, which is undefined while it loads. The cell begins at `start`. */
+export function renderCell(account, index, start) {
+  const props = { role: "gridcell", tabindex: "-1" };
+  if (!account) return h("div", { ...props, class: "fate", "aria-label": "loading" });
+  const [cell, history] = [account.cells.get(index), account.history];
+  const isUnknown = history && Date.parse(history.begins) > start;
+  const doubt = isUnknown && `not known before ${formatTime(history.begins)}: ${history.text}`;
+  if (!cell) {
+    const label = doubt || "nothing due";
+    return h("div", { ...props, class: `fate f-${isUnknown ? "unknown" : "none"}`, "aria-label": label, title: label });
+  }
+  const { standing, cause, due, node, text, scheduled_at: at } = cell;
+  const fate = BY_STANDING[standing] ?? BY_CAUSE[cause] ?? "missed";
+  const counts = listCounts(cell).map(([, words]) => words);
+  const lines = [`${formatOccurrence(at)}${node ? ` on ${node}` : ""}: ${text}`, due > 1 && counts.join(", ")];
+  // The node counts no occurrence from before its restart, although some may have been due.
+  const isPartial = fate === "done" && isUnknown && history.reason === "restart";
+  const label = [...lines, isPartial && doubt].filter(Boolean).join("\n");
+  const data = { at, run: cell.run_id ?? "", ...(isPartial && { partial: "" }) };
+  const share = cell[standing] < due ? `${cell[standing]} of ${due}` : `${due}×`;
+  const [icon] = FATES[fate];
+  return h(
+    "div",
+    { ...props, class: `fate f-${fate}`, "aria-label": label, title: label, data },
+    icon && [renderIcon(icon), h("span", {}, due > 1 ? share : formatTime(at).slice(11, 16))],
+  );
+}
+
+/** Return "27 Nov" for "2026-11-27". */
+export function formatDate(date) {
+  return `${Number(date.slice(8))} ${MONTHS[date.slice(5, 7) - 1]}`;
+}
+
+/** Render the heading of the column that begins `at`. `zoom` takes a date, and is null if the column is an hour. */
+export function renderHeading(at, { zoom, isMinor, hasNewLeader }) {
+  const [date, hour] = [getDate(at), formatTime(at).slice(11, 13)];
+  const weekday = formatWeekday(date);
+  const props = { role: "columnheader", class: `when${isMinor ? " minor" : ""}`, data: { key: at } };
+  const mark = hasNewLeader && renderLeaderMark();
+  const label = `${zoom ? `${weekday} ${formatDate(date)}` : formatOccurrence(at)}${mark ? ", the leader changed" : ""}`;
+  const content = zoom
+    ? h(
+        "button",
+        { type: "button", class: "name", title: `Show the hours of ${date}`, on: { click: () => zoom(date) } },
+        h("span", { class: "long" }, h("b", {}, weekday)),
+        h("span", { class: "long" }, formatDate(date)),
+        h("span", { class: "short" }, weekday.slice(0, 2)),
+        h("span", { class: "short" }, h("b", {}, String(Number(date.slice(8))))),
+      )
+    : [h("span", {}, hour === "00" ? weekday : "\u00a0"), h("b", {}, hour)];
+  return h("div", { ...props, "aria-label": label }, content, mark);
+}
+
+/** Return the mark for a change of leader. */
+export function renderLeaderMark() {
+  const icon = renderIcon("star");
+  icon.classList.add("moved", "solid");
+  return icon;
+}
+
+/** Return the items of the legend. */
+export function renderLegend() {
+  return Object.entries(FATES).map(([fate, [icon, text]]) =>
+    h("li", {}, h("span", { class: `fate f-${fate}` }, icon && renderIcon(icon)), text),
+  );
+}

@@ -1,0 +1,123 @@
+// Series of undone occurrences, as the node lists them, with the buttons that repair or dismiss them.
+
+import { h, renderButton, renderDim, renderHint, renderIcon, renderLink } from "../dom.js";
+import { capitalize, formatCount, formatOccurrence, formatTime, renderTime } from "../format.js";
+
+const MAX_SUMMARY_SERIES = 3;
+const MAX_BLOCKED_NAMES = 6;
+
+/** Return the box above the job table as a list of one element, or an empty list if nothing is undone. */
+export function renderUndoneSummary(model, actions) {
+  const all = [...model.jobs.values()].flatMap((job) => model.listUndone(job));
+  if (!all.length) return [];
+  const count = all.reduce((sum, series) => sum + series.count, 0);
+  const newest = all.sort((a, b) => Date.parse(b.last) - Date.parse(a.last)).slice(0, MAX_SUMMARY_SERIES);
+  const blocked = [...model.jobs.values()].reduce((sum, job) => sum + (job.undone?.count ?? 0), -count);
+  const rest = blocked > 0 && h("span", { class: "dim" }, `and ${count === 1 ? "blocks" : "block"} ${blocked} more`);
+  const more = all.length > newest.length && renderLink("Show all", () => actions.navigate("incidents"));
+  return [
+    h(
+      "div",
+      { class: "undone", role: "group", "aria-label": "Not done" },
+      h("header", {}, h("h2", {}, renderIcon("warn"), describeUndoneCount(count)), rest, more),
+      newest.map((series) => renderSeries(series, model, actions, { withName: true })),
+    ),
+  ];
+}
+
+/** Return a text such as "2 occurrences are not done". */
+export function describeUndoneCount(count) {
+  return `${formatCount(count, "occurrence")} ${count === 1 ? "is" : "are"} not done`;
+}
+
+/** Render the `series` of a job, and say how many occurrences the node has left off its list. */
+export function renderSeriesList(job, series, model, actions) {
+  const unlisted = job.undone.series.reduce((rest, each) => rest - each.count, job.undone.count);
+  return h(
+    "div",
+    {},
+    series.map((each) => renderSeries(each, model, actions, { withCommand: each.count > 1 })),
+    unlisted > 0 && renderHint(`And ${formatCount(unlisted, "later occurrence")}. The timeline shows them.`),
+  );
+}
+
+/** Render one item of `undone`. `isOpen` leaves out what the drawer already shows. */
+export function renderSeries(series, model, actions, { withName = false, withCommand = false, isOpen = false }) {
+  const { job, node, first, last, count, text, blocked_by: root, repair, run_id: run } = series;
+  const name = withName && renderLink(job, () => actions.open(job, "history"));
+  const times = count > 1 ? [`${count} times, `, renderDue(series, first), " to ", renderDue(series, last)] : null;
+  const blocked = listBlocked(series, model);
+  const facts = [
+    isOpen ? null : `${capitalize(text)}.`,
+    root && `It needs a rerun of ${root.job}.`,
+    blocked.length && `Blocks ${formatNames(blocked)}.`,
+    repair.force && "It may have succeeded, so check before you repeat it.",
+  ];
+  const when = [times ?? renderDue(series, first), node && ` on ${node}`];
+  const heading = isOpen ? h("b", { class: "error" }, "Not done", node && ` on ${node}`) : [name, when];
+  const open = () => (run ? actions.show(job, "log", run) : actions.show(job, "why", Date.parse(last) / 1000));
+  const data = { key: JSON.stringify([job, node, first, last, run, repair]) };
+  return h(
+    "div",
+    { class: "series", data },
+    h(
+      "div",
+      {},
+      h("p", {}, heading),
+      h("p", { class: "dim" }, facts.filter(Boolean).join(" ")),
+      withCommand && h("code", { class: "block" }, repair.command),
+    ),
+    h(
+      "div",
+      { class: "buttons", data: { key: String(model.refused) } },
+      renderRepairs(series, model, actions),
+      !isOpen && renderButton("log", run ? "Output" : "Why", open, { quiet: true }),
+    ),
+  );
+}
+
+/** Return Rerun and Dismiss, or a link to the node that has to get those commands. */
+function renderRepairs(series, model, actions) {
+  const { node, address } = series.repair;
+  if (node && node !== model.summary?.node_name) {
+    const text = `Repair it on ${node}`;
+    return /^https?:\/\//.test(address) ? h("a", { href: `${address}/${location.hash}` }, text) : renderDim(text);
+  }
+  const guard = { "aria-disabled": model.refused && "true", title: model.refused };
+  const verb = series.count > 1 ? "Rerun the first" : "Rerun";
+  return [
+    renderButton("again", verb, () => actions.repair(series), { ...guard, class: "primary" }),
+    renderButton(null, "Dismiss…", () => actions.dismiss(series), guard),
+  ];
+}
+
+/** Return a scheduled time, followed by the time on the job's own clock if that differs. */
+function renderDue({ timezone }, at) {
+  const text = formatOccurrence(at);
+  const own = formatInZone(at, timezone) ?? text;
+  const short = own.slice(0, 14) === text.slice(0, 14) ? own.slice(15) : own;
+  return [renderTime(at, text), own !== text && renderDim(` (${short})`)];
+}
+
+/** Format a scheduled time in `zone`. Return null if the page's zone has the same time, or the browser lacks `zone`. */
+function formatInZone(at, zone) {
+  try {
+    const isSame = !zone || formatTime(at, zone).slice(0, 19) === formatTime(at).slice(0, 19);
+    return isSame ? null : formatOccurrence(at, zone);
+  } catch {
+    return null;
+  }
+}
+
+/** Return the jobs that were skipped for a series. GET /audit may name them, and else their own entries do. */
+function listBlocked({ job, first, last, blocks }, model) {
+  const isForSeries = ({ blocked_by: root }) =>
+    root?.job === job && first <= root.scheduled_at && root.scheduled_at <= last;
+  const found = model.listDescendants(job, (child) => child.undone?.series.some(isForSeries));
+  return [...new Set([...found, ...(blocks ?? [])])];
+}
+
+function formatNames(names) {
+  const more = names.length - MAX_BLOCKED_NAMES;
+  return names.slice(0, MAX_BLOCKED_NAMES).join(", ") + (more > 0 ? ` and ${more} more` : "");
+}

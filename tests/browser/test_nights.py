@@ -1,0 +1,273 @@
+"""Friday failed, and Saturday and Sunday succeeded. A follower shows that, and repairs or dismisses Friday."""
+
+import json
+import re
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from urllib.parse import quote
+
+import pytest
+from playwright.sync_api import expect
+
+from tests.browser.conftest import HOSTILE, Daemon, confirm, running_daemons
+from tests.browser.test_incident import AXE, OVERFLOWING, SERIOUS
+from tests.browser.test_page import CHECKS, injected
+
+WIDE, PHONE = (1280, 800), (390, 740)
+STEPS = ("invoice", "charge", "mail")
+
+
+@dataclass
+class Nights:
+    """Two nodes. The nights are the last three occurrences of a daily schedule, whatever today's weekday is."""
+
+    follower: Daemon
+    folder: Path
+    friday: datetime
+
+    def play(self, chain):
+        """Run the three nights of a chain. Friday's invoice fails, and a rerun of it would succeed."""
+        for days, outcome in enumerate(("skipped", "success", "success")):
+            at = (self.friday + timedelta(days)).isoformat()
+            (self.folder / f"{chain}.broken").write_text("" if days else "yes")
+            answer = self.follower.request("POST", f"jobs/{chain}-invoice/rerun", {"scheduledAt": at, "force": True})
+            assert "error" not in answer
+            self.follower.wait_for(
+                f"jobs/{chain}-mail/runs",
+                lambda found, row=(at, outcome): row in [(r["scheduled_at"], r["outcome"]) for r in found["runs"]],
+            )
+        for step in STEPS:
+            self.follower.wait_for(f"jobs/{chain}-{step}", lambda job: job["health"] == "undone")
+
+    def list_steps(self, chain):
+        """Return the steps that have succeeded for Friday."""
+        lines = (self.folder / chain).read_text().splitlines()
+        return [line.split()[0] for line in lines if line.endswith(f"{self.friday:%Y-%m-%dT%H:%M:%SZ}")]
+
+    def find_cell(self, page, job, days=0):
+        at = (self.friday + timedelta(days)).isoformat()
+        return page.locator(f'[data-job="{job}"] [data-at="{at}"]')
+
+    @property
+    def label(self):
+        return f"{self.friday:%a %Y-%m-%d %H:%M} UTC"
+
+
+def make_chain(chain, folder, friday):
+    for before, step in zip((None, *STEPS), STEPS, strict=False):
+        command = f"echo {step} $CRONSTABLE_SCHEDULED_AT >> {folder}/{chain}"
+        if before:
+            yield {"name": f"{chain}-{step}", "command": command, "after": [f"{chain}-{before}"]}
+        else:
+            command = f"if test -s {folder}/{chain}.broken; then echo '{HOSTILE}' >&2; exit 3; fi; {command}"
+            yield {"name": f"{chain}-{step}", "command": command, "onMissed": "run-all", "archiveOutput": True}
+
+
+@pytest.fixture(scope="module")
+def nights(tmp_path_factory, free_ports):
+    folder = tmp_path_factory.mktemp("nights")
+    friday = (datetime.now(UTC) - timedelta(days=2, hours=12)).replace(second=0, microsecond=0)
+    chains = (make_chain(chain, folder, friday) for chain in ("wide", "phone", "lost", "seen"))
+    jobs = [job | {"schedule": f"{friday:%M %H} * * *"} for chain in chains for job in chain]
+    election = {"backend": "filesystem", "filesystem": {"path": str(folder / "election"), "ttl": 60}}
+    state = {"path": str(folder / "state"), "topology": "shared"}
+    with running_daemons(tmp_path_factory, free_ports) as start:
+        nodes = [start(*jobs, name=name, cluster={**election, "nodeName": name}, state=state) for name in "ab"]
+        for node in nodes:
+            node.wait_for("cluster", lambda view: view and view.get("leader"))
+            node.wait_for("summary", lambda summary: summary.get("nodes", {}).get("up") == 2)
+        follower = next(node for node in nodes if not node.get("cluster")["is_leader"])
+        probe = {"dryRun": True, "force": True}
+        follower.wait_until(
+            lambda: follower.request("POST", "jobs/seen-invoice/rerun", probe),
+            lambda plan: "occurrences" in plan and "refusal" not in plan,
+        )
+        found = Nights(follower, folder, friday)
+        found.play("seen")  # The tests only look at this chain.
+        yield found
+
+
+@pytest.mark.parametrize(("chain", "size"), [("wide", WIDE), ("phone", PHONE)])
+def test_the_first_screen_shows_friday_and_two_clicks_repair_it(nights, open_page, chain, size):
+    nights.play(chain)
+    page = open_page(nights.follower.url, size=size)
+    friday = page.get_by_role("group", name="Not done").locator(".series", has_text=f"{chain}-invoice")
+    expect(friday).to_contain_text(f"{nights.label}Failed: exit 3. Blocks {chain}-charge, {chain}-mail.")
+    expect(friday).to_be_in_viewport(ratio=1)
+    friday.get_by_role("button", name="Rerun").click()
+    expect(page.get_by_role("dialog").get_by_role("listitem")).to_contain_text([f"{chain}-charge", f"{chain}-mail"])
+    assert nights.list_steps(chain) == []
+    confirm(page, "Rerun")
+    nights.follower.wait_for(f"audit?job={chain}-*&since=604800", lambda audit: audit["done"] == 9)
+    assert nights.list_steps(chain) == [*STEPS]
+    expect(friday).to_have_count(0)
+    expect(page.locator("#incident-count")).to_have_text("1")
+
+
+def test_an_incident_is_dismissed_with_a_reason(nights, open_page):
+    nights.play("lost")
+    page = open_page(f"{nights.follower.url}#/incidents")
+    card = page.locator('[data-name="lost-invoice"]')
+    expect(card.locator(".error-line")).to_have_text(HOSTILE)
+    expect(card).to_contain_text("Blocks lost-charge, lost-mail.")
+    expect(page.locator('[data-name="lost-charge"]')).to_have_count(0)
+    card.get_by_role("button", name="Dismiss").click()
+    confirm(page, "Dismiss")  # It needs a reason.
+    page.get_by_label("Reason").fill(HOSTILE)
+    confirm(page, "Dismiss")
+    expect(card).to_have_count(0)
+    page.get_by_role("link", name="Timeline").click()
+    expect(nights.find_cell(page, "lost-mail")).to_have_class("fate f-spared")
+    nights.find_cell(page, "lost-invoice").click()
+    occurrence = page.get_by_role("group", name="This occurrence")
+    expect(occurrence).to_contain_text(f"{HOSTILE} (dismissed by anonymous)")
+    assert (nights.list_steps("lost"), injected(page)) == ([], [None, 0])
+
+
+@pytest.mark.parametrize("job", ["seen-invoice", "seen-charge"])
+def test_run_now_offers_the_rerun_first(nights, open_page, job):
+    page = open_page(nights.follower.url)
+    page.get_by_role("button", name=f"Run {job}").click()
+    dialog = page.get_by_role("dialog")
+    expect(dialog).to_contain_text(f"{nights.label} is not done")
+    expect(dialog.get_by_role("button")).to_have_text(["Cancel", "Rerun…", "Start a new run"])
+    dialog.locator(".primary").click()
+    expect(dialog).to_contain_text(f"This runs again: seen-invoice for {nights.friday:%Y-%m-%d %H:%M}")
+
+
+def test_the_grid_shows_a_chain_in_its_order_and_a_cell_opens_its_run(nights, open_page):
+    page = open_page(f"{nights.follower.url}#/timeline?job=seen")
+    expect(page.get_by_role("rowheader")).to_have_text([f"seen-{step}" for step in STEPS])
+    expect(page.locator(".totals")).to_have_text("9 due: 6 done, 3 not done")
+    fates = {"seen-invoice": "failed", "seen-charge": "blocked", "seen-mail": "blocked"}
+    for job, fate in fates.items():
+        expect(nights.find_cell(page, job)).to_have_class(f"fate f-{fate}")
+        expect(nights.find_cell(page, job, 2)).to_have_class("fate f-done")
+        expect(page.locator(f'[data-job="{job}"] .fate').first).to_have_class("fate f-unknown")
+    nights.find_cell(page, "seen-invoice").click()
+    [failure] = nights.follower.get("runs?job=seen-invoice&outcome=failure")["runs"]
+    assert f"/job/seen-invoice/log/{failure['run_id']}" in page.url
+    page.reload()
+    occurrence = page.get_by_role("group", name="This occurrence")
+    facts = f"{nights.label} failedExit 3.*on {failure['node']}.*Not done.*Rerun"
+    expect(occurrence).to_contain_text(re.compile(facts))
+    expect(page.locator(".lines .content")).to_have_text([HOSTILE])
+    page.keyboard.press("Escape")
+    page.get_by_title(f"Show the hours of {nights.friday:%Y-%m-%d}").click()
+    expect(page.locator(".totals")).to_have_text("3 due: 3 not done")
+    expect(page.locator('[data-job="seen-mail"] .fate').nth(nights.friday.hour)).to_have_class("fate f-blocked")
+    page.get_by_role("button", name="Later").click()
+    expect(page.locator(".totals")).to_have_text("3 due: 3 done")
+
+
+def test_the_list_of_runs_is_filtered_by_pattern_outcome_and_time(nights, open_page):
+    page = open_page(f"{nights.follower.url}#/runs")
+    jobs = page.get_by_role("table", name="Runs of all jobs").get_by_role("rowheader")
+    page.get_by_label("Job", exact=True).fill("seen-[ic]*")
+    expect(jobs).to_have_text(["seen-charge", "seen-invoice"] * 3)
+    page.get_by_label("Until").fill(f"{nights.friday:%Y-%m-%dT%H:%M}")  # A skip counts for the time that it was due.
+    expect(jobs).to_have_text(["seen-charge"])
+    page.get_by_label("Until").fill("")
+    page.get_by_label("Since").fill(f"{nights.friday + timedelta(days=1):%Y-%m-%dT%H:%M}")
+    expect(jobs).to_have_count(5)
+    page.get_by_label("Outcome").select_option(label="failed")
+    expect(jobs).to_have_text(["seen-invoice"])
+    page.reload()
+    expect(jobs).to_have_text(["seen-invoice"])
+    page.locator(".run-list time").click()
+    expect(page.locator(".lines .content")).to_have_text([HOSTILE])
+    page.goto(f"{nights.follower.url}#/runs?job={quote(HOSTILE)}&outcome=%&since=x")
+    expect(page.get_by_text("No matching jobs.")).to_be_visible()
+
+
+def test_a_rerun_is_no_late_start_and_the_details_name_the_policy(nights, open_page):
+    assert nights.follower.get("handover")["occurrences"] == []
+    page = open_page(f"{nights.follower.url}#/jobs/job/seen-invoice/details")
+    expect(page.locator("#panel")).to_contain_text("TimeoutnoneIf missedrun-all: every occurrence counts")
+
+
+@pytest.mark.parametrize(("scheme", "size"), [("light", WIDE), ("dark", PHONE)])
+def test_undone_work_is_accessible_and_fits_the_screen(nights, open_page, scheme, size):
+    [failure] = nights.follower.get("runs?job=seen-invoice&outcome=failure")["runs"]
+    views = {
+        "jobs": ".undone",
+        "incidents": ".series",
+        "timeline": ".grid .f-failed",
+        "timeline?period=month": ".grid:not(.roomy) .f-failed",
+        "runs": ".run-list",
+        f"jobs/job/seen-invoice/log/{failure['run_id']}": ".occurrence .series",
+    }
+    page = open_page(nights.follower.url, size=size, color_scheme=scheme)
+    checks = [CHECKS, OVERFLOWING]
+    if AXE.exists():
+        checks.append(SERIOUS)
+        page.evaluate(AXE.read_text("utf-8"))
+    for view, selector in views.items():
+        page.goto(f"{nights.follower.url}#/{view}")
+        expect(page.locator(selector).first).to_be_visible()
+        problems = [problem for check in checks for problem in page.evaluate(check)]
+        # A phone shows no h1.
+        assert [text for text in problems if (text, size) != ("not one h1", PHONE)] == [], view
+
+
+# -- a grid of many jobs, with made-up answers --
+
+MANY = """(entry) => {
+    const ask = window.fetch;
+    const list = Array.from({ length: 2000 }, (_, at) => ({ ...entry, name: `job-${at}` }));
+    const createCell = (standing, cause) => ({ index: 3, standing, cause, text: cause, due: 1, [standing]: 1,
+        scheduled_at: "2026-01-01T00:00:00+00:00", run_id: null });
+    const history = { begins: new Date().toISOString(), reason: "restart", text: "no state store" };
+    const done = { due: 1, done: 1, history, cells: [createCell("done", "success")] };
+    const missed = { due: 1, not_done: 1, cells: [createCell("not_done", "downtime")] };
+    window.asked = new Set();
+    window.fetch = (url, options) => {
+        const { pathname, searchParams } = new URL(url);
+        const names = searchParams.getAll("job");
+        const answer = (body) => Promise.resolve(new Response(JSON.stringify(body)));
+        if (pathname === "/jobs") return answer(list);
+        if (pathname !== "/audit") return ask(url, options);
+        names.forEach((name) => window.asked.add(name));
+        // One job runs on two nodes, and was missed on one of them.
+        const parts = (name) => (name === "job-1999" ? [{ ...missed, node: "b" }, { ...done, node: "a" }] : [done]);
+        return answer({ problems: [], jobs: names.flatMap((name) => parts(name).map((part) => ({ ...part, name }))) });
+    };
+}"""
+
+
+def test_a_long_grid_reads_only_its_visible_rows_and_works_by_keyboard(nights, open_page):
+    page = open_page("about:blank")
+    page.add_init_script(f"({MANY})({json.dumps(nights.follower.get('jobs/seen-invoice') | {'undone': None})})")
+    page.goto(f"{nights.follower.url}#/timeline?period=month")
+    expect(page.get_by_role("grid")).to_have_attribute("aria-rowcount", "2001")
+    expect(page.locator('[data-job="job-0"] .f-done[data-partial]')).to_be_visible()
+    page.locator("#main").focus()
+    for key in ("j", *["ArrowRight"] * 4, *["PageDown"] * 6):
+        page.keyboard.press(key)
+    expect(page.locator('[data-job="job-60"] .f-done')).to_be_focused()
+    assert page.locator("[data-job]").count() < 60
+    assert page.evaluate("window.asked.size") < 150
+    page.get_by_role("button", name="Only not done").click()
+    expect(page.locator(".totals")).to_have_text("2,001 due: 2,000 done, 1 not done")
+    expect(page.get_by_role("rowheader")).to_have_text(["job-1999"])
+    expect(page.locator(".grid .f-missed")).to_have_attribute("title", re.compile("on b: downtime\n1 done, 1 not done"))
+
+
+EDGES = """async ([kind, end]) => {
+    const [format, periods] = [await import("/ui/format.js"), await import("/ui/audit/periods.js")];
+    format.useUtc(false);
+    const edges = periods.listEdges(kind, end, 0);
+    return [new Date(edges[0]).toISOString(), edges.length - 1, (edges.at(-1) - edges[0]) / 3600000];
+}"""
+
+
+def test_the_columns_follow_the_clock_changes_of_the_readers_zone(nights, open_page):
+    page = open_page(f"{nights.follower.url}#/cluster", zone="Europe/Berlin")
+    expected = {
+        ("day", "2027-03-28"): ["2027-03-27T23:00:00.000Z", 23, 23],
+        ("day", "2027-10-31"): ["2027-10-30T22:00:00.000Z", 25, 25],
+        ("week", "2027-11-01"): ["2027-10-25T22:00:00.000Z", 7, 169],
+        ("month", "2027-04-01"): ["2027-03-02T23:00:00.000Z", 30, 719],
+    }
+    assert {period: page.evaluate(EDGES, period) for period in expected} == expected
