@@ -11,6 +11,7 @@ from cronstable.engine.runs.remote_run import RemoteRuns
 from cronstable.engine.runs.runner_factories import RunnerFactories
 from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, RunRecord
 from cronstable.plugin.errors import PluginError
+from cronstable.process.spawn import SpawnFailed
 
 
 class Runners:
@@ -37,8 +38,8 @@ class Runners:
     ) -> RunRecord:
         key, cancellation, clock = request.key, request.cancellation, self._tools.clock
         try:
-            remote = await self._remote.prepare(request)
-        except PluginError as error:
+            remote = await self._remote.prepare_start(request)
+        except (PluginError, SpawnFailed) as error:
             reason = f"launch failed: {error}"
             return RunRecord(key, Outcome.FAILURE, LAUNCH_FAILED, None, clock.now().wall, None, reason)
         if cancellation.requested:

@@ -118,6 +118,7 @@ class RunnerBackend:
     with its node, as a command does. ``follow`` must return a ``lost`` end for a handle of another engine.
     ``cancellable``: ``cancel`` works. Without it, settings that end runs are refused.
     ``capture_stdout``: the default of the job key ``captureStdout``.
+    ``secret_variables``: ``start`` also gets the variables that come ``fromFile``. Without it, they are refused.
     ``verbatim``: the keys, at any depth of the section, in whose values ``${VAR}`` is not expanded, such as scripts.
     ``check(settings, options)`` yields the problems of other job keys with this section. Paths start at the job.
     """
@@ -133,6 +134,7 @@ class RunnerBackend:
     cancellable: bool = True
     lifespan: str | None = None
     capture_stdout: bool = False
+    secret_variables: bool = False
     verbatim: frozenset[str] = frozenset()
     check: Callable[[Any, JobOptions], Iterable[Problem]] | None = None
     api: tuple[int, int] = API_VERSION

@@ -1,10 +1,14 @@
-"""A variable of ``environment`` that comes ``fromFile`` reaches the command, and nothing else."""
+"""A variable of ``environment`` that comes ``fromFile`` reaches the command or the runner, and nothing else."""
+
+from functools import partial
 
 import pytest
 
+from cronstable.api import StartRefused
 from cronstable.config import format_findings, load
 from cronstable.model.definition import definitions
 from tests.daemons import REPORT, Fleet, get_plugins, virtual
+from tests.scenarios import test_takeover
 
 JOB = "jobs: [{name: a, command: work, schedule: '@hourly', %s}]"
 
@@ -83,8 +87,80 @@ def test_only_the_nodes_that_run_a_job_need_its_file(read):
     assert [read(JOB % (keys % node)).config is None for node in ("h", "other")] == [True, False]
 
 
-def test_a_runner_gets_no_secret_file(read):
-    job = "jobs: [{name: a, schedule: '@hourly', http: {url: 'https://h'}, %s}]"
+@pytest.mark.parametrize(
+    ("runner", "remedy"),
+    [
+        ("http: {url: 'https://h'}", "in `http.secrets`"),
+        ("kubernetesJob: {image: a}", "where `kubernetesJob` does the work"),
+        ("docker: {image: a}", None),
+    ],
+)
+def test_an_entry_that_a_runner_does_not_get_is_named(read, runner, remedy):
+    def write(name, keys=""):
+        return f"  - {{name: {name}, schedule: '@hourly', {runner}, {keys}}}\n"
+
     entries = "environment: [{key: A, fromFile: login}]"
-    assert "needs a local process" in format_findings(read(job % entries).findings)
-    assert read(f"defaults: {{{entries}}}\n" + job % "").config.jobs[0].options.environment == ()
+    own = read("jobs:\n" + write("a", entries)).findings
+    inherited = read(f"defaults: {{{entries}}}\njobs:\n{write('a')}{write('b')}").findings
+    assert [(each.severity, remedy in each.hint) for each in own] == [("error", True)] * bool(remedy)
+    assert [(each.severity, each.path) for each in inherited] == [("advisory", ("defaults", "environment", 0))] * bool(
+        remedy
+    )
+
+
+class Echo(test_takeover.Runner):
+    """Prints the variable of its start, and quotes it in a refusal."""
+
+    async def start(self, request):
+        login = request.variables.get("LOGIN")
+        self.engine.logins.append(login)
+        if login == "sesame-wrong":
+            raise StartRefused(f"bad login {login}")
+        self.engine.on_start()
+        return await super().start(request)
+
+    async def follow(self, handle, write):
+        await write("stdout", f"using {self.engine.logins[-1]}\n".encode())
+        return await super().follow(handle, write)
+
+
+def make_site(secret, on_start, **keys):
+    secret.write_text("sesame-one\n")
+    environment = [{"key": "LOGIN", "fromFile": str(secret)}]
+    job = test_takeover.make_job("job", captureStdout=True, archiveOutput=True, environment=environment)
+    fleet = Fleet(job | {"schedule": "* * * * *"}, **keys)
+    engine = test_takeover.Engine(fleet)
+    engine.logins, engine.on_start = [], on_start
+    engine.declare(parse=lambda keys: partial(Echo, engine, keys), secret_variables=True)
+    return fleet, engine
+
+
+@virtual
+async def test_a_runner_gets_the_file_at_each_start_and_shows_it_nowhere(tmp_path):
+    secret = tmp_path / "login"
+    fleet, engine = make_site(secret, lambda: secret.write_text("sesame-wrong"), state="local")
+    async with fleet.running():
+        node = await fleet.start()
+        await fleet.wait_until(61)
+        secret.unlink()
+        await fleet.wait_until(121)
+        assert engine.logins == ["sesame-one", "sesame-wrong"]
+        first, second, third = node.get_rows()
+        assert first.stdout.startswith("using [redacted]\n")
+        assert second.fail_reason == "launch failed: bad login [redacted]"
+        assert "of the variable LOGIN cannot be read" in third.fail_reason
+        assert "sesame" not in repr([fleet.get_contents().streams, fleet.messages, node.logged(""), node.console])
+
+
+@virtual
+async def test_the_next_leader_follows_the_run_without_the_file(tmp_path):
+    secret = tmp_path / "login"
+    fleet, engine = make_site(secret, secret.unlink, state="shared", election="claims")
+    async with fleet.running():
+        first = await fleet.start("a")
+        second = await fleet.start("b")
+        await fleet.wait_until(5)
+        await first.stop()
+        await fleet.wait_until(50)
+        assert (engine.logins, [row.exit_code for row in second.get_rows()]) == (["sesame-one"], [0])
+        assert "sesame" not in repr([fleet.get_contents().streams, fleet.messages])

@@ -19,6 +19,8 @@ from cronstable.plugin.errors import InvalidSettings
 
 PROCESS_KEYS: Final = ("shell", "user", "group", "workingDirectory", "priority", "env_file", "monitorResources")
 """The keys that need a local process. They are ignored if they come from ``defaults``."""
+_CONTAINER_KEYS: Final = {"user": "user", "workingDirectory": "working_dir", "memoryLimit": "mem_limit"}
+"""Compose's names for such keys. A remedy names one if the runner has it."""
 
 
 class ParsedRunner(Struct, frozen=True):
@@ -37,7 +39,8 @@ def parse_runner(
     provided, section = builder.plugins.runners[name], job[name]
     backend = provided.descriptor
     problems = [Problem((name,), f"the job also has `{other}`", hint="keep only one of them") for other in others]
-    problems += _check_options(backend, job, options)
+    problems += _check_process_keys(backend, job, options)
+    problems += _check_options(backend, options)
     problems += check_secrets(section, builder.job_rule.props[name], (name,), builder.environ, builder.watched)
     try:
         filled = fill_defaults(backend.schema, section if isinstance(section, dict) else {})
@@ -51,19 +54,30 @@ def parse_runner(
     return ParsedRunner(name, name, None), problems
 
 
-def _check_options(backend: RunnerBackend, job: Mapping[str, Json], options: JobOptions) -> Iterator[Problem]:
+def _check_process_keys(backend: RunnerBackend, job: Mapping[str, Json], options: JobOptions) -> Iterator[Problem]:
+    def refuse(key: str, hint: str) -> Problem:
+        if (own := _CONTAINER_KEYS.get(key)) in backend.schema.get("properties", {}):
+            hint = f"write `{backend.name}.{own}` in its place"
+        return Problem((key,), f"needs a local process, and `{backend.name}` starts none", hint=hint)
+
     if job.get("memoryLimit") is not None and "memoryLimit" not in options.overridden:
-        hint = f"remove it, and limit the memory where `{backend.name}` does the work"
-        yield Problem(("memoryLimit",), f"needs a local process, and `{backend.name}` starts none", hint=hint)
+        yield refuse("memoryLimit", f"remove it, and limit the memory where `{backend.name}` does the work")
     for key in PROCESS_KEYS:
         if job.get(key) is not None and job[key] is not False:
-            yield Problem((key,), f"needs a local process, and `{backend.name}` starts none", hint=f"remove `{key}`")
+            yield refuse(key, f"remove `{key}`")
     entries = job.get("environment")
-    for i, entry in enumerate(entries if isinstance(entries, list) else ()):
+    for i, entry in enumerate(entries if isinstance(entries, list) and not backend.secret_variables else ()):
         if isinstance(entry, dict) and "fromFile" in entry:
-            hint = f"remove the entry, and provide the secret where `{backend.name}` does the work"
-            message = f"needs a local process, and `{backend.name}` starts none"
-            yield Problem(("environment", i, "fromFile"), message, hint=hint)
+            hint = f"remove the entry, and provide the secret {_say_where_secrets_go(backend)}"
+            yield Problem(("environment", i, "fromFile"), f"`{backend.name}` takes no secret variable", hint=hint)
+
+
+def _say_where_secrets_go(backend: RunnerBackend) -> str:
+    has_key = "secrets" in backend.schema.get("properties", {})
+    return f"in `{backend.name}.secrets`" if has_key else f"where `{backend.name}` does the work"
+
+
+def _check_options(backend: RunnerBackend, options: JobOptions) -> Iterator[Problem]:
     if backend.durable and options.cluster_policy is ClusterPolicy.EVERY_NODE:
         message = f"`{backend.name}` names a run after its occurrence, so the runs of all nodes would collide"
         yield Problem(("clusterPolicy",), message, hint="write `clusterPolicy: Leader` or `PreferLeader` in this job")

@@ -50,8 +50,20 @@ class VariableChecks(Struct):
                 self._report_variable(job, name, problem)
             for problem in _check_command(job):
                 self.job_set.report_once(self.job_set.list_layers(job.name)[0], problem)
+            self._check_secret_files(job)
             if self._references or len(options.environment) > 1:
                 self._check_layers(job, with_defaults=is_first)
+
+    def _check_secret_files(self, job: Job) -> None:
+        """Report the secret files of ``defaults`` that the job's runner does not get. Its own are errors."""
+        if job.runner is None or self.job_set.options.plugins.runners[job.runner].descriptor.secret_variables:
+            return
+        for name, _ in job.options.secret_files:
+            found = find_variable(self.job_set.list_layers(job.name), name)
+            if found is not None and found[0].prefix == ("defaults",):
+                message = f"{name} does not reach the jobs of `{job.runner}`, which takes no secret variable"
+                problem = _advise(("environment", found[1]), message, "move the entry to the jobs that use it")
+                self.job_set.report_once(found[0], problem)
 
     def _report_variable(self, job: Job, name: str, problem: Problem) -> None:
         layers = self.job_set.list_layers(job.name)

@@ -58,6 +58,7 @@ class Secrets:
         files |= set() if options.env_file is None else {(options.env_file, True)}
         values = [*self._inherited, *_select_secrets(options.environment)]
         values += (str(each.get("value") or self._environ.get(str(each.get("fromEnvVar")), "")) for each in sources)
+        values += list_file_secrets(request)
         params = [request.variables.get(name, "") for name in options.secret_params]
         mask = RunMask(values, params, {file: self._share_read(file) for file in files}, self._clock)
         if files and (options.capture_stdout or options.capture_stderr):
@@ -106,6 +107,11 @@ class RunMask:
         del self._files[file]
         if self._read_at is None:
             self.unreadable = file[0]
+
+
+def list_file_secrets(request: RunRequest) -> list[str]:
+    """Return the values that a runner has got from the job's secret files. The files may have changed since."""
+    return [request.variables[name] for name, _ in request.job.options.secret_files if name in request.variables]
 
 
 def _read_file(path: str, is_env_file: bool) -> list[str]:

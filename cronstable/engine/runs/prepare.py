@@ -37,8 +37,8 @@ async def prepare(job: Job, variables: Mapping[str, str], *, environ: Mapping[st
         identity = identity if identity.needs_switch else None
     if options.env_file is not None:
         env.update(to_os_variables((await _read_env_file(options.env_file, threads)).items()))
-    secrets = [(name, await _read_secret(name, path, threads)) for name, path in options.secret_files]
-    env.update(to_os_variables((*options.environment, *secrets, *variables.items())))
+    secrets = await read_secret_variables(job, threads)
+    env.update(to_os_variables((*options.environment, *secrets.items(), *variables.items())))
     if options.working_directory is not None and identity is None:
         # With another user, the exec helper does this check, because that user's access differs from root's.
         await _check_directory(options.working_directory, threads)
@@ -51,6 +51,11 @@ async def prepare(job: Job, variables: Mapping[str, str], *, environ: Mapping[st
         capture_stderr=options.capture_stderr,
         identity=identity,
     )
+
+
+async def read_secret_variables(job: Job, threads: Threads) -> dict[str, str]:
+    """Return the job's variables that come ``fromFile``. Raise ``SpawnFailed`` if a file is unusable."""
+    return {name: await _read_secret(name, path, threads) for name, path in job.options.secret_files}
 
 
 async def _resolve_user(user: str | int | None, group: str | int | None, threads: Threads) -> ProcessUser:

@@ -15,12 +15,14 @@ from cronstable.engine.journal.capture import LineBatch, LineSink
 from cronstable.engine.journal.request import Cancellation, RunRequest
 from cronstable.engine.runs.guarded_runner import CALL_TIMEOUT, GuardedRunner
 from cronstable.engine.runs.lost_runs import LostRuns
-from cronstable.engine.runs.masking import Secrets
+from cronstable.engine.runs.masking import Secrets, list_file_secrets
+from cronstable.engine.runs.prepare import read_secret_variables
 from cronstable.engine.runs.rules.outcome import describe_timeout
 from cronstable.engine.runs.rules.overlap import REPLACE_GRACE
 from cronstable.engine.runs.runner_factories import RunnerFactories
 from cronstable.engine.runs.supervisor import RunSupervisor, RunVerdict
 from cronstable.model.clock import Instant, Seconds
+from cronstable.model.redaction import Mask
 from cronstable.model.runs import EXECUTION_TIMEOUT, LAUNCH_FAILED, LOST, Outcome, RunRecord, is_interruption
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.runner import Occurrence, RunEnd, Runner, RunnerUnavailable, StartRefused, WriteOutput
@@ -107,7 +109,8 @@ class RemoteRun:
         except (StartRefused, RunnerUnavailable) as error:
             outcome = Outcome.CANCELLED if request.cancellation.requested else Outcome.FAILURE
             now = self._host.clock.now().wall
-            return RunRecord(request.key, outcome, LAUNCH_FAILED, None, now, None, f"launch failed: {error}")
+            reason = Mask(list_file_secrets(request)).apply(str(error))
+            return RunRecord(request.key, outcome, LAUNCH_FAILED, None, now, None, f"launch failed: {reason}")
         self._set_handle(handle)
         return await self._supervise(self._runner, handle, started, self._compute_time_left(started))
 
@@ -167,6 +170,16 @@ class RemoteRuns:
     _host: Host
     _sink: LineSink
     _secrets: Secrets
+
+    async def prepare_start(self, request: RunRequest) -> RemoteRun:
+        """Do what ``prepare`` does, and read the job's secret files. Raise ``SpawnFailed`` if one is unusable.
+
+        Only a start needs the files, so a node without them can still follow the run.
+        """
+        if request.job.options.secret_files and self._factories.takes_secret_variables(request.job):
+            secrets = await read_secret_variables(request.job, self._host.threads)
+            request = replace(request, variables={**secrets, **request.variables})
+        return await self.prepare(request)
 
     async def prepare(self, request: RunRequest) -> RemoteRun:
         """Load the job's runner and return the run, which has not started yet. Raise ``PluginError`` on failure."""

@@ -47,6 +47,10 @@ class RunnerFactories:
         """Return True if a second start of one attempt of the job is harmless."""
         return job.runner is not None and self._backends[job.runner].descriptor.idempotent
 
+    def takes_secret_variables(self, job: Job) -> bool:
+        """Return True if the job's runner may get the variables that come ``fromFile``."""
+        return job.runner is not None and self._backends[job.runner].descriptor.secret_variables
+
     async def create(self, name: str, settings: object) -> Runner:
         """Return a runner for one run, or raise ``PluginError``."""
         provided = self._backends[name]

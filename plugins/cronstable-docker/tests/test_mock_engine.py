@@ -332,6 +332,10 @@ async def test_the_errors_of_a_pull_and_a_start_have_no_secret(docker, node, tmp
         await node.run(image="tool", pull_policy="always")
     with pytest.raises(StartRefused, match=r"invalid variable API_TOKEN=\[redacted\]$"):
         await node.run(node.request(API_TOKEN="hunter3"), image="tool")
+    node.host.shown["jobs"] = {"backup": SimpleNamespace(options=JobOptions(secret_files=(("LOGIN", "/login"),)))}
+    docker.faults = {"containers_start": echo_variable}
+    with pytest.raises(StartRefused, match=r"invalid variable LOGIN=\[redacted\]$"):
+        await node.run(node.request(LOGIN="hunter4"), image="tool")
     assert not docker.containers
 
 

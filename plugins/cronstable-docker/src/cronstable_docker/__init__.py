@@ -24,6 +24,7 @@ def cronstable_runners() -> Iterable[RunnerBackend]:
         describe=str,
         node_local=is_node_local,
         capture_stdout=True,
+        secret_variables=True,
         verbatim=VERBATIM,
     )
 

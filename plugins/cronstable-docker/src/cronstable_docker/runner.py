@@ -57,7 +57,7 @@ class DockerRunner:
         try:
             with anyio.fail_after(PREPARE_TIMEOUT):
                 engine = await self._open()
-                engine.hide(value for name, value in request.variables.items() if is_secret_variable(name, value))
+                engine.hide(self._list_secrets(request))
                 project = await repeat_in_outage(self._open_project, self._host.clock)
                 name = self._name(request.occurrence, project)
                 if self._settings.image is None:
@@ -75,6 +75,10 @@ class DockerRunner:
         await run.start(is_wrapped=is_wrapped, timeout=timeout)
         self._execs[str(run.handle)] = run
         return str(run.handle)
+
+    def _list_secrets(self, request: StartRequest) -> list[str]:
+        files = dict(self._get_options(request.occurrence.job).secret_files)
+        return [value for name, value in request.variables.items() if name in files or is_secret_variable(name, value)]
 
     async def _prepare_exec(
         self, engine: Engine, project: Project, name: str, request: StartRequest
