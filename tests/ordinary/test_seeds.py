@@ -15,7 +15,10 @@ before one, a Forbid run that ends on the old leader just before its next occurr
 before a term opens, a catch-up and a late child under Replace beside a newer run, a Queue run that ends at the
 moment of the next occurrence, and a late run-once start that a Replace job overtakes."""
 COUNT = int(os.environ.get("CRONSTABLE_ORDINARY_SEEDS", "20"))
-SEEDS = sorted({*range(COUNT), *RARE})
+FOR_AUDIT = (51, 74, 93, 160)
+"""A replaced rerun, a child whose parent's row a restart has lost, a child that one parent rules out while another
+still runs, and a new job that reaches the follower first."""
+SEEDS = sorted({*range(COUNT), *RARE, *FOR_AUDIT})
 
 
 @pytest.mark.parametrize("seed", [pytest.param(n, marks=() if n in QUICK else pytest.mark.slow) for n in SEEDS])

@@ -34,6 +34,8 @@ LATE_ROWS: Final = 3
 ROWS_ON_THE_LOOP: Final = 100
 """More rows are parsed in a thread, so that they do not delay the start of jobs."""
 PARSE_TIMEOUT: Final[Seconds] = 20.0
+ROLLOUT_TIME: Final = 3600
+"""The seconds that a new job may take to reach the leader."""
 ANSWER_TIME: Final[Seconds] = 1.0
 """After this time, an answer to a peer takes no further job."""
 
@@ -76,6 +78,8 @@ class OwnHistory:
         due_after = self._find_start(job) if job.name in self._due else None
         if stored is None:
             return ReachedRows(rows, math.inf, due_after, problem="the state store does not answer")
+        if due_after is not None and self._state.shared and len(stored) < limit:
+            due_after = self._skip_rollout(due_after, stored)
         if not self._state.configured:
             own = self._replica.table.get_rows(job.name, self._replica.node)
             stored = [own[-ROWS_KEPT]] if len(own) >= ROWS_KEPT else []
@@ -104,6 +108,16 @@ class OwnHistory:
         parse = partial(decode_runs, name, found, self._clock.now().wall)
         is_small = len(found) <= ROWS_ON_THE_LOOP
         return parse() if is_small else await self._threads.run(parse, timeout=PARSE_TIMEOUT, lane="web")
+
+    def _skip_rollout(self, due_after: EpochSeconds, stored: Sequence[RunRecord]) -> EpochSeconds:
+        """Let a new job begin with its first row. This node may have loaded it before the leader did."""
+        kept = None if self._state.policy is None else self._state.policy.max_runs_per_job
+        first = min((at for row in stored if (at := row.key.scheduled_at) is not None), default=due_after)
+        return (
+            first - 1
+            if due_after < first <= due_after + ROLLOUT_TIME and len(stored) < (kept or math.inf)
+            else due_after
+        )
 
     def _find_start(self, job: Job) -> EpochSeconds:
         """Return since when the job has had its schedule. A crontab's line may have got its name from another."""

@@ -13,7 +13,8 @@ from cronstable.api import CliCommand, hookimpl
 
 @hookimpl
 def cronstable_cli_commands():
-    for name, target in (("health", "probe"), ("test-alert", "probe"), ("explain", "probe"), ("wrap", "wrap")):
+    probes = dict.fromkeys(("health", "test-alert", "audit", "explain"), "probe")
+    for name, target in (probes | {"wrap": "wrap"}).items():
         yield CliCommand(name=name, help="Print a word.", target=f"acme_probe:{target}")
     yield CliCommand(name="import acme", help="Convert Acme jobs.", target="acme_probe:probe")
     yield CliCommand(name="import broken", help="Fail to load.", target="acme_missing:probe")
@@ -77,6 +78,7 @@ def test_plugin_commands_keep_their_names_and_options(plugin, capsys):
     assert (run(["health", "-h", "db"]), run(["wrap", "-h"])) == (0, 0)
     assert capsys.readouterr().out == "db\n-h\n"
     assert (run(["test-alert", "-h", "db"]), capsys.readouterr().out) == (0, "db\n")
+    assert (run(["audit", "-h", "db"]), capsys.readouterr().out) == (0, "db\n")
     assert run(["explain", "@daily"]) == 0
 
 
