@@ -48,7 +48,7 @@ def dismiss_command(
 
     \b
     cronstable dismiss invoice --scheduled-at 2026-11-27 --reason "billed by hand"
-    cronstable dismiss export --from 2026-11-01 --to 2026-11-30 --reason "source is gone"
+    cronstable dismiss export --from 2026-11-01 --to 2026-11-30 --reason lost
 
     Exit code: 0 on success, 1 if the request fails or nothing is undone at that time, 2 for wrong usage.
     """
