@@ -53,6 +53,16 @@ def test_show_older_runs_extends_the_list_of_all_runs(busy, open_page):
     expect(times.nth(100)).to_be_focused()
 
 
+def test_the_address_of_the_oldest_run_shows_it(busy, open_page):
+    oldest = busy.get("jobs/often/runs?limit=500")["runs"][-1]
+    page = open_page(f"{busy.url}#/jobs/job/often/log/{oldest['run_id']}")
+    card = page.get_by_role("group", name="This occurrence")
+    expect(card).to_contain_text("Without a scheduled time ok")
+    expect(card.locator("time")).to_contain_text(oldest["started_at"][11:19])
+    page.goto(f"{busy.url}#/jobs/job/often/log/gone")
+    expect(card).to_have_text("The history has no run gone. It may have been trimmed.")
+
+
 def test_select_all_covers_the_matching_jobs_that_are_off_screen(busy, open_page):
     def list_paused():
         return {job["name"] for job in busy.get("jobs") if job["paused"]}

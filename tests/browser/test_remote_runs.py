@@ -98,7 +98,18 @@ def test_the_dashboard_shows_runner_handle_and_reason_but_no_process(cluster, op
     page.get_by_role("tab", name="Why").click()
     page.keyboard.press("ArrowRight")
     expect(page.locator("#panel dt")).to_have_text(
-        ["Runner", "Task", "Zone", "Cluster policy", "Overlap", "Alert", "Captured", "Running as"]
+        [
+            "Runner",
+            "Task",
+            "Zone",
+            "Cluster policy",
+            "Overlap",
+            "Timeout",
+            "If missed",
+            "Alert",
+            "Captured",
+            "Running as",
+        ]
     )
     page.goto(f"{url}#/jobs/job/fails/history")
     expect(page.locator("#panel .handle")).to_have_text(cluster.failed)
