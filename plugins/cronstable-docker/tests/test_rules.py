@@ -56,6 +56,8 @@ def test_only_an_engine_on_the_network_is_the_same_for_all_nodes(host, is_local)
         (NEW | {"volumes": ["data"]}, ("volumes", 0), "not a mount"),
         (NEW | {"volumes": [":/data"]}, ("volumes", 0), "not a mount"),
         (NEW | {"volumes": ["data:/data:readonly"]}, ("volumes", 0), "unknown option"),
+        (NEW | {"volumes": ["a:/data", "b:/data/:ro"]}, ("volumes", 1), "an earlier mount"),
+        (NEW | {"hostname": "h", "network_mode": "service:app"}, ("hostname",), "its host name too"),
         (NEW | {"mem_limit": "512"}, ("mem_limit",), "at least 6m"),
         (NEW | {"entrypoint": "restic", "command": "backup /data"}, ("command",), "replaces `entrypoint`"),
         (NEW | {"entrypoint": "sh -c 'a"}, ("entrypoint",), "open quote"),

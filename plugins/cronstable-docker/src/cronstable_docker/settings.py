@@ -6,7 +6,7 @@ import hashlib
 import json
 import re
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, NoReturn
 
 from msgspec import Struct
@@ -88,7 +88,7 @@ def parse(section: Mapping[str, Any]) -> Settings:
         _check_host(section["host"], tls)
     keys: dict[str, Any] = {key: tuple(value) if isinstance(value, list) else value for key, value in section.items()}
     keys |= _parse_commands(section)
-    keys["volumes"] = tuple(_parse_volume(text, ("volumes", i)) for i, text in enumerate(section.get("volumes", ())))
+    keys["volumes"] = _parse_volumes(section.get("volumes", ()))
     if "mem_limit" in section:
         keys["mem_limit"] = _parse_memory(section["mem_limit"])
     work = json.dumps({key: value for key, value in section.items() if key not in ("host", "tls")}, sort_keys=True)
@@ -118,6 +118,9 @@ def _check_combination(section: Mapping[str, Any]) -> Iterator[Problem]:
             yield Problem((key,), "cannot change a running container", hint="remove it, or use `image`")
     if "networks" in section and "network_mode" in section:
         yield Problem(("network_mode",), "the section also has `networks`", hint="keep only one of them")
+    if "hostname" in section and ":" in section.get("network_mode", ""):
+        message = "a container that shares another's network has its host name too"
+        yield Problem(("hostname",), message, hint="remove it, or use `networks`")
 
 
 def _check_forms(section: Mapping[str, Any]) -> Iterator[Problem]:
@@ -149,6 +152,15 @@ def _parse_commands(section: Mapping[str, Any]) -> dict[str, tuple[str, ...]]:
         return {"entrypoint": tuple(shlex.split(entrypoint))} if isinstance(entrypoint, str) else {}
     except ValueError:
         _refuse(("entrypoint",), "has an open quote", "close it, or write a list")
+
+
+def _parse_volumes(texts: Iterable[str]) -> tuple[Volume, ...]:
+    by_target: dict[str, Volume] = {}
+    for i, text in enumerate(texts):
+        volume = _parse_volume(text, ("volumes", i))
+        if by_target.setdefault(volume.target.rstrip("/"), volume) is not volume:
+            _refuse(("volumes", i), "has the target of an earlier mount", "give each mount its own target")
+    return tuple(by_target.values())
 
 
 def _parse_volume(text: str, path: KeyPath) -> Volume:
