@@ -137,12 +137,14 @@ def parse(section: Section) -> MailSettings | None:
 
 
 def check(settings: MailSettings) -> Iterator[Problem]:
-    """Yield advisories for a port that contradicts the TLS mode, and for a password that is exposed or unused."""
+    """Yield advisories for a server or a port that cannot work, and for a password that is exposed or unused."""
 
     def advise(key: str, message: str, hint: str) -> Problem:
         return Problem((key,), message, Severity.ADVISORY, hint=hint)
 
     port, is_encrypted = settings.port, settings.tls or settings.starttls
+    if re.fullmatch(r"\w+://.*|[^:]+:\d+", settings.server):
+        yield advise("smtpHost", "is not a host name", "write only the name, and put the port into `smtpPort`")
     if port == 465 and not settings.tls:
         hint = f"set `tls: true`{' in place of `starttls`' if settings.starttls else ''}"
         yield advise("smtpPort", "port 465 expects TLS from the start, and `tls` is off", hint)
@@ -151,6 +153,8 @@ def check(settings: MailSettings) -> Iterator[Problem]:
         yield advise("tls", f"port {port} does not begin with TLS", hint)
     elif port == 587 and not is_encrypted:
         yield advise("smtpPort", "port 587 expects STARTTLS, and `starttls` is off", "set `starttls: true`")
+    if settings.username is not None and settings.password is None:
+        yield advise("username", "logs in with an empty password", "add `password`, or remove `username`")
     if settings.password in (None, SecretSource("")):
         return
     if settings.username is None:
