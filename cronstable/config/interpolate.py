@@ -50,12 +50,15 @@ class Interpolator(Struct):
     remarks: list[Problem] = field(default_factory=list)
     references: list[tuple[KeyPath, str]] = field(default_factory=list)
 
-    def expand(self, text: str, path: KeyPath) -> str:
-        """Expand the variables in ``text``. An unset variable is left unexpanded and added to ``problems``."""
-        if "$" not in text:
+    def expand(self, text: str, path: KeyPath, name: str = "") -> str:
+        """Expand the variables in ``text``. An unset variable is left unexpanded and added to ``problems``.
+
+        ``name`` is the key or the variable that has this value.
+        """
+        if "$" not in text and "`" not in text:
             return text
         if not self._find_rule(path).template:
-            self.remarks += check_shell_forms(_REFERENCE.sub("\0", text), path, self.environ)
+            self.remarks += check_shell_forms(_REFERENCE.sub("\0", text), path, self.environ, name)
         return self._substitute(text, path)[0]
 
     def _expand_template(self, text: str, path: KeyPath) -> ExpandedText:
@@ -127,7 +130,9 @@ class Interpolator(Struct):
             if isinstance(value, str) and in_runner and "$" in value and self._find_rule((*path, key)).template:
                 node[key] = self._expand_template(value, (*path, key))
             elif isinstance(value, str):
-                new = self.expand(value, (*path, key))
+                # `value` belongs to an entry of `environment`, or to a secret.
+                name = node.get("key", path[-1]) if key == "value" else key
+                new = self.expand(value, (*path, key), str(name))
                 # A runner's section may hold the user's own data, whose keys mean nothing to the host.
                 if key in PATH_KEYS and new and (not in_runner or self._find_rule((*path, key)).path):
                     new = resolve_path(self.directory, new)

@@ -16,6 +16,7 @@ from cronstable.config.envfile import EnvFileError, parse_env_file
 from cronstable.config.merge import Layer, deep_merge
 from cronstable.config.model import MachineProblem
 from cronstable.config.report_sections import check_observer, check_reporters
+from cronstable.config.shell_text import hint_at_home
 from cronstable.config.validation.accounts import check_accounts
 from cronstable.config.validation.conversion import Rule
 from cronstable.config.validation.secrets import check_secret_file
@@ -244,7 +245,7 @@ class OptionsBuilder(Struct):
             return [Problem(("env_file",), f"env_file {path}, {error}")]
         except OSError as error:
             message = f"env_file {path} cannot be read: {error.strerror}"
-            return [MachineProblem(("env_file",), message, subject=f"the env_file {path}")]
+            return [MachineProblem(("env_file",), message, hint=hint_at_home(path), subject=f"the env_file {path}")]
         return [Problem(("env_file",), f"env_file {path}, {remark}", Severity.ADVISORY) for remark in remarks]
 
 

@@ -315,6 +315,11 @@ class _Loader(Struct):
             return problem
         if problem.path[2:3] == ("schedule",) and problem.path[-1] in ("except", "timezone"):
             return replace(problem, allowed=(), hint="it is a key of the job, so write it beside `schedule`")
+        match problem.path:
+            case ("jobs", _, str(runner), "environment" | "executionTimeout" | "params" | "schedule" | "timezone") if (
+                runner in self.plugins.runners
+            ):
+                return replace(problem, allowed=(), hint=f"it is a key of the job, so write it beside `{runner}`")
         if len(problem.path) == 3 and problem.path[0] == CALENDARS and self._has_calendars:
             name = str(problem.path[2]) if self.plugins.calendar_sources else "dates"
             if missing := self.plugins.explain_missing(CALENDAR_SOURCE, name):

@@ -31,6 +31,11 @@ def refers_to_variable(value: str, known: Container[str]) -> bool:
     return any(brace or is_variable(name, known) for brace, name in re.findall(r"\$(\{(?=\w+[}:]))?(\w+)", value))
 
 
+def hint_at_home(path: str) -> str | None:
+    """Return a remedy if the path of a missing file has a ``~``, which only a shell expands."""
+    return "`~` is not expanded; write `${HOME}` or the whole path" if "~" in path.split("/") else None
+
+
 def is_builtin(word: str) -> bool:
     """Return True if a command may start with ``word`` although no program has that name."""
     return word in _BUILTINS.split()

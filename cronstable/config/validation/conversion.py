@@ -129,7 +129,7 @@ class Converter:
             if child is None:
                 add((key, _UNKNOWN))
             elif type(value) is str:
-                if "$" in value or child.path:
+                if "$" in value or "`" in value or child.path:
                     self.needs_interpolation = True
                 if child.text and len(child.types) == 1:
                     add(key)

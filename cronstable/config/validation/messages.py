@@ -161,6 +161,8 @@ def _explain_type(error: _SchemaFailure) -> Iterator[Problem]:
         wanted, hint = f"{wanted} of seconds or a length", LENGTH_HINT
     if "string" in types and isinstance(error.instance, dict):
         hint = "put text that contains `: ` or starts with { in quotes"
+    if error.path[-1:] == ("value",) and isinstance(error.instance, dict) and "fromFile" in error.instance:
+        hint = "write `fromFile` in place of `value`, and not below it"
     if error.path[-2:] == ("schedule", "at") and isinstance(error.instance, list):
         hint = "write `schedule: [{at: ...}, {at: ...}]`"
     yield Problem(error.path, f"must be {wanted}{actual}", hint=hint)

@@ -15,6 +15,7 @@ from cronstable.model.job import RETRY_DEFAULTS, ClusterPolicy, Job, JobOptions,
 from cronstable.plugin.manager import Plugins
 
 _HOOKS: Final = ("onFailure", "onPermanentFailure", "onSuccess", "onLate", "alert")
+_PROCESS_SETTINGS: Final = ("env_file", "user", "group", "workingDirectory", "priority", "memoryLimit")
 _ADD_CLUSTER: Final = "add a `cluster` section, or remove it"
 
 
@@ -185,10 +186,22 @@ def check_jobs(job_set: JobCollector, jobs: Sequence[Job], sections: Collection[
             found = [job for group in groups.values() if check.applies(group[0]) for job in group]
             problem = _advise(tuple(check.key.split(".")), f"`{check.key}` has no effect {check.reason}", check.hint)
             _report(job_set, problem, found, jobs, in_defaults=check.in_defaults)
+    _check_process_defaults(job_set, jobs)
     _check_reports(job_set, jobs, plugins)
     for layer in job_set.list_unused_defaults() if job_set.by_name else ():
         hint = "move it to the files of the jobs, or `include` a file with only `defaults` in each of them"
         job_set.report_once(layer, _advise((), "`defaults` has no effect, because no job inherits it", hint))
+
+
+def _check_process_defaults(job_set: JobCollector, jobs: Sequence[Job]) -> None:
+    """Report the keys of a process that only jobs with a runner inherit. In such a job itself, they are errors."""
+    remote = [job for job in jobs if job.runner is not None]
+    inherited = {key for job in remote for layer in job_set.list_layers(job.name)[1:] for key in layer.keys}
+    for key in (key for key in _PROCESS_SETTINGS if key in inherited):
+        layers = ((job, _find_layer(job_set, job, (key,))) for job in remote if key not in job.options.overridden)
+        affected = [job for job, layer in layers if layer is not None and layer.prefix == ("defaults",)]
+        hint = "write the variables under `environment`" if key == "env_file" else "set it where the runner works"
+        _report(job_set, _advise((key,), f"`{key}` has no effect on a job with a runner", hint), affected, jobs)
 
 
 def _check_reports(job_set: JobCollector, jobs: Sequence[Job], plugins: Plugins) -> None:

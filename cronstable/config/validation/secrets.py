@@ -7,6 +7,7 @@ from typing import Final
 
 from cronstable.config.model import MachineProblem
 from cronstable.config.pasted import check_value
+from cronstable.config.shell_text import hint_at_home
 from cronstable.config.validation.conversion import Rule
 from cronstable.model.finding import KeyPath, Problem, Severity
 from cronstable.model.job import Json
@@ -76,13 +77,14 @@ def _check_source(path: KeyPath, source: Mapping[str, Json], environ: Mapping[st
 def check_secret_file(where: KeyPath, name: str, *, is_variable: bool = False) -> Problem | None:
     """Return the problem of the secret in the file ``name``, if it has one. A variable cannot hold a NUL."""
 
-    def describe(state: str, severity: Severity = Severity.ERROR) -> Problem:
-        return MachineProblem(where, f"the secret in {name} {state}", severity, subject=f"the secret file {name}")
+    def describe(state: str, severity: Severity = Severity.ERROR, hint: str | None = None) -> Problem:
+        message, subject = f"the secret in {name} {state}", f"the secret file {name}"
+        return MachineProblem(where, message, severity, hint=hint, subject=subject)
 
     try:
         text = read_text_file(name).strip()
     except OSError as error:
-        return describe(f"cannot be read: {error.strerror}")
+        return describe(f"cannot be read: {error.strerror}", hint=hint_at_home(name))
     if is_variable and "\0" in text:
         return describe("contains a NUL character")
     if remark := check_value(text):

@@ -9,7 +9,7 @@ from typing import Final, TypeAlias
 from msgspec import Struct, field
 
 from cronstable.config.jobs import JobCollector
-from cronstable.config.merge import Layer, find_variable
+from cronstable.config.merge import Layer, find_variable, locate
 from cronstable.config.shell_text import is_variable
 from cronstable.cron.clock_changes import UTC_NAMES
 from cronstable.model.finding import KeyPath, Problem, Severity
@@ -20,6 +20,7 @@ _PLACEHOLDER: Final = re.compile(r"\{\{ *(?:params\.)?(\w+) *\}\}")
 _ARGUMENT: Final = re.compile(r"(?:--?[\w-]+=|[\w./-]*/)?\$\{?(\w+)\}?(?:[/.-][\w./-]*)?")
 _EXPANDING_PROGRAM: Final = re.compile(r"(.*/)?(\w{0,2}sh|powershell|su|runuser|envsubst|watch|parallel)(\.exe)?")
 _HOME: Final = re.compile(r"(?:^|:)~/")
+_DIRECTORY: Final = ("workingDirectory",)
 _RUNNER_HINT: Final = "read it where the runner passes it on, such as in a container or in the template of an HTTP body"
 
 _References: TypeAlias = Sequence[tuple[KeyPath, str]]
@@ -50,6 +51,9 @@ class VariableChecks(Struct):
                 self._report_variable(job, name, problem)
             for problem in _check_command(job):
                 self.job_set.report_once(self.job_set.list_layers(job.name)[0], problem)
+            if (unfilled := _check_placeholders(options.working_directory or "", options, _DIRECTORY)) is not None:
+                layers = self.job_set.list_layers(job.name)
+                self.job_set.report_once(locate(layers, _DIRECTORY)[0], unfilled)
             self._check_secret_files(job)
             if self._references or len(options.environment) > 1:
                 self._check_layers(job, with_defaults=is_first)
@@ -132,11 +136,10 @@ def _check_command(job: Job) -> Iterator[Problem]:
         if _EXPANDING_PROGRAM.fullmatch(word):
             return
         found = _ARGUMENT.fullmatch(word) if "$" in word else None
-        if (
-            found
-            and found[1] not in options.params
-            and ("{" in word or is_variable(found[1], dict(options.environment)))
-        ):
+        if found is None or found[1] in options.params:
+            continue
+        # Many programs have placeholders of their own, such as `${1}` or `${Version}`.
+        if ("{" in word and found[1].isupper()) or is_variable(found[1], dict(options.environment)):
             message = f"the variable {found[1]} is not filled in, because a list runs without a shell"
             yield _advise(("command", i), message, "write the command as one string")
 

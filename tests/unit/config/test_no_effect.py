@@ -74,6 +74,15 @@ NAMED = [
     (one(env(("A", "1"), ("DIR", "$HOME/x"))), "environment[1].value", "`${HOME}`"),
     (one(env(("A", "$CRONSTABLE_RUN_ID"))), "environment[0].value", "use it in `command`"),
     (one(env(("A", "$DB_PASS"))), "environment[0].value", "`${NAME}`"),
+    *(
+        (one(env(("A", value))), "environment[0].value", "`${NAME}`")
+        for value in ('"$DB_URL"', "postgres://u:$PW@h/db", "backup_$STAGE", "$app_dir/bin")
+    ),
+    (one(env(("DB_PASSWORD", "$DB_PASS"))), "environment[0].value", "`${NAME}`"),
+    (one(env(("DB_PASSWORD", "$(cat /run/secret)"))), "environment[0].value", "is not run"),
+    (one(env(("A", "dump-`date +%F`"))), "environment[0].value", "backticks"),
+    (one(env(("A", "${HOME%/}/x"))), "environment[0].value", "`${NAME:-default}`"),
+    (one("workingDirectory: '/data/{{ REGION }}', " + PARAMS), "workingDirectory", "no template"),
     (one(env(("A", "${B-x}"))), "environment[0].value", "`${NAME:-default}`"),
     (one(env(("A", "${B:?missing}"))), "environment[0].value", "`${NAME:-default}`"),
     (one(env(("A", "$(date +%F)"))), "environment[0].value", "is not run"),
@@ -152,6 +161,12 @@ def test_a_key_outside_the_jobs_is_named_once(check, section, key, words):
         "defaults: {" + env(("A", "1"), ("REGION", "us")) + "}\n" + one(env(("A", "2")) + ", " + PARAMS),
         one(env(("PATH", "/opt/bin:${PATH}"), ("A", "$$HOME"), ("B", "${SPECIAL}"))),
         one(env(("A", "pa$word"), ("B", "$2y$10$Nq3aBc"), ("C", "^a.*$"), ("D", "5$"), ("E", "$(POD_NAME)"))),
+        one(env(("DB_PASSWORD", "P@$SW0RD"), ("SECRET_KEY", "$UPER-S3CRET"), ("PASS", "x$(a)${b=$HOME"))),
+        one(env(("A", "a$_"), ("B", "-Wl,-rpath,$ORIGIN/lib"), ("C", "select `date`, `hostname` from v$log"))),
+        one(env(("A", "${server.port:8080}"), ("B", "$remote_addr $host"), ("C", "DO $BODY$ end $BODY$"))),
+        one(command="[rename, '${1}.bak']") + job(name="b", command="[dpkg-query, -Wf, '${Version}']"),
+        one("docker: {image: a, command: [run, $HOME, '${X}']}", command=""),
+        "defaults: {workingDirectory: /srv}\n" + one("docker: {image: a}", command="") + job(name="b"),
         one(env(("LEVEL", "${LEVEL:-info}"), ("LOG", "${LEVEL:-info}"))),
         one(env(("TZ", "Asia/Tokyo")) + ", timezone: UTC"),
         one("params: {REGION: {default: '${REGION:-eu}'}}, description: Cleans $HOME"),
@@ -160,7 +175,31 @@ def test_a_key_outside_the_jobs_is_named_once(check, section, key, words):
     ],
 )
 def test_what_has_an_effect_is_not_named(check, text):
-    assert format_findings(check(text, SPECIAL="$HOME")) == ""
+    assert format_findings(check(text, SPECIAL="$HOME", _="/bin/cronstable")) == ""
+
+
+@pytest.mark.parametrize("line", ["env_file: app.env", "workingDirectory: /srv", "memoryLimit: 1GiB"])
+def test_a_default_for_processes_is_named_if_all_jobs_have_runners(check, line):
+    (finding,) = check({"c.yaml": f"defaults: {{{line}}}\n" + one("docker: {image: a}", command=""), "app.env": "A=1"})
+    assert (finding.path, "with a runner" in finding.message) == (("defaults", line.partition(":")[0]), True)
+
+
+@pytest.mark.parametrize(
+    ("keys", "command", "remedy"),
+    [
+        ("env_file: ~/app.env", "work", "`~` is not expanded"),
+        ("environment: [{key: A, fromFile: ~/login}]", "work", "`~` is not expanded"),
+        ("environment: [{key: A, value: {fromFile: login}}]", "work", "in place of `value`"),
+        ("docker: {image: a}, workingDirectory: /app", "", "`docker.working_dir`"),
+        ("docker: {image: a}, memoryLimit: 1GiB", "", "`docker.mem_limit`"),
+        ("docker: {image: a, environment: {A: b}}", "", "beside `docker`"),
+        ("docker: {image: a, executionTimeout: 1h}", "", "beside `docker`"),
+    ],
+)
+def test_an_error_says_what_would_work(tmp_path, keys, command, remedy):
+    (tmp_path / "c.yaml").write_text(one(keys, command=command))
+    (finding,) = load(str(tmp_path), plugins=get_plugins(), environ={"TZ": "UTC"}, hostname="h", now=0).findings
+    assert (finding.severity, remedy in finding.hint) == ("error", True)
 
 
 def test_each_start_means_nothing_to_a_job_of_the_leader(check):
