@@ -87,16 +87,18 @@ class JobGaps:
         """Catch up or skip the occurrences that the log shows to be unclaimed. Return False if the backlog is full."""
         log, job, present_after = found.log, found.job, found.presence.after
         parts = [part for each in found.ranges for part in found.past.find_open(each, is_proven=True)]
-        certain = parts
+        certain, window = parts, None
         if found.gap.kind is GapKind.UNLISTED:
+            # Such a gap reaches into the window, and the sweep leaves those times to it.
+            window = self._get_window(log, job)
             loaded_at = self._due.get_loaded_at(job.name)
             certain = clip(parts, loaded_at if present_after is None else min(present_after, loaded_at))
             if log.is_new_job(job.name):
                 # The job is new, unless the state store shows that an earlier daemon had it.
                 if loaded_at < self._find_load(log, job) - REPLAY_LIMIT:
                     return True  # The clock was slow at the load, so the snapshot has a wrong time too.
-                return self._catch_up_or_skip(job, certain, self._get_window(log, job), found.must_give_up)
-        if not self._catch_up_or_skip(job, certain, None, found.must_give_up):
+                return self._catch_up_or_skip(job, certain, window, found.must_give_up)
+        if not self._catch_up_or_skip(job, certain, window, found.must_give_up):
             return False
         self._missed.skip(job, subtract(parts, certain), Reason.JOB_NOT_REMEMBERED)
         return True
