@@ -18,6 +18,7 @@ from cronstable.engine.retry.saved.saving import STORE_RETRY_DELAY, SavedRetries
 from cronstable.engine.retry.saved.states import PendingWrite, RetryState, SavedRetry
 from cronstable.engine.scope import JobScopes, OtherRetry
 from cronstable.model.clock import Clock
+from cronstable.model.job import ClusterPolicy
 from cronstable.system.background_tasks import BackgroundTasks
 
 
@@ -48,7 +49,7 @@ class RetryLeaving:
             retry = retry.continue_as(RetryState.LEFT, self._make_revoking_record(retry))
         else:
             retry.move_to(RetryState.LEFT)
-        if self._saved.must_be_logged(retry):
+        if self._saved.must_be_logged(retry) or self._is_left_to_holder(retry):
             self._retry_outbox.release(name, retry.pending)
         if self._scopes.get_retry_rule(retry.job) is OtherRetry.INHERIT and not retry.job.schedule.reboot:
             self._for_any_name.append(retry)
@@ -56,6 +57,11 @@ class RetryLeaving:
             self._unconfirmed[retry] = report
             if retry.pending.revoked_tokens:
                 self._saved.start_writing(retry)
+
+    def _is_left_to_holder(self, retry: SavedRetry) -> bool:
+        """Return True if a leader would wait for this daemon to make the retry, unless an outbox entry offers it."""
+        needs_no_claim = retry.job.options.cluster_policy is ClusterPolicy.PREFER_LEADER
+        return needs_no_claim and self._retry_outbox.is_used_for(retry.job)
 
     def _make_revoking_record(self, retry: SavedRetry) -> Pending:
         token = self._retry_log.make_token()
