@@ -150,6 +150,7 @@ def build_scan(parts: Components) -> None:
     parts.lost_launches = LostLaunches(
         found=parts.found_retries,
         earlier_starts=parts.earlier_starts,
+        retry_outbox=parts.retry_outbox,
         claims=parts.local_claims,
         history=parts.run_history,
         active=parts.active_runs,

@@ -12,8 +12,16 @@ from msgspec import Struct
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.retry.earlier_starts import EarlierStarts
+from cronstable.engine.retry.outbox import RetryOutbox
 from cronstable.engine.retry.rules.decisions import has_no_row
-from cronstable.engine.retry.rules.records import PlannedAttempt, RetryRecord, Settled, find_last_launch, find_latest
+from cronstable.engine.retry.rules.records import (
+    Pending,
+    PlannedAttempt,
+    RetryRecord,
+    Settled,
+    find_last_launch,
+    find_latest,
+)
 from cronstable.engine.retry.scan.agenda import RETRY_DELAY
 from cronstable.engine.retry.scan.found import FoundRetries
 from cronstable.engine.state.history import RunHistory
@@ -43,6 +51,7 @@ class LostLaunches:
 
     _found: FoundRetries
     _earlier_starts: EarlierStarts
+    _retry_outbox: RetryOutbox
     _claims: LocalClaims
     _history: RunHistory
     _active: ActiveRuns
@@ -58,6 +67,9 @@ class LostLaunches:
         if (runs := await self._history.read_latest(name)) is None:
             return RETRY_DELAY
         if self._may_have_run(name, launch.planned, runs):
+            return None
+        if self._was_inherited(launch.planned, records):
+            self._found.end_reported_by_leader(name, launch.planned)
             return None
         return self._end_after_grace(job, launch, runs, now)
 
@@ -83,6 +95,11 @@ class LostLaunches:
                 return None
             launch = _Launch(*last, since=anyio.current_time())
         return None if launch.planned.failed is None or self._found.is_known(name, launch.planned) else launch
+
+    def _was_inherited(self, planned: PlannedAttempt, records: Sequence[RetryRecord]) -> bool:
+        """Return True if a later leader has found the attempt's outbox entry or its claim. That leader reports it."""
+        saved = [each for each in records if isinstance(each, Pending) and each.planned.identity == planned.identity]
+        return bool(saved and self._retry_outbox.was_inherited(saved[-1]))
 
     def _is_always_claimed(self, job: Job) -> bool:
         """Return True if no attempt of a scheduled run of the job starts without a claim."""
