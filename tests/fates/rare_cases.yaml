@@ -710,3 +710,34 @@ a fast clock leaves times of next year in a shared backlog:
     - {name: each, period: 15, offset: 6, on_missed: run-all}
   faults:
     - {kind: boot-clock, at: 48.48, length: 1.19, amount: 31536000}
+
+a log that was full has no list of jobs at a redeployment:
+  setup: both
+  seed: 132
+  machines: abc
+  jobs:
+    - {name: tick, period: 3}
+    - {name: flaky, period: 20, offset: 1, policy: PreferLeader, lasts: 1.5, fails: first, retries: 2}
+    - {name: gated, period: 5, offset: 3, gated: true}
+    - {name: long, period: 10, offset: 4, lasts: 4.5}
+  faults:
+    - {kind: full, at: 49.08, length: 7.48}
+    - {kind: redeploy, at: 50.27, length: 44.68, job: tick, edit: remove}
+
+a leader stops while the retry of a PreferLeader job waits:
+  setup: both
+  seed: 0
+  machines: ab
+  jobs:
+    - {name: flaky, period: 30, offset: 20, policy: PreferLeader, lasts: 1.5, fails: first, retries: 2, delay: 7.0}
+  faults:
+    - {kind: stop, at: 23.0, length: 40.0}
+
+a leader with a local store is killed as a retry starts:
+  setup: local-stores
+  seed: 0
+  machines: ab
+  jobs:
+    - {name: doomed, period: 60, offset: 20, fails: always, retries: 3, delay: 4.0}
+  faults:
+    - {kind: kill, at: 21.0, length: 8.79, cue: failing, variant: true}

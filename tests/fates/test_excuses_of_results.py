@@ -1,6 +1,7 @@
 """An excuse for a report or a retry covers its limit, and not the case next to it."""
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -89,6 +90,39 @@ def test_a_kill_loses_an_overdue_retry_only_if_its_pool_held_it_back_in_memory(s
     case = Case(FlowJob("pooled", 300, 30, "EveryNode", retries=1, delay=8.0, pool=Pool("db", 1)), setup)
     case.rerun(30, code=1, claimed=False)
     case.run(35, job=replace(case.job, name="other")).end = DUE + full_until
+    case.kill(44)
+    assert case.find(5) == {f"retry-untold{excuse}"}
+
+
+@pytest.mark.parametrize(("away_from", "excuse"), [(29, ": retry_died_in_a_full_pool"), (33, "")])
+def test_a_kill_loses_a_retry_in_a_full_pool_only_if_the_state_store_never_had_it(away_from, excuse):
+    case = Case(FlowJob("pooled", 300, 30, "EveryNode", retries=1, delay=8.0, pool=Pool("db", 1)))
+    case.fault("state-outage", away_from, 50, "a")
+    case.tell(case.rerun(30, code=1, claimed=False), "onFailure")
+    case.run(35, job=replace(case.job, name="other")).end = DUE + 45
+    case.kill(44)
+    assert case.find(5) == {f"retry-untold{excuse}"}
+
+
+@pytest.mark.parametrize(("seen", "excuse"), [(43.3, ": retry_died_in_a_full_pool"), (40.3, "")])
+def test_a_pool_without_runs_holds_a_retry_back_only_while_it_is_shown_as_full(seen, excuse):
+    case = Case(FlowJob("pooled", 300, 30, "EveryNode", retries=1, delay=8.0, pool=Pool("db", 1)))
+    case.fault("state-outage", 29, 50, "a")
+    case.tell(case.rerun(30, code=1, claimed=False), "onFailure")
+    wait = SimpleNamespace(job="pooled", scheduled_at=DUE + 30, attempt=1, reason="pool db is full: other")
+    case.evidence.sightings = [SimpleNamespace(at=DUE + seen, life=case.a, wait=wait)]
+    case.kill(44)
+    assert case.find(5) == {f"retry-untold{excuse}"}
+
+
+@pytest.mark.parametrize(
+    ("kind", "start", "excuse"),
+    [("cut-off", 29, ": retry_died_with_its_node"), ("cut-off", 33, ""), ("state-outage", 29, "")],
+)
+def test_a_kill_loses_an_overdue_retry_only_if_its_node_could_neither_store_nor_start_it(kind, start, excuse):
+    case = Case(RETRIED, "no-claims")
+    case.fault(kind, start, 50, "a")
+    case.tell(case.rerun(30, code=1, claimed=False), "onFailure")
     case.kill(44)
     assert case.find(5) == {f"retry-untold{excuse}"}
 

@@ -11,7 +11,9 @@ from tests.daemons import DUE
 from tests.fates.evidence import Message
 from tests.fates.excuses.missed import lost_log_without_state, new_name_began_under_wrong_clock
 from tests.fates.excuses.rows import only_a_peer_stored_the_skip
-from tests.fates.flow.excuses import skip_was_never_stored, took_over_a_full_log
+from tests.fates.flow.excuses import permit_of_a_killed_node, skip_was_never_stored, took_over_a_full_log
+from tests.fates.flow.order import _find_lie
+from tests.fates.flow.plan import FlowJob, Pool
 from tests.fates.flow.truth import was_locked_out
 from tests.fates.flow.world import FlowEvidence
 from tests.fates.judge import judge
@@ -244,3 +246,28 @@ def test_a_kill_loses_only_the_warning_that_waited_for_a_summary(warnings, kille
     case.skip(30, "outside-window", made=70, told=False)
     case.kill(killed)
     assert [each.excuse for each in judge(case.evidence) if each.kind == "missed-unwarned"] == [expected]
+
+
+@pytest.mark.parametrize(
+    ("pool", "ends", "now", "expected"),
+    [("db", 20, 45, True), ("db", 20, 52, False), ("db", 19, 45, False), ("net", 20, 45, False)],
+)
+def test_a_killed_nodes_permit_counts_only_in_its_pool_and_soon_after_the_leaders_start(pool, ends, now, expected):
+    case = Case(FlowJob("pooled", 300, 40, pool=Pool("db", 1)))
+    manual = case.run(18, job=replace(case.job, name="other", pool=Pool(pool, 1)), life=case.b)
+    manual.at, manual.end = None, DUE + ends
+    case.b.end, case.b.killed = DUE + 20, True
+    case.a.start = DUE + 30
+    assert permit_of_a_killed_node(case.evidence, f"pooled@40#0 could have started at {now}: full") is expected
+
+
+@pytest.mark.parametrize(("away_from", "expected"), [(29, "died_with_the_only_copy"), (33, None)])
+def test_a_failed_parent_counts_as_missed_only_if_no_store_had_heard_of_its_run(away_from, expected, monkeypatch):
+    case = Case(RARE, "single")
+    case.fault("state-outage", away_from, 50, "a")
+    run = case.rerun(30, code=1, claimed=False)
+    case.tell(run, "onFailure")
+    row = SimpleNamespace(reason="missed-by-rule", made=DUE + 51, life=restart(case, 40, "a"))
+    monkeypatch.setattr("tests.fates.flow.order.describe_end", lambda *_: ("failure", run))
+    kind, _, excuse = _find_lie(case.evidence, row, {"missed"}, case.evidence.tracks[0], run.at, "success")
+    assert (kind, excuse) == ("alert-per-descendant", expected)

@@ -104,23 +104,34 @@ def node_left_the_cluster(track, run):
 
 
 def retry_died_with_its_node(track, run):
-    """A daemon ended while a retry waited. No store had heard of the run before the kill, or the log forgot it."""
+    """A daemon ended while a retry waited. No store had heard of the run before the kill, or the log forgot it.
+
+    The retry was not due yet, or its daemon was frozen or could not renew the lease that the job needs.
+    """
+    held_up = list_spells(track.evidence, run.life, {"freeze", "cut-off"} if track.elected else {"freeze"})
     return (
         (run.life.killed or (run.claimed and track.evidence.has_forgotten(run.end)))
         and run.attempt < run.job.retries
         and died_with_the_only_copy(track.evidence, run)
-        and is_covered(run.end + run.job.delay, run.life.end, list_spells(track.evidence, run.life, {"freeze"}))
+        and is_covered(run.end + run.job.delay, run.life.end, held_up)
     )
 
 
 def retry_died_in_a_full_pool(track, run):
-    """Without a claim or a state store, a retry lives in memory. It was due, and waited for its pool until the kill."""
+    """No store had heard of a retry without a claim. It was due, and waited for its pool until the kill.
+
+    The pool was full of runs, or was shown as full. An admitted attempt has a permit while it waits for a silent store.
+    """
     evidence, pool, due, end = track.evidence, get_pool(run.job), run.end + run.job.delay, run.life.end
-    if pool is None or evidence.has_state or run.claimed or not run.life.killed or run.attempt == run.job.retries:
+    is_lost = run.life.killed and not run.claimed and died_with_the_only_copy(evidence, run)
+    if pool is None or not is_lost or run.attempt == run.job.retries:
         return False
     members = [each for each in evidence.runs if get_pool(each.job) == pool and each.life is run.life]
     spells = [(each.start, each.end) for each in members if each.start <= end and due <= each.end]
-    return len(spells) >= pool.limit and is_covered(due, end, spells)
+    last = (each.wait for each in getattr(evidence, "sightings", ()) if each.life is run.life and each.at >= end - 1)
+    held = {(wait.job, wait.scheduled_at, wait.attempt) for wait in last if "is full" in wait.reason}
+    is_shown = evidence.has_state and (run.job.name, run.at, run.attempt + 1) in held
+    return is_shown or (len(spells) >= pool.limit and is_covered(due, end, spells))
 
 
 def job_was_removed(track, run):

@@ -2,6 +2,8 @@
 
 import re
 
+from cronstable.engine.peers.rules.node_status import POLL_INTERVAL, VALID_FOR
+from tests.daemons import DUE
 from tests.fates.evidence import is_due
 from tests.fates.excuses import ended_without_state, is_covered
 from tests.fates.flow.plan import get_parents, get_pool
@@ -137,6 +139,19 @@ def decided_again_by_slow_clock(evidence, text):
     return is_local and any(row.at < row.life.start for row in rows)
 
 
+def permit_of_a_killed_node(evidence, text):
+    """The permit of a manual run stays in its killed node's status. A leader that has just started cannot tell its age.
+
+    It counts the run until it has seen that status unchanged for long enough.
+    """
+    name, now = re.match(r"([^@]+)@.* could have started at ([\d.]+)", text).groups()
+    now = DUE + float(now)
+    leaders = [life for life in evidence.lives if life.led(now, now) and now < life.start + VALID_FOR + POLL_INTERVAL]
+    pools = {get_pool(jobs.get(name)) for life in leaders for jobs in life.get_configs(now, now)} - {None}
+    lost = (run for run in evidence.runs if run.at is None and run.life.killed and run.end >= run.life.end)
+    return any(get_pool(run.job) in pools and run.life.end <= life.start for run in lost for life in leaders)
+
+
 _NO_FATE = (wait_died_with_its_node, repeated_before_its_row, backlog_outlasts_the_test)
 _BY_KIND = {
     "retry-dropped": (retry_waited_too_long,),
@@ -146,7 +161,7 @@ _BY_KIND = {
     "no-fate-under-wrong-clock": _NO_FATE,
     "no-fate-while-down": _NO_FATE,
     "still-waiting": (backlog_outlasts_the_test,),
-    "idle-wait": (backlog_outlasts_the_test,),
+    "idle-wait": (backlog_outlasts_the_test, permit_of_a_killed_node),
     "wait-lost": (backlog_outlasts_the_test, skip_was_never_stored),
     "new-job-caught-up": (waited_before_the_edit,),
     "wrong-reason": (trimmed_without_a_record, took_over_a_full_log, skip_was_never_stored),

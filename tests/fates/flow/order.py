@@ -146,7 +146,8 @@ def _find_lie(evidence, row, said, track, at, when):
     end, last = describe_end(evidence, track, at, row.made)
     truth = f"{track.name(at)} was: {end}, {last}"
     if row.reason == "missed-by-rule" and end == "failure" and (last.id, "onFailure") in evidence.told and said:
-        return "alert-per-descendant", truth, None
+        is_lost = last.life is not row.life and excuses.died_with_the_only_copy(evidence, last)
+        return "alert-per-descendant", truth, "died_with_the_only_copy" if is_lost else None
     if not said:
         if end == "nothing" and not track.get_skips(at):
             return None
