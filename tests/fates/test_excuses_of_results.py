@@ -127,6 +127,15 @@ def test_a_kill_loses_an_overdue_retry_only_if_its_node_could_neither_store_nor_
     assert case.find(5) == {f"retry-untold{excuse}"}
 
 
+@pytest.mark.parametrize(("full_until", "excuse"), [(50, ": retry_died_with_its_node"), (41, "")])
+def test_a_kill_loses_the_overdue_retry_of_an_unclaimed_run_only_while_the_log_takes_no_claim(full_until, excuse):
+    case = Case(replace(RETRIED, policy="PreferLeader"), "log")
+    case.fault("full", 20, full_until)
+    case.tell(case.rerun(30, code=1, claimed=False), "onFailure")
+    case.kill(44)
+    assert case.find(5) == {f"retry-untold{excuse}"}
+
+
 @pytest.mark.parametrize(
     ("setup", "stops", "excuse"),
     [("local-stores", 50, ": reporter_left_before_the_owner_returned"), ("local-stores", 70, ""), ("both", 50, "")],

@@ -106,9 +106,9 @@ def node_left_the_cluster(track, run):
 def retry_died_with_its_node(track, run):
     """A daemon ended while a retry waited. No store had heard of the run before the kill, or the log forgot it.
 
-    The retry was not due yet, or its daemon was frozen or could not renew the lease that the job needs.
+    The retry was not due yet, or its daemon was frozen, or the retry waited for a lease or a claim.
     """
-    held_up = list_spells(track.evidence, run.life, {"freeze", "cut-off"} if track.elected else {"freeze"})
+    held_up = list_spells(track.evidence, run.life, NO_LOG if track.elected else {"freeze"})
     return (
         (run.life.killed or (run.claimed and track.evidence.has_forgotten(run.end)))
         and run.attempt < run.job.retries
