@@ -6,6 +6,7 @@ from types import SimpleNamespace
 import anyio
 import pytest
 
+from cronstable.config.crontabs.lines import CrontabLines
 from cronstable.engine.journal.capture import SAVED_CHARACTERS, StreamCapture
 from cronstable.engine.journal.recent_runs import OUTPUT_BYTES_IN_TOTAL, OUTPUT_BYTES_PER_JOB, RecentRuns
 from cronstable.engine.state.rules.records import WriteKind
@@ -20,6 +21,7 @@ from cronstable.system.event_bus import EventBus
 pytestmark = pytest.mark.anyio
 
 MEGABYTE = "x" * 1_000_000
+CURRENT = SimpleNamespace(node="a", jobs={}, lines=CrontabLines())
 LOG = logging.getLogger("test")
 
 
@@ -53,7 +55,7 @@ def test_output_within_the_limits_is_saved_whole():
 
 @pytest.mark.parametrize(("suffix", "kept"), [("", 8), ("€", 4), ("🙂", 2)])
 async def test_the_oldest_runs_of_a_job_lose_their_output(suffix, kept):
-    recent, text = RecentRuns(SystemClock(), SimpleNamespace(node="a", jobs={})), MEGABYTE + suffix
+    recent, text = RecentRuns(SystemClock(), CURRENT), MEGABYTE + suffix
     for number in range(30):
         recent.add(make_run("job", number, text))
     rows = recent.get_history()["job"]
@@ -63,7 +65,7 @@ async def test_the_oldest_runs_of_a_job_lose_their_output(suffix, kept):
 
 @pytest.mark.parametrize("skips", [0, 20])
 async def test_the_total_budget_covers_last_runs_and_spares_quiet_jobs(skips):
-    recent = RecentRuns(SystemClock(), SimpleNamespace(node="a", jobs={}))
+    recent = RecentRuns(SystemClock(), CURRENT)
     recent.add(make_run("backup", 0, "disk full"))
     for job in map(str, range(50)):
         recent.add(make_run(job, 0))
