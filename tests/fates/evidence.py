@@ -114,12 +114,16 @@ class Row:
 
 @dataclass(frozen=True)
 class Message:
-    """A report that reached the receiver. ``event`` is a hook's name, or "alert:" and the alert's kind."""
+    """A report that reached the receiver. ``event`` is a hook's name, or "alert:" and the alert's kind.
+
+    ``lists_undone``: the alert of an incident that waits for a repair. Its ``record`` is only the first undone row.
+    """
 
     event: str
     record: RunRecord
     life: Life
     at: float
+    lists_undone: bool = False
 
     @property
     def is_alert(self):

@@ -238,6 +238,15 @@ def test_only_an_alert_that_asks_for_it_hears_of_a_missed_run(asks, event, expec
     assert case.find() == expected
 
 
+@pytest.mark.parametrize(("lists_undone", "expected"), [(True, set()), (False, {"unasked-message"})])
+def test_a_recovery_names_a_skip_only_as_undone_work(lists_undone, expected):
+    case = Case(replace(RARE, alert=True))
+    case.outage(25, 70)
+    row = case.skip(30, "outside-window", made=70)
+    case.evidence.messages.append(Message("alert:recovered", row, case.a, DUE + 91, lists_undone))
+    assert case.find() == expected
+
+
 @pytest.mark.parametrize(
     ("events", "expected"),
     [

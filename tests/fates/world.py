@@ -237,7 +237,8 @@ class Daemon(Node):
         # A stop's notice of a possible second start is no result. ``scenarios/test_full_disk.py`` checks it.
         if not self.is_dead and message.record.skip_reason != UNSTORED:
             event = f"alert:{message.alert.kind}" if message.alert else message.event
-            self.fleet.delivered.append(Message(event, message.record, self.life, self.fleet.now))
+            lists_undone = bool(message.alert and message.alert.undone)
+            self.fleet.delivered.append(Message(event, message.record, self.life, self.fleet.now, lists_undone))
 
     async def _collect_events(self):
         """Leave the events alone. The rows say more."""

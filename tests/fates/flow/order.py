@@ -105,7 +105,7 @@ def judge_skips(evidence):
             if row.reason == "cancelled" and not any(each.start <= row.made for each in cancels):
                 yield "skip-untrue", f"{row}, but nobody had cancelled the job"
     for message in evidence.messages:
-        if message.record.skip_reason == "not-admitted":
+        if message.record.skip_reason == "not-admitted" and not message.lists_undone:
             name = message.record.key.job
             yield "alert-per-descendant", f"{message.event} for a skip of {name} at {show_time(message.at)}"
 

@@ -117,7 +117,7 @@ def judge_missed_runs(evidence, reasons=MISSED):
             if life.missed[job.name] < count:
                 yield "missed-uncounted", f"{life.node} counts {life.missed[job.name]} of {count} of {job.name}"
     asking = {track.job.name for track in evidence.tracks if track.job.alert_on_missed}
-    for message in evidence.messages:
+    for message in (each for each in evidence.messages if not each.lists_undone):
         name = message.record.key.job
         if message.record.outcome is Outcome.SKIPPED and not (name in asking and message.is_alert):
             yield "unasked-message", f"{message.event} for a skip of {name} at {show_time(message.at)}"
