@@ -8,7 +8,7 @@ import threading
 from collections import deque
 from collections.abc import Collection, Generator, Iterable, Mapping, Sequence
 from contextlib import closing
-from datetime import datetime, tzinfo
+from datetime import UTC, datetime, tzinfo
 from http import HTTPStatus
 from typing import Final
 
@@ -60,6 +60,7 @@ class _RunPrinter(Struct, kw_only=True):
     summary: Mapping[str, Json]  # the node's, or empty with ``follow``
     is_first: bool  # False for the later runs that ``follow`` shows
     shown: str = ""  # the id of the run, once the stream has named it
+    zone: tzinfo | None = UTC  # for ``times``
     in_cluster: bool = False
     _cutoff: datetime | None = None
 
@@ -72,7 +73,7 @@ class _RunPrinter(Struct, kw_only=True):
                 written = parse_time(message.data.get("at"))
                 if self._cutoff is not None and written is not None and written > self._cutoff:
                     return
-                _show(message, self.times, self.as_json)
+                _show(message, self.times, self.zone, self.as_json)
             elif message.event == "run":
                 self._begin(message.data)
             elif message.event == "gap":
@@ -89,13 +90,10 @@ class _RunPrinter(Struct, kw_only=True):
             history = [] if self.follow else self.node.get_runs(self.job, build_query(node=self.ran_on))
             if heading := _format_heading(history, self.shown, other):
                 in_zone = bool(history) and is_terminal()
-                _print_notice(convert_times(heading, self._find_zone()) if in_zone else heading)
+                _print_notice(convert_times(heading, _fetch_zone(self.node, self.job)) if in_zone else heading)
         # The other node's clock may be ahead, which must not cut off a finished run.
         if other is not None and self._cutoff is not None and _is_over(self.node, self.job, self.shown):
             self._cutoff = None
-
-    def _find_zone(self) -> tzinfo | None:
-        return find_zone(self.node.get(build_job_path(self.job, "?removed=true")))
 
     def _end(self, end: dict[str, Json]) -> None:
         if self.run_id and end.get("reason") == "no-output":
@@ -111,7 +109,7 @@ class _RunPrinter(Struct, kw_only=True):
 @ran_on_option
 @click.option("-f", "--follow", is_flag=True, help="Print new lines as they arrive.")
 @click.option("--run", "run_id", metavar="ID", help="Show this run instead of the newest. A unique prefix is enough.")
-@click.option("-t", "--times", is_flag=True, help="Prefix each line with its time in UTC, if that is still known.")
+@click.option("-t", "--times", is_flag=True, help="Prefix each line with its time, if that is still known.")
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object for each line of output.")
 def logs_command(
     job: str, node: NodeClient, ran_on: str | None, follow: bool, run_id: str | None, times: bool, as_json: bool
@@ -119,7 +117,7 @@ def logs_command(
     """Show the output of the active or most recent run of JOB, on whichever node it ran.
 
     Only captured output (captureStdout, captureStderr) is available. With -f, the command reconnects if needed and
-    continues with later runs until Ctrl-C.
+    continues with later runs until Ctrl-C. Times are in the job's time zone on a terminal, and otherwise in UTC.
 
     \b
     cronstable logs nightly-backup --url http://node-a:8080
@@ -131,6 +129,7 @@ def logs_command(
     """
     run_id = run_id and expand_run_id(node, job, run_id)
     summary = {} if follow else node.get("/summary")
+    zone = _fetch_zone(node, job) if times and is_terminal() else UTC
     wanted, earlier = run_id, deque[str](maxlen=100)
     while True:
         printer = _RunPrinter(
@@ -140,6 +139,7 @@ def logs_command(
             run_id=run_id,
             follow=follow,
             times=times,
+            zone=zone,
             as_json=as_json,
             summary=summary,
             is_first=not earlier,
@@ -158,6 +158,10 @@ def logs_command(
         wanted = newest if printer.in_cluster else None
 
 
+def _fetch_zone(node: NodeClient, job: str) -> tzinfo | None:
+    return find_zone(node.get(build_job_path(job, "?removed=true")))
+
+
 def _format_heading(history: Sequence[Mapping[str, Json]], run_id: str, other: Json) -> str:
     """Say which run is shown, unless it is this node's and nothing has happened to the job since."""
     at = next((i for i, row in enumerate(history) if row.get("run_id") == run_id), None)
@@ -171,12 +175,12 @@ def _format_heading(history: Sequence[Mapping[str, Json]], run_id: str, other: J
     return sanitize(text)
 
 
-def _show(message: Message, times: bool, as_json: bool) -> None:
+def _show(message: Message, times: bool, zone: tzinfo | None, as_json: bool) -> None:
     if as_json:
         click.echo(json.dumps(message.data))
         return
     # A saved line has only the time at which its run ended.
-    when = f"{format_time(message.data.get('at'))}  " if times and SAVED_LINE not in message.id else ""
+    when = f"{format_time(message.data.get('at'), zone)}  " if times and SAVED_LINE not in message.id else ""
     click.echo(
         f"{when}{sanitize_output(str(message.data.get('line', '')))}", err=message.data.get("stream") == "stderr"
     )

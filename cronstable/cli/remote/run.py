@@ -21,10 +21,10 @@ from cronstable.cli.remote.client import (
 from cronstable.cli.remote.node_options import EPILOG, JOB, build_query, node_options
 from cronstable.cli.remote.overlap import can_ask, start_with_consent
 from cronstable.cli.remote.start_options import check_params, param_option, read_node_time, resolve_moment
-from cronstable.cli.remote.time_of_day import TimeArgument, parse_moment
+from cronstable.cli.remote.time_of_day import TimeArgument, choose_shown_zone, parse_moment
 from cronstable.cli.remote.why_not_due import fetch_not_due_reason, format_not_due
 from cronstable.cli.schedule_tools import format_rfc3339
-from cronstable.cli.terminal import format_duration, sanitize, show_json
+from cronstable.cli.terminal import convert_times, format_duration, format_time, sanitize, show_json
 from cronstable.model.job import Json
 from cronstable.model.runs import explain_failure
 from cronstable.system.clock import SystemIds
@@ -81,7 +81,7 @@ def run_command(
         at = format_rfc3339(_choose_time(node, job, entry, moment, force=force, ask=ask))
         # Without a key of its own, a second start for the same time would count as a repeated delivery.
         post = partial(node.post, body=body | {"scheduledAt": at}, key=SystemIds().token(16))
-        started += f" for {at}"
+        started += f" for {format_time(at, choose_shown_zone(entry))}"
 
     def start(query: dict[str, str]) -> dict[str, Json]:
         forced = build_query(**query, force="true" if force else None)
@@ -126,14 +126,16 @@ def _choose_time(
     at, is_due = resolve_moment(node, job, entry, moment, now)
     if force:
         return at
+    zone = choose_shown_zone(entry)
+    shown = format_time(format_rfc3339(at), zone)
     if at > now:
         today = f"{moment.text} means today, and " if (moment.instant or moment.on or moment.day) is None else ""
         raise click.ClickException(
-            f"{today}{format_rfc3339(at)} is in the future; give a past time, or --force to run it ahead of time"
+            f"{today}{shown} is in the future; give a past time, or --force to run it ahead of time"
         )
     if not is_due and (reason := fetch_not_due_reason(node, job, at, at + 1)) is not None:
-        first, *details = map(sanitize, format_not_due(job, format_rfc3339(at), reason, in_gap=False))
-        click.echo("\n".join([f"cronstable: warning: {first}", *details]), err=True)
+        first, *details = map(sanitize, format_not_due(job, shown, reason, in_gap=False))
+        click.echo(convert_times("\n".join([f"cronstable: warning: {first}", *details]), zone), err=True)
         if ask and not click.confirm("Run it for that time?", err=True):
             raise click.ClickException("not started")
     return at

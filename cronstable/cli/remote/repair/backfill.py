@@ -18,9 +18,9 @@ from cronstable.cli.remote.repair.backfill_driver import Backfill, BackfillPlan,
 from cronstable.cli.remote.repair.backfill_plan import MAX_OCCURRENCES, Left, PastRuns, Planner
 from cronstable.cli.remote.repair.backfill_rules import Row, SeenRuns, find_beginning, find_horizon
 from cronstable.cli.remote.start_options import check_params, list_occurrences, param_option, read_node_time
-from cronstable.cli.remote.time_of_day import get_job_zone, parse_moment
+from cronstable.cli.remote.time_of_day import choose_shown_zone, get_job_zone, parse_moment
 from cronstable.cli.schedule_tools import format_rfc3339
-from cronstable.cli.terminal import BAD, DIM, GOOD, is_terminal, sanitize
+from cronstable.cli.terminal import BAD, DIM, GOOD, convert_times, is_terminal, sanitize
 from cronstable.engine.retry.rules.policy import read_retry_policy
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.printable import format_count
@@ -127,13 +127,13 @@ def _fill(
 ) -> int:
     """Run the ``times`` of one job that are left. Return an exit code or ``STOPPED``."""
     job, rows, kept, evidence = history.name, history.rows, history.kept, history.evidence
-    left = planner.find_left(history, times, checks_parents=checks_parents)
+    left, zone = planner.find_left(history, times, checks_parents=checks_parents), choose_shown_zone(history.entry)
     todo, horizon, beginning = left.todo, find_horizon(rows, kept), find_beginning(rows)
     if not options.force and (unknown := [at for at in todo if at <= horizon or at < beginning]):
-        raise click.ClickException(_explain_too_old(unknown, kept if unknown[0] <= horizon else None))
+        raise click.ClickException(_explain_too_old(unknown, kept if unknown[0] <= horizon else None, zone))
     succeeded = sum(evidence.get_success(at) is not None for at in times)
     _note(f"{job}: {_count(len(times))} in the range, {succeeded} succeeded, {left.count} left")
-    _explain_left_out(left, can_force=not options.force)
+    _explain_left_out(left, zone, can_force=not options.force)
     code = FAILED if left.count > len(todo) and not options.dry_run else OK
     if not todo:
         return code
@@ -151,49 +151,53 @@ def _fill(
     if options.dry_run:
         planner.planned[job] = {*todo}
         for at in todo:
-            click.echo(f"{format_rfc3339(at)}  {_describe_state(evidence, at, timer.now())}")
+            click.echo(f"{_format_time(at, zone)}  {_describe_state(evidence, at, timer.now())}")
         return code
     if history.entry.get("enabled") is False:
         raise NodeError(f"{node.label}: the job is disabled")
     forced = frozenset(filter(evidence.is_interrupted, todo) if options.force else ())
     can_drain = "clusterPolicy" in history.entry
     plan = BackfillPlan(job, parallel, policy != "Allow", options.keep_going, horizon, can_drain, forced)
-    return _execute(job, Backfill(node, plan, evidence, timer), todo) or code
+    return _execute(job, Backfill(node, plan, evidence, timer), todo, zone) or code
 
 
-def _explain_left_out(left: Left, *, can_force: bool) -> None:
+def _explain_left_out(left: Left, zone: tzinfo | None, *, can_force: bool) -> None:
     if left.covered:
         _warn(
-            f"{_name_times(left.covered)} left out, because the job has succeeded at other times in the same periods, "
-            "as under an earlier schedule or zone; --force runs them"
+            f"{_name_times(left.covered, zone)} left out, because the job has succeeded at other times in the same "
+            "periods, as under an earlier schedule or zone; --force runs them"
         )
     if left.interrupted:
         _warn(
-            f"{_name_times(left.interrupted)} left out, because an interrupted run may have succeeded; "
+            f"{_name_times(left.interrupted, zone)} left out, because an interrupted run may have succeeded; "
             "check its work, and use --force if it is not done"
         )
     for why in dict.fromkeys(left.blocked.values()):
         times = [at for at, each in left.blocked.items() if each == why]
         remedy = "backfill the parent with --with-children" + (", or use --force" if can_force else "")
-        _warn(f"{_name_times(times)} left out, because {sanitize(why)}; {remedy}")
+        _warn(f"{_name_times(times, zone)} left out, because {convert_times(sanitize(why), zone)}; {remedy}")
 
 
-def _name_times(times: Sequence[EpochSeconds]) -> str:
-    first, last = format_rfc3339(times[0]), format_rfc3339(times[-1])
+def _format_time(at: EpochSeconds, zone: tzinfo | None) -> str:
+    return convert_times(format_rfc3339(at), zone)
+
+
+def _name_times(times: Sequence[EpochSeconds], zone: tzinfo | None) -> str:
+    first, last = _format_time(times[0], zone), _format_time(times[-1], zone)
     return f"{first} is" if len(times) == 1 else f"{_count(len(times))} from {first} to {last} are"
 
 
 def _list_times(node: NodeClient, job: str, entry: Row, bounds: tuple[str, str], now: float) -> list[EpochSeconds]:
     """Return the past occurrences of the range."""
-    zone = get_job_zone(entry)
+    zone, shown = get_job_zone(entry), choose_shown_zone(entry)
     first, last = _parse_span(bounds[0], now, zone)[0], _parse_span(bounds[1], now, zone)[1] - 1
     if last < first:
         raise click.UsageError("--to is before --from")
     if first > now:
-        raise click.ClickException(f"{format_rfc3339(first)} is in the future; only past occurrences can be run")
+        raise click.ClickException(f"{_format_time(first, shown)} is in the future; only past occurrences can be run")
     times = list_occurrences(node, job, first, min(last, int(now)), MAX_OCCURRENCES + 1)
     if len(times) > MAX_OCCURRENCES:
-        end = format_rfc3339(times[MAX_OCCURRENCES - 1])
+        end = _format_time(times[MAX_OCCURRENCES - 1], shown)
         raise click.ClickException(f"the range has more than {MAX_OCCURRENCES:,} occurrences; begin with --to {end}")
     return times
 
@@ -204,10 +208,10 @@ def _parse_span(text: str, now: float, zone: tzinfo | None) -> tuple[int, int]:
     return spans[0][0], spans[-1][1]
 
 
-def _explain_too_old(unknown: Sequence[EpochSeconds], kept: int | None) -> str:
+def _explain_too_old(unknown: Sequence[EpochSeconds], kept: int | None, zone: tzinfo | None) -> str:
     limit = "" if kept is None else f" (it keeps {kept} rows)"
     return (
-        f"{_count(len(unknown))} from {format_rfc3339(unknown[0])} to {format_rfc3339(unknown[-1])} may have "
+        f"{_count(len(unknown))} from {_format_time(unknown[0], zone)} to {_format_time(unknown[-1], zone)} may have "
         f"succeeded, but the history does not reach back that far{limit}; "
         "choose a later --from, or --force to run them"
     )
@@ -220,11 +224,11 @@ def _describe_state(evidence: SeenRuns, at: EpochSeconds, now: float) -> str:
     return f"would run: {'no run yet' if latest is None else sanitize(latest.row.get('outcome'))}"
 
 
-def _execute(job: str, backfill: Backfill, todo: Sequence[EpochSeconds]) -> int:
+def _execute(job: str, backfill: Backfill, todo: Sequence[EpochSeconds], zone: tzinfo | None) -> int:
     """Run the backfill, and show its steps and its result."""
     ends: dict[EpochSeconds, Step] = {}
     try:
-        with _show_progress(job, len(todo)) as show:
+        with _show_progress(job, len(todo), zone) as show:
             for event in backfill.run(todo):
                 if event.step in _ENDS:
                     ends[event.at] = event.step
@@ -238,12 +242,12 @@ def _execute(job: str, backfill: Backfill, todo: Sequence[EpochSeconds]) -> int:
         counts += [f"{steps.count(Step.FORGOTTEN)} not repeated"] if Step.FORGOTTEN in steps else []
         _note(f"{job}: {', '.join(counts)}, {len(todo) - len(ends)} left")
         if rest := [at for at in todo if ends.get(at, Step.FAILED) is Step.FAILED]:
-            _note(f"the same command continues at {format_rfc3339(rest[0])}")
+            _note(f"the same command continues at {_format_time(rest[0], zone)}")
     return STOPPED if backfill.is_stopped else FAILED if rest else OK
 
 
 @contextmanager
-def _show_progress(job: str, total: int) -> Iterator[Callable[[Event, int], None]]:
+def _show_progress(job: str, total: int, zone: tzinfo | None) -> Iterator[Callable[[Event, int], None]]:
     """Yield a function that shows an event and the number of ended occurrences."""
     if not is_terminal():
         yield lambda event, done: click.echo(f"[{done}/{total}] {_format_event(event)}")
@@ -258,9 +262,10 @@ def _show_progress(job: str, total: int) -> Iterator[Callable[[Event, int], None
 
         def show(event: Event, done: int) -> None:
             if event.step is Step.STARTED:
-                progress.update(task, description=f"{sanitize(job)} {format_rfc3339(event.at)}")
+                progress.update(task, description=f"{sanitize(job)} {_format_time(event.at, zone)}")
             else:
-                progress.console.print(Text(_format_event(event), _STYLES.get(event.step, DIM)), soft_wrap=True)
+                line = convert_times(_format_event(event), zone)
+                progress.console.print(Text(line, _STYLES.get(event.step, DIM)), soft_wrap=True)
                 progress.update(task, completed=done)
 
         yield show

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from cronstable.builtin.web.documents import planning
 from cronstable.builtin.web.documents.as_json import describe_key, describe_runs, format_time
-from cronstable.cli.remote import node_options
+from cronstable.cli.remote import node_options, time_of_day
 from cronstable.cli.remote.client import ConnectionLost, ErrorResponse
 from cronstable.cli.remote.repair import backfill
 from cronstable.cli.remote.run import run_command
@@ -109,6 +109,21 @@ def node(monkeypatch):
 def fill(*options, first="00:00", last="05:00"):
     arguments = ["a", "--from", first, "--to", last, *options]
     return CliRunner().invoke(backfill.backfill_command, arguments, standalone_mode=False)
+
+
+@pytest.mark.parametrize(
+    ("is_terminal", "time"), [(True, "2027-01-15T03:00:00+01:00"), (False, "2027-01-15T02:00:00Z")]
+)
+def test_a_terminal_gets_times_in_the_zone_of_the_job(node, monkeypatch, is_terminal, time):
+    for module in (time_of_day, backfill):
+        monkeypatch.setattr(module, "is_terminal", lambda: is_terminal)
+    node.entry["timezone"], node.failing = "Europe/Berlin", {2}
+    node.add_row(0)
+    assert fill("--dry-run", first="03:00").stdout.startswith(f"{time}  would run")
+    result = fill(first="03:00")
+    assert f"{time}  failure" in result.stdout
+    assert f"the same command continues at {time}" in result.stderr
+    assert f"started a for {time}," in CliRunner().invoke(run_command, ["a", "--scheduled-at", "03:00"]).stdout
 
 
 def test_only_occurrences_without_a_success_run_oldest_first_and_one_at_a_time(node):

@@ -186,3 +186,12 @@ def test_the_heading_says_that_the_run_is_older_than_a_skip(scripted: ScriptedNo
     result = run_logs(scripted, "--times")
     assert re.fullmatch(r"cronstable: run r1, started \S+: success; the job was skipped later, at \S+\n", result.stderr)
     assert result.stdout == "done\n"
+
+
+@pytest.mark.parametrize(
+    ("is_terminal", "time"), [(True, "2026-11-30T20:50:00+01:00"), (False, "2026-11-30T19:50:00Z")]
+)
+def test_a_terminal_gets_times_in_the_zone_of_the_job(scripted, monkeypatch, is_terminal, time):
+    monkeypatch.setattr(logs, "is_terminal", lambda: is_terminal)
+    scripted.entry["timezone"], scripted.streams = "Europe/Berlin", [RUN + line(1, "one") + END]
+    assert CliRunner().invoke(logs_command, ["a", "-t", "--url", scripted.url]).stdout == f"{time}  one\n"
