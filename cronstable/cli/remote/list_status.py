@@ -266,8 +266,9 @@ def _get_state(entry: Row) -> str:
 
 
 def _get_shown_run(entry: Row) -> Row:
-    """Return the row that explains a job's state."""
-    return next((run for key in ("incident", "last_run") if isinstance(run := entry.get(key), dict)), {})
+    """Return the row that explains a job's state. A job that is ``undone`` runs again, and shows its last run."""
+    keys = ("last_run", "incident") if entry.get("health") == "undone" else ("incident", "last_run")
+    return next((run for key in keys if isinstance(run := entry.get(key), dict)), {})
 
 
 def _fetch_jobs(node: NodeClient, ran_on: str | None, patterns: Sequence[str]) -> list[dict[str, Json]]:

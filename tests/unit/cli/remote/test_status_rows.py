@@ -77,6 +77,12 @@ def test_the_note_has_active_and_undone_work(keys, note):
     assert _format_status({"name": "a", **keys}, 150)[-1].text == note
 
 
+@pytest.mark.parametrize(("health", "code"), [("undone", "0"), ("failing", "3")])
+def test_a_job_that_runs_again_shows_its_last_run(health, code):
+    entry = {"name": "a", "health": health, "incident": {"exit_code": 3}, "last_run": {"exit_code": 0}}
+    assert _format_status(entry, 0)[3].text == code
+
+
 @pytest.mark.parametrize(("error", "lines"), [("refused", 1), ("read-only", 2)])
 def test_an_error_of_both_stores_is_named_once(error, lines):
     conditions = {
