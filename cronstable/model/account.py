@@ -15,7 +15,7 @@ from cronstable.cron.counting import count_occurrences
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import REASON_KINDS, Reason, ReasonKind, because
 from cronstable.model.job import Job
-from cronstable.model.results import find_result, is_done
+from cronstable.model.results import find_interrupted, find_result, is_done
 from cronstable.model.runs import INTERRUPTED, Outcome, Params, RunRecord
 
 DISMISSED: Final = Reason.DISMISSED.value
@@ -32,6 +32,8 @@ _TEXTS: Final = {
 _DOUBTFUL: Final = frozenset({INTERRUPTED, NO_RECORD, NO_HISTORY, Reason.FATE_UNKNOWN, Reason.CLAIMED_NOT_STARTED})
 RULED_OUT: Final = (Reason.NOT_ADMITTED, Reason.MISSED_BY_RULE)
 """The skips that a parent may have caused."""
+FIRST_MINUTE: Final = 60
+"""The seconds after its first start in which a new cluster may not be able to start a job yet."""
 
 
 class Standing(StrEnum):
@@ -43,7 +45,7 @@ class Standing(StrEnum):
     OPEN = "open"
     """It runs, waits or will be retried."""
     UNKNOWN = "unknown"
-    """Its rows may have been trimmed, or cannot be read."""
+    """Its rows may have been trimmed, or cannot be read. Or it was due before a new cluster could start it."""
     NOT_DONE = "not_done"
 
 
@@ -238,10 +240,31 @@ class JobHistory:
             return self._judge_without_result(at, next(filter(_is_about_node, rows), None))
         result = self._find_cause(own, result, at)
         standing = Standing.LEFT_OUT if _is_asked_for(result) else Standing.NOT_DONE
+        if self._is_before_first_start(result):
+            standing = Standing.UNKNOWN
         return Series(name, standing, _name_cause(result), at, at, 1, result)
 
+    def _is_before_first_start(self, row: RunRecord) -> bool:
+        """Return True for the skip with which a new cluster begins the history of a job."""
+        if row.skip_reason != Reason.FATE_UNKNOWN or self.origin != "new" or (first := row.key.scheduled_at) is None:
+            return False
+        is_early = (row.skipped_until or first) <= self.due_after + FIRST_MINUTE < math.inf
+        return is_early and first <= self._first_result
+
+    @cached_property
+    def _first_result(self) -> float:
+        """The first time that has a row, other than one with an unknown fate."""
+        rows = (row for row in self.rows if row.skip_reason != Reason.FATE_UNKNOWN and not _is_about_node(row))
+        return min((at for row in rows if (at := row.key.scheduled_at) is not None), default=math.inf)
+
     def _find_cause(self, rows: Sequence[RunRecord], result: RunRecord, at: EpochSeconds) -> RunRecord:
-        """Return ``result``, or the failure before it. A pause that skips a retry does not settle the occurrence."""
+        """Return ``result``, the failure before it, or a manual run after it that may have done the work.
+
+        A pause that skips a retry does not settle the occurrence.
+        """
+        if result.skip_reason not in RULED_OUT and not _is_asked_for(result):
+            last = find_interrupted(rows, at, (), self._defaults)
+            return last if last is not None and last.key.requested_for is not None else result
         if result.skip_reason in (None, Reason.NOT_ADMITTED) or not (result.key.attempt and _is_asked_for(result)):
             return result
         earlier = (row for row in rows if not _is_asked_for(row) or row.skip_reason == Reason.NOT_ADMITTED)

@@ -117,7 +117,8 @@ def _list_advice(report: Report) -> Iterator[_Line]:
         yield from (("to look", f"cronstable logs {name}"), ("to end it", f"cronstable cancel {name}"))
     elif is_final and record.key.scheduled_at is not None:
         at = _format_time(record.key.scheduled_at, job.schedule.zone)
-        needs_force = record.outcome is Outcome.UNKNOWN and not job.options.rerun_unfinished
+        may_have_run = record.outcome is Outcome.UNKNOWN or record.skip_reason == Reason.FATE_UNKNOWN
+        needs_force = may_have_run and not job.options.rerun_unfinished
         if needs_force:
             yield "check first", "the run may have succeeded, so repeating it needs --force"
         yield "to repair", f"cronstable rerun {name} --scheduled-at {at}{' --force' if needs_force else ''}"

@@ -328,17 +328,72 @@ async def repair(node, undone):
     await anyio.sleep(3)
 
 
-@pytest.mark.parametrize(("jobs", "action"), [(CHAIN[:1], "run"), (CHAIN[:2], "rerun")])
+@pytest.mark.parametrize("setup", ["peers", "peers without a store"])
 @virtual
-async def test_the_repair_works_when_the_row_is_in_the_store_of_a_former_leader(jobs, action):
+async def test_a_new_leader_repeats_the_failure_of_a_former_one_once(setup):
+    async with running(setup, *CHAIN[:2], failures={("invoice", 0)}) as (fleet, node):
+        await fleet.wait_until(70)
+        fleet.leader = "b"
+        await fleet.wait_until(130)
+        undone = (await audit(node))["undone"][0]
+        assert (undone["repair"]["action"], undone["repair"]["force"]) == ("rerun", False)
+        await repair(node, undone)
+        assert count(await audit(node)) == {"done": 6}
+        fleet.leader = "a"
+        await fleet.wait_until(170)
+        assert "has succeeded" in (await fleet.nodes[0].do(RerunOccurrence("invoice", DUE))).reason
+
+
+@with_stores
+@virtual
+async def test_the_repair_after_an_interrupted_manual_run_is_forced(setup):
+    async with running(setup, job("a", "0 * * * *", onMissed="run-all"), failures={("a", 0)}) as (fleet, node):
+        await fleet.wait_until(10)
+        fleet.script = lambda process: setattr(process, "lasts", 300)
+        await node.do(StartRun("a", scheduled_at=DUE))
+        await anyio.sleep(5)
+        node.kill()
+        node = await fleet.start(node.name, wait=120)
+        account = await audit(node)
+        assert list_undone(account) == [("a", 0, 1, "interrupted")]
+        fleet.script = lambda process: None
+        await repair(node, account["undone"][0])
+        assert count(await audit(node)) == {"done": 1}
+
+
+@pytest.mark.parametrize("state", ["shared", "local"])
+@virtual
+async def test_the_first_seconds_of_a_new_cluster_are_unknown_and_not_undone(state):
+    jobs = job("invoice", onMissed="run-all"), job("charge", after=["invoice"])
+    async with Cluster(*jobs, at=DUE - 1, election="claims", state=state).running() as fleet:
+        node = await fleet.start("a")
+        await fleet.wait_until(130)
+        account = await audit(node)
+        assert (count(account), account["undone"]) == ({"done": 4, "unknown": 2}, [])
+        assert [entry["history"]["reason"] for entry in account["jobs"]] == ["new-cluster"] * 2
+        assert not node.snapshot().undone
+        assert "may have succeeded" in (await node.do(RerunOccurrence("invoice", DUE))).reason
+        await node.do(RerunOccurrence("invoice", DUE, force=True))
+        await anyio.sleep(5)
+        assert count(await audit(node)) == {"done": 6}
+
+
+@pytest.mark.parametrize(
+    ("jobs", "action", "force"),
+    [(CHAIN[:1], "run", False), (CHAIN[:2], "rerun", True), ([job("invoice", onMissed="run-all")], "rerun", False)],
+)
+@virtual
+async def test_the_repair_works_when_the_row_is_in_the_store_of_a_dead_leader(jobs, action, force):
     async with running("peers", *jobs, failures={("invoice", 0)}) as (fleet, node):
         await fleet.wait_until(70)
         assert [(each["repair"]["action"], each["repair"]["force"]) for each in (await audit(node))["undone"][:1]] == [
             ("rerun", False)
         ]
+        fleet.nodes[0].kill()
         fleet.leader, fleet.failures = "b", ()
         await fleet.wait_until(130)
         undone = (await audit(node))["undone"][0]
+        assert undone["repair"]["force"] == force
         await repair(node, undone)
         assert (undone["repair"]["action"], count(await audit(node))) == (action, {"done": 3 * len(jobs)})
 

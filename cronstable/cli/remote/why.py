@@ -467,7 +467,7 @@ def _format_decision(row: Row, runs: list[Row], answer: Decisions, *, is_settled
     yield f"  {'missed' if missed else VERDICT_TEXTS.get(verdict, verdict)} on {row['node']}{_format_reason(row)}"
     yield from _format_runs(row, runs, answer)
     if evidence := _format_all_evidence(row):
-        yield f"    {evidence}"
+        yield f"    {sanitize(evidence)}"
     yield f"    decided {_format_time(row['decided_at'])}"
     if verdict == "skip" and not is_settled and (other := _find_node_to_ask(row, answer)):
         yield f"    ask {other} what it did"

@@ -38,7 +38,8 @@ def add_history(decisions: Sequence[Row], history: Sequence[Row], spans: Spans, 
     for skip in skips:
         at = datetime.fromtimestamp(_find_overlap(skip, spans) or 0, UTC).isoformat()
         decision = _to_decision(skip, "skip", at)
-        if place(decision) not in on_schedule and not any(_is_told_by(skip, row) for row in found):
+        is_news = place(decision) not in on_schedule and not any(_is_told_by(skip, row) for row in found)
+        if is_news or _is_dismissal(skip):
             found.append(decision)
     return sorted(found, key=lambda row: (-(place(row)[0] or 0), _rank(row)))
 
@@ -96,6 +97,10 @@ def _get_due_time(row: Row) -> int:
     return _read_time(next(filter(None, times), None)) or 0
 
 
+def _is_dismissal(row: Row) -> bool:
+    return row.get("skip_reason") == Reason.DISMISSED
+
+
 def _is_manual(row: Row) -> bool:
     return Reason.MANUAL in (row.get("trigger"), row.get("reason")) or "started_by" in row
 
@@ -132,6 +137,8 @@ def _to_decision(row: Row, verdict: str, at: Json) -> Row:
     evidence: dict[str, Json] = {}
     if (last := _read_time(row.get("skipped_until"))) is not None:
         evidence = {"count": row.get("skipped_count"), "first": _read_time(row["scheduled_at"]), "last": last}
+    if _is_dismissal(row):
+        evidence["by"] = row.get("started_by")
     if row.get("skip_detail"):
         evidence["detail"] = row["skip_detail"]
     return {
@@ -139,7 +146,7 @@ def _to_decision(row: Row, verdict: str, at: Json) -> Row:
         "scheduled_at": at,
         "decided_at": row.get("started_at") or row.get("finished_at"),
         "verdict": verdict,
-        "reason": Reason.MANUAL.value if _is_manual(row) else row.get("skip_reason"),
+        "reason": Reason.MANUAL.value if _is_manual(row) and not _is_dismissal(row) else row.get("skip_reason"),
         **({"missed": True} if is_missed(str(row.get("skip_reason"))) else {}),
         "evidence": evidence,
         "run_id": row["run_id"],

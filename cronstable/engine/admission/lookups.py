@@ -20,7 +20,7 @@ from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.journal import Journal
 from cronstable.model.admission import OccurrenceStatus, ParentOccurrence
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
-from cronstable.model.decision import because
+from cronstable.model.decision import Reason, because
 from cronstable.model.job import Job
 from cronstable.model.results import find_interrupted, find_result, name_occurrence, select_rows, stands_for
 from cronstable.model.runs import Outcome, RunRecord
@@ -199,12 +199,14 @@ class StatusLookups:
             numbers.append(log.get_last_attempt(name, at))
         return max([0, *numbers])
 
-    async def read_endings(self, job: Job, times: Sequence[EpochSeconds]) -> list[OccurrenceEnd] | None:
+    async def read_endings(
+        self, job: Job, times: Sequence[EpochSeconds], peer_rows: Sequence[RunRecord] = ()
+    ) -> list[OccurrenceEnd] | None:
         """Return how each occurrence has ended, or None if the state store does not answer."""
         was_open = {at for at in times if self.is_in_progress(job, at) or await self._occurrences.is_listed(job, at)}
         if (rows := await self._occurrences.read_rows(job, min(times), is_thorough=True)) is None:
             return None
-        endings = []
+        endings, rows = [], [*rows, *peer_rows]
         for at in times:
             ending = self._find_ending(job, at, rows)
             has_failed = ending.status is OccurrenceStatus.FAILURE
@@ -228,7 +230,10 @@ class StatusLookups:
         if status is not OccurrenceStatus.SUCCESS and (run := find_interrupted(rows, at)) and not run.key.scheduled_at:
             # A manual run may have done the work.
             return OccurrenceEnd(OccurrenceStatus.INTERRUPTED, last, None)
-        return OccurrenceEnd(status, last, explain_skip(row) if row and status is OccurrenceStatus.SKIPPED else None)
+        if row is None or status is not OccurrenceStatus.SKIPPED:
+            return OccurrenceEnd(status, last, None)
+        is_doubtful = row.skip_reason == Reason.FATE_UNKNOWN and not job.options.rerun_unfinished
+        return OccurrenceEnd(OccurrenceStatus.UNKNOWN if is_doubtful else status, last, explain_skip(row))
 
     def _explain_wait(self, name: str, at: EpochSeconds) -> str | None:
         """Return why an attempt of the occurrence waits for an admission rule, or None if none does."""

@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from typing import Final
 
+import anyio
 from attrs import define
 from msgspec import Struct
 
@@ -19,10 +21,17 @@ from cronstable.engine.admission.lookups import OccurrenceEnd, StatusLookups
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.claims.values import Start
 from cronstable.engine.commands.repairs import Repairs
-from cronstable.engine.commands.rules.reruns import MAX_RERUNS, explain_pending, explain_refusal, list_occurrences
+from cronstable.engine.commands.rules.reruns import (
+    MAX_RERUNS,
+    explain_pending,
+    explain_refusal,
+    list_occurrences,
+    select_trusted,
+)
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.peers.leader_calls import LeaderCalls
+from cronstable.engine.reporting.undone import UndoneList
 from cronstable.engine.retry.retries import Retries
 from cronstable.engine.retry.rules.policy import read_retry_policy
 from cronstable.model.admission import OccurrenceStatus, ParentOccurrence
@@ -32,10 +41,12 @@ from cronstable.model.decision import Verdict
 from cronstable.model.job import Job
 from cronstable.model.occurrence import format_scheduled_at
 from cronstable.model.results import name_occurrence
-from cronstable.model.runs import LATE_SUCCESS, MAX_LABEL
+from cronstable.model.runs import LATE_SUCCESS, MAX_LABEL, RunRecord
+from cronstable.plugin.contract.cluster_runs import ClusterRuns, Histories
 from cronstable.plugin.contract.commands import CommandOutcome, Done, NoSuchJob, Refused, Rerun, RerunOccurrence
 
 LOG_TIMEOUT: Final[Seconds] = 5.0
+PEER_TIMEOUT: Final[Seconds] = 2.0
 CHECK_INTERVAL: Final[Seconds] = 0.02
 _RESULTS: Final = frozenset(OccurrenceStatus) - {OccurrenceStatus.UNKNOWN, OccurrenceStatus.PENDING}
 
@@ -80,6 +91,9 @@ class Rerunning:
     _lookups: StatusLookups
     _retries: Retries
     _repairs: Repairs
+    _runs: ClusterRuns
+    _histories: Histories
+    _undone: UndoneList
     _dispatcher: Dispatcher
     _calls: LeaderCalls
     _clock: Clock
@@ -173,12 +187,21 @@ class Rerunning:
         for name, time in occurrences:
             by_job.setdefault(name, []).append(time)
         reruns: dict[tuple[str, EpochSeconds], Rerun] = {}
+        peer_rows = await self._read_peers(list(by_job), min(time for _, time in occurrences))
         for name, times in by_job.items():
-            if (endings := await self._lookups.read_endings(jobs[name], times)) is None:
+            if (endings := await self._lookups.read_endings(jobs[name], times, peer_rows.get(name, ()))) is None:
                 return None
             for time, ending in zip(times, endings, strict=True):
                 reruns[name, time] = self._describe(jobs[name], time, ending)
         return tuple(reruns[each] for each in occurrences)
+
+    async def _read_peers(self, names: Sequence[str], since: EpochSeconds) -> dict[str, list[RunRecord]]:
+        """Return the rows of the whole cluster by job, if its nodes share no store."""
+        if self._runs.get_coverage().source == "peers":
+            with suppress(TimeoutError), anyio.fail_after(PEER_TIMEOUT):
+                found = (each for each in await self._histories.read(names, since) if each.node is None)
+                return {each.job.name: select_trusted(each, self._undone.list_own(each.job.name)) for each in found}
+        return {}
 
     def _check(self, job: Job, reruns: tuple[Rerun, ...], *, force: bool) -> RerunPlan:
         """Return the plan, with a refusal if the occurrences may not be repeated in their present state."""
@@ -189,7 +212,8 @@ class Rerunning:
 
     async def _was_due(self, job: Job, at: EpochSeconds) -> bool:
         """Return True if a time has a result, which it may have from an earlier schedule."""
-        endings = await self._lookups.read_endings(job, [at])
+        peer_rows = await self._read_peers([job.name], at)
+        endings = await self._lookups.read_endings(job, [at], peer_rows.get(job.name, ()))
         return endings is not None and endings[0].status in _RESULTS
 
     def _describe(self, job: Job, at: EpochSeconds, ending: OccurrenceEnd) -> Rerun:

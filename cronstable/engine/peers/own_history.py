@@ -23,6 +23,7 @@ from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.rules.records import decode_runs, encode_run, make_stream_name
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
+from cronstable.model.decision import Reason
 from cronstable.model.fingerprint import identify_schedule
 from cronstable.model.job import Job
 from cronstable.model.runs import RunRecord
@@ -113,6 +114,8 @@ class OwnHistory:
         """Let a new job begin with its first row. This node may have loaded it before the leader did."""
         kept = None if self._state.policy is None else self._state.policy.max_runs_per_job
         first = min((at for row in stored if (at := row.key.scheduled_at) is not None), default=due_after)
+        if any(row.key.scheduled_at == first and row.skip_reason == Reason.FATE_UNKNOWN for row in stored):
+            return due_after  # The account needs the real start, to tell a new cluster from a lost leader.
         return (
             first - 1
             if due_after < first <= due_after + ROLLOUT_TIME and len(stored) < (kept or math.inf)

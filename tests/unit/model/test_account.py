@@ -52,6 +52,8 @@ def judge(history, first=AT, last=AT, cuts=()):
         ([run("failure"), run("success", trigger="manual", params=(("A", "b"),))], "not_done", "failure"),
         ([run("success"), run("failure", attempt=1, trigger="catchup")], "not_done", "failure"),
         ([run("failure", trigger="manual")], "not_done", "no-record"),
+        ([run("failure"), run("unknown", trigger="manual")], "not_done", "interrupted"),
+        ([run("unknown", trigger="manual"), run("failure", attempt=1, trigger="catchup")], "not_done", "failure"),
         ([skip("paused")], "left_out", "paused"),
         ([skip("disabled")], "left_out", "disabled"),
         ([skip("concurrency-forbid")], "left_out", "concurrency-forbid"),
@@ -71,6 +73,20 @@ def judge(history, first=AT, last=AT, cuts=()):
 def test_the_standing_of_one_occurrence(rows, standing, cause):
     for ordered in (rows, rows[::-1], rows * 2):
         assert judge(JobHistory(JOB, ordered, due_after=0), AT, AT + 59) == [(standing, cause, AT, AT, 1)]
+
+
+@pytest.mark.parametrize(
+    ("earlier", "keys", "standing"),
+    [
+        ([], {"due_after": AT - 5}, "unknown"),
+        ([], {"due_after": AT - 300}, "not_done"),
+        ([], {"due_after": AT - 5, "origin": "restart"}, "not_done"),
+        ([], {}, "not_done"),
+        ([run("success", AT - 60)], {"due_after": AT + 300}, "not_done"),
+    ],
+)
+def test_an_unknown_fate_is_owed_unless_it_begins_a_new_history(earlier, keys, standing):
+    assert judge(JobHistory(JOB, [*earlier, skip("fate-unknown")], **keys)) == [(standing, "fate-unknown", AT, AT, 1)]
 
 
 def test_a_skip_is_left_out_on_purpose_only_if_its_reason_was_asked_for():

@@ -74,6 +74,12 @@ def test_an_alert_names_its_node_and_has_times_in_the_zone_of_its_job() -> None:
     assert "node: node-b\nto repair" in text
 
 
+def test_the_repair_of_an_unknown_fate_is_forced() -> None:
+    row = replace(RECORD, outcome=Outcome.SKIPPED, skip_reason="fate-unknown")
+    text = str(template_variables(report("onPermanentFailure", row))["message"])
+    assert "needs --force\nto repair: cronstable rerun backup --scheduled-at 2026-01-01T00:00:00+00:00 --force" in text
+
+
 def test_all_documented_variables_are_present() -> None:
     found = template_variables(report(), {"LANG": "de", "HOME": "/root"})
     expected = {

@@ -18,6 +18,7 @@ _RANKS: Final = {standing: rank for rank, standing in enumerate(Standing)}
 _BEGINNINGS: Final = {
     "trimmed": "no older rows are kept",
     "new": "the job, its schedule or the state store is new",
+    "new-cluster": "the cluster was new, and could not start the earlier occurrences yet",
     "restart": "the daemon started then, and has no state store",
     "disabled": "the job is disabled",
 }
@@ -72,6 +73,8 @@ class AuditDocument:
         due = history.job.schedule.next_after(self._first - 1)
         if unknown and not history.problems:
             reason, begins = "trimmed", history.job.schedule.next_after(unknown[-1].last)
+        elif early := [each for each in found if (each.standing, each.cause) == (Standing.UNKNOWN, "fate-unknown")]:
+            reason, begins = "new-cluster", history.job.schedule.next_after(early[-1].last)
         elif due is None or due > min(self._last, history.due_after):
             return None
         elif math.isfinite(history.due_after) or history.origin == "disabled":

@@ -70,12 +70,16 @@ class RepairAdvisor:
     def _is_hidden_from_rerun(self, history: JobHistory, series: Series) -> bool:
         """Return True if the node that repeats the occurrence would not find its row.
 
-        The row may be in another node's store, or under the former name of a crontab's line.
+        The row may be under the former name of a crontab's line. Another node's row counts only if all peers answer,
+        or if its occurrence is listed as undone.
         """
         rows, view = history.rows, self._snapshot.cluster
         if history.job.options.from_crontab and series.first <= history.due_after:
             return True
-        if self._has_history or history.node is not None or view is None or series.row is None:
+        if self._has_history or not history.problems or history.node is not None or view is None or series.row is None:
+            return False
+        listed = self._snapshot.undone.get(history.job.name, {}).get(None, ())
+        if any(each.first <= series.first <= each.last for each in listed):
             return False
         row = next((row for row in reversed(rows) if row.key.scheduled_at == series.first), series.row)
         return (row.node or self._snapshot.node_name) != (hrw_owner(history.job.name, view.owners) or view.leader)

@@ -76,8 +76,16 @@ def audit_command(
             click.echo(line)
     if account["not_done"]:
         return FAILED
-    is_short = account["unknown"] or any(reason in _REMEDIES for reason, _, _ in _group_beginnings(account))
-    return INCOMPLETE if account.get("problems") or (is_short and not allow_short_history) else OK
+    return INCOMPLETE if account.get("problems") or (_lacks_rows(account) and not allow_short_history) else OK
+
+
+def _lacks_rows(account: Row) -> bool:
+    """Return True if rows of the period are gone. The unknown first seconds of a new cluster have theirs."""
+    for entry in to_rows(account.get("jobs")):
+        reason = next((each.get("reason") for each in to_rows([entry.get("history")])), None)
+        if str(reason) in _REMEDIES or (entry.get("unknown") and reason != "new-cluster"):
+            return True
+    return False
 
 
 def _list_node_options(given: Mapping[str, object], node: NodeClient) -> dict[str, str]:

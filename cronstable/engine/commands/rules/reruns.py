@@ -6,10 +6,13 @@ from collections.abc import Mapping, Sequence
 from graphlib import CycleError, TopologicalSorter
 from typing import Final, TypeAlias
 
+from cronstable.model.account import JobHistory, Series
 from cronstable.model.admission import JobRules, OccurrenceStatus
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import ConcurrencyPolicy, Job
 from cronstable.model.occurrence import format_scheduled_at
+from cronstable.model.results import is_done
+from cronstable.model.runs import RunRecord
 
 MAX_RERUNS: Final = 200
 """The most occurrences that one command repeats."""
@@ -52,6 +55,19 @@ def _list_times(job: Job, first: EpochSeconds, last: EpochSeconds) -> Sequence[E
         return job.schedule.fires(first - 1, last, MAX_RERUNS)
     newest = job.schedule.prev_before(last + 1)
     return () if newest is None or newest < first else (newest,)
+
+
+def select_trusted(history: JobHistory, undone: Sequence[Series]) -> list[RunRecord]:
+    """Return the rows on which a rerun may rely.
+
+    A peer that cannot be asked may have repaired a failure. That is ruled out for the ``undone`` occurrences, because
+    their list follows each new row of any node.
+    """
+
+    def is_undone(row: RunRecord) -> bool:
+        return any(each.first <= (row.key.nominal_time or 0) <= each.last for each in undone)
+
+    return [row for row in history.rows if not history.problems or is_done(row) or is_undone(row)]
 
 
 def needs_force(job: Job, status: OccurrenceStatus) -> bool:

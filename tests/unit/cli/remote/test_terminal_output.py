@@ -61,6 +61,8 @@ def make_job(reason):
         ({"not_done": 1, "problems": ["x"]}, 1, 1, "1 not done"),
         ({"problems": ["the state store does not answer"]}, 3, 3, "incomplete: the state store does not answer"),
         ({"unknown": 9, "jobs": [make_job("trimmed")]}, 3, 0, "a: the history begins at 2026-11-30T"),
+        ({"unknown": 1, "jobs": [make_job("new-cluster") | {"unknown": 1}]}, 0, 0, "1 unknown"),
+        ({"unknown": 1, "jobs": [{"name": "child", "unknown": 1}]}, 3, 0, "1 unknown"),
         ({"jobs": [make_job("restart")]}, 3, 0, "add a `state` section"),
         ({"jobs": [make_job("new")] * 7}, 0, 0, "a, a, a, a, a and 2 more: the history begins"),
     ],
@@ -114,6 +116,15 @@ def test_a_terminal_gets_the_zone_in_which_times_are_typed(send, columns, time):
     assert send(why_command, "a", documents | {"/cluster": {}}, columns)[1].startswith(f"a, due {time}\n")
     documents["/jobs/a/rerun"] = {"occurrences": [{"job": "a", "scheduled_at": AT, "status": "failure"}]}
     assert f"a for {time} (failure)" in send(rerun.rerun_command, "a --dry-run", documents, columns)[1]
+
+
+@pytest.mark.parametrize("line", ["a", f"a {AT}"])
+def test_why_says_who_has_dismissed_a_failure(send, line):
+    skip = {"outcome": "skipped", "run_id": None, "skip_reason": "dismissed", "trigger": "manual", "finished_at": NOW}
+    rows = [RUN | skip | {"started_by": "ops", "skip_detail": "billed by hand"}, RUN | {"outcome": "failure"}]
+    documents = {"/jobs/a": make_entry("a"), "/jobs/a/runs": {"runs": rows}, "/jobs/a/decisions": {"decisions": []}}
+    said = send(why_command, line, documents | {"/cluster": {}})[1]
+    assert said.index("ran on node-a: failure") < said.index("(dismissed)\n    by: ops, detail: billed by hand\n")
 
 
 def test_the_usual_duration_is_a_median_and_a_refused_start_is_no_occurrence(send):
