@@ -181,6 +181,28 @@ def test_the_list_of_runs_is_filtered_by_pattern_outcome_and_time(nights, open_p
     expect(page.get_by_text("No matching jobs.")).to_be_visible()
 
 
+HELD_JOBS = """
+    const [ask, wait] = [window.fetch, window.setTimeout];
+    const released = new Promise((resolve) => (window.release = resolve));
+    window.fetch = async (url, options) => {
+        if (new URL(url).pathname === "/jobs") await released;
+        return ask(url, options);
+    };
+    // The delay after typing never ends.
+    window.setTimeout = (call, ms) => wait(call, ms === 300 ? 1e7 : ms);
+"""
+
+
+def test_a_filter_that_is_being_typed_outlasts_the_arrival_of_the_jobs(nights, open_page):
+    page = open_page("about:blank")
+    page.add_init_script(HELD_JOBS)
+    page.goto(f"{nights.follower.url}#/runs")
+    page.get_by_label("Job", exact=True).fill("seen-invoice")
+    page.evaluate("window.release()")
+    jobs = page.get_by_role("table", name="Runs of all jobs").get_by_role("rowheader")
+    expect(jobs).to_have_text(["seen-invoice"] * 3)
+
+
 def test_a_rerun_is_no_late_start_and_the_details_name_the_policy(nights, open_page):
     assert nights.follower.get("handover")["occurrences"] == []
     page = open_page(f"{nights.follower.url}#/jobs/job/seen-invoice/details")

@@ -70,6 +70,8 @@ export class RunsView {
   refresh(change) {
     if (!this.bar?.isConnected) return;
     if (change === "zone" || change === "set") this.#filters = null;
+    // The inputs are about to be set from the address, so it must have what is being typed.
+    if (change === "set" && this.#typingTimer !== null) this.#submit();
     if (["address", "zone", "set"].includes(change)) this.#applyAddress();
     if (change === "caller") this.#draw();
   }
@@ -90,6 +92,8 @@ export class RunsView {
   }
 
   #submit() {
+    clearTimeout(this.#typingTimer);
+    this.#typingTimer = null;
     if (!this.bar.isConnected) return;
     const { job, outcome, since, until } = this.inputs;
     const toSeconds = ({ value }) => value && Math.max(0, parseWallTime(value) / 1000);
