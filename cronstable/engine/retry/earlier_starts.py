@@ -66,7 +66,10 @@ class EarlierStarts:
         return [row for row, _ in filter(None, rows)]
 
     async def find(self, job: Job, planned: PlannedAttempt) -> Trace:
-        """Look for a start of an attempt that another daemon may have had."""
+        """Look for a start of an attempt that another daemon may have had.
+
+        ``RetryLaunching`` asks right before it writes the "launched" record, and goes on only after ``Trace.NONE``.
+        """
         name, at = job.name, planned.scheduled_at
         if at is None or not self._claims.needs_claim(job):
             return Trace.NONE
