@@ -28,7 +28,7 @@ class StateReader(Reader):
     _sections: dict[str, Source] = field(default_factory=dict)
 
     def list_files(self, path: str) -> Iterator[str]:
-        """Yield each file that has a ``state`` section, including those that ``path`` only includes."""
+        """Yield each file that has a ``state`` section. Files that ``include`` names are searched too."""
         everything, visited = Reader(Findings()), set[str]()
         with suppress(LoadAborted):
             for entry in everything.list_files(path):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Mapping, Sequence
 from datetime import UTC
+from functools import cache
 from typing import Final
 
 from cronstable.config.jobs import JobCollector
@@ -17,7 +18,6 @@ from cronstable.model.job import Job
 
 HOST_ZONE: Final = "the host's time zone"
 _ELAPSED_TIME: Final = re.compile(r"every (\d+[smh] ?)+")
-_HOURLY: Final = Schedule.parse("0 * * * *", job_name="", zone=UTC).calendar
 
 
 def check_host_zone(job_set: JobCollector, jobs: Sequence[Job], environ: Mapping[str, str]) -> None:
@@ -52,6 +52,12 @@ def _differs_in_zone(schedule: Schedule, offsets: Collection[int]) -> bool:
     if schedule.terms:
         return not _ELAPSED_TIME.fullmatch(schedule.resolved)
     line = schedule.calendar
-    is_hourly = Calendar(1, 1, line.hours, line.months, line.years, line.days) == _HOURLY
+    is_hourly = Calendar(1, 1, line.hours, line.months, line.years, line.days) == _parse_hourly()
     minutes = {minute for minute in range(60) if line.minutes >> minute & 1}
     return not is_hourly or any({(minute + offset // 60) % 60 for minute in minutes} != minutes for offset in offsets)
+
+
+@cache
+def _parse_hourly() -> Calendar:
+    """Parse on first use. Parsing imports croniter, which a command that reads no job does not need."""
+    return Schedule.parse("0 * * * *", job_name="", zone=UTC).calendar

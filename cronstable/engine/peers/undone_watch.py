@@ -59,7 +59,10 @@ class UndoneWatch:
         self._planned.set()
 
     async def plan(self) -> None:
-        """Request the reads that no row causes, until cancelled. They also find a row that no update has brought."""
+        """Request each job's first read and its periodic reads, until cancelled.
+
+        A periodic read finds a row whose update this node has missed.
+        """
         while True:
             self._planned.clear()
             now = self._clock.now()

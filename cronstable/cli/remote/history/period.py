@@ -1,4 +1,4 @@
-"""The options that select a period, and the request for a document about it."""
+"""Parses the options that select a period, and asks a node for its audit or its runs."""
 
 from __future__ import annotations
 

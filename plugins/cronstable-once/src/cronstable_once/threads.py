@@ -48,8 +48,8 @@ def run_in_thread(function: Callable[[], T]) -> Future[T]:
 class PlainThreads(ThreadPoolExecutor):
     """Starts a thread for each blocking call of an event loop, such as the lookup of a host name.
 
-    The standard pool refuses work once the main thread has ended. A worker that is being replaced then still finishes
-    its job, and has to store the result.
+    The standard pool refuses work once the main thread has ended. But a server process that is exiting, such as a
+    gunicorn worker, still finishes its job and has to store the result.
     """
 
     def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
