@@ -1,4 +1,4 @@
-"""The limits of a configuration. docs/design/limits.md lists them."""
+"""The limits of a configuration. docs/reference/limits.md lists them."""
 
 from __future__ import annotations
 

@@ -242,7 +242,7 @@ def test_no_link_is_broken(path: Path) -> None:
     text = re.sub(r"```.*?```", "", path.read_text(encoding="utf-8"), flags=re.DOTALL)
     broken = []
     for target in re.findall(r"\]\(([^)\s]+)\)", text):
-        if target.startswith("http"):
+        if "://" in target:
             continue
         name, _, anchor = target.partition("#")
         file = (path.parent / name) if name else path
@@ -257,7 +257,7 @@ def test_the_index_lists_every_page() -> None:
 
 
 def test_source_files_named_in_design_pages_exist() -> None:
-    pages = sorted((DOCS / "design").glob("*.md"))
+    pages = sorted([*DOCS.glob("design/*.md"), *DOCS.glob("reference/*.md")])
     assert pages
     missing = []
     for path in pages:
