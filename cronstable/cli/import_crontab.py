@@ -21,9 +21,10 @@ from cronstable.model.finding import Severity
 from cronstable.plugin.text_files import MAX_CONFIG_BYTES, read_stream, split_lines
 
 _HEAD = """\
-# As in cron, schedules use the host's time zone unless CRON_TZ was set, and output does not fail a run.
+# As in cron, schedules use the host's time zone unless CRON_TZ was set, and output is kept but fails no run.
 defaults:
   utc: false
+  captureStdout: true
   failsWhen:
     producesStdout: false
     producesStderr: false

@@ -26,6 +26,7 @@ _STARTER: Final = """\
 
 defaults:
   # timezone: Europe/Berlin
+  captureStdout: true           # `cronstable logs` and reports show both streams
   captureStderr: true
   # One message when a job starts failing, a daily reminder, and one message when it recovers.
   alert:
@@ -41,7 +42,6 @@ jobs:
   - name: hello
     command: echo "hello, it is $(date -u +%H:%M) UTC"
     schedule: "*/5 * * * *"     # minute hour day-of-month month day-of-week
-    captureStdout: true
 
   # A job that must not overlap itself and is ended after an hour:
   # - name: nightly-backup

@@ -1,19 +1,18 @@
 # The job set: the same file on every node.
+defaults:
+  captureStdout: true                # `cronstable logs` and reports show both streams
 jobs:
   - name: tick-leader-only
     command: echo "on the leader, $CRONSTABLE_NODE"
     schedule: "*/10 * * * * * *"
     clusterPolicy: Leader            # at most one node; skipped without a majority. The default.
-    captureStdout: true
 
   - name: tick-prefer-leader
     command: echo "on $CRONSTABLE_NODE, never skipped"
     schedule: "*/10 * * * * * *"
     clusterPolicy: PreferLeader      # each side of a partition runs it
-    captureStdout: true
 
   - name: tick-every-node
     command: echo "on $CRONSTABLE_NODE, as on all"
     schedule: "*/30 * * * * * *"
     clusterPolicy: EveryNode
-    captureStdout: true

@@ -38,6 +38,7 @@ _unused_ports = iter(random.sample(PORTS, len(PORTS)))
 _JOBS_TEMPLATE = """\
 # The job set. All nodes include this one file, so they have the same job-set ID.
 defaults:
+  captureStdout: true
   environment:
     - key: DEMO_RUNS
       value: "{runs}"

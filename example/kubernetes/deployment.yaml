@@ -49,6 +49,9 @@ data:
       listen:
         - http://0.0.0.0:8080         # for the probes; a NetworkPolicy or authToken keeps others out
 
+    defaults:
+      captureStdout: true             # `cronstable logs` and reports show both streams
+
     jobs:
       - name: charge-cards
         command: /usr/local/bin/charge

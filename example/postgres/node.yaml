@@ -15,6 +15,9 @@ web:
   listen:
     - http://${CRONSTABLE_LISTEN:-127.0.0.1:8080}
 
+defaults:
+  captureStdout: true                     # `cronstable logs` and reports show both streams
+
 jobs:
   - name: tick
     command: date

@@ -1,5 +1,6 @@
 # One daemon, no cluster. Check it with:  cronstable --validate-config -c example/single
 defaults:
+  captureStdout: true                # `cronstable logs` and reports show both streams
   timezone: Europe/Berlin            # schedules are UTC unless a zone is named
 
 jobs:
@@ -8,7 +9,6 @@ jobs:
     schedule: "30 2 * * *"           # once a day, also on the days when the clocks change
     concurrencyPolicy: Forbid        # never two at once
     executionTimeout: 3600           # seconds; then the whole process group is ended
-    captureStdout: true
 
   - name: refresh-cache
     command: [/usr/local/bin/refresh, --quiet]   # a list runs without a shell

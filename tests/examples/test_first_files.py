@@ -1,4 +1,4 @@
-"""The examples and the starter files validate without an advisory, in any time zone."""
+"""The examples and the starter files validate without an advisory, in any time zone, and keep both streams."""
 
 from pathlib import Path
 
@@ -18,6 +18,7 @@ FILES = [path for path in EXAMPLES.glob("*/*.yaml") if path.parent.name not in O
 def validate(request):
     def validate(path, **environ):
         result = load(str(path), plugins=get_plugins(), environ={"TZ": request.param, **environ}, hostname="h", now=0)
+        assert all(job.options.capture_stdout and job.options.capture_stderr for job in result.config.jobs), path
         return format_findings(each for each in result.findings if each.severity != "note")
 
     return validate

@@ -9,7 +9,14 @@ from dataclasses import replace
 from functools import cached_property
 from typing import Final
 
-from cronstable.config.crontabs.reader import AT_EACH_START, LIKE_CRON, SWITCH_ON, CronLine, CrontabReader
+from cronstable.config.crontabs.reader import (
+    AT_EACH_START,
+    CAPTURE_STDOUT,
+    LIKE_CRON,
+    SWITCH_ON,
+    CronLine,
+    CrontabReader,
+)
 from cronstable.config.job_options import FileDefaults, JobSettings, OptionsBuilder
 from cronstable.config.model import SKIPPED, Findings, MachineProblem
 from cronstable.config.shell_text import uses_relative_path
@@ -36,13 +43,14 @@ class CrontabJobs:
     def __iter__(self) -> Iterator[Job]:
         reader = CrontabReader(self._report, path=self._options.environ.get("PATH"), offline=self._findings.offline)
         lines = list(reader.parse(self._text))
-        like_cron = self._parse_switch(reader, LIKE_CRON)
-        at_each_start = self._parse_switch(reader, AT_EACH_START)
+        like_cron = bool(self._parse_switch(reader, LIKE_CRON))
+        at_each_start = bool(self._parse_switch(reader, AT_EACH_START))
+        captures = self._parse_switch(reader, CAPTURE_STDOUT)
         settings, context = None, None
         for line in lines:
             is_each_start = at_each_start and line.when.lower() == "@reboot"
             if (own := (line.variables, line.zone, line.shell, is_each_start)) != context or settings is None:
-                settings, context = self._prepare(line, like_cron, at_each_start=is_each_start), own
+                settings, context = self._prepare(line, like_cron, at_each_start=is_each_start, captures=captures), own
             name = line.name or f"{os.path.basename(self._file)}:{line.number}"
             try:
                 schedule = Schedule.parse(line.delayed if like_cron else line.when, job_name=name, zone=settings.zone)
@@ -53,15 +61,15 @@ class CrontabJobs:
             self._check_job(line, job, like_cron)
             yield job
 
-    def _parse_switch(self, reader: CrontabReader, name: str) -> bool:
-        """Return a switch of the file, or else of the daemon's environment."""
+    def _parse_switch(self, reader: CrontabReader, name: str) -> bool | None:
+        """Return a switch of the file, or else of the daemon's environment. None means that it is not set."""
         number, value = reader.switches.get(name) or (0, self._options.environ.get(name, ""))
         is_on = value.lower() in SWITCH_ON
         if not is_on and value.lower() not in ("", "0", "false", "no", "off"):
             self._report(number, f"`{name}` must be 1 or 0", None, Severity.ERROR)
-        return is_on
+        return is_on if value else None
 
-    def _prepare(self, line: CronLine, like_cron: bool, *, at_each_start: bool) -> JobSettings:
+    def _prepare(self, line: CronLine, like_cron: bool, *, at_each_start: bool, captures: bool | None) -> JobSettings:
         keys: dict[str, Json] = {
             "environment": [{"key": key, "value": value} for key, value in line.variables.items()],
             "failsWhen": {"producesStderr": False},
@@ -70,6 +78,8 @@ class CrontabJobs:
         }
         if at_each_start and "jobs[].atEachStart" not in self._options.plugins.overridden:
             keys["atEachStart"] = True
+        if captures is not None:
+            keys["captureStdout"] = captures
         if line.shell is not None:
             keys["shell"] = line.shell
         home = line.variables.get("HOME")

@@ -28,6 +28,8 @@ LIKE_CRON: Final = "CRONSTABLE_LIKE_CRON"
 """The variable that selects cron's time zone, working directory and ``RANDOM_DELAY`` for a whole crontab."""
 AT_EACH_START: Final = "CRONSTABLE_AT_EACH_START"
 """The variable that sets ``atEachStart`` for a whole crontab."""
+CAPTURE_STDOUT: Final = "CRONSTABLE_CAPTURE_STDOUT"
+"""The variable that sets ``captureStdout`` for a whole crontab."""
 SWITCH_ON: Final = ("1", "true", "yes", "on")
 
 _NAME_COMMENT: Final = re.compile(r"#[#\s]*cronstable[\s:_-]+name\s*[:=](.*)", re.IGNORECASE | re.DOTALL)
@@ -96,7 +98,7 @@ class CrontabReader(Struct):
     is an advisory, so that it does not stop the file's other jobs. If ``offline``, the jobs run on another machine,
     which has other programs and users.
 
-    After parsing, ``switches`` holds the line number and value of ``LIKE_CRON`` and ``AT_EACH_START``, if they are set.
+    After parsing, ``switches`` holds the line number and value of each switch that is set, such as ``LIKE_CRON``.
     """
 
     report: ProblemCallback
@@ -176,7 +178,7 @@ class CrontabReader(Struct):
             self._zone = value or None
         elif name == "SHELL":
             self._shell = value
-        elif name in (LIKE_CRON, AT_EACH_START):
+        elif name in (LIKE_CRON, AT_EACH_START, CAPTURE_STDOUT):
             self.switches[name] = (number, value)
         elif name == "MAILTO":
             self._mailto = value

@@ -234,6 +234,7 @@ def test_the_output_validates_without_importing_celery(tmp_path):
     (tmp_path / "store").mkdir()
     (tmp_path / "store/celery.py").write_text(APP)
     imported = cronstable("import", "celery-beat", "store")
+    assert yaml.safe_load(imported.stdout)["defaults"] == {"captureStdout": True}
     jobs = yaml.safe_load(imported.stdout)["jobs"]
     names = ["friday", "store.celery.greet('you')", "added", "too late", "celery.backend_cleanup"]
     assert [job["name"] for job in jobs] == names

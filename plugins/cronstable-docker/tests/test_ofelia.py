@@ -83,6 +83,7 @@ def convert(tmp_path):
             return result.exception.format_message().replace(f"{tmp_path}/", "")
         assert (result.exception, result.return_value) == (None, code)
         (tmp_path / "jobs.yaml").write_text(result.stdout)
+        assert yaml.safe_load(result.stdout)["defaults"]["captureStdout"] is True
         assert "hunter2" not in result.output
         return yaml.safe_load(result.stdout)["jobs"], result.stderr.replace(f"{tmp_path}/", "").splitlines()
 

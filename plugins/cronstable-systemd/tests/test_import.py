@@ -79,7 +79,7 @@ def test_a_timer_keeps_its_meaning_and_systemds_habits(convert, tmp_path):
     _, text, _ = run_import(tmp_path / "backup.timer")
     defaults = yaml.safe_load(text)["defaults"]
     assert (defaults["utc"], defaults["concurrencyPolicy"]) == (False, "Forbid")
-    assert defaults["failsWhen"] == {"producesStderr": False}
+    assert (defaults["captureStdout"], defaults["failsWhen"]) == (True, {"producesStderr": False})
     assert list_errors(text.replace("    user: root\n", ""), tmp_path) == []
 
 

@@ -93,6 +93,7 @@ def test_without_cron_tz_times_stay_those_of_the_host(capsys: pytest.CaptureFixt
     result = loaded(imported(capsys, tmp_path, "0 7 * * * true\n")[1], tmp_path)
     assert result.config is not None
     assert not result.config.jobs[0].options.utc
+    assert all(job.options.capture_stdout and job.options.capture_stderr for job in result.config.jobs)
 
 
 def test_the_user_column_of_a_system_crontab_becomes_user(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:

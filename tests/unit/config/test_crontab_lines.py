@@ -61,6 +61,23 @@ def test_each_start_is_a_switch_of_the_file_or_of_the_daemon(read):
     assert {each.config.job_set_id for each in results} == {read(text).config.job_set_id}
 
 
+@pytest.mark.parametrize(
+    ("line", "environ", "is_captured"),
+    [
+        ("", {}, False),
+        ("CRONSTABLE_LIKE_CRON=1", {}, False),
+        ("CRONSTABLE_CAPTURE_STDOUT=1", {}, True),
+        ("", {"CRONSTABLE_CAPTURE_STDOUT": "yes"}, True),
+        ("CRONSTABLE_CAPTURE_STDOUT=0", {"CRONSTABLE_CAPTURE_STDOUT": "1"}, False),
+    ],
+)
+def test_capturing_stdout_is_a_switch_that_fails_no_run(read, line, environ, is_captured):
+    for job in read(f"@daily a\nX=1\n@daily b\n{line}", **environ).config.jobs:
+        assert (job.options.capture_stdout, job.options.capture_stderr) == (is_captured, True)
+        assert (job.options.fails_when.produces_stdout, job.options.fails_when.produces_stderr) == (False, False)
+        assert "CRONSTABLE_CAPTURE_STDOUT" not in dict(job.options.environment)
+
+
 @pytest.mark.parametrize("command", ["next", "explain"])
 @pytest.mark.parametrize(("switch", "words"), [(0, "once per boot"), (1, "once when the daemon starts")])
 def test_commands_say_how_often_a_reboot_job_runs(tmp_path, capsys, command, switch, words):

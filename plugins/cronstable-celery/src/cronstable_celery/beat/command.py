@@ -61,7 +61,7 @@ def import_beat(module: str) -> int:
             notes += (f"{name!r}: {remark}" for remark in remarks)
     for line in (*notes, *errors):
         click.echo(f"{path}: {line}", err=True)
-    click.echo((_HEAD + format_config({"jobs": jobs})).encode(), nl=False)
+    click.echo((_HEAD + format_config({"defaults": {"captureStdout": True}, "jobs": jobs})).encode(), nl=False)
     return 1 if errors else 0
 
 

@@ -14,7 +14,7 @@ from cronstable_k8s.jobs.documents import RENDER_HINT, decode_text, has_bad_byte
 from cronstable_k8s.jobs.manifests import Object, describe_problem
 
 MAX_BYTES: Final = 64 << 20
-_DEFAULTS: Final = {"onMissed": "run-once"}
+_DEFAULTS: Final = {"onMissed": "run-once", "captureStdout": True}
 _HEAD: Final = """\
 # Suspend the CronJobs before you load this file, or both will run.
 # Schedules without a timezone use UTC. onMissed needs a state store or a claim log.
