@@ -170,6 +170,9 @@ from cronstable.plugin.contract.lease_store import LeaseStore as LeaseStore
 from cronstable.plugin.contract.lease_store import RebootMarks as RebootMarks
 from cronstable.plugin.contract.lease_store import StartKeys as StartKeys
 from cronstable.plugin.contract.lease_store import SupportsClose as SupportsClose
+from cronstable.plugin.contract.log_store import LogStore as LogStore
+from cronstable.plugin.contract.log_store import LogWriter as LogWriter
+from cronstable.plugin.contract.log_store import StoredLog as StoredLog
 from cronstable.plugin.contract.notifier import Bounded as Bounded
 from cronstable.plugin.contract.notifier import ClosesIncidents as ClosesIncidents
 from cronstable.plugin.contract.notifier import HasReceivers as HasReceivers
@@ -227,6 +230,7 @@ from cronstable.plugin.descriptors import ConfigFragment as ConfigFragment
 from cronstable.plugin.descriptors import Descriptor as Descriptor
 from cronstable.plugin.descriptors import ElectionBackend as ElectionBackend
 from cronstable.plugin.descriptors import JsonSchema as JsonSchema
+from cronstable.plugin.descriptors import LogStoreBackend as LogStoreBackend
 from cronstable.plugin.descriptors import NotifierBackend as NotifierBackend
 from cronstable.plugin.descriptors import ObserverProvider as ObserverProvider
 from cronstable.plugin.descriptors import RuleProvider as RuleProvider

@@ -481,8 +481,8 @@ class _Loader(Struct):
                 self._load_service(source, f"cluster.{key}", value)
 
     def _load_service(self, source: Source, section: str, value: Mapping[str, Json]) -> None:
-        """Parse the settings of the service that owns ``section``, if there is one."""
-        service = next((s for s in self.plugins.services.values() if s.descriptor.section == section), None)
+        """Parse the settings of the service or log store that owns ``section``, if there is one."""
+        service = self.plugins.find_section_owner(section)
         if service is None:
             return
         try:

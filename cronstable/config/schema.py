@@ -189,6 +189,8 @@ def _list_schemas(plugins: Plugins) -> Iterator[tuple[str, JsonSchema, str]]:
     for service in plugins.services.values():
         if service.descriptor.section and service.descriptor.schema is not None:
             yield service.descriptor.section, service.descriptor.schema, service.plugin.distribution
+    for logs in plugins.log_stores.values():
+        yield logs.descriptor.section, logs.descriptor.schema, logs.plugin.distribution
     for name, runner in plugins.runners.items():
         yield f"{JOB}.{name}", runner.descriptor.schema, runner.plugin.distribution
     for name, notifier in plugins.notifiers.items():

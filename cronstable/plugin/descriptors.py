@@ -171,6 +171,23 @@ class ServiceProvider:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class LogStoreBackend:
+    """A store for the whole output of runs. It is used when the top-level key ``section`` is configured.
+
+    ``schema`` describes the section. ``parse`` converts it to settings or raises ``InvalidSettings``.
+    ``factory(settings, host)`` returns an async context manager whose value is a ``LogStore``. Its module is imported
+    in a thread. Entering must not wait for the store. Leaving saves what is left, and is cancelled after five seconds.
+    """
+
+    name: str
+    factory: str
+    section: str
+    schema: JsonSchema
+    parse: Callable[[Section], object] | None = None
+    api: tuple[int, int] = API_VERSION
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class ObserverProvider:
     """An observer of runs, which lasts as long as the daemon.
 
@@ -250,4 +267,5 @@ Descriptor: TypeAlias = (
     | ObserverProvider
     | CalendarSource
     | RuleProvider
+    | LogStoreBackend
 )

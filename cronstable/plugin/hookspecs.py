@@ -16,6 +16,7 @@ from cronstable.plugin.descriptors import (
     CliCommand,
     ConfigFragment,
     ElectionBackend,
+    LogStoreBackend,
     NotifierBackend,
     ObserverProvider,
     RuleProvider,
@@ -210,6 +211,20 @@ def cronstable_services() -> Iterable[ServiceProvider]:
         @hookimpl
         def cronstable_services():
             yield ServiceProvider(name="mqtt", factory="cronstable_mqtt:make", section="mqtt", schema=SCHEMA)
+    """
+
+
+@hookspec
+def cronstable_log_stores() -> Iterable[LogStoreBackend]:
+    """Yield stores for the whole output of runs. Each owns a top-level section, and a configuration may use one.
+
+    A whole plugin::
+
+        from cronstable.api import LogStoreBackend, hookimpl
+
+        @hookimpl
+        def cronstable_log_stores():
+            yield LogStoreBackend(name="loki", factory="cronstable_loki:open_store", section="loki", schema=SCHEMA)
     """
 
 

@@ -31,6 +31,7 @@ from cronstable.plugin.descriptors import (
     ConfigFragment,
     Descriptor,
     ElectionBackend,
+    LogStoreBackend,
     NotifierBackend,
     ObserverProvider,
     RuleProvider,
@@ -64,6 +65,7 @@ _YIELDS: Mapping[str, tuple[str, type[Descriptor]]] = MappingProxyType(
         "cronstable_run_observers": ("observer", ObserverProvider),
         "cronstable_calendar_sources": (hints.CALENDAR_SOURCE, CalendarSource),
         "cronstable_admission_rules": ("admission rule", RuleProvider),
+        "cronstable_log_stores": ("log store", LogStoreBackend),
     }
 )
 """The display name and type of the descriptors that each hook yields."""
@@ -117,6 +119,7 @@ class Plugins(Struct, frozen=True):
     calendar_sources: Mapping[str, Provided[CalendarSource]] = msgspec.field(default_factory=dict)
     overridden: frozenset[str] = frozenset()
     rules: Mapping[str, Provided[RuleProvider]] = msgspec.field(default_factory=dict)
+    log_stores: Mapping[str, Provided[LogStoreBackend]] = msgspec.field(default_factory=dict)
 
     def check_config(self, config: Mapping[str, Json]) -> Iterator[tuple[PluginInfo, Problem]]:
         """Run every plugin's check on one configuration file and yield the problems. Checks must not modify it.
@@ -133,6 +136,11 @@ class Plugins(Struct, frozen=True):
                 failed = f"the check of plugin {plugin} failed: {format_error(error)}"
                 hint = f"report it to the authors of {plugin.distribution}, or set {DISABLED_VARIABLE}={plugin.name}"
                 yield plugin, Problem(path=(), message=failed, hint=hint)
+
+    def find_section_owner(self, section: str) -> Provided[ServiceProvider] | Provided[LogStoreBackend] | None:
+        """Return the service or log store that ``section`` configures, or None."""
+        service = next((each for each in self.services.values() if each.descriptor.section == section), None)
+        return service or next((each for each in self.log_stores.values() if each.descriptor.section == section), None)
 
     def list_warnings(self) -> Iterator[str]:
         """Yield a warning for each broken plugin and each unknown name in CRONSTABLE_DISABLED_PLUGINS."""
@@ -390,7 +398,7 @@ def _withdraw_yielding_keys(loaded: list[_LoadedPlugin]) -> None:
                     entry.descriptors = [
                         _omit_keys(item, frozenset({key}))
                         for item in entry.descriptors
-                        if not (isinstance(item, RunnerBackend) and key in list_key_paths(item))
+                        if not (isinstance(item, RunnerBackend | LogStoreBackend) and key in list_key_paths(item))
                     ]
 
 
@@ -446,6 +454,7 @@ def _build_catalogue(loaded: list[_LoadedPlugin], disabled: frozenset[str]) -> P
         observers=_index_by_name(usable, ObserverProvider),
         calendar_sources=_index_by_name(usable, CalendarSource),
         rules=_index_by_name(usable, RuleProvider),
+        log_stores=_index_by_name(usable, LogStoreBackend),
         services=_index_by_name(usable, ServiceProvider),
         cli_commands=_index_by_name(usable, CliCommand),
         fragments=tuple(_index_by_name(usable, ConfigFragment).values()),

@@ -20,6 +20,7 @@ from cronstable.plugin.descriptors import (
     Descriptor,
     ElectionBackend,
     JsonSchema,
+    LogStoreBackend,
     ObserverProvider,
     RuleProvider,
     RunnerBackend,
@@ -59,6 +60,8 @@ def check(descriptor: Descriptor) -> None:
             _check_observer(descriptor)
         case RuleProvider():
             _check_rule(descriptor)
+        case LogStoreBackend():
+            _check_log_store(descriptor)
         case CalendarSource():
             _check_section(descriptor.schema or {})
         case _:
@@ -121,6 +124,8 @@ def list_key_paths(descriptor: Descriptor) -> tuple[str, ...]:
             return (f"jobs[].{name}",)
         case ServiceProvider(section=section, schema=schema) if section and schema is not None:
             return (section,)
+        case LogStoreBackend(section=section):
+            return (section,)
         case _:
             return ()
 
@@ -141,6 +146,14 @@ def _check_runner(backend: RunnerBackend) -> None:
         raise PluginError("its schema must describe a mapping; say type: object")
     if backend.lifespan is not None:
         _check_target("lifespan", backend.lifespan)
+
+
+def _check_log_store(backend: LogStoreBackend) -> None:
+    _check_name(backend.section)
+    _check_parse(backend.parse)
+    _check_section(backend.schema or {})
+    if backend.schema.get("type") != "object":
+        raise PluginError("its schema must describe a mapping; say type: object")
 
 
 def _check_observer(provider: ObserverProvider) -> None:

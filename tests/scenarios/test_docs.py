@@ -130,7 +130,7 @@ def test_messages_in_the_failure_table_exist_in_the_code() -> None:
 def test_every_hook_is_documented_with_its_exact_signature() -> None:
     text = read_plugin_guide()
     hooks = {name: value for name, value in vars(hookspecs).items() if name.startswith("cronstable_")}
-    assert len(hooks) == 11
+    assert len(hooks) == 12
     for name, hook in hooks.items():
         signature = str(inspect.signature(hook)).replace("'", "")
         assert f"`{name}{signature}`" in text

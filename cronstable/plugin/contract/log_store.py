@@ -58,6 +58,7 @@ class LogStore(Protocol):
     def read(self, log: StoredLog, after: int = 0, containing: str = "") -> AsyncGenerator[Sequence[Line], None]:
         """Yield the stored lines after the number ``after``, in batches of a bounded size.
 
-        Lines have the numbers that they were written with, so a gap shows what the store has left out. Only the lines
-        whose text contains ``containing`` are yielded. It is plain text, and no pattern.
+        Lines have the numbers that they were written with, so a gap shows what the store has left out. ``containing``
+        is plain text in lower case. The store may skip each line whose ``text.lower()`` lacks it. During a long search
+        it should still yield a line now and then, which lets the host continue from there in a later request.
         """
