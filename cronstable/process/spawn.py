@@ -21,6 +21,7 @@ from typing import Literal, Protocol, TypeAlias
 
 from msgspec import Struct
 
+from cronstable.process.drain import PipeDrain
 from cronstable.process.os_text import from_os_text, to_os_text
 from cronstable.process.posix_spawn import start_process
 from cronstable.process.process_scan import ProcessScanner, make_pipe_mark, make_run_mark
@@ -37,8 +38,6 @@ POLL_INTERVAL = 0.05
 """Seconds between checks for the exit of a process that has neither a pidfd nor a thread."""
 
 PIDFD_OPEN: Callable[[int], int] | None = getattr(os, "pidfd_open", None)
-
-_HELPER = str(Path(__file__).with_name("exec_helper.py"))
 
 
 class SpawnFailed(Exception):
@@ -88,8 +87,11 @@ class Process(Protocol):
     def renice(self, nice: int) -> None:
         """Set the nice value of the process group. Raise OSError if that is not permitted."""
 
-    def release(self) -> None:
-        """Close the pipes and reap the process once it has exited. This must be the last call, also to its tree."""
+    def release(self) -> bool:
+        """Give up the pipes and reap the process once it has exited. This must be the last call, also to its tree.
+
+        Return True if some process still has a captured stream. It can go on writing, and that output is discarded.
+        """
 
 
 class Spawner(Protocol):
@@ -106,6 +108,7 @@ class PosixSpawner:
         self._scanner = scanner
         self._pidfd_open = pidfd_open
         self._unreaped: dict[int, PosixProcess] = {}
+        self._drain = PipeDrain(self._start_drain_helper)
 
     def get_owned_pids(self) -> frozenset[int]:
         """Return the pids that this spawner will reap itself."""
@@ -125,10 +128,8 @@ class PosixSpawner:
             if spec.identity is not None:
                 plan = _write_plan(spec, spec.identity)
                 status = os.pipe()
-                argv = (sys.executable, "-I", "-S", _HELPER, str(plan), str(status[1]))
-                # Some builds of Python find their shared library only through the daemon's LD_LIBRARY_PATH.
-                env = {name: os.environ[name] for name in ("LD_LIBRARY_PATH",) if name in os.environ}
                 cwd, extra = None, (plan, status[1])
+                argv, env = _make_helper_command("exec_helper.py", *extra)
             pid = start_process(
                 argv,
                 stdout=pipes["stdout"][1] if "stdout" in pipes else None,
@@ -147,10 +148,26 @@ class PosixSpawner:
             if plan is not None:
                 os.close(plan)
         ends = {stream: reading for stream, (reading, _) in pipes.items()}
-        process = PosixProcess(pid, ends, status[0] if status else None, self._unreaped, self._scanner)
-        self._unreaped[pid] = process
+        return self._watch(pid, ends, status[0] if status else None)
+
+    def _watch(self, pid: int, ends: Mapping[Stream, int], status: int | None) -> PosixProcess:
+        process = self._unreaped[pid] = PosixProcess(pid, ends, status, self._unreaped, self._scanner, self._drain)
         process.watch(self._pidfd_open)
         return process
+
+    def _start_drain_helper(self, channel: int) -> None:
+        argv, env = _make_helper_command("drain_helper.py", channel)
+        # The helper may outlive the daemon, so it must not keep the daemon's streams open.
+        with open(os.devnull, "wb") as null:
+            pid = start_process(argv, env=env, stdout=null.fileno(), stderr=null.fileno(), keep=(channel,))
+        self._watch(pid, {}, None).release()
+
+
+def _make_helper_command(script: str, *descriptors: int) -> tuple[tuple[str, ...], dict[str, str]]:
+    """Return the arguments and the environment for a script of this folder."""
+    argv = (sys.executable, "-I", "-S", str(Path(__file__).with_name(script)), *map(str, descriptors))
+    # Some builds of Python find their shared library only through the daemon's LD_LIBRARY_PATH.
+    return argv, {name: os.environ[name] for name in ("LD_LIBRARY_PATH",) if name in os.environ}
 
 
 def clean_signal_state() -> None:
@@ -201,8 +218,10 @@ class PosixProcess:
         status: int | None,
         unreaped: dict[int, PosixProcess],
         scanner: ProcessScanner,
+        drain: PipeDrain,
     ) -> None:
         self.pid = pid
+        self._drain = drain
         self._scanner = scanner
         self._loop = asyncio.get_running_loop()
         self._pipes = {stream: _Pipe(self._loop, fd) for stream, fd in ends.items()}
@@ -265,14 +284,16 @@ class PosixProcess:
         self._reaped = True
         self._unreaped.pop(self.pid, None)
 
-    def release(self) -> None:
+    def release(self) -> bool:
         if self._released:
-            return
+            return False
         self._released = True
-        for pipe in [*self._pipes.values(), *([self._status] if self._status else [])]:
-            pipe.close()
+        if self._status is not None:
+            self._status.close()
         if self._exited.is_set():
             self._reap()
+        has_writers = [self._drain.take(fd) for pipe in self._pipes.values() if (fd := pipe.detach()) is not None]
+        return any(has_writers)
 
     @property
     def direct(self) -> bool:
@@ -335,7 +356,7 @@ class _Pipe:
         self._bytes_left: int | None = None
 
     async def read(self) -> bytes:
-        """Wait for the next bytes. Return empty bytes once the stream has ended or is closed."""
+        """Wait for the next bytes, or return empty bytes at the end. A pipe that ``end`` has cut off stays open."""
         while self.fd is not None and (self._bytes_left is None or self._bytes_left > 0):
             try:
                 data = os.read(self.fd, READ_BYTES)
@@ -345,13 +366,13 @@ class _Pipe:
                 await self._wait_readable(self.fd)
                 continue
             except OSError:
-                break
+                data = b""
             if not data:
-                break
-            if self._bytes_left is not None:
+                self.close()
+            elif self._bytes_left is not None:
                 self._bytes_left -= len(data)
             return data
-        self.close()
+        self._bytes_left = 0
         return b""
 
     async def _wait_readable(self, fd: int) -> None:
@@ -384,11 +405,14 @@ class _Pipe:
 
     def close(self) -> None:
         """Close the descriptor; a waiting reader sees the end."""
-        if self.fd is None:
-            return
-        if self._armed:
-            self._loop.remove_reader(self.fd)
+        if (fd := self.detach()) is not None:
+            os.close(fd)
+
+    def detach(self) -> int | None:
+        """Return the descriptor, unless it is closed. The caller now owns it, and a waiting reader sees the end."""
+        fd, self.fd = self.fd, None
+        if fd is not None and self._armed:
+            self._loop.remove_reader(fd)
             self._armed = False
-        os.close(self.fd)
-        self.fd = None
         self._wake()
+        return fd

@@ -176,7 +176,12 @@ class CommandRunner(GroupRunner):
                     await kill(tree)
                     await self._wait_for_killed(process, tree)
         finally:
-            process.release()
+            if process.release():
+                self._tools.log.info(
+                    "job %s: a background program is still running, and its further output is discarded (run %s)",
+                    self._job.name,
+                    self._run_id,
+                )
 
 
 async def _wait_started(process: Process) -> None:

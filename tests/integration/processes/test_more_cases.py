@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import signal
 from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import Any
@@ -49,7 +51,7 @@ def cases() -> list[Any]:
 
 @pytest.fixture
 def run_case(tools: RunTools, job_of: Callable[..., Job], tmp_path: Path) -> Run:
-    """Run a case's job once, in a directory with the case's files."""
+    """Run a case's job once, in a directory with the case's files. End the process named in its file ``pid``."""
 
     async def go(given: Mapping[str, Any]) -> RunRecord:
         for name, text in given.get("files", {}).items():
@@ -64,7 +66,11 @@ def run_case(tools: RunTools, job_of: Callable[..., Job], tmp_path: Path) -> Run
             options["fails_when"] = FailsWhen(**{FAILS[key]: value for key, value in job["failsWhen"].items()})
         configured_job = job_of(job["command"], working_directory=str(tmp_path), **options)
         request = RunRequest(RunKey("run", "job", 60), configured_job)
-        return await run_command(replace(request, variables=job.get("variables", {})), tools)
+        try:
+            return await run_command(replace(request, variables=job.get("variables", {})), tools)
+        finally:
+            if (tmp_path / "pid").exists():
+                os.kill(int((tmp_path / "pid").read_text()), signal.SIGKILL)
 
     return go
 

@@ -273,9 +273,12 @@ async def test_background_child_outlives_a_finished_job(run: Run, running: Calla
         os.kill(left, signal.SIGKILL)
 
 
-async def test_background_output_flood_does_not_delay_the_run(run: Run) -> None:
-    with anyio.fail_after(10):
-        record = await run("yes & echo done", capture_stdout=True)
+async def test_background_output_flood_does_not_delay_the_run(run: Run, tmp_path: Path) -> None:
+    try:
+        with anyio.fail_after(10):
+            record = await run(f"yes & echo $! >{tmp_path}/pid", capture_stdout=True)
+    finally:
+        os.kill(int((tmp_path / "pid").read_text()), signal.SIGKILL)
     assert record.outcome is Outcome.SUCCESS
 
 

@@ -96,7 +96,7 @@ async def test_process_released_while_running_is_reaped_later(spawner: PosixSpaw
     process = spawner.spawn(SpawnSpec(("sleep", "600"), ENV, capture_stdout=True))
     process.release()
     process.release()
-    assert spawner.get_owned_pids() == {process.pid}
+    assert process.pid in spawner.get_owned_pids()
     with pytest.raises(RuntimeError, match="may have been reused"):
         process.open_tree(None)
     os.kill(process.pid, signal.SIGKILL)

@@ -1,0 +1,97 @@
+"""Keeps a reader on the pipes that background programs still hold after their command has ended.
+
+A program that writes to a pipe without a reader dies of SIGPIPE. The reader is a process of its own, so it costs the
+daemon no descriptor per pipe, and it outlives the daemon.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import resource
+import select
+import socket
+import weakref
+from collections.abc import Callable
+from typing import Final
+
+from cronstable.model.clock import Seconds
+
+RESERVED_DESCRIPTORS: Final = 16
+"""The part of a helper's limit of open files that it needs for itself."""
+MAX_PIPES: Final = 10_000
+"""The most pipes that one helper gets."""
+MAX_WAITING: Final = 64
+"""The most pipes that the daemon keeps open while no helper can start."""
+RETRY_INTERVAL: Final[Seconds] = 1.0
+
+
+class PipeDrain:
+    """Passes pipes to ``drain_helper.py``. ``start_helper`` starts one with a channel's descriptor, or raises."""
+
+    def __init__(self, start_helper: Callable[[int], None]) -> None:
+        self._start_helper = start_helper
+        self._channel: _Channel | None = None
+        self._waiting: list[int] = []
+
+    def take(self, pipe: int) -> bool:
+        """Take over the reading end of a pipe. Return True if it still has a writer, whose output is now discarded."""
+        if not _has_writer(pipe):
+            os.close(pipe)
+            return False
+        if self._send(pipe) or len(self._waiting) >= MAX_WAITING:
+            os.close(pipe)
+            return True
+        if not self._waiting:
+            asyncio.get_running_loop().call_later(RETRY_INTERVAL, self._retry)
+        self._waiting.append(pipe)
+        return True
+
+    def _retry(self) -> None:
+        waiting, self._waiting = self._waiting, []
+        for pipe in waiting:
+            self.take(pipe)
+
+    def _send(self, pipe: int) -> bool:
+        """Send a pipe to the latest helper, or else to a new one. Return False if that fails too."""
+        if self._channel is not None:
+            if self._channel.send(pipe):
+                return True
+            self._channel.close()
+            self._channel = None
+        try:
+            self._channel = _Channel(self._start_helper)
+        except OSError:
+            return False
+        return self._channel.send(pipe)
+
+
+class _Channel:
+    """The socket to one helper. Closing it leaves the helper to finish its pipes."""
+
+    def __init__(self, start_helper: Callable[[int], None]) -> None:
+        self._socket, theirs = socket.socketpair()
+        self.close = weakref.finalize(self, self._socket.close)
+        with theirs:
+            start_helper(theirs.fileno())
+        self._socket.setblocking(False)
+        # The helper inherits this limit. The kernel would close a pipe that arrives beyond it.
+        limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+        self._room = MAX_PIPES if limit == resource.RLIM_INFINITY else min(MAX_PIPES, limit - RESERVED_DESCRIPTORS)
+
+    def send(self, pipe: int) -> bool:
+        """Return False if the helper is full, has exited, or is too far behind."""
+        if self._room <= 0:
+            return False
+        try:
+            socket.send_fds(self._socket, [b"p"], [pipe])
+        except OSError:
+            return False
+        self._room -= 1
+        return True
+
+
+def _has_writer(pipe: int) -> bool:
+    poll = select.poll()
+    poll.register(pipe, select.POLLIN)
+    return not any(events & select.POLLHUP for _, events in poll.poll(0))
