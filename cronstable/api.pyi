@@ -198,6 +198,7 @@ from cronstable.plugin.contract.state_store import Damage as Damage
 from cronstable.plugin.contract.state_store import Document as Document
 from cronstable.plugin.contract.state_store import HasBatches as HasBatches
 from cronstable.plugin.contract.state_store import HasLockCounts as HasLockCounts
+from cronstable.plugin.contract.state_store import HasPages as HasPages
 from cronstable.plugin.contract.state_store import HasReserve as HasReserve
 from cronstable.plugin.contract.state_store import HasWarning as HasWarning
 from cronstable.plugin.contract.state_store import Inspectable as Inspectable

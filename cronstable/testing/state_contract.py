@@ -21,7 +21,15 @@ import anyio.lowlevel
 import pytest
 
 from cronstable.model.lease import Held, StoreUnavailable, Vacant
-from cronstable.plugin.contract.state_store import Document, Inspectable, StateStore, StoredRecord, Topology
+from cronstable.plugin.contract.state_store import (
+    Document,
+    HasPages,
+    Inspectable,
+    StateStore,
+    StoredRecord,
+    Topology,
+    read_page,
+)
 from cronstable.testing.kit import AsyncContractKit
 from cronstable.testing.lease_contract import TTL, A, B, expect_held
 from cronstable.testing.races import Races
@@ -177,6 +185,27 @@ class StateStoreContract(AsyncContractKit, suite=True):
         names.append(await (await open_store(harness)).append("s", b"5"))
         assert sorted(set(names)) == names
         assert data_of(await store.read("s")) == [b"5"]
+
+    async def test_pages_are_bounded_and_hold_each_record_once(self, harness: StateHarness) -> None:
+        """The pages of ``HasPages`` cross gaps and a trimmed start. A store without it has one page."""
+        store = await open_store(harness)
+        assert list(await read_page(store, "s")) == []
+        await store.append("s/t", b"other")
+        large = [bytes([number]) * 2**20 for number in range(21 if isinstance(store, HasPages) else 0)]
+        names = [await store.append("s", data) for data in (b"trimmed", b"", *large, *[b"x"] * 19)]
+        await store.trim("s", len(names) - 1)
+        for name in names[-19:-2]:
+            await store.put_aside("s", name)
+        found, before = list[StoredRecord](), None
+        while page := await read_page(store, "s", before):
+            assert sum(map(len, data_of(page))) <= 20 * 2**20, "a page is too large"
+            assert before is None or page[-1].name < before, "a page repeats a record"
+            found[:0], before = page, page[0].name
+        assert [record.name for record in found] == names[1:-19] + names[-2:]
+        is_intact = data_of(found) == [b"", *large, b"x", b"x"]
+        assert is_intact, "a page has other data than was appended"
+        if isinstance(store, HasPages):
+            assert (await store.read_before("s", names[-3]))[-1].name == names[-20]
 
     async def test_a_limit_keeps_the_newest_and_after_leaves_out_what_was_seen(self, harness: StateHarness) -> None:
         """``limit`` selects the newest records, and ``after`` selects those with a higher name."""

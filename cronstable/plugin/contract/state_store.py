@@ -138,6 +138,28 @@ class HasBatches(Protocol):
         """Trim each stream to its number of records, as ``trim`` does. Return the streams that are done."""
 
 
+@runtime_checkable
+class HasPages(Protocol):
+    """A ``StateStore`` that can read a stream in pages, so that the host never holds a long stream in memory."""
+
+    async def read_before(self, stream: str, before: str | None = None) -> Sequence[StoredRecord]:
+        """Return the newest records with names below ``before``, oldest first. None means the end of the stream.
+
+        The store chooses how many. It should stop after about 2 MiB of data, and must not exceed 20 MiB. The result is
+        empty only if no such record exists. The record ``before`` may have been deleted. Otherwise this is as ``read``.
+        """
+
+
+async def read_page(store: StateStore, stream: str, before: str | None = None) -> Sequence[StoredRecord]:
+    """Return a stream's newest page, or the page that precedes the one whose first record is ``before``.
+
+    A store without ``HasPages`` has the whole stream in its newest page.
+    """
+    if isinstance(store, HasPages):
+        return await store.read_before(stream, before)
+    return await store.read(stream) if before is None else ()
+
+
 @dataclass(frozen=True, slots=True)
 class Damage:
     """A defect in a store. ``what`` names the item. ``repaired`` means this inspection fixed or quarantined it."""

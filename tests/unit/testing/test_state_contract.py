@@ -6,7 +6,7 @@ import hashlib
 import posixpath
 import unicodedata
 from collections.abc import AsyncIterator, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from dataclasses import replace
 
 import anyio
@@ -464,6 +464,30 @@ def test_the_memory_store_violates_nothing() -> None:
 @pytest.mark.parametrize("bug", sorted(PLANTED))
 def test_the_contract_catches(bug: str) -> None:
     assert violations(StateStoreContract, lambda: StateHarness(PLANTED[bug]))
+
+
+@pytest.mark.parametrize(
+    ("select", "is_right"),
+    [
+        pytest.param(lambda records, before: [r for r in records if r.name < before][-3:], True, id="right"),
+        pytest.param(lambda records, before: [r for r in records if r.name < before], False, id="unbounded"),
+        pytest.param(lambda records, before: [r for r in records if r.name <= before][-3:], False, id="inclusive"),
+        pytest.param(lambda records, before: [r for r in records if r.name < before][:3], False, id="oldest"),
+        pytest.param(lambda records, before: [r for r in records if r.name < before][:-4:-1], False, id="reversed"),
+    ],
+)
+@pytest.mark.anyio
+async def test_the_contract_checks_pages(select, is_right):
+    class Paged(FaultyStateStore):
+        async def read_before(self, stream, before=None):
+            return select(await self.read(stream), before or "~")
+
+    class Harness(StateHarness):
+        def store(self):
+            return Paged(super().store(), {}, self.clock)
+
+    with nullcontext() if is_right else pytest.raises(AssertionError):
+        await StateStoreContract().test_pages_are_bounded_and_hold_each_record_once(Harness())
 
 
 # -- injected faults --------------------------------------------------------------------------------------------

@@ -65,6 +65,9 @@ FIRST_PAGE_SIZE: Final = 8
 PAGE_BYTES: Final = 1 << 20
 """Target size in bytes of each page of records after the first."""
 
+NUMBERS_PER_RANGE: Final = 16
+"""How many records ``read_before`` asks for at once. etcd cannot limit an answer by its size."""
+
 MAX_CACHED_STREAMS: Final = 20_000
 """Maximum number of streams whose last record number is cached. A miss costs one request."""
 
@@ -100,10 +103,10 @@ class _StreamEnd(Struct, frozen=True):
 
 
 class EtcdStateStore:
-    """``StateStore``, ``HasBatches``, ``Inspectable`` and ``HasWarning`` on etcd. ``location`` lists the members.
+    """``StateStore``, ``HasBatches``, ``HasPages``, ``Inspectable`` and ``HasWarning`` on etcd.
 
-    One transaction writes a record and its stream's counter, so numbers are unique and appear in order. Every value
-    starts with a nonce, so a resent request recognises its own write.
+    ``location`` lists the members. One transaction writes a record and its stream's counter, so numbers are unique and
+    appear in order. Every value starts with a nonce, so a resent request recognises its own write.
     """
 
     def __init__(self, host: Host, gateway: Gateway, tls: TlsLoader, prefix: str, location: str) -> None:
@@ -230,13 +233,31 @@ class EtcdStateStore:
             found = [record async for record in self._read_records(start, stop)]
         return found[-limit:]
 
+    async def read_before(self, stream: str, before: str | None = None) -> Sequence[StoredRecord]:
+        """See ``HasPages.read_before``. It asks for ranges of numbers, as etcd loads all records to sort them."""
+        first, stop = self._layout.locate_records(stream)
+        if before is None:
+            number = _require_number(await self._client.get(self._layout.locate_counter(stream))) + 1
+        else:
+            number, stop = int(before) if before.isdecimal() else 0, self._layout.locate_record(stream, before)
+        page: list[StoredRecord] = []
+        while True:
+            number = max(0, number - NUMBERS_PER_RANGE)
+            start = self._layout.locate_record(stream, format_record_name(number))
+            answer = await self._client.transact((), (wire.scan(start, stop), wire.count(first, start)))
+            page[:0] = map(_decode_record, answer.found[0])
+            is_full = len(page) >= PAGE_SIZE or sum(len(record.data) for record in page) >= PAGE_BYTES
+            if is_full or not number or not answer.counts[1]:
+                return page
+            stop = start
+
     async def _read_records(self, start: bytes, stop: bytes) -> AsyncIterator[StoredRecord]:
         count = FIRST_PAGE_SIZE
         while True:
             answer = await self._client.transact((), (wire.scan(start, stop, limit=count),))
             found = answer.found[0]
             for record in found:
-                yield StoredRecord(record.key[-DIGITS:].decode("utf-8", "replace"), _strip_nonce(record.value))
+                yield _decode_record(record)
             if len(found) < count:
                 return
             start = found[-1].key + b"\0"
@@ -414,6 +435,10 @@ def _require_number(found: KeyValue | None) -> int:
 
 def _get_revision(found: KeyValue | None) -> int:
     return 0 if found is None else found.mod
+
+
+def _decode_record(found: KeyValue) -> StoredRecord:
+    return StoredRecord(found.key[-DIGITS:].decode("utf-8", "replace"), _strip_nonce(found.value))
 
 
 def _strip_nonce(value: bytes) -> bytes:

@@ -32,7 +32,7 @@ from cronstable_fs.probe import Mount, check_locks, check_mount_options, find_mo
 from cronstable_fs.state_documents import DocumentFiles
 from cronstable_fs.state_inspect import Check, DamagedRecord, Inspection
 from cronstable_fs.state_layout import StateLayout
-from cronstable_fs.state_records import NoLinksError, ReusedNumberError, StreamFiles
+from cronstable_fs.state_records import NoLinksError, ReadResult, ReusedNumberError, StreamFiles
 from cronstable_fs.state_settings import StateSettings
 
 if TYPE_CHECKING:
@@ -61,7 +61,7 @@ def make(config: object, host: Host) -> FilesystemStateStore:
 class FilesystemStateStore:
     """A ``StateStore`` in a directory. No file stays open.
 
-    It also implements ``HasBatches``, ``HasLockCounts``, ``HasReserve`` and ``Inspectable``.
+    It also implements ``HasBatches``, ``HasLockCounts``, ``HasPages``, ``HasReserve`` and ``Inspectable``.
     """
 
     def __init__(
@@ -148,8 +148,15 @@ class FilesystemStateStore:
         """See ``StateStore.read``."""
         if limit is not None and limit <= 0:
             return ()
+        return await self._read(stream, lambda attempt: self._streams.read(stream, limit, after))
+
+    async def read_before(self, stream: str, before: str | None = None) -> Sequence[StoredRecord]:
+        """See ``HasPages.read_before``."""
+        return await self._read(stream, lambda attempt: self._streams.read_before(stream, before))
+
+    async def _read(self, stream: str, read: Callable[[Attempt], ReadResult]) -> Sequence[StoredRecord]:
         operation = f"read {stream!r}"
-        found = await self._run_with_recovery(operation, lambda attempt: self._streams.read(stream, limit, after))
+        found = await self._run_with_recovery(operation, read)
         for name, damage in found.damaged.items():
             await self.put_aside(stream, name)
             self._log_error(

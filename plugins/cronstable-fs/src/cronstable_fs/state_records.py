@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import math
 import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -31,6 +32,7 @@ _SINGLE_FILE_ERRORS: Final = frozenset(
 """Errors that can affect a single file, such as a bad sector or changed permissions."""
 MAX_UNREADABLE: Final = 16
 """Number of unreadable records after which a read gives up. A failing disk is slow on each of them."""
+PAGE_BYTES: Final = 2 << 20
 MAX_LINK_TRIES: Final = 1000
 """Maximum number of tries to find a free record number."""
 BATCH_SECONDS: Final = 1.0
@@ -221,14 +223,24 @@ class StreamFiles:
 
     def read(self, stream: str, limit: int | None, after: str) -> ReadResult:
         """Return the newest ``limit`` records whose names sort after ``after``."""
+        return self._read_newest(stream, after, None, math.inf if limit is None else limit, math.inf)
+
+    def read_before(self, stream: str, before: str | None) -> ReadResult:
+        """Return a page of the newest records whose names sort before ``before``."""
+        return self._read_newest(stream, "", before, math.inf, PAGE_BYTES)
+
+    def _read_newest(self, stream: str, after: str, before: str | None, limit: float, room: float) -> ReadResult:
+        """Read the records between two names, until there are ``limit`` or they fill ``room`` bytes."""
         directory = self._layout.locate_stream(stream)
         found: list[StoredRecord] = []
         damaged: dict[str, Damaged] = {}
         unreadable: dict[str, OSError] = {}
         self._refresh(directory)
         for name in self._list_newest_first(directory):
-            if name <= after or (limit is not None and len(found) >= limit):
+            if name <= after or len(found) >= limit or room <= 0:
                 break
+            if before is not None and name >= before:
+                continue
             try:
                 file = self._read_record(os.path.join(directory, f"{name}{RECORD}"))
             except OSError as error:
@@ -242,6 +254,7 @@ class StreamFiles:
             payload = file if isinstance(file, Damaged) else verify_checksum(file)
             if isinstance(payload, Payload):
                 found.append(StoredRecord(name, payload.data))
+                room -= len(payload.data)
             else:
                 damaged[name] = payload
         found.reverse()

@@ -17,7 +17,10 @@ if TYPE_CHECKING:
     from cronstable.api import Host
 
 DIGITS: Final = 19
+MAX_NUMBER: Final = 2**63 - 1
 MAX_BYTES: Final = 1 << 20
+PAGE_BYTES: Final = 2 << 20
+PAGE_RECORDS: Final = 1000
 MAX_QUARANTINED: Final = 256
 LOCK_CLASS: Final = int.from_bytes(b"cron")
 """The first half of the advisory lock of a stream. It keeps these locks apart from other applications' locks."""
@@ -34,6 +37,16 @@ ON CONFLICT (namespace, stream, number) DO NOTHING RETURNING stream, number
 _READ: Final = """
 SELECT number, data FROM {records} WHERE namespace = %(namespace)s AND stream = %(stream)s AND number > %(after)s
 ORDER BY number DESC LIMIT %(limit)s
+"""
+# `octet_length` does not fetch a long value, so only the records of the page are read.
+_READ_BEFORE: Final = """
+SELECT number, data FROM (
+    SELECT number, data, sum(octet_length(data)) OVER (ORDER BY number DESC) - octet_length(data) AS newer FROM (
+        SELECT number, data FROM {records}
+        WHERE namespace = %(namespace)s AND stream = %(stream)s AND number <= %(last)s
+        ORDER BY number DESC LIMIT %(limit)s
+    ) newest
+) sized WHERE newer < %(size)s ORDER BY number
 """
 # The subqueries use the index. With a plain join, the planner may read the whole table.
 _TRIM: Final = """
@@ -88,7 +101,7 @@ _RAISE_SEQUENCE: Final = "SELECT setval(%(sequence)s, greatest(%(number)s, last_
 
 
 class PostgresStateStore:
-    """``StateStore``, ``HasBatches`` and ``Inspectable`` on PostgreSQL. The constructor does no I/O."""
+    """``StateStore``, ``HasBatches``, ``HasPages`` and ``Inspectable`` on PostgreSQL. The constructor does no I/O."""
 
     def __init__(self, settings: Settings, host: Host) -> None:
         self._settings = settings
@@ -126,6 +139,13 @@ class PostgresStateStore:
             _READ, stream=_encode(stream), after=_parse_number(after), limit=None if limit is None else max(limit, 0)
         )
         return [StoredRecord(name, data) for number, data in reversed(rows) if (name := _format_number(number)) > after]
+
+    async def read_before(self, stream: str, before: str | None = None) -> Sequence[StoredRecord]:
+        last = MAX_NUMBER if before is None else _parse_number(before) - 1
+        rows = await self._database.read(
+            _READ_BEFORE, stream=_encode(stream), last=last, limit=PAGE_RECORDS, size=PAGE_BYTES
+        )
+        return [StoredRecord(_format_number(number), data) for number, data in rows]
 
     async def trim(self, stream: str, keep: int) -> None:
         await self.trim_many({stream: keep})

@@ -36,12 +36,16 @@ MAX_CONNECTIONS: Final = 16
 MAX_BYTES: Final = 1 << 20
 RECORDS_PER_READ: Final = 256
 """Redis serves nothing else during a script, so long streams and lists are read in pages."""
+PAGE_BYTES: Final = 2 << 20
 NAMES_PER_READ: Final = 4096
 WARNING_PERCENT: Final = 80
 
 
 class RedisStateStore:
-    """``StateStore``, ``HasBatches``, ``Inspectable`` and ``HasWarning`` on Redis. The constructor does no I/O."""
+    """``StateStore``, ``HasBatches``, ``HasPages``, ``Inspectable`` and ``HasWarning`` on Redis.
+
+    The constructor does no I/O.
+    """
 
     def __init__(self, settings: Settings, host: Host) -> None:
         self._settings = settings
@@ -81,11 +85,17 @@ class RedisStateStore:
         newest, oldest = "+", _parse_number(after) + 1
         while (count := int(min(RECORDS_PER_READ, (math.inf if limit is None else limit) - len(records)))) > 0:
             page = await self._read_page(stream, newest, oldest, count)
-            records += [StoredRecord(entry.partition(b"-")[0].decode(), fields[1]) for entry, fields in page]
+            records += _decode_records(page)
             if len(page) < count:
                 break
             newest = str(int(records[-1].name) - 1)
         return [record for record in reversed(records) if record.name > after]
+
+    async def read_before(self, stream: str, before: str | None = None) -> Sequence[StoredRecord]:
+        newest = "+" if before is None else max(0, _parse_number(before) - 1)
+        arguments = (b"S" + _encode(stream), newest, RECORDS_PER_READ, PAGE_BYTES)
+        page = await self._run(scripts.READ_BEFORE, *arguments, keys=(self._locate_stream(stream),), write=False)
+        return _decode_records(page)[::-1]
 
     async def trim(self, stream: str, keep: int) -> None:
         await self.trim_many({stream: keep})
@@ -221,6 +231,10 @@ def _encode(name: str) -> bytes:
 
 def _decode(name: bytes) -> str:
     return name.decode("utf-8", "surrogateescape")
+
+
+def _decode_records(entries: Any) -> list[StoredRecord]:
+    return [StoredRecord(entry.partition(b"-")[0].decode(), fields[1]) for entry, fields in entries]
 
 
 def _parse_number(name: str) -> int:

@@ -130,6 +130,18 @@ return number
 
 READ: Final = f"{_ON_STREAM}return redis.call('XREVRANGE', stream, ARGV[2], ARGV[3], 'COUNT', ARGV[4])"
 
+READ_BEFORE: Final = f"""{_ON_STREAM}
+local page, newest, room = {{}}, ARGV[2], tonumber(ARGV[4])
+while #page < tonumber(ARGV[3]) and room > 0 do
+  local record = redis.call('XREVRANGE', stream, newest, '-', 'COUNT', 1)[1]
+  if not record then break end
+  page[#page + 1] = record
+  newest, room = format(record[1]:match('%d+') - 1), room - #record[2][2]
+end
+return page
+"""
+"""Takes the highest number, the most records, and the bytes after which it stops. It returns the newest first."""
+
 TRIM: Final = f"{_ON_STORE}{_FOR_EACH_STREAM}redis.call('XTRIM', stream, 'MAXLEN', value)\n{_DROP_IF_EMPTY}\nend"
 """Takes the field and the number of records to keep for each stream."""
 
