@@ -84,8 +84,8 @@ def backfill_command(
     T is a time such as 2026-11-30T02:30:00Z, a date, or 02:30 for today. The last two are in the job's time zone. The
     range may hold 5,000 occurrences. The same command continues after a failure or Ctrl-C. It needs a state store.
 
-    Without --force, it leaves out a time whose parent has not succeeded, one whose run was interrupted, and one that
-    has succeeded under an earlier schedule. It starts no run on a drained node.
+    Without --force, it leaves out a time whose parent has not succeeded, one that is interrupted or fate-unknown,
+    and one that has succeeded under an earlier schedule. It starts no run on a drained node.
 
     \b
     cronstable backfill export --from 2026-11-01 --to 2026-11-30 --dry-run
@@ -169,8 +169,8 @@ def _explain_left_out(left: Left, zone: tzinfo | None, *, can_force: bool) -> No
         )
     if left.interrupted:
         _warn(
-            f"{_name_times(left.interrupted, zone)} left out, because an interrupted run may have succeeded; "
-            "check its work, and use --force if it is not done"
+            f"{_name_times(left.interrupted, zone)} left out, because an interrupted run may have succeeded, "
+            "as may a time that is fate-unknown; check its work, and use --force if it is not done"
         )
     for why in dict.fromkeys(left.blocked.values()):
         times = [at for at, each in left.blocked.items() if each == why]

@@ -44,7 +44,7 @@ class Left(Struct, frozen=True):
     """The times of a range that have not succeeded, and that no parent's success has made needless.
 
     ``covered``: they have succeeded under an earlier schedule. ``blocked``: each with a parent that has not succeeded.
-    ``interrupted``: their last run may have succeeded.
+    ``interrupted``: their last run was interrupted, or their fate is unknown, so they may have succeeded.
     """
 
     todo: list[EpochSeconds]
@@ -128,7 +128,7 @@ class Planner:
     def _find_interrupted(self, job: PastRuns, times: Sequence[EpochSeconds]) -> set[EpochSeconds]:
         """Return the times that only ``force`` repeats."""
         is_allowed = self._force or job.keys.get("onUnfinishedClaim") == "rerun"
-        return set() if is_allowed else set(filter(job.evidence.is_interrupted, times))
+        return set() if is_allowed else set(filter(job.evidence.may_have_succeeded, times))
 
     def _check_parent(
         self, name: str, when: str, times: Sequence[EpochSeconds]

@@ -18,6 +18,7 @@ from cronstable.cli.remote.client import to_rows
 from cronstable.cli.remote.start_options import read_time
 from cronstable.engine.retry.rules.policy import RetryPolicy
 from cronstable.model.clock import EpochSeconds, Seconds
+from cronstable.model.decision import Reason
 from cronstable.model.decoding import decode_as
 from cronstable.model.job import Json
 from cronstable.model.results import find_result, is_done, select_rows
@@ -80,6 +81,7 @@ class SeenRuns:
         self._rows: dict[EpochSeconds, dict[str, RunRecord]] = {}  # by time and run id
         self.skipped: set[EpochSeconds] = set()
         """The first and the last time of each row of skips."""
+        self._doubtful: set[tuple[EpochSeconds, EpochSeconds]] = set()  # the same for `fate-unknown`, in pairs
         self._running: dict[EpochSeconds, str] = {}
         self._scheduled_start = -math.inf  # the latest scheduled start, which ends earlier retry sequences
         self._retry_seen_at: dict[int, float] = {}  # by attempt
@@ -94,7 +96,7 @@ class SeenRuns:
             if not (isinstance(run_id, str) and isinstance(attempt, int)):
                 # A skip or a gap. Its occurrences have not succeeded, like those without any row.
                 if at is not None and row.get("outcome") == "skipped":
-                    self.skipped |= {int(at), int(read_time(row.get("skipped_until")) or at)}
+                    self._add_skip(row, int(at))
                 continue
             if row.get("trigger") in ("schedule", "catchup"):
                 self._scheduled_start = max(self._scheduled_start, read_time(row.get("started_at")) or -math.inf)
@@ -103,6 +105,12 @@ class SeenRuns:
                 self._finished[run.id] = run
             if at is not None:
                 self._add_run(run, int(at))
+
+    def _add_skip(self, row: Row, first: EpochSeconds) -> None:
+        last = int(read_time(row.get("skipped_until")) or first)
+        self.skipped |= {first, last}
+        if row.get("skip_reason") == Reason.FATE_UNKNOWN:
+            self._doubtful.add((first, last))
 
     def _add_run(self, run: Run, at: EpochSeconds) -> None:
         if not select_rows([record := _to_record(run, at)], at, self.params, self._defaults):
@@ -145,6 +153,12 @@ class SeenRuns:
     def is_interrupted(self, at: EpochSeconds) -> bool:
         """Return True if the occurrence's last run has no known result, so that it may have succeeded."""
         return at in self._latest and self._latest[at].row.get("outcome") == Outcome.UNKNOWN
+
+    def may_have_succeeded(self, at: EpochSeconds) -> bool:
+        """Return True if the occurrence was interrupted, or has no run and an unknown fate."""
+        if at in self._latest:
+            return self.is_interrupted(at)
+        return any(first <= at <= last for first, last in self._doubtful)
 
     def list_times(self) -> Iterable[EpochSeconds]:
         """Return the times that have a finished run."""

@@ -151,6 +151,18 @@ def test_an_interrupted_time_needs_force_unless_the_job_is_safe_to_repeat(node, 
     assert node.forced == ([] if is_safe else ["2027-01-15T01:00:00Z"])
 
 
+@pytest.mark.parametrize("is_safe", [False, True])
+def test_an_unknown_fate_needs_force_until_a_run_has_settled_it(node, is_safe):
+    node.keys = {"onUnfinishedClaim": "rerun"} if is_safe else {}
+    node.add_row(0, "failure")
+    node.add_row(1, "skipped", skip_reason="fate-unknown", skipped_until=START + 3 * HOUR, skipped_count=3)
+    node.add_row(2, "failure", trigger=Trigger.MANUAL)
+    result = fill(last="04:00")
+    assert (result.return_value, node.starts) == ((0, [0, 1, 2, 3, 4]) if is_safe else (1, [0, 2, 4]))
+    assert ("fate-unknown" in result.stderr) != is_safe
+    assert (fill("--force", last="04:00").return_value, sorted(node.starts), node.forced) == (0, [0, 1, 2, 3, 4], [])
+
+
 @pytest.mark.parametrize(("options", "first"), [((), [0, 1, 2]), (("--keep-going",), [0, 1, 2, 3, 4, 5])])
 def test_a_failure_stops_it_and_the_same_command_continues(node, options, first):
     node.failing = {2}
