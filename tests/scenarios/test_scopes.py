@@ -3,9 +3,11 @@
 import math
 from itertools import product
 
+import anyio
 import pytest
 
 from cronstable.api import Outcome
+from cronstable.builtin.memory_state import MemoryStateStore
 from cronstable.engine.retry.record_log import RetryLog
 from tests.daemons import DUE, REPORT, Fleet, virtual
 
@@ -216,3 +218,24 @@ async def test_the_retry_of_a_removed_job_gets_its_row_under_a_new_name():
         fleet.jobs[0]["name"] = "other"
         await fleet.start("b", wait=120)
     assert [row["outcome"] for row in fleet.read_stream("runs/job")] == ["failure", "cancelled"]
+
+
+@virtual
+async def test_a_node_that_begins_to_lead_during_a_slow_listing_lists_the_retries_again(monkeypatch):
+    async def list_slowly(store, prefix, streams=MemoryStateStore.streams):
+        names = await streams(store, prefix)
+        await anyio.sleep(3 * (prefix == "retries/"))
+        return names
+
+    monkeypatch.setattr(MemoryStateStore, "streams", list_slowly)
+    retry = {"maximumRetries": 1, "initialDelay": 5, "maximumDelay": 5, "backoffMultiplier": 1}
+    job = {"name": "job", "command": "true", "schedule": "0 * * * *", "onFailure": {"retry": retry}}
+    async with Fleet(job, election="lease", state="shared").running() as fleet:
+        fleet.failing.add("job")
+        leader = await fleet.start("a")
+        await fleet.wait_until(-3.5)
+        await fleet.start("b")
+        await fleet.wait_until(0.1)
+        await leader.stop()
+        await fleet.wait_until(45)
+        assert [(start.node, start.attempt) for start in fleet.starts] == [("a", 0), ("b", 1)]

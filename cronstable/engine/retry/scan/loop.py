@@ -97,8 +97,8 @@ class RetryScan:
 
     async def _list_for_takeover(self, now: float) -> None:
         """Note the jobs for which another node may have left a retry."""
-        names = await self._list_jobs()
         self._must_list = False
+        names = await self._list_jobs()
         interval = SCAN_INTERVAL * (1 + JITTER * (2 * self._rng.random() - 1))
         self._list_at = now + (RETRY_DELAY if names is None else interval)
         self._agenda.check_now(names or (), now)
