@@ -48,6 +48,9 @@ class RetryOutbox:
         if (log := self._claims.open_log) is not None:
             is_new_log = log.may_lack_records or log.fence <= record.logged_in
             return not is_new_log and self.find_fence(record) is None
+        return True if self.has_other_leader() else None
+
+    def has_other_leader(self) -> bool:
+        """Return True if this node sees another node lead."""
         view = self._cluster.view()
-        has_other_leader = view is not None and view.quorate and view.leader not in (None, view.node_name)
-        return True if has_other_leader else None
+        return view is not None and view.quorate and view.leader not in (None, view.node_name)

@@ -9,11 +9,12 @@ from msgspec.structs import replace
 
 from cronstable.engine.retry.outbox import RetryOutbox
 from cronstable.engine.retry.record_log import RetryLog
-from cronstable.engine.retry.rules.decisions import Settle, TakeOver, decide_at_startup
+from cronstable.engine.retry.rules.decisions import Settle, TakeOver, decide_at_startup, is_failure
 from cronstable.engine.retry.rules.records import (
     Handoff,
     OpenRecord,
     Pending,
+    SettleReason,
     get_writer,
     list_open,
     round_to_microseconds,
@@ -74,7 +75,7 @@ class RetryRestore:
         if isinstance(action, Settle):
             if can_move:
                 return await self._found.end_if_open(name, planned, action.reason, runs)
-            self._found.end_unchecked(name, planned, action.reason, runs)
+            self._end_locally(name, pending, action.reason, runs)
             return True
         assert job is not None
         if isinstance(record, Handoff) and self._scopes.get_retry_rule(job) is OtherRetry.INHERIT:
@@ -84,3 +85,12 @@ class RetryRestore:
             return await self._found.take_over(job, record, takeover, facts, ()) is None
         self._found.resume(job, pending, action.delay, runs, is_stored=True)
         return True
+
+    def _end_locally(self, name: str, pending: Pending, reason: SettleReason, runs: Sequence[RunRecord]) -> None:
+        """End a retry that no other node can make. A leader may have reported it already, so only the leader does."""
+        job, outbox = self._found.get_job(name), self._retry_outbox
+        if job is not None and is_failure(reason) and outbox.is_used_for(job) and outbox.has_other_leader():
+            outbox.release(name, pending)
+            self._found.end_reported_by_leader(name, pending.planned)
+        else:
+            self._found.end_unchecked(name, pending.planned, reason, runs)
