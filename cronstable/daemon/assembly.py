@@ -227,6 +227,7 @@ def _list_flush_steps(parts: Components) -> list[Step]:
     return [
         parts.retry_leaving.finish,
         parts.saved_waits.finish,
+        parts.downtime.abandon_backlog,
         parts.plugin_observers.finish,
         parts.outcomes.finish,
         parts.unstored_runs.finish,

@@ -741,3 +741,22 @@ a leader with a local store is killed as a retry starts:
     - {name: doomed, period: 60, offset: 20, fails: always, retries: 3, delay: 4.0}
   faults:
     - {kind: kill, at: 21.0, length: 8.79, cue: failing, variant: true}
+
+a run fails during a stop, and its node returns with a local store and an edited job:
+  setup: local-stores
+  seed: 0
+  machines: ab
+  jobs:
+    - {name: doomed, period: 60, offset: 20, lasts: 1.0, fails: always, retries: 2, delay: 4.0}
+  faults:
+    - {kind: rolling, at: 20.2, length: 12.0, target: follower, job: doomed, edit: command}
+
+a daemon without a state store stops during its catch-up:
+  setup: log
+  seed: 0
+  machines: a
+  jobs:
+    - {name: each, period: 5, policy: EveryNode, lasts: 2.0, on_missed: run-all}
+  faults:
+    - {kind: freeze, at: 12.0, length: 30.0}
+    - {kind: stop, at: 44.0, length: 1.0}

@@ -162,6 +162,13 @@ class Downtime:
         """Check now which jobs this node has and owns."""
         self._woken.set()
 
+    async def abandon_backlog(self) -> None:
+        """At a stop without a state store, record the backlog of this node's own jobs as missed."""
+        for name, times in () if self._state.configured else list(self._checkpoints.backlog.items()):
+            if (job := self._gate.jobs.get(name)) is not None and not self._scopes.is_elected(job):
+                self._missed.skip(job, [TimeRange.of(at) for at in times], Reason.WAIT_ABANDONED)
+        self._missed.summarise()
+
     async def finish(self) -> None:
         """At the stop, write the job-set snapshot. If all gaps are decided, it also says up to which time."""
         jobs = self._gate.jobs
