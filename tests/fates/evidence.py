@@ -117,6 +117,7 @@ class Message:
     """A report that reached the receiver. ``event`` is a hook's name, or "alert:" and the alert's kind.
 
     ``lists_undone``: the alert of an incident that waits for a repair. Its ``record`` is only the first undone row.
+    ``sender``: the job whose reporter got it, if that is not the job of ``record``. An undone row may be a child's.
     """
 
     event: str
@@ -124,6 +125,11 @@ class Message:
     life: Life
     at: float
     lists_undone: bool = False
+    sender: str = ""
+
+    @property
+    def job(self):
+        return self.sender or self.record.key.job
 
     @property
     def is_alert(self):

@@ -238,7 +238,8 @@ class Daemon(Node):
         if not self.is_dead and message.record.skip_reason != UNSTORED:
             event = f"alert:{message.alert.kind}" if message.alert else message.event
             lists_undone = bool(message.alert and message.alert.undone)
-            self.fleet.delivered.append(Message(event, message.record, self.life, self.fleet.now, lists_undone))
+            sender, world = message.job.name, self.fleet
+            world.delivered.append(Message(event, message.record, self.life, world.now, lists_undone, sender))
 
     async def _collect_events(self):
         """Leave the events alone. The rows say more."""

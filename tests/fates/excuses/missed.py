@@ -190,6 +190,7 @@ def withdrawn_before_state_returned(track, at):
     """Only a store tells what a downtime has missed. The job was gone before any daemon could ask.
 
     A daemon whose clock is still before the occurrence has no reason to ask. With claims, only an instant stop counts.
+    With an election and no claims, only a leader asks.
     """
 
     def list_blind_spells(life):
@@ -199,6 +200,8 @@ def withdrawn_before_state_returned(track, at):
 
     def could_ask(life):
         start, end = max(life.start, at), min(gone, life.stopping, life.end)
+        if track.is_best_effort and not any(leads and start <= when <= end for when, leads, _ in life.samples):
+            return False
         spells = [] if track.claimed else list_blind_spells(life)
         return (life.start < at < end and not spells) or not is_covered(start, end, spells)
 
@@ -206,6 +209,29 @@ def withdrawn_before_state_returned(track, at):
     gone = next((loaded for loaded, jobs in loads if loaded > at and not is_due(jobs, track.job.name, at)), -1)
     lives = [life for life in track.lives if life.start < gone and at < min(life.end, life.stopping)]
     return bool(lives) and not any(map(could_ask, lives))
+
+
+def name_ended_without_state(track, at):
+    """Only its own node records an ``EveryNode`` job. It could store nothing more, and its name never returned."""
+    lives = [life for life in track.lives if life.end > at]
+    is_lost = bool(lives) and all(ended_without_state(track.evidence, life, max(at, life.start)) for life in lives)
+    return track.node is not None and track.evidence.has_state and is_lost
+
+
+def hidden_by_the_row_of_a_peer(track, at):
+    """A local store's rows all count as its node's own. A leader has stored one for a peer whose store was away.
+
+    The leader's store was away too, so it had not yet decided its own downtime.
+    """
+    evidence = track.evidence
+    if track.node is None or not evidence.has_state or evidence.has_shared_state:
+        return False
+    peers = (run for run in evidence.runs if (run.job.name, run.at) == (track.job.name, at))
+    is_passed_on = any(is_covered(run.end, run.end + 1, list_spells_without_state(evidence, run.life)) for run in peers)
+    after = next((life for life in track.lives if life.start > at), None)
+    return (
+        is_passed_on and after is not None and bool(evidence.find_episodes(STATE_FAULTS, at, after.start, track.node))
+    )
 
 
 def restarted_under_slow_clock(track, at):
@@ -296,6 +322,8 @@ _NEVER_KNOWN = (
     edit_dated_by_wrong_clock,
     no_store_heard_of_the_job,
     due_during_handover,
+    name_ended_without_state,
+    hidden_by_the_row_of_a_peer,
 )
 for_no_fate = any_of(
     *_NEVER_KNOWN, killed_between_skip_and_row, withdrawn_before_any_claim, withdrawn_before_state_returned

@@ -50,16 +50,24 @@ def judge_order(evidence):
             configs = list_configs(evidence, run.life, run.start)
             # An attempt that was admitted may start after an edit: behind its own job, or on the next leader.
             configs += run.life.get_configs(run.at, run.start) if run.job.queue else []
-            configs = _list_before_rename(track, run, configs[-1]) + configs
+            configs = _list_before_edit(track, run, configs[-1]) + configs
             faults = [list(_list_unmet(evidence, run, jobs)) for jobs in configs]
             for text, excuse in faults[-1] if all(faults) else ():
                 yield "child-too-early", text, excuse
 
 
-def _list_before_rename(track, run, present):
-    """Return the job sets in which a run has waited for a parent that is gone. Its wait keeps that parent."""
+def _list_before_edit(track, run, present):
+    """Return the job sets in which a run has waited for a parent that is gone, or that now has another schedule.
+
+    Its wait keeps that parent and that time.
+    """
+
+    def is_edited(old):
+        new = present.get(old.name)
+        return new is None or (new.period, new.offset) != (old.period, old.offset)
+
     configs = (jobs for life in track.lives for jobs in life.get_configs(run.at, run.start))
-    return [jobs for jobs in configs if any(name not in present for name, _ in get_parents(jobs.get(run.job.name)))]
+    return [jobs for jobs in configs if any(is_edited(jobs[name]) for name, _ in get_parents(jobs.get(run.job.name)))]
 
 
 def _list_unmet(evidence, run, jobs):

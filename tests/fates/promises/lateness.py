@@ -125,5 +125,5 @@ def judge_missed_runs(evidence, reasons=MISSED):
 
 def _is_alerted(evidence, row):
     """Return True if the job's alert was open at the time of a row, or if a message followed."""
-    alerts = [each for each in evidence.messages if each.is_alert and each.record.key.job == row.job]
+    alerts = [each for each in evidence.messages if each.is_alert and each.job == row.job]
     return bool(alerts) and (alerts[-1].at >= row.made or alerts[-1].event != "alert:recovered")

@@ -107,7 +107,10 @@ def _is_reason_true(evidence, track, row):
             # A leader that can write nothing trims without a record, so its successor finds a hole.
             is_new |= track.claimed and happened("no-room")
             # A daemon that stops as it notices a jump of its clock leaves a hole that no store explains.
-            jumps = () if track.claimed else evidence.find_episodes({"clock"}, row.at - 1, row.at + 1, track.node)
+            # The hole includes the downtime before a start under the wrong clock.
+            stop = next((life.stopping for life in track.lives if life.stopping >= row.at), row.at)
+            began = max([row.at, *(life.start for life in track.lives if life.stopping == stop)])
+            jumps = () if track.claimed else evidence.find_episodes({"clock"}, row.at - 1, began + 1, track.node)
             is_new |= any(
                 0 <= life.stopping - each.end <= excuses.NOTICE_TIME for each in jumps for life in track.lives
             )

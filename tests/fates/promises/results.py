@@ -18,7 +18,7 @@ def judge_reports(evidence):
         for run in runs:
             yield from _judge_result(evidence, track, run)
         final = [run for run in runs if run.code and run.attempt == run.job.retries and run.job.alert]
-        alerted = any(each.is_alert and each.record.key.job == track.job.name for each in evidence.messages)
+        alerted = any(each.is_alert and each.job == track.job.name for each in evidence.messages)
         for run in () if alerted else final[-1:]:
             yield "alert-untold", f"{run} failed, and no alert came", excuses.for_lost_alert(evidence, run)
     for (run_id, event), messages in evidence.told.items():
