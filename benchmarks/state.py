@@ -65,7 +65,7 @@ class UnsyncedFiles(SystemFiles):
 
 def build_host(files: SystemFiles, http: Http) -> DaemonHost:
     """Build a host with the real clock and threads, but without a daemon."""
-    seams = Seams(SystemClock(), SystemRng(), SystemIds(), files, http, ThreadLanes(), NoProcesses())
+    seams = Seams(SystemClock(), SystemRng(), SystemIds(), files, http, ThreadLanes(), NoProcesses(), lambda name: None)
     return DaemonHost(seams=seams, log=LOG, bus=EventBus(LOG), hub=RecentOutput())
 
 

@@ -272,6 +272,7 @@ class Node:
             http=self,
             threads=self.threads,
             processes=NoProcesses(),
+            make_node_lock=self.make_node_lock,
         )
         return Dependencies(
             seams=seams,
@@ -371,6 +372,9 @@ class Node:
         store = MemoryLeaseStore(self.fleet.lease, clock=self.fleet.clock, at=self.reach_election)
         capabilities = frozenset({Capability.OCCURRENCE_CLAIMS} if self.fleet.election == "claims" else ())
         return LeaseBackend(store, context, host, timing=self.fleet.timing, capabilities=capabilities)
+
+    def make_node_lock(self, name):
+        """Offer no node lock, so that a restart after a crash waits for the ttl."""
 
     def view(self):
         """Return the view of a scripted election, which ``Fleet.leader`` wins."""

@@ -29,5 +29,6 @@ def create_host() -> DaemonHost:
         http=HttpxClient(),
         threads=threads,
         processes=HostProcesses(PosixSpawner(create_scanner(threads, clock)), clock, os.environ),
+        make_node_lock=lambda name: None,
     )
     return DaemonHost(seams=seams, log=log, bus=EventBus(log), hub=RecentOutput())

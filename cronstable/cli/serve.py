@@ -7,6 +7,7 @@ import logging
 import os
 import socket
 from collections.abc import Mapping
+from functools import partial
 from typing import cast
 
 import anyio
@@ -38,6 +39,7 @@ from cronstable.system.clock import SystemClock, SystemIds, SystemRng, read_mono
 from cronstable.system.console import Console, ConsoleHandler, hold_standard_descriptors
 from cronstable.system.files import SystemFiles
 from cronstable.system.http import HttpxClient
+from cronstable.system.node_lock import NodeLockFile
 from cronstable.system.threads import ThreadLanes
 
 TEXT_LOG_FORMAT = "%(asctime)s %(levelname)s (%(name)s) %(message)s"
@@ -95,6 +97,7 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console) -> int:
             http=HttpxClient(),
             threads=threads,
             processes=HostProcesses(spawner, clock, os.environ),
+            make_node_lock=partial(NodeLockFile, os.environ.get("TMPDIR") or "/tmp"),
         ),
         plugins=plugins,
         make_election=_PluginFactories(plugins).election,

@@ -20,6 +20,7 @@ from cronstable.plugin.contract.commands import Actor, Command, CommandOutcome
 from cronstable.plugin.contract.host import FleetReport, HostSnapshot
 from cronstable.plugin.contract.system import FileSystem, Http, Ids, Processes, Rng, Threads
 from cronstable.system.event_bus import EventBus
+from cronstable.system.node_lock import NodeLock
 
 
 class Seams(Struct, frozen=True):
@@ -32,6 +33,7 @@ class Seams(Struct, frozen=True):
     http: Http
     threads: Threads
     processes: Processes
+    make_node_lock: Callable[[str], NodeLock | None]
 
 
 class DaemonAccess(Struct, frozen=True):
@@ -56,6 +58,7 @@ class DaemonHost:
         self.http = seams.http
         self.threads = seams.threads
         self.processes = seams.processes
+        self.make_node_lock = seams.make_node_lock
         self.log = log
         self._bus = bus
         self._hub = hub

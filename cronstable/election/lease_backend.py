@@ -8,8 +8,10 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, TypeAlias, assert_never
 
 import anyio
+from msgspec import structs
 
 from cronstable.election.claim_log_access import FencedClaimLog
+from cronstable.election.own_writes import OwnWrites
 from cronstable.election.quorum_loss import describe_store_failure
 from cronstable.election.reboot_marks import ClusterRebootMarks, MemoryRebootMarks
 from cronstable.election.rules import lease
@@ -71,7 +73,7 @@ class LeaseBackend:
     """An ``Election`` (and ``RebootLedger``, ``Observable``) over any ``LeaseStore``.
 
     - ``timing``: intervals and deadlines, usually ``LeaseTiming.for_ttl(ttl, context.connect_timeout)``.
-    - ``capabilities``: those in the backend's descriptor. With EXPIRES_ITSELF the host never takes over a record.
+    - ``capabilities``: those in the backend's descriptor. With EXPIRES_ITSELF no record is taken over for its age.
     - ``lease_fields``: extra entries for the ``lease`` block of GET /cluster. A callable must not do I/O or raise.
     - ``identity``: the display name written to the store. The default is the node name.
     - ``describe``: takes the identity with its token and returns the end of ``cluster: X election ready ...``.
@@ -137,6 +139,7 @@ class LeaseBackend:
         self._health = StoreHealth()
         self._rollback_watch = RollbackWatch()
         self._nonce_counts = itertools.count(1)
+        self.__own_writes = OwnWrites(context, host)
 
     # -- queries ------------------------------------------------------------------------------------------------------
 
@@ -255,6 +258,9 @@ class LeaseBackend:
             raise RuntimeError("a LeaseBackend runs once: build a new one")
         try:
             async with anyio.create_task_group() as tasks:
+                dead_writes = await self.__own_writes.inherit()
+                self._state = structs.replace(self._state, dead_writes=dead_writes)
+                tasks.start_soon(self.__own_writes.run)
                 tasks.start_soon(self._watch_deadlines)
                 await self._run_first_round()
                 task_status.started()
@@ -269,6 +275,7 @@ class LeaseBackend:
                     shutdown.cancel_scope.cancel()
             if self._state.in_flight is not None:
                 self._step(RequestFailed("there was no time left"))
+            await self.__own_writes.remove()
             await self._close_store()
 
     async def _close_store(self) -> None:
@@ -284,7 +291,7 @@ class LeaseBackend:
     async def _run_first_round(self) -> None:
         """Read the lease and acquire it if it is free, so that the first view reflects the store."""
         await self._advance()
-        if self._state.vacant is not None:
+        if self._state.vacant is not None or lease.is_holder_proven_dead(self._state):
             await self._advance()
         await self._read_marks()
         identity = str(self._state.me)
@@ -308,6 +315,8 @@ class LeaseBackend:
                     case WaitUntil():
                         wait = command
                     case Acquire() | Renew() | Observe() | Release():
+                        if isinstance(command, Acquire | Renew):
+                            self.__own_writes.record(lease.list_own_nonces(self._state, command))
                         event = await self._send_with_timeout(command)
                         self._returned_claims = self._returned_claims.record_outcome(command, event)
                         self._step(event)

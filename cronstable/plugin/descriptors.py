@@ -34,7 +34,7 @@ class Capability(StrEnum):
     FENCED = "fenced"
     """No two nodes act as leader at one instant while the store works."""
     EXPIRES_ITSELF = "expires-itself"
-    """The store removes a dead holder's lease by itself, so the host never takes over an existing record."""
+    """The store removes a dead holder's lease by itself, so the host takes over no record for its age."""
     OCCURRENCE_CLAIMS = "occurrence-claims"
     """The store implements ``ClaimLog``."""
     LARGE_CLAIM_LOG = "large-claim-log"

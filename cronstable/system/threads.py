@@ -22,12 +22,12 @@ T = TypeVar("T")
 
 WORKERS_PER_LANE = 2
 IDLE_EXIT: Seconds = 10.0
-SINGLE_WORKER_LANES: Final = frozenset({"definitions"})
-"""Lanes with one worker, for slow calls that API clients can trigger repeatedly."""
+SINGLE_WORKER_LANES: Final = frozenset({"definitions", "node-lock"})
+"""Lanes with one worker, for slow calls that API clients can trigger repeatedly, or calls that must not overlap."""
 RARELY_USED_LANES: Final = frozenset({"config"})
 """Lanes that are used once a minute. Their threads exit at once instead of waiting for more work."""
-FIXED_LANES: Final = frozenset({"config", "definitions", "web"})
-"""Lanes that never replace a thread. Their slow calls compute, so more threads would only add load."""
+FIXED_LANES: Final = frozenset({"config", "definitions", "node-lock", "web"})
+"""Lanes that never replace a thread. More threads would only add load, or let calls overlap that must not."""
 PROMPT_REPLACEMENTS = 16
 """Hung threads per lane that are replaced at once. After that, the n-th replacement waits n seconds."""
 MAX_REPLACEMENTS = 256

@@ -1,14 +1,20 @@
-"""Tests that on a local disk a dead leader is detected through its process lock, without waiting for the ttl."""
+"""Tests that a kernel lock shows a dead leader before the ttl: to all nodes on a local disk, and to its restart."""
 
 from __future__ import annotations
 
 import json
+import runpy
 import signal
 from collections.abc import Callable
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
 
 import pytest
+
+from cronstable.election.rules.lease import RESTART_MESSAGE
+from tests.live.test_kubernetes import start_stand_in
+from tests.live.test_postgres import Server
 
 pytestmark = pytest.mark.integration
 
@@ -117,3 +123,62 @@ def test_a_restarted_single_daemon_leads_before_the_ttl(
     node.send(signal.SIGTERM)
     node.wait(30)
     assert list_lock_files(tmp_path) == []
+
+
+@pytest.fixture
+def section(request, repo, tmp_path, free_ports):
+    """Provide the settings of a backend whose lease outlasts the test."""
+    backend = request.param
+    with ExitStack() as servers:
+        if backend == "filesystem":
+            keys = f"path: {tmp_path / 'shared'}, topology: shared, ttl: 900"
+        elif backend == "etcd":
+            keys = f"endpoints: ['{request.getfixturevalue('etcd').url}'], ttl: 900"
+        elif backend == "kubernetes":
+            server = start_stand_in(tmp_path, *free_ports(1))
+            servers.callback(servers.enter_context(server.process).kill)
+            keys = f"kubeconfig: {server.kubeconfig}, clientLibrary: http, leaseDurationSeconds: 900"
+        elif backend == "postgres":
+            if not Server.find():
+                pytest.skip(Server.MISSING)
+            server = servers.enter_context(closing(Server(*free_ports(1))))
+            server.start()
+            keys = f"url: 'postgresql://postgres@127.0.0.1:{server.port}/postgres', ttl: 900"
+        else:
+            start = runpy.run_path(str(repo / f"plugins/cronstable-{backend}/tests/server.py"))["Server"]
+            keys = f"url: '{servers.enter_context(start(tmp_path, free_ports, {}, durable=False)).url}', ttl: 900"
+        yield f"  backend: {backend}\n  {backend}: {{{keys}}}\n"
+
+
+BEFORE_A_RELEASE = pytest.mark.release("::test_only_the_restart_of_a_dead_leader_takes_its_lease")
+
+
+@pytest.mark.parametrize(
+    "section",
+    [
+        "postgres",
+        "etcd",
+        *(pytest.param(name, marks=BEFORE_A_RELEASE) for name in ("filesystem", "kubernetes", "redis", "consul")),
+    ],
+    indirect=True,
+)
+def test_only_the_restart_of_a_dead_leader_takes_its_lease(section, make_fleet, tmp_path, monkeypatch, waiting):
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    fleet = make_fleet(2, backend_of=lambda i: section)
+    first, twin = fleet.nodes
+    twin.config.write_text(twin.config.read_text().replace(twin.name, first.name))
+    first.start()
+    waiting(lambda: fleet.leaders() == [first], 60, "the first leader")
+    waiting(lambda: any(path.read_text() for path in tmp_path.glob("cronstable-*/*.lock")), 60, "its nonce")
+    before = fetch_fence(first)
+
+    first.freeze()
+    twin.start()
+    waiting(lambda: f"following {first.name}" in twin.log.read_text() and twin.is_ready(), 60, "a second daemon")
+    assert not twin.cluster()["is_leader"]
+
+    kill(first)
+    first.start()
+    waiting(lambda: fleet.leaders() == [first], 60, "the restarted daemon to lead")
+    assert RESTART_MESSAGE in first.log.read_text()
+    assert fetch_fence(first) > before

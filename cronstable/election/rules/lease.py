@@ -58,6 +58,7 @@ RELEASE_WITHIN: Final = 5.0
 """Maximum seconds to release the lease on shutdown. Supervisors usually kill the daemon after 10 or 30 seconds."""
 REMEMBERED_NONCES: Final = 32
 LATE_ANSWER_MESSAGE: Final = "the answer came after its deadline"
+RESTART_MESSAGE: Final = "this node's previous daemon died as leader; its lease was taken over at once"
 
 
 # -- queries ----------------------------------------------------------------------------------------------------------
@@ -91,7 +92,7 @@ def get_leader_name(state: LeaseState, boot: float) -> str | None:
         return None
     if is_leader(state, boot):
         return state.me.name
-    if state.grant is not None or state.holder is None:
+    if state.grant is not None or state.holder is None or is_holder_proven_dead(state):
         return None
     if state.is_drained and state.released is not None and state.holder == state.released.holder:
         return None  # The release has failed, so the lease still names this process.
@@ -120,8 +121,25 @@ def clamp_ttl(record: LeaseRecord, own: Seconds, floor: Seconds) -> Seconds:
     return min(max(ttl, floor), max(LONGEST_STORED_TTL, own))
 
 
+def is_holder_proven_dead(state: LeaseState) -> bool:
+    """Return True if the process that wrote the observed record has provably ended.
+
+    A fence below the highest one seen proves nothing. The store went back in time, and a later holder may be alive.
+    """
+    observed = state.observed
+    return observed is not None and observed.record.nonce in state.dead_writes and observed.record.fence == state.fence
+
+
+def list_own_nonces(state: LeaseState, request: Acquire | Renew) -> tuple[str, ...]:
+    """Return the nonces of this process that the lease can have once ``request`` is sent."""
+    earlier = (request.grant.nonce, *request.grant.tried) if isinstance(request, Renew) else state.unsettled
+    return (*earlier, request.nonce)
+
+
 def compute_takeover_time(state: LeaseState, now: Instant) -> float | None:
     """Return the boot time from which the observed record may be taken over, or None if it never may."""
+    if is_holder_proven_dead(state):
+        return now.boot
     observed = state.observed
     if observed is None or state.expires_itself:
         return None
@@ -273,6 +291,8 @@ def _handle_held(state: LeaseState, in_flight: InFlight, grant: Grant, late: boo
     if isinstance(request, Renew) and grant.fence != request.grant.fence:
         return _handle_failure(state, "the store changed the fence of a term at its renewal", now)
     notes: list[Command] = []
+    if is_holder_proven_dead(state):
+        notes.append(Note("restart", NoteLevel.INFO, RESTART_MESSAGE))
     if isinstance(request, Acquire) and state.fence is not None and grant.fence <= state.fence:
         notes.append(Note("fence", NoteLevel.ERROR, f"the fence went back from {state.fence} to {grant.fence}"))
     holding = structs.replace(

@@ -235,6 +235,7 @@ class LeaseState(Struct, frozen=True):
     me: Holder
     timing: LeaseTiming
     expires_itself: bool = False
+    dead_writes: frozenset[str] = frozenset()  # nonces of the last writes of a process that has provably ended
     phase: LeasePhase = LeasePhase.RUNNING
     grant: Grant | None = None  # the term held; it can be renewed even after `deadline`
     released: Grant | None = None  # the last term that this process tried to release
