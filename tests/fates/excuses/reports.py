@@ -126,6 +126,18 @@ def reporter_left_before_the_owner_returned(evidence, first, second):
     return not evidence.has_shared_state and first.event == "onPermanentFailure" and was_away and has_left
 
 
+def owner_never_heard_of_its_entry(evidence, first, second):
+    """Promise 4 is "at least once". The log took a retry, and the answer was lost as its node was cut off.
+
+    A leader gave the retry up. The node cannot know that on its return, so it reports the failure too.
+    """
+    life, since = second.life, first.record.finished_at
+    is_owner = life is not first.life and life.hostname == first.record.node
+    last = [each.at for each in evidence.appends if each.life is life and since <= each.at <= first.at][-1:]
+    is_unanswered = any(evidence.find_episodes(NO_LOG, at, at + 0.01, life.node) for at in last)
+    return not evidence.has_shared_state and first.event == "onPermanentFailure" and is_owner and is_unanswered
+
+
 for_lost_run = any_of(died_with_the_only_copy)
 for_lost_interruption = any_of(died_with_the_only_copy, interrupted_job_was_removed)
 for_lost_report = any_of(report_had_nowhere_to_go, reporter_was_removed)
@@ -138,4 +150,5 @@ for_repeated_report = any_of(
     rollback_restored_the_report,
     retry_ended_only_locally,
     reporter_left_before_the_owner_returned,
+    owner_never_heard_of_its_entry,
 )
