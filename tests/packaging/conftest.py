@@ -115,17 +115,18 @@ def shell(tmp_path: Path) -> Iterator[Shell]:
 
 @pytest.fixture
 def chat(free_ports):
-    """A webhook. ``subjects`` holds the first line of each message."""
+    """A webhook. ``texts`` holds each message, and ``subjects`` its first line."""
 
     class Handler(BaseHTTPRequestHandler):
         def do_POST(self):
             text = json.loads(self.rfile.read(int(self.headers["Content-Length"])))["text"]
+            server.texts.append(text)
             server.subjects.append(text.splitlines()[0])
             self.send_response(204)
             self.end_headers()
 
     with HTTPServer(("127.0.0.1", *free_ports(1)), Handler) as server:
-        server.subjects = []
+        server.texts, server.subjects = [], []
         threading.Thread(target=server.serve_forever, daemon=True).start()
         yield server
         server.shutdown()

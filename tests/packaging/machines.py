@@ -1,7 +1,7 @@
 """Follows a guide on several machines.
 
-Each machine is a directory and a port. Shell functions stand in for ``sudo``, ``useradd`` and ``systemctl``. The nodes
-share the tests' Python environment. In ``make test-install``, node-a gets its own.
+Each machine is a directory and a port. Shell functions stand in for ``sudo``, ``useradd``, ``hostname`` and
+``systemctl``. The nodes share the tests' Python environment. In ``make test-install``, node-a gets its own.
 """
 
 import os
@@ -16,10 +16,13 @@ NODES = ("node-a", "node-b", "node-c")
 STAND_INS = r"""
 sudo() { [ "$1" != -u ] || shift 2; "$@"; }
 useradd() { :; }
+hostname() { echo $NODE; }
 systemctl() {
   local unit=~/$NODE/etc/systemd/system/cronstable.service pid=~/$NODE/pid
   case $1 in
-    enable) $(sed -n 's/^ExecStart=//p' $unit) >> ~/$NODE/log 2>&1 & echo $! > $pid ;;
+    enable)
+      local variables=$(cat $(sed -n 's/^EnvironmentFile=-//p' $unit))
+      env $variables $(sed -n 's/^ExecStart=//p' $unit) >> ~/$NODE/log 2>&1 & echo $! > $pid ;;
     reload) MAINPID=$(cat $pid) bash -ec "$(sed -n 's/^ExecReload=//p' $unit)" ;;
     disable) kill $(cat $pid); wait $(cat $pid) ;;
   esac
@@ -51,7 +54,8 @@ class Reader:
         return self._shell.run(machine, f"PATH=~/{on}/usr/local/bin:$PATH", text)
 
     def install(self, node):
-        self._shell.run(f"mkdir -p ~/{node}/{{etc,usr/local/bin,opt/cronstable/bin}}", f"cd {REPO}")
+        self._shell.run(f"mkdir -p ~/{node}/{{etc/default,usr/local/bin,opt/cronstable/bin}}", f"cd {REPO}")
+        (self._home / node / "etc/default/cronstable").touch()
         if node == "node-a" and os.environ.get("CRONSTABLE_INSTALL_TESTS"):
             self.follow("Install", on=node)
         else:

@@ -103,4 +103,6 @@ def test_a_new_user_sets_up_a_cluster_and_operates_it(shell, database, chat, fre
     assert chat.subjects == [
         f"Cron job '{job}' {news}" for job in ("alert-test", "export") for news in ("is failing", "has recovered")
     ]
+    senders = [re.search(r"http://(node-.):8080/#/jobs/", text)[1] for text in chat.texts[::2]]
+    assert senders == ["node-a", leader], "an alert links to the node that sends it"
     assert not reader.unused
