@@ -100,7 +100,7 @@ def simulate_command(
     )
     if years is not None:
         if log is not None or shrink:
-            raise click.UsageError("--years does not support --log or --shrink; use them to re-run the failing month")
+            raise click.UsageError("--years does not support --log or --shrink; use them on the failing month alone")
         backends = [name for name in BACKENDS if name != NONE] if backend == EACH else [setup.backend]
         return _simulate_years(setup, years, backends, path, as_json=as_json)
     result = sim.simulate(setup)

@@ -44,10 +44,19 @@ def name_outcome(run: Row) -> str:
 
 
 def name_attempt(run: Row) -> str:
-    """Return ``retry 2`` or ``rerun`` for a run that repeats an earlier one, and "" for a first attempt."""
+    """Return ``retry 2`` or ``rerun`` for a later attempt of an occurrence, and "" for the first."""
     if not (number := run.get("attempt")):
         return ""
     return "rerun" if run.get("trigger") in ("catchup", "manual") else f"retry {number}"
+
+
+def name_run(run: Row) -> str:
+    """Like ``name_attempt``, but return ``repeat`` for a run that ``onUnfinishedClaim`` has started.
+
+    Such a run has no ``started_by``. A waiting attempt never has that field, so it cannot be told in this way.
+    """
+    is_repeat = run.get("attempt") and run.get("trigger") == "catchup" and not run.get("started_by")
+    return "repeat" if is_repeat else name_attempt(run)
 
 
 def format_waiting(waiting: Sequence[Row], now: float) -> str:

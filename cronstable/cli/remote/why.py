@@ -13,7 +13,14 @@ from msgspec import Struct, structs
 from cronstable.cli.remote.client import NodeClient, NodeError, build_job_path, to_rows
 from cronstable.cli.remote.node_options import JOB, node_options
 from cronstable.cli.remote.time_of_day import TimeArgument, choose_shown_zone, get_job_zone, parse_moment
-from cronstable.cli.remote.waiting import explain_reason, explain_skip, format_retry, name_attempt, name_outcome
+from cronstable.cli.remote.waiting import (
+    explain_reason,
+    explain_skip,
+    format_retry,
+    name_attempt,
+    name_outcome,
+    name_run,
+)
 from cronstable.cli.remote.why_history import HISTORY, add_history, add_waiting, find_latest, is_detail
 from cronstable.cli.remote.why_not_due import (
     fetch_latest_exclusion,
@@ -527,7 +534,7 @@ def _format_unanswered(answer: Decisions) -> Iterator[str]:
 
 def _format_origin(run: Row, decision: Row) -> str:
     """Return what sets a run apart from the decision under which it is listed."""
-    parts = [name_attempt(run)] if run["attempt"] else []
+    parts = [name_run(run)] if run["attempt"] else []
     if run.get("started_by"):
         parts.append(f"started by {sanitize(run['started_by'])}")
     if run.get("node", decision["node"]) != decision["node"]:

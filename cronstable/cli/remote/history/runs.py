@@ -16,7 +16,7 @@ from cronstable.cli.remote.history.period import Bound, Query, build_period_quer
 from cronstable.cli.remote.node_options import EPILOG, JOB, build_query, node_options, ran_on_option
 from cronstable.cli.remote.start_options import read_time
 from cronstable.cli.remote.time_of_day import choose_shown_zone, find_zone
-from cronstable.cli.remote.waiting import explain_end, explain_skip, name_attempt, name_outcome
+from cronstable.cli.remote.waiting import explain_end, explain_skip, name_attempt, name_outcome, name_run
 from cronstable.cli.schedule_tools import read_clock
 from cronstable.cli.terminal import (
     BUSY,
@@ -182,7 +182,7 @@ def _is_skipped_occurrence(row: Row) -> bool:
 def _build_table(
     runs: Sequence[Row], zones: Sequence[tzinfo | None], *, keeps_unknown: bool
 ) -> tuple[list[str], list[list[Cell]]]:
-    """With ``keeps_unknown``, an interrupted run has the API's word for its outcome, which scripts look for."""
+    """With ``keeps_unknown``, the words that scripts look for stay: ``unknown``, and ``rerun`` for a repeat."""
     headings = ["STARTED", "OUTCOME", "EXIT", "TOOK", "BY", "RUN", "REASON"]
     rows = [format_run(run, zone, keeps_unknown=keeps_unknown) for run, zone in zip(runs, zones, strict=True)]
     if len({str(row.get("node")) for row in runs}) > 1:
@@ -211,7 +211,7 @@ def format_run(row: Row, zone: tzinfo | None, *, keeps_unknown: bool = False) ->
     """Return the cells that every list of runs has."""
     outcome, code = str(row.get("outcome")) if keeps_unknown else name_outcome(row), row.get("exit_code")
     outcome = "missed" if is_missed(str(row.get("skip_reason"))) else outcome
-    by = name_attempt(row) or str(row.get("trigger") or "")
+    by = (name_attempt(row) if keeps_unknown else name_run(row)) or str(row.get("trigger") or "")
     if starter := _get_label(row, "started_by"):
         by = f"{by} ({starter})" if by else starter
     return [

@@ -33,10 +33,17 @@ def test_next_is_the_next_real_start(keys, text):
         ({"trigger": "catchup"}, "catchup"),
         ({"trigger": "retry", "attempt": 2}, "retry 2"),
         ({"trigger": "catchup", "attempt": 1, "started_by": "ops"}, "rerun (ops)"),
+        ({"trigger": "catchup", "attempt": 1, "started_by": "anonymous"}, "rerun"),
+        ({"trigger": "catchup", "attempt": 1}, "repeat"),
     ],
 )
-def test_a_repeat_is_called_a_retry_or_a_rerun(keys, by):
+def test_a_later_attempt_is_called_a_retry_a_rerun_or_a_repeat(keys, by):
     assert format_run({"outcome": "success", **keys}, UTC)[4].text == by
+
+
+def test_a_pipe_keeps_the_released_word_for_a_repeat():
+    row = {"outcome": "success", "trigger": "catchup", "attempt": 1}
+    assert format_run(row, UTC, keeps_unknown=True)[4].text == "rerun"
 
 
 @pytest.mark.parametrize(
