@@ -19,7 +19,7 @@ def find_steps(stage, instruction):
 
 
 def relocate(text, root):
-    return re.sub(r"/(opt|etc|usr/src)/cronstable", rf"{root}/cronstable", text)
+    return re.sub(r"/(opt|etc|usr/src|var/lib)/cronstable", rf"{root}/cronstable", text)
 
 
 def prepare_build(shell, root, arguments):
@@ -59,7 +59,8 @@ def test_the_install_steps_give_a_healthy_daemon(shell, tmp_path, free_ports, ar
 
     check = read_command("HEALTHCHECK .* CMD")
     assert run(f"{check} 2>/dev/null || echo $?") == "1\n"
-    run(*read_blocks("docs/install/container.md")["Configure"])
+    (configure,) = read_blocks("docs/install/container.md")["Configure"]
+    run(configure if "cronstable-fs" in expected else re.sub(r"state: .*\n", "", configure))
     run(f"{read_command('ENTRYPOINT')} {read_command('CMD')} &")
     run(f"{check} --wait 60; cronstable run hello --wait")
 
