@@ -191,21 +191,23 @@ class StateStoreContract(AsyncContractKit, suite=True):
         store = await open_store(harness)
         assert list(await read_page(store, "s")) == []
         await store.append("s/t", b"other")
-        large = [bytes([number]) * 2**20 for number in range(21 if isinstance(store, HasPages) else 0)]
+        large = [b"%04d" % number * 2**18 for number in range(21 if isinstance(store, HasPages) else 0)]
         names = [await store.append("s", data) for data in (b"trimmed", b"", *large, *[b"x"] * 19)]
         await store.trim("s", len(names) - 1)
         for name in names[-19:-2]:
             await store.put_aside("s", name)
         found, before = list[StoredRecord](), None
         while page := await read_page(store, "s", before):
-            assert sum(map(len, data_of(page))) <= 20 * 2**20, "a page is too large"
-            assert before is None or page[-1].name < before, "a page repeats a record"
+            size, last = sum(map(len, data_of(page))), page[-1].name
+            assert size <= 20 * 2**20, "a page is too large"
+            assert before is None or last < before, "a page repeats a record"
             found[:0], before = page, page[0].name
         assert [record.name for record in found] == names[1:-19] + names[-2:]
         is_intact = data_of(found) == [b"", *large, b"x", b"x"]
         assert is_intact, "a page has other data than was appended"
         if isinstance(store, HasPages):
-            assert (await store.read_before("s", names[-3]))[-1].name == names[-20]
+            last = (await store.read_before("s", names[-3]))[-1].name
+            assert last == names[-20], "a page must also begin at a deleted record"
 
     async def test_a_limit_keeps_the_newest_and_after_leaves_out_what_was_seen(self, harness: StateHarness) -> None:
         """``limit`` selects the newest records, and ``after`` selects those with a higher name."""

@@ -30,6 +30,7 @@ from cronstable.engine.missed.rules import missed
 from cronstable.engine.recovery import old_streams
 from cronstable.engine.retry.rules import records as retry_records
 from cronstable.engine.state.rules import counters, records, retention, slots
+from tests.state_items import read_backup, write_backup
 
 DATA = Path(__file__).with_name("data")
 HOLE = "<hole>"
@@ -193,15 +194,12 @@ def test_damage_gives_a_value_or_the_documented_error(name):
 
 @pytest.mark.parametrize("number", range(3), ids=["header", "item", "trailer"])
 def test_a_damaged_backup_is_refused_or_intact(number, tmp_path):
-    path, item = tmp_path / "backup", archive.Item("stream", "runs/a", (b"{}", b"\xff"))
-    writer = archive.Writer(str(path))
-    writer.open()
-    writer.put(item)
-    writer.finish()
+    path, contents = tmp_path / "backup", {("stream", "runs/a"): [b"{}", b"\xff"]}
+    write_backup(path, contents)
     lines = path.read_bytes().splitlines()
     for data in damage(lines[number]):
         path.unlink()
         path.write_bytes(b"\n".join([*lines[:number], data, *lines[number + 1 :], b""]))
         with suppress(archive.BadArchive):
             archive.scan(str(path))
-            assert list(archive.read(str(path))) == [item]
+            assert read_backup(path) == contents

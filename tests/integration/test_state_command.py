@@ -15,11 +15,11 @@ import pytest
 from click.testing import CliRunner, Result
 
 from cronstable.api import ConfiguredStore, Held, Holder, StateStore
-from cronstable.cli.state import archive
 from cronstable.cli.state import commands as command
-from cronstable.cli.state.copy import find_missing
+from cronstable.cli.state.copy import Prefix
 from cronstable.engine.state.rules.records import encode
 from cronstable.engine.state.rules.retention import MANIFEST_INTERVAL, Manifest
+from tests.state_items import make_item, read_backup, write_backup
 
 T = TypeVar("T")
 pytestmark = pytest.mark.integration
@@ -215,9 +215,10 @@ def test_an_interrupted_backup_resumes_and_drops_deleted_items(
     file = tmp_path / "b.jsonl"
     assert run("backup", "-c", place.config, file).exit_code == 0
     lines = file.read_bytes().splitlines(keepends=True)
+    write_backup(tmp_path / "extra", {("stream", "runs/dropped"): [b"x"]})
+    extra = (tmp_path / "extra").read_bytes().splitlines(keepends=True)[1]
     for cut in range(0, len(lines), 3):
         partial = Path(f"{file}.partial")
-        extra = archive.Item("stream", "runs/dropped", (b"x",)).encode()
         partial.write_bytes(b"".join([*lines[:1], extra, *lines[1:cut]])[:-3] if cut else b"")
         file.unlink()
         assert run("backup", "-c", place.config, file).exit_code == 0
@@ -259,13 +260,10 @@ def test_a_damaged_or_unfinished_archive_is_refused_before_anything_is_written(
 
 def test_a_backup_keeps_binary_data_and_surrogates_and_ignores_unknown_keys(tmp_path: Path) -> None:
     file = tmp_path / "b.jsonl"
-    item = archive.Item("stream", "runs/\udcff", (b"\xff\x00", b"", "ä".encode()))
-    writer = archive.Writer(str(file))
-    writer.open()
-    writer.put(item)
-    writer.finish()
+    contents = {("stream", "runs/\udcff"): [b"\xff\x00", b"", "ä".encode()]}
+    write_backup(file, contents)
     file.write_bytes(file.read_bytes().replace(b'{"stream":', b'{"future": 1, "stream":'))
-    assert list(archive.read(str(file))) == [item]
+    assert read_backup(file) == contents
 
 
 def test_restore_into_a_nonempty_store_needs_force(
@@ -321,5 +319,6 @@ def test_migrate_resumes_and_keeps_conflicting_items(place: StoreDirectory, othe
     ],
 )
 def test_missing_records_are_found_only_after_a_prefix(source: str, target: str, rest: str | None) -> None:
-    found = find_missing([c.encode() for c in source], [c.encode() for c in target])
-    assert (None if found is None else b"".join(found).decode()) == rest
+    prefix = anyio.run(Prefix.read, make_item("stream", "s", [c.encode() for c in target]))
+    missing = "".join(c for c in source if not prefix.take(c.encode()))
+    assert (missing if prefix.is_matched() else None) == rest

@@ -10,17 +10,19 @@ import base64
 import hashlib
 import json
 import os
-from collections.abc import Iterator, Mapping, Sequence
-from typing import BinaryIO, Final, TypeAlias
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from itertools import chain, islice
+from typing import BinaryIO, Final
 
 from msgspec import Struct, ValidationError, convert, field
 
+from cronstable.cli.state.items import Checksum, Item, Key
+from cronstable.cli.state.json_line import JsonLine
 from cronstable.model.job import Json
 
-HEADER: Final[Mapping[str, Json]] = {"cronstable": "state-backup", "version": 1}
-
-Key: TypeAlias = tuple[str, str]
-"""The identity of an item, as its kind (``stream`` or ``document``) and its name."""
+HEADER: Final = b'{"cronstable": "state-backup", "version": 1}\n'
 
 
 class BadArchive(Exception):
@@ -34,45 +36,32 @@ class _Binary(Struct):
 
 
 class _Line(Struct):
-    """A line after the header, which is a stream, a document or the trailer. Unknown keys are ignored."""
+    """A line after the header, which is a stream, a document or the trailer. Unknown keys are ignored.
+
+    ``data`` only tells whether the line has records. They are read one by one.
+    """
 
     stream: str | None = None
     document: str | None = None
-    data: list[str | _Binary] | None = None
+    data: list[object] | None = None
     sha256: str = ""
     end: bool = False
 
-
-class Item(Struct, frozen=True):
-    """A stream with its records, oldest first, or a document with its content. Empty ``data`` marks a deletion."""
-
-    kind: str
-    name: str
-    data: tuple[bytes, ...]
-
     @property
-    def key(self) -> Key:
-        return (self.kind, self.name)
-
-    def digest(self) -> str:
-        """Return the SHA-256 of the kind, name and data."""
-        checksum = hashlib.sha256(f"{self.kind}\0{self.name}\0".encode("utf-8", "surrogatepass"))
-        for data in self.data:
-            checksum.update(b"%d\n" % len(data))
-            checksum.update(data)
-        return checksum.hexdigest()
-
-    def encode(self) -> bytes:
-        """Return the item as a line of the backup file."""
-        return _encode_line(
-            {self.kind: self.name, "data": [_encode_data(data) for data in self.data], "sha256": self.digest()}
-        )
+    def key(self) -> Key | None:
+        if self.stream is not None:
+            return ("stream", self.stream)
+        return None if self.document is None else ("document", self.document)
 
 
 class BackupDigests(Struct):
-    """The digests of a backup's items. ``size`` counts its intact bytes. ``complete`` means it has a trailer."""
+    """The digests of a backup's items, and the offsets of their lines.
+
+    ``size`` counts the backup's intact bytes. ``complete`` means it has a trailer.
+    """
 
     digests: dict[Key, str] = field(default_factory=dict)
+    offsets: dict[Key, int] = field(default_factory=dict)
     size: int = 0
     complete: bool = False
 
@@ -83,65 +72,67 @@ class BackupDigests(Struct):
             checksum.update(f"{kind}\0{name}\0{digest}\n".encode("utf-8", "surrogatepass"))
         return checksum.hexdigest()
 
-    def put(self, item: Item) -> None:
-        """Record the item's digest, or remove it if the item marks a deletion."""
-        if item.data:
-            self.digests[item.key] = item.digest()
-        else:
-            self.digests.pop(item.key, None)
+    def put(self, key: Key, checksum: Checksum, offset: int) -> None:
+        """Record an item's line. A line without records marks a deletion."""
+        if checksum.count:
+            self.digests[key], self.offsets[key] = checksum.digest(), offset
+        elif key in self.digests:
+            del self.digests[key], self.offsets[key]
 
 
 def scan(path: str) -> BackupDigests:
     """Read a partial backup up to its first damaged line. Raise ``BadArchive`` if the header is wrong."""
     contents = BackupDigests()
     with open(path, "rb") as file:
-        first = file.readline()
+        first = file.readline(len(HEADER))
         if not first:
             return contents
-        if first != _encode_line(HEADER):
+        if first != HEADER:
             raise BadArchive("the header is not that of a supported backup version")
-        contents.size = len(first)
-        for line in file:
-            try:
-                decoded = _decode_line(line)
-            except BadArchive:
-                break
-            if decoded is not None:
-                contents.put(decoded)
-                contents.size += len(line)
+        contents.size = file.tell()
+        with suppress(BadArchive):
+            while file.peek(1) and _check_line(file, contents) is None:
+                contents.size = file.tell()
     return contents
 
 
-def read(path: str) -> Iterator[Item]:
-    """Verify a backup and yield the final version of each item. Raises ``BadArchive``."""
+def read(path: str) -> list[Item]:
+    """Verify a backup and return the final version of each item. Raises ``BadArchive``, and so may the items."""
     contents = verify(path)
-    with open(path, "rb") as file:
-        file.readline()
-        for line in file:
-            item = _decode_line(line)
-            if item is not None and item.data and contents.digests.get(item.key) == item.digest():
-                yield item
+    return [
+        Item(*key, partial(_read_item, path, at, key, contents.digests[key])) for key, at in contents.offsets.items()
+    ]
+
+
+async def _read_item(path: str, offset: int, key: Key, digest: str) -> AsyncIterator[bytes]:
+    checksum = Checksum(key)
+    with open(path, "rb") as file:  # noqa: ASYNC230 - the command has nothing else to do meanwhile
+        file.seek(offset)
+        for data in _decode_records(JsonLine(file)):
+            checksum.add(data)
+            yield data
+    if checksum.digest() != digest:
+        raise BadArchive(f"{path} has changed since it was verified")
 
 
 def verify(path: str) -> BackupDigests:
     """Read a whole backup and return its digests. Raise ``BadArchive`` if it is damaged or incomplete."""
     contents = BackupDigests()
     with open(path, "rb") as file:
-        if file.readline() != _encode_line(HEADER):
+        if file.readline(len(HEADER)) != HEADER:
             raise BadArchive("line 1: the header is not that of a supported backup version")
-        for number, line in enumerate(file, 2):
+        number = 1
+        while file.peek(1):
+            number += 1
             if contents.complete:
                 raise BadArchive(f"line {number}: unexpected data after the end marker")
             try:
-                item = _decode_line(line)
+                trailer = _check_line(file, contents)
             except BadArchive as error:
                 raise BadArchive(f"line {number}: {error}") from None
-            if item is not None:
-                contents.put(item)
-            elif json.loads(line) != _build_trailer(contents):
+            contents.complete = trailer is not None
+            if contents.complete and trailer != _build_trailer(contents):
                 raise BadArchive(f"line {number}: the end marker does not match the contents")
-            else:
-                contents.complete = True
     if not contents.complete:
         raise BadArchive("the end is missing: the backup was interrupted; run it again to resume")
     return contents
@@ -164,20 +155,29 @@ class Writer:
         file.truncate(self.contents.size)
         file.seek(self.contents.size)
         if not self.contents.size:
-            file.write(_encode_line(HEADER))
+            file.write(HEADER)
 
-    def put(self, item: Item) -> None:
+    async def put(self, item: Item) -> None:
         """Write an item, unless the backup already has it unchanged."""
         assert self._file is not None, "call open() first"
-        if self.contents.digests.get(item.key) == (item.digest() if item.data else None):
+        file, offset, checksum = self._file, self._file.tell(), Checksum(item.key)
+        file.write(f'{{"{item.kind}": {json.dumps(item.name)}, "data": ['.encode())
+        async for data in item.read():
+            file.write(b", " * bool(checksum.count) + json.dumps(_encode_data(data)).encode())
+            checksum.add(data)
+        if self.contents.digests.get(item.key) == (checksum.digest() if checksum.count else None):
+            file.truncate(file.seek(offset))
             return
-        self._file.write(item.encode())
-        self.contents.put(item)
+        file.write(f'], "sha256": "{checksum.digest()}"}}\n'.encode())
+        self.contents.put(item.key, checksum, offset)
 
     def drop_others(self, keys: Sequence[Key]) -> None:
         """Mark all items outside ``keys`` as deleted. They are left over from an interrupted backup."""
-        for kind, name in set(self.contents.digests) - set(keys):
-            self.put(Item(kind, name, ()))
+        assert self._file is not None, "call open() first"
+        for key in set(self.contents.digests) - set(keys):
+            (kind, name), checksum = key, Checksum(key)
+            self.contents.put(key, checksum, self._file.tell())
+            self._file.write(_encode_line({kind: name, "data": [], "sha256": checksum.digest()}))
 
     def finish(self) -> BackupDigests:
         """Write the trailer, then sync, verify and rename the file. Raises ``BadArchive`` or ``OSError``."""
@@ -214,27 +214,52 @@ def _build_trailer(contents: BackupDigests) -> Mapping[str, Json]:
     }
 
 
-def _decode_line(line: bytes) -> Item | None:
-    """Decode and verify one line. Return None for the trailer."""
-    if not line.endswith(b"\n"):
-        raise BadArchive("it was cut off")
+def _check_line(file: BinaryIO, contents: BackupDigests) -> Mapping[str, object] | None:
+    """Verify the next line and add its item to ``contents``. If it is the trailer, return its fields."""
+    offset, line = file.tell(), JsonLine(file)
+    records = _decode_records(line)
+    first = list(islice(records, 1))
+    key = _convert_fields(line).key
+    checksum = _compute_checksum(key, chain(first, records))
+    entry = _convert_fields(line)
+    if entry.end:
+        return line.fields
+    if entry.key is None or entry.data is None:
+        raise BadArchive("neither a stream nor a document")
+    if entry.key != key:
+        # The name follows the records, and the checksum begins with it.
+        file.seek(offset)
+        checksum = _compute_checksum(entry.key, _decode_records(JsonLine(file)))
+    if checksum.digest() != entry.sha256:
+        raise BadArchive(f"the {entry.key[0]} {entry.key[1]!r} does not match its checksum")
+    contents.put(entry.key, checksum, offset)
+    return None
+
+
+def _compute_checksum(key: Key | None, records: Iterable[bytes]) -> Checksum:
+    checksum = Checksum(key or ("", ""))
+    for data in records:
+        checksum.add(data)
+    return checksum
+
+
+def _convert_fields(line: JsonLine) -> _Line:
     try:
-        # Names may contain lone surrogates, which json accepts and msgspec's JSON parser rejects.
-        entry = convert(json.loads(line), _Line)
+        return convert(line.fields, _Line)
+    except ValueError as error:
+        raise BadArchive(f"invalid entry: {error}") from None
+
+
+def _decode_records(line: JsonLine) -> Iterator[bytes]:
+    try:
+        for value in line.parse("data"):
+            yield value.encode("utf-8", "surrogatepass") if isinstance(value, str) else convert(value, _Binary).base64
+    except EOFError:
+        raise BadArchive("it was cut off") from None
     except ValidationError as error:
         raise BadArchive(f"invalid entry: {error}") from None
-    except (ValueError, RecursionError):
+    except ValueError:
         raise BadArchive("invalid JSON") from None
-    if entry.end:
-        return None
-    kind, name = ("document", entry.document) if entry.stream is None else ("stream", entry.stream)
-    if name is None or entry.data is None:
-        raise BadArchive("neither a stream nor a document")
-    data = (value.encode("utf-8", "surrogatepass") if isinstance(value, str) else value.base64 for value in entry.data)
-    item = Item(kind, name, tuple(data))
-    if item.digest() != entry.sha256:
-        raise BadArchive(f"the {kind} {name!r} does not match its checksum")
-    return item
 
 
 def _encode_data(data: bytes) -> Json:

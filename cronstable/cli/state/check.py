@@ -6,6 +6,7 @@ import json
 from collections.abc import AsyncIterator
 from typing import Final
 
+from cronstable.cli.state.items import read_records
 from cronstable.engine.state.rules.records import SCHEMA_VERSION, decode
 from cronstable.model.lease import Seen, Vacant
 from cronstable.plugin.contract.state_store import Damage, Inspectable, StateStore
@@ -30,7 +31,7 @@ async def find_damage(store: StateStore, *, repair: bool) -> AsyncIterator[Damag
 
 async def _check_stream(store: StateStore, name: str, repair: bool) -> AsyncIterator[Damage]:
     highest = 0
-    for record in await store.read(name):
+    async for record in read_records(store, name):
         data = decode(record.data)
         if data is None:
             if repair:

@@ -6,7 +6,7 @@ import json
 import logging
 import os
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
 from typing import Final, TypeAlias
@@ -19,7 +19,8 @@ from cronstable.cli.registry import DEFAULT_CONFIG
 from cronstable.cli.state import archive
 from cronstable.cli.state import copy as copying
 from cronstable.cli.state.check import find_damage
-from cronstable.cli.state.repeats import list_repeated_jobs
+from cronstable.cli.state.items import list_items
+from cronstable.cli.state.repeats import find_newest_times, list_repeated_jobs
 from cronstable.configured_store import ConfiguredStore
 from cronstable.engine.state.garbage_collection import Deleted, GarbageScan
 from cronstable.engine.state.rules.retention import Retention, find_former_nodes
@@ -171,13 +172,12 @@ def backup_command(config: str, file: str, force: bool, as_json: bool) -> None:
         writer = archive.Writer(file)
         try:
             writer.open()
-            keys = []
-            with _show_progress("backing up", await _count_items(store)) as advance:
-                async for item in copying.read_items(store):
-                    keys.append(item.key)
-                    writer.put(item)
+            items = await list_items(store)
+            with _show_progress("backing up", len(items)) as advance:
+                for item in items:
+                    await writer.put(item)
                     advance()
-            writer.drop_others(keys)
+            writer.drop_others([item.key for item in items])
             contents = writer.finish()
         finally:
             writer.close()
@@ -205,7 +205,7 @@ def restore_command(config: str, file: str, force: bool, as_json: bool) -> None:
 
     async def work(store: StateStore, info: StoreInfo, configured: ConfiguredStore) -> None:
         try:
-            items = list(archive.read(file))
+            items = archive.read(file)
         except archive.BadArchive as error:
             raise click.ClickException(f"{file}: {error}") from None
         if not force:
@@ -216,17 +216,17 @@ def restore_command(config: str, file: str, force: bool, as_json: bool) -> None:
                 )
         copied = copying.CopyResult()
         with _show_progress("restoring", 2 * len(items)) as advance:
-            await copying.copy_all(copying.iterate_async(items), store, copied, advance, replace=force)
+            await copying.copy_all(items, store, copied, advance, replace=force)
             mismatches = await copying.verify(copied, store, advance)
-        _warn_of_repeats(config, items)
+        _warn_of_repeats(config, await find_newest_times(items))
         _report_copy(copied, mismatches, as_json)
 
     _run_on_store(config, work)
 
 
-def _warn_of_repeats(path: str, items: Sequence[archive.Item]) -> None:
+def _warn_of_repeats(path: str, newest: Mapping[str, float]) -> None:
     loaded = load_once(path, offline=True).config
-    names = None if loaded is None else list_repeated_jobs(items, loaded.jobs, SystemClock().now().wall)
+    names = None if loaded is None else list_repeated_jobs(newest, loaded.jobs, SystemClock().now().wall)
     if names is None or names:
         jobs = "any job with `onMissed`" if names is None else _format_names(names)
         click.echo(
@@ -253,10 +253,9 @@ def migrate_command(config: str, target: str, as_json: bool) -> None:
         async with _load_store(target).open(_log) as (store, where):
             if (where.backend, where.location) == (info.backend, info.location):
                 raise click.ClickException(f"both configurations name the store at {info.location}")
-            copied = copying.CopyResult()
-            with _show_progress("copying", 2 * await _count_items(source)) as advance:
-                found = copying.read_items(source)
-                await copying.copy_all(found, store, copied, advance, replace=False)
+            items, copied = await list_items(source), copying.CopyResult()
+            with _show_progress("copying", 2 * len(items)) as advance:
+                await copying.copy_all(items, store, copied, advance, replace=False)
                 mismatches = await copying.verify(copied, store, advance)
             _report_copy(copied, mismatches, as_json)
 
@@ -288,10 +287,6 @@ def _report_copy(copied: copying.CopyResult, mismatches: list[str], as_json: boo
 
 def _format_names(names: list[str]) -> str:
     return ", ".join(names[:10]) + (f" and {len(names) - 10} more" if len(names) > 10 else "")
-
-
-async def _count_items(store: StateStore) -> int:
-    return len(await store.streams()) + len(await store.documents())
 
 
 def _load_store(path: str) -> ConfiguredStore:

@@ -2,20 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping
 
-from cronstable.cli.state.archive import Item
+from cronstable.cli.state.items import Item
 from cronstable.engine.state.rules.records import decode, make_stream_name
 from cronstable.engine.state.rules.retention import find_latest_time
 from cronstable.model.job import Job, OnMissed
 
 
-def list_repeated_jobs(items: Sequence[Item], jobs: Iterable[Job], now: float) -> list[str]:
+def list_repeated_jobs(newest: Mapping[str, float], jobs: Iterable[Job], now: float) -> list[str]:
     """Return the jobs with ``onMissed`` that have been due since the backup's last record of them.
 
-    A job without a row in the backup is measured from the backup's newest record.
+    ``newest`` comes from ``find_newest_times``. A job without a row is measured from the backup's newest record.
     """
-    newest = {item.name: at for item in items if item.kind == "stream" and (at := _find_time(item)) is not None}
     if not newest:
         return []
     end, names = max(newest.values()), []
@@ -26,6 +25,13 @@ def list_repeated_jobs(items: Sequence[Item], jobs: Iterable[Job], now: float) -
     return names
 
 
-def _find_time(item: Item) -> float | None:
-    record = decode(item.data[-1]) if item.data else None
-    return None if record is None else find_latest_time(record)
+async def find_newest_times(items: Iterable[Item]) -> dict[str, float]:
+    """Return the time of each stream's last record, by the name of the stream."""
+    newest = {}
+    for item in (item for item in items if item.kind == "stream"):
+        last = b""
+        async for data in item.read():
+            last = data
+        if (record := decode(last)) is not None and (at := find_latest_time(record)) is not None:
+            newest[item.name] = at
+    return newest

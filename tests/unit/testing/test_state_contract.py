@@ -478,13 +478,13 @@ def test_the_contract_catches(bug: str) -> None:
 )
 @pytest.mark.anyio
 async def test_the_contract_checks_pages(select, is_right):
-    class Paged(FaultyStateStore):
+    class Paged(MemoryStateStore):
         async def read_before(self, stream, before=None):
-            return select(await self.read(stream), before or "~")
+            return select(await super().read(stream), before or "~")
 
     class Harness(StateHarness):
         def store(self):
-            return Paged(super().store(), {}, self.clock)
+            return Paged(self.clock, self.contents)
 
     with nullcontext() if is_right else pytest.raises(AssertionError):
         await StateStoreContract().test_pages_are_bounded_and_hold_each_record_once(Harness())
