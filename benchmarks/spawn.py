@@ -37,13 +37,15 @@ Figures = dict[str, float | int]
 class LineCounter:
     """An output sink that only counts lines."""
 
+    is_stored = False
+
     def __init__(self) -> None:
         self.lines = 0
 
     def write(self, batch: LineBatch) -> None:
         self.lines += len(batch.texts)
 
-    async def ready(self) -> None:
+    async def ready(self, run_id: str) -> None:
         return None
 
 

@@ -115,6 +115,7 @@ class OptionsBuilder(Struct):
             backend = self.plugins.runners[name].descriptor
             fields.setdefault("capture_stdout", backend.capture_stdout)
             merged = {**merged, name: _drop_defaults(backend.schema, merged[name])}
+        fields["is_stdout_implied"] = "captureStdout" not in merged and not fields.get("capture_stdout")
         if "concurrencyPolicy" in merged:
             fields["concurrency_policy"] = ConcurrencyPolicy(str(merged["concurrencyPolicy"]))
         if "clusterPolicy" in merged:

@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec import Struct, field
 
-from cronstable.config import backends
+from cronstable.config import backends, log_stores
 from cronstable.config.backends import Selection
 from cronstable.config.calendars import SECTION as CALENDARS
 from cronstable.config.calendars import Calendars
@@ -123,6 +123,7 @@ class _Loader(Struct):
     def finish(self, path: str) -> LoadResult:
         """Run the checks that span all files and return the result."""
         self.job_set.apply_calendars()
+        self._apply_log_store()
         self.job_set.check_pinned(self.hostname if self.cluster is None else self.cluster.node_name)
         # A job that takes the times of its parents has no schedule yet, and so gets no advisory about its zone.
         check_host_zone(self.job_set, self._list_enabled_yaml_jobs(), self.environ)
@@ -157,6 +158,14 @@ class _Loader(Struct):
             empty_files=self._empty_files,
         )
         return LoadResult(config, findings, watched)
+
+    def _apply_log_store(self) -> None:
+        sections = [each.descriptor.section for each in log_stores.list_log_stores(self.plugins, self.settings)]
+        for section in sections[1:]:
+            problem = Problem((section,), f"`{sections[0]}` is a log store too", hint="keep only one of the two")
+            self.job_set.report_once(Layer(self._section_documents[section], ()), problem)
+        for job in log_stores.capture_stdout(self.job_set.jobs) if sections else ():
+            self.job_set.replace(job)
 
     def _list_enabled_yaml_jobs(self) -> list[Job]:
         return [job for job in self.job_set.jobs if job.options.enabled and not job.options.from_crontab]

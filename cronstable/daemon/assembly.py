@@ -76,6 +76,7 @@ def list_observers(parts: Components) -> list[RunObserver]:
         parts.unstored_runs,
         parts.outbox,
         parts.archive,
+        parts.log_stores,
         parts.run_lists,
         parts.slots,
         parts.lost_runs,
@@ -246,4 +247,5 @@ def _list_flush_steps(parts: Components) -> list[Step]:
         parts.lost_work.finish,
         parts.run_sharing.finish,
         parts.state_client.finish,
+        parts.log_stores.finish,
     ]

@@ -93,6 +93,7 @@ class Daemon:
                 services.start_soon(self._deps.supervisor.run, self._describe)
             # The observers come first, because a service loop may find an interrupted run.
             await self._parts.plugin_observers.start()
+            await self._parts.log_stores.reconcile()
             async with self._parts.run_tasks as runs:
                 # The runs' task group must be open first, because a service loop may adopt a run at once.
                 for loop in self._phases.service_loops:
@@ -268,6 +269,7 @@ class Daemon:
         self._state.configure(config.state)
         for advisory in format_advisories(result.findings):
             self._log.warning("%s", advisory)
+        await self._parts.log_stores.reconcile()
         await self._reconcile_cluster(config)
         self._load_jobs()
         await self._services.reconcile(config.settings)
@@ -287,10 +289,11 @@ class Daemon:
         self._parts.event_bus.emit(Reloaded(health.ok, health.error, self._current.config.job_set_id, health.at))
 
     async def _retry_failed_starts(self) -> None:
-        """Try again to start an election or service that failed to start."""
+        """Try again to start an election, a service or a log store that failed to start."""
         before = self._cluster.postponed
         await self._reconcile_cluster(self._current.config)
         await self._services.reconcile(self._current.config.settings)
+        await self._parts.log_stores.reconcile()
         if before is not None and self._cluster.postponed is None:
             self._emit_reloaded()
 

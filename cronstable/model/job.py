@@ -85,6 +85,7 @@ class JobOptions:
     ``overridden``: the built-in keys whose names an installed plugin owns. Their values in ``raw`` are that plugin's.
     ``rule_keys``: the settings of the job's admission rules, for the job-set ID and the job's definition.
     ``secret_files``: the name and the file of each variable that comes ``fromFile``. ``environment`` has the others.
+    ``is_stdout_implied``: the job has no ``captureStdout``, so ``capture_stdout`` is true only with a log store.
 
     The properties read ``raw``. They return the key's default if it is missing there or overridden.
     """
@@ -114,6 +115,7 @@ class JobOptions:
     overridden: frozenset[str] = frozenset()
     rule_keys: Mapping[str, Json] = field(default_factory=lambda: _NO_KEYS)
     secret_files: tuple[tuple[str, str], ...] = ()
+    is_stdout_implied: bool = field(default=False, compare=False, repr=False)
 
     @property
     def archive_output(self) -> bool:

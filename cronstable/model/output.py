@@ -28,6 +28,25 @@ def needs_raw_output(options: JobOptions) -> bool:
     return is_asked or (options.archive_output and not options.redact_archived_secrets)
 
 
+def asks_for_stdout(options: JobOptions) -> bool:
+    """Return True if the job would capture stdout without a log store too. ``failsWhen`` and its hash go by this."""
+    return not options.is_stdout_implied and options.capture_stdout
+
+
+def explain_missing_output(options: JobOptions, *, is_empty: bool) -> str | None:
+    """Name the keys that keep output out of a job's records, or return None. ``is_empty``: a record has no lines."""
+    reasons = []
+    if not options.capture_stdout and options.from_crontab:
+        reasons.append("stdout is not kept (captureStdout); add CRONSTABLE_CAPTURE_STDOUT=1 at the end of the crontab")
+    elif not options.capture_stdout:
+        reasons.append("stdout is not kept; set `captureStdout: true`")
+    if not options.capture_stderr:
+        reasons.append("stderr is not kept; set `captureStderr: true`")
+    if is_empty and not options.save_limit and (options.capture_stdout or options.capture_stderr):
+        reasons.append("no lines are saved with `saveLimit: 0`; raise it")
+    return ". ".join(reasons) or None
+
+
 def choose_output(record: RunRecord, *, is_masked: bool) -> RunRecord:
     """Return the record with only its masked or its unmasked output."""
     if not record.raw_output:

@@ -45,6 +45,10 @@ def _captures_nothing(job: Job) -> bool:
     return not (job.options.capture_stdout or job.options.capture_stderr)
 
 
+def _captures_only_for_logs(options: JobOptions) -> bool:
+    return options.capture_stdout and options.is_stdout_implied
+
+
 def _has_capped_delay(job: Job) -> bool:
     retry = {**RETRY_DEFAULTS, **(_get(job.options, "onFailure", "retry") or {})}
     return bool(retry["maximumRetries"] and retry["initialDelay"] > retry["maximumDelay"])
@@ -71,6 +75,12 @@ _CHECKS: Final = (
         "failsWhen.producesStdout",
         lambda job: job.options.fails_when.produces_stdout and not job.options.capture_stdout,
         "while stdout is not captured",
+        "set `captureStdout: true`",
+    ),
+    _Check(
+        "failsWhen.producesStdout",
+        lambda job: job.options.fails_when.produces_stdout and _captures_only_for_logs(job.options),
+        "on stdout that only the log store asks for",
         "set `captureStdout: true`",
     ),
     _Check(

@@ -18,6 +18,7 @@ from cronstable.engine.gate.pauses import Pauses
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.deferred_ends import DeferredEnds
 from cronstable.engine.journal.journal import Journal
+from cronstable.engine.journal.log_stores import LogStores
 from cronstable.engine.journal.observer import Observers
 from cronstable.engine.journal.recent_output import RecentOutput
 from cronstable.engine.journal.recent_runs import RecentRuns
@@ -67,6 +68,14 @@ def build_base(parts: Components, config: Config, deps: Dependencies) -> None:
     parts.observers = Observers(parts.log)
     parts.deferred_ends = DeferredEnds(parts.clock)
     parts.active_runs = ActiveRuns(parts.observers, parts.deferred_ends)
+    parts.log_stores = LogStores(
+        tasks=parts.tasks,
+        plugins=deps.plugins,
+        current=parts.current,
+        active=parts.active_runs,
+        output=parts.recent_output,
+        host=parts.daemon_host,
+    )
     parts.recent_runs = RecentRuns(parts.clock, parts.current)
     parts.metrics_collector = MetricsCollector(current=parts.current, recent=parts.recent_runs, clock=parts.clock)
     parts.local_claims = LocalClaims(

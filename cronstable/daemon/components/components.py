@@ -38,6 +38,7 @@ from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.deferred_ends import DeferredEnds
 from cronstable.engine.journal.events import RunEvents
 from cronstable.engine.journal.journal import Journal
+from cronstable.engine.journal.log_stores import LogStores
 from cronstable.engine.journal.observer import Observers
 from cronstable.engine.journal.recent_output import RecentOutput
 from cronstable.engine.journal.recent_runs import RecentRuns
@@ -169,6 +170,7 @@ class Components:
     observers: Observers
     deferred_ends: DeferredEnds
     active_runs: ActiveRuns
+    log_stores: LogStores
     recent_runs: RecentRuns
     metrics_collector: MetricsCollector
     local_claims: LocalClaims

@@ -136,7 +136,7 @@ def build_launcher(parts: Components, deps: Dependencies) -> None:
     parts.lease_guard = LeaseGuard(
         gate=parts.gate, cluster=parts.cluster_manager, active=parts.active_runs, clock=parts.clock, log=parts.log
     )
-    parts.output_sink = OutputSink(deps.stdout, parts.recent_output, parts.clock, deps.render_output)
+    parts.output_sink = OutputSink(deps.stdout, parts.recent_output, parts.log_stores, parts.clock, deps.render_output)
     parts.secrets = Secrets(
         list_sources=parts.current.list_secret_sources,
         environ=deps.environ,

@@ -11,6 +11,7 @@ from cronstable.model.runs import Line, RunKey
 
 SAVED_CHARACTERS = 1 << 20
 """The most characters saved per stream of a run."""
+OVERLONG = b"[.... a line longer than maxLineLength was discarded ...]\n"
 
 
 class LineBatch(Struct, frozen=True):
@@ -43,11 +44,15 @@ class LineBatch(Struct, frozen=True):
 class LineSink(Protocol):
     """The receiver of a run's output lines."""
 
+    @property
+    def is_stored(self) -> bool:
+        """True if the lines go to a log store."""
+
     def write(self, batch: LineBatch) -> None:
         """Accept a batch without blocking or raising."""
 
-    async def ready(self) -> None:
-        """Wait until the sink can accept more. The run's pipe is not read meanwhile."""
+    async def ready(self, run_id: str) -> None:
+        """Wait until the sink can accept more of a run. The run's pipe is not read meanwhile."""
 
 
 def format_prefix(template: str, job_name: str, stream_name: str) -> str:
@@ -119,9 +124,13 @@ class StreamCapture:
 
     Lines end in LF or CR LF. Their length is counted in bytes, without the ending. A line is dropped as soon as it
     exceeds ``maxLineLength``, so an endless line cannot fill the memory. ``mask`` removes the secrets.
+    With ``marks_overlong``, a notice takes the place of a dropped line.
     """
 
-    def __init__(self, save_limit: int, max_line_length: int, mask: Callable[[str], str]) -> None:
+    def __init__(
+        self, save_limit: int, max_line_length: int, mask: Callable[[str], str], *, marks_overlong: bool = False
+    ) -> None:
+        self._notice = OVERLONG if marks_overlong else b""
         self._mask = mask
         self._saved = _SavedLines(save_limit)
         self._max = max_line_length
@@ -133,7 +142,7 @@ class StreamCapture:
     @property
     def produced(self) -> int:
         """The number of lines so far, including dropped ones."""
-        return self._saved.count + self.overlong
+        return self._saved.count + (0 if self._notice else self.overlong)
 
     def feed(self, data: bytes) -> list[str]:
         """Add bytes, and return the lines that they complete."""
@@ -141,21 +150,21 @@ class StreamCapture:
         if cut == 0:
             self._hold(data)
             return []
-        block = data[:cut]
+        block, notice = data[:cut], self._notice if self._in_overlong_line else b""
         if self._partial or self._in_overlong_line:
             block = self._join_partial(block)
         self._hold(data[cut:])
-        return self._take(block) if block else []
+        return self._take(notice + self._without_overlong(block))
 
     def finish(self) -> list[str]:
         """End the stream, and return its last line if that had no line ending."""
         if self._in_overlong_line:
             self._in_overlong_line = False
             self.overlong += 1
-            return []
+            return self._take(self._notice)
         rest = bytes(self._partial)
         self._partial.clear()
-        lines = self._take(rest + b"\n") if rest else []
+        lines = self._take(self._without_overlong(rest + b"\n")) if rest else []
         self._open_end = bool(lines)
         return lines
 
@@ -183,10 +192,8 @@ class StreamCapture:
         return joined
 
     def _take(self, block: bytes) -> list[str]:
-        if len(block) > self._max:
-            block = self._without_overlong(block)
-            if not block:
-                return []
+        if not block:
+            return []
         # LF never occurs inside a UTF-8 sequence, so a block of whole lines can be decoded at once.
         text = block.decode("utf-8", "replace")
         if "\r" in text:
@@ -197,8 +204,10 @@ class StreamCapture:
         return lines
 
     def _without_overlong(self, block: bytes) -> bytes:
+        if len(block) <= self._max:
+            return block
         lines = block.split(b"\n")
         lines.pop()
-        short = [line for line in lines if len(line.removesuffix(b"\r")) <= self._max]
-        self.overlong += len(lines) - len(short)
-        return b"".join(line + b"\n" for line in short)
+        short = [line + b"\n" if len(line.removesuffix(b"\r")) <= self._max else None for line in lines]
+        self.overlong += short.count(None)
+        return b"".join(line or self._notice for line in short)

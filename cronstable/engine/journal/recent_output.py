@@ -25,13 +25,16 @@ READ_AT_ONCE = 128
 """The most lines that a reader copies at once, so that a slow reader does not keep evicted lines in memory."""
 
 
-class _Buffer:
-    __slots__ = ("done", "lines", "size", "waiting")
+class LiveLog:
+    """The last lines of one run. ``is_whole``: no line was dropped or truncated."""
+
+    __slots__ = ("done", "is_whole", "lines", "size", "waiting")
 
     def __init__(self) -> None:
         self.lines: deque[Line] = deque()
         self.size = 0
         self.done = False
+        self.is_whole = True
         self.waiting: list[anyio.Event] = []
 
     def add(self, batch: LineBatch) -> None:
@@ -39,8 +42,10 @@ class _Buffer:
             kept = line if len(line.text) <= LONGEST_LINE else truncate_line(line, LONGEST_LINE)
             self.lines.append(kept)
             self.size += len(kept.text)
+            self.is_whole &= kept is line
         while len(self.lines) > LINES_PER_RUN or (self.size > CHARACTERS_PER_RUN and len(self.lines) > 1):
             self.size -= len(self.lines.popleft().text)
+        self.is_whole &= len(self.lines) == batch.first + len(batch.texts) - 1
         self.notify()
 
     def measure_memory(self) -> int:
@@ -62,15 +67,15 @@ class RecentOutput:
     """Keeps the last lines of active and recently finished runs."""
 
     def __init__(self) -> None:
-        self._active: dict[str, _Buffer] = {}
-        self._finished: OrderedDict[str, _Buffer] = OrderedDict()
+        self._active: dict[str, LiveLog] = {}
+        self._finished: OrderedDict[str, LiveLog] = OrderedDict()
         self._finished_size = 0
 
     def open(self, run_id: str) -> None:
         """Create the buffer of a new run, or of one that this daemon follows for the second time."""
         if (earlier := self._finished.pop(run_id, None)) is not None:
             self._finished_size -= earlier.measure_memory()
-        self._active[run_id] = _Buffer()
+        self._active[run_id] = LiveLog()
 
     def extend(self, run_id: str, batch: LineBatch) -> None:
         """Append lines to the buffer of an open run."""
@@ -87,13 +92,17 @@ class RecentOutput:
         ):
             self._finished_size -= self._finished.popitem(last=False)[1].measure_memory()
 
+    def find(self, run_id: str) -> LiveLog | None:
+        """Return the live log of an active or recent run."""
+        return self._active.get(run_id) or self._finished.get(run_id)
+
     def get_live_lines(self, run_id: str) -> Sequence[Line]:
         """Return the buffered lines of an active run. The sequence changes as the run continues."""
         return self._active[run_id].lines if run_id in self._active else ()
 
     async def read(self, run_id: str, after: int = 0) -> AsyncIterator[Line]:
         """Yield the lines after line ``after`` until the run ends. An unknown run yields nothing."""
-        buffer = self._active.get(run_id) or self._finished.get(run_id)
+        buffer = self.find(run_id)
         last = after
         while buffer is not None:
             lines = buffer.after(last)

@@ -1,4 +1,4 @@
-"""Passes the output of runs to the daemon's stdout and to the live log."""
+"""Passes the output of runs to the daemon's stdout, the live log and the log store."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from cronstable.engine.journal.capture import LineBatch
+from cronstable.engine.journal.log_stores import LogStores
 from cronstable.engine.journal.recent_output import RecentOutput
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.output import WITHHELD
@@ -18,26 +19,37 @@ STDOUT_POLL_INTERVAL: Seconds = 0.02
 
 
 class OutputSink:
-    """A ``LineSink`` that writes job output to the daemon's stdout and to the live log."""
+    """A ``LineSink`` that writes job output to the daemon's stdout, the live log and the log store."""
 
     def __init__(
-        self, console: Console, output: RecentOutput, clock: Clock, render: Callable[[LineBatch], str]
+        self,
+        console: Console,
+        output: RecentOutput,
+        stores: LogStores,
+        clock: Clock,
+        render: Callable[[LineBatch], str],
     ) -> None:
         self._console = console
         self._render = render
         self._output = output
+        self._stores = stores
         self._clock = clock
         self._timed_out = False
+
+    @property
+    def is_stored(self) -> bool:
+        return self._stores.section is not None
 
     def write(self, batch: LineBatch) -> None:
         self._console.write(self._render(batch).encode("utf-8", "backslashreplace"))
         if not batch.is_private:
+            self._stores.write(batch)
             self._output.extend(batch.key.run_id, batch)
         elif batch.first == 1:
             self._output.extend(batch.key.run_id, replace(batch, texts=[WITHHELD.strip()]))
 
-    async def ready(self) -> None:
-        """Wait for at most ``STDOUT_TIMEOUT`` while stdout is congested.
+    async def ready(self, run_id: str) -> None:
+        """Wait for at most ``STDOUT_TIMEOUT`` while stdout is congested, and briefly for the log store.
 
         After one timeout, no job waits again until stdout recovers. A timeout per batch would slow a long output to a
         crawl when stdout is never read.
@@ -48,3 +60,5 @@ class OutputSink:
             self._timed_out = self._clock.now().boot >= deadline
         if not self._console.congested:
             self._timed_out = False
+        if self.is_stored:
+            await self._stores.ready(run_id)

@@ -75,10 +75,12 @@ class _LostRunner:
 class _NoSink:
     """Drops lines. The live output of a recorded run is closed, and each recheck would repeat it."""
 
+    is_stored = False
+
     def write(self, batch: LineBatch) -> None:
         pass
 
-    async def ready(self) -> None:
+    async def ready(self, run_id: str) -> None:
         pass
 
 

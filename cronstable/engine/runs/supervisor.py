@@ -19,7 +19,7 @@ from cronstable.engine.journal.request import RunRequest
 from cronstable.engine.runs.masking import Secrets
 from cronstable.engine.runs.rules.outcome import find_fail_reason
 from cronstable.model.clock import Clock, Instant, Seconds
-from cronstable.model.output import WITHHELD, needs_raw_output
+from cronstable.model.output import WITHHELD, asks_for_stdout, needs_raw_output
 from cronstable.model.printable import format_count
 from cronstable.model.runs import Outcome, RunRecord
 from cronstable.plugin.contract.runner import RunEnd, Runner
@@ -60,7 +60,9 @@ class RunSupervisor:
         streams = [
             name for name, is_on in (("stdout", options.capture_stdout), ("stderr", options.capture_stderr)) if is_on
         ]
-        capture = partial(StreamCapture, options.save_limit, options.max_line_length)
+        capture = partial(
+            StreamCapture, options.save_limit, options.max_line_length, marks_overlong=self._sink.is_stored
+        )
         self._captures = {stream: capture(self._mask.known.apply) for stream in streams}
         self._unmasked = {stream: capture(self._mask.params.apply) for stream in streams if needs_raw_output(options)}
         self._lines = 0
@@ -97,7 +99,8 @@ class RunSupervisor:
 
     def judge(self, end: RunEnd, detail: str | None = None) -> RunVerdict:
         """Apply the job's ``failsWhen``. ``detail`` is added to the reason, and always fails the run."""
-        produced = [stream for stream, capture in self._captures.items() if capture.produced]
+        judged = ("stdout", "stderr") if asks_for_stdout(self._options) else ("stderr",)
+        produced = [stream for stream, capture in self._captures.items() if capture.produced and stream in judged]
         reason = end.failure or find_fail_reason(self._options.fails_when, end.exit_code, produced, detail)
         outcome = Outcome.SUCCESS if reason is None else Outcome.FAILURE
         return RunVerdict(outcome, end.exit_code, reason, end.retry_after)
@@ -157,7 +160,7 @@ class RunSupervisor:
             self._forward(stream, self._captures[stream].feed(data))
             if stream in self._unmasked:
                 self._unmasked[stream].feed(data)
-            await self._sink.ready()
+            await self._sink.ready(self._request.key.run_id)
         # Yield between pieces, so that a job that writes fast cannot starve other tasks.
         await anyio.lowlevel.checkpoint()
 

@@ -26,8 +26,11 @@ class StoredLog:
 class LogWriter(Protocol):
     """Takes the masked lines of one run. No method waits for the store or raises because of it."""
 
-    def write(self, stream: str, first: int, texts: Sequence[str], at: EpochSeconds) -> None:
-        """Add lines of ``stream``. They are numbered from ``first``, which counts from 1 over both streams."""
+    def write(self, stream: str, first: int, texts: Sequence[str], at: float) -> None:
+        """Add lines of ``stream``. They are numbered from ``first``, which counts from 1 over both streams.
+
+        A log begins with a higher number if its run is older than the store.
+        """
 
     async def ready(self) -> None:
         """Wait briefly while a working store is behind the run. Return at once while the store fails."""

@@ -32,6 +32,8 @@ JobOf = Callable[..., Job]
 class RecordingSink:
     """An output sink that records the logged lines."""
 
+    is_stored = False
+
     def __init__(self) -> None:
         self.batches: list[LineBatch] = []
         self.keep = True
@@ -42,7 +44,7 @@ class RecordingSink:
         if self.keep:
             self.batches.append(batch)
 
-    async def ready(self) -> None:
+    async def ready(self, run_id: str) -> None:
         return None
 
     def logged(self) -> str:

@@ -47,6 +47,8 @@ class FakeThreads:
 class Sink:
     """An output sink that is congested until ``flow`` is set."""
 
+    is_stored = False
+
     def __init__(self) -> None:
         self.texts: list[str] = []
         self.flow = anyio.Event()
@@ -55,7 +57,7 @@ class Sink:
     def write(self, batch: LineBatch) -> None:
         self.texts.extend(batch.texts)
 
-    async def ready(self) -> None:
+    async def ready(self, run_id: str) -> None:
         await self.flow.wait()
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import Mock
 
 from cronstable.engine.journal.capture import LineBatch
 from cronstable.engine.journal.recent_output import RecentOutput
@@ -22,11 +23,11 @@ def test_a_stalled_reader_delays_a_job_once_per_stall() -> None:
     async def play() -> None:
         console: Any = Reader()
         clock = VirtualClock.of_loop()
-        lines = OutputSink(console, RecentOutput(), clock, LineBatch.format_text)
+        lines = OutputSink(console, RecentOutput(), Mock(section=None), clock, LineBatch.format_text)
 
         async def ready() -> None:
             before = clock.now().boot
-            await lines.ready()
+            await lines.ready("run")
             waited.append(clock.now().boot - before)
 
         for congested in (False, True, True, True, False, True):
