@@ -54,7 +54,7 @@ def _build_tools(sink: LineCounter) -> RunTools:
     clock, threads = SystemClock(), ThreadLanes()
     secrets = Secrets(list_sources=tuple, environ=os.environ, threads=threads, start=lambda work: None, clock=clock)
     spawner = PosixSpawner(create_scanner(threads, clock))
-    return RunTools(spawner, clock, threads, sink, secrets, log, dict(os.environ))
+    return RunTools(spawner, clock, threads, sink, secrets, log, dict(os.environ), ())
 
 
 async def _run(command: str | tuple[str, ...], tools: RunTools, **options: bool) -> RunRecord:

@@ -251,6 +251,8 @@ class _Log(logging.Logger):
 class Node:
     """One daemon, and everything that it sees of its machine. A subclass may override how the world answers."""
 
+    streams = ()
+
     def __init__(self, fleet, name, clock):
         self.fleet, self.name, self.clock = fleet, name, clock
         self.pid = fleet.allocate_pid()
@@ -285,6 +287,7 @@ class Node:
             reaper=_Reaper(frozenset, self.clock),
             stdout=Mock(congested=False, write=self.console.extend),
             render_output=LineBatch.format_text,
+            streams=self.streams,
             supervisor=None,
             load=self.load,
             hostname=self.name,

@@ -35,6 +35,7 @@ from cronstable.process.process_scan import create_scanner
 from cronstable.process.process_table import ProcTable
 from cronstable.process.reaper import Reaper
 from cronstable.process.spawn import PosixSpawner, clean_signal_state
+from cronstable.process.standard_stream import PosixStream
 from cronstable.system.clock import SystemClock, SystemIds, SystemRng, read_monotonic
 from cronstable.system.console import Console, ConsoleHandler, hold_standard_descriptors
 from cronstable.system.files import SystemFiles
@@ -64,13 +65,13 @@ def serve(options: DaemonOptions) -> int:
     errors, output = Console(2), Console(1)
     log = _set_up_logging(errors, options)
     try:
-        return _serve(options, log, output)
+        return _serve(options, log, output, errors)
     finally:
         output.close()
         errors.close()
 
 
-def _serve(options: DaemonOptions, log: logging.Logger, output: Console) -> int:
+def _serve(options: DaemonOptions, log: logging.Logger, output: Console, errors: Console) -> int:
     supervisor = _connect_to_systemd(log)
     plugins = load_plugins_and_warn(log.warning)
     load = create_loader(options.path, plugins)
@@ -108,6 +109,7 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console) -> int:
         table=ProcTable(scanner),
         stdout=output,
         render_output=render,
+        streams=(PosixStream("stdout", output, threads), PosixStream("stderr", errors, threads)),
         load=load,
         hostname=socket.gethostname(),
         log=log,

@@ -183,6 +183,7 @@ def _list_service_loops(parts: Components) -> list[Step]:
         parts.garbage_collector.run,
         parts.outbox.run,
         parts.cluster_events.run,
+        parts.stream_watch.run,
         parts.state_client.run,
         parts.metrics_collector.run,
         parts.run_sharing.run,

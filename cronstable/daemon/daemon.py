@@ -386,4 +386,5 @@ class Daemon:
             scopes=parts.admissions.queue.rules.scopes,
             waiting=waiting,
             pools=pools,
+            output_faults=parts.stream_watch.describe(),
         )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Literal, Protocol, TypeAlias
 
 from msgspec import Struct
@@ -20,6 +20,7 @@ from cronstable.plugin.manager import Plugins
 from cronstable.process.process_table import ProcessTable
 from cronstable.process.reaper import Reaper
 from cronstable.process.spawn import Spawner
+from cronstable.process.standard_stream import StandardStream
 from cronstable.system.console import Console
 
 Phase: TypeAlias = Literal["starting", "ready", "reloading", "stopping"]
@@ -54,6 +55,8 @@ class Dependencies(Struct, frozen=True, kw_only=True):
     stdout: Console
     render_output: Callable[[LineBatch], str]
     """Formats the output of runs for ``stdout``."""
+    streams: Sequence[StandardStream]
+    """The daemon's stdout and stderr, as commands inherit them."""
     log: logging.Logger
     configure_logging: Callable[[Mapping[str, object] | None], None]
     shutdown_grace: Seconds | None

@@ -25,22 +25,25 @@ def hold_standard_descriptors() -> None:
             os.fstat(fd)
         except OSError:
             # This gets the lowest free number, which is ``fd``.
-            os.open(os.devnull, os.O_RDWR)
+            os.set_inheritable(os.open(os.devnull, os.O_RDWR), True)
 
 
 BATCH_DELAY: Seconds = 0.1
 """How long output is collected before it is written. Each write takes the GIL from the event loop."""
+RETRY_INTERVAL: Seconds = 5.0
+"""How often a stream is tried again after a write has failed."""
 
 
 class Console:
     """A bounded buffer that a thread writes to a file descriptor.
 
     Writing to a full pipe directly would block the event loop, and with it the lease renewals. Output that does not fit
-    is dropped, and a later line reports the count.
+    is dropped, and a later line reports the count. ``error`` is that of the last write, if it has failed.
     """
 
     def __init__(self, fd: int, *, limit: int = BUFFERED_BYTES) -> None:
-        self._fd = fd
+        self.fd = fd
+        self.error: OSError | None = None
         self._limit = limit
         self._chunks: deque[bytes] = deque()
         self._size = 0
@@ -87,9 +90,8 @@ class Console:
     def _drain(self) -> None:
         while True:
             with self._ready:
-                while not self._chunks and not self._closed:
-                    self._ready.wait()
-                if not self._chunks:
+                self._ready.wait_for(lambda: self._chunks or self._closed, RETRY_INTERVAL if self.error else None)
+                if self._closed and not self._chunks:
                     return
                 if not self._closed:
                     self._ready.wait(BATCH_DELAY)
@@ -97,6 +99,9 @@ class Console:
                 self._chunks.clear()
                 self._size = 0
                 dropped, self._dropped = self._dropped, 0
+            if self.error is not None:
+                # This line also shows when the stream works again, if nothing else is written to it.
+                data = f"cronstable: output was lost: {self.error.strerror}\n".encode() + data
             if dropped:
                 writes = format_count(dropped, "write")
                 data += f"cronstable: {writes} dropped, nobody reads this stream fast enough\n".encode()
@@ -106,13 +111,15 @@ class Console:
         view = memoryview(data)
         while view:
             try:
-                view = view[os.write(self._fd, view) :]
+                view = view[os.write(self.fd, view) :]
             except BlockingIOError:
                 # Another process made the shared descriptor non-blocking.
-                select.select([], [self._fd], [], 1.0)
-            except OSError:
-                # The reader is gone or the disk is full. There is nowhere to report that.
-                break
+                select.select([], [self.fd], [], 1.0)
+            except OSError as error:
+                # The reader is gone or the disk is full. The traceback would keep the data in memory.
+                self.error = error.with_traceback(None)
+                return
+        self.error = None
 
 
 class ConsoleHandler(logging.Handler):

@@ -17,20 +17,21 @@ from cronstable.model.job import Json
 from cronstable.system.clock import SystemClock
 
 POLL_INTERVAL: Final[Seconds] = 0.2
-_CAUSES: Final = ("backend", "peer-untrusted", "peer-unreachable", "conflict")
+_CAUSES: Final = ("backend", "peer-untrusted", "peer-unreachable", "conflict", "stdout", "stderr")
 """The conditions that the command shows itself."""
 
 
 @click.command("health", epilog=EPILOG)
 @click.option("--live", is_flag=True, help="Only check that the daemon answers, even if it is starting or stopping.")
-@click.option("--strict", is_flag=True, help="Also fail for a problem with a store, a peer or the leader.")
+@click.option("--strict", is_flag=True, help="Also fail for a problem with a store, a peer, the leader or stdout.")
 @click.option("--wait", type=Length(0, 86_400), default=0, help="Keep trying for this long.")
 @click.option("--json", "as_json", is_flag=True, help="Print the API's response.")
 @node_options
 def health_command(node: NodeClient, live: bool, strict: bool, wait: Seconds, as_json: bool) -> None:
     """Exit with 0 if the node is ready to run jobs, and with 1 if not. Followers are ready too. Needs no token.
 
-    A ready node may still lack a store, a trusted peer or a leader. That is a warning, and with --strict a failure.
+    A ready node may still lack a store, a trusted peer, a leader or a reader of its output. That is a warning, and with
+    --strict a failure.
     """
     if live and strict:
         raise click.UsageError("--live checks less and --strict checks more; use one of them")
@@ -56,7 +57,7 @@ def health_command(node: NodeClient, live: bool, strict: bool, wait: Seconds, as
 
 
 def _fetch_cause(node: NodeClient) -> str:
-    """Return what is wrong with the node's peers or its backend. The text is empty if the caller may not see that."""
+    """Return what is wrong with the node's peers, backend or output, or nothing if the caller may not see that."""
     try:
         conditions = to_rows(node.get("/summary").get("conditions", []))
     except NodeError:

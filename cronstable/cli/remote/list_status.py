@@ -389,11 +389,12 @@ def _format_summary(summary: Row) -> list[Cell]:
     jobs, cluster, reload = summary.get("jobs"), summary.get("cluster"), summary.get("reload")
     counts = jobs if isinstance(jobs, dict) else {}
     if isinstance(runs := summary.get("runs"), dict):
-        counts = {**counts, "running": runs.get("running")}
+        counts = {**counts, "running": runs.get("running"), "active_runs": runs.get("active_runs")}
     if isinstance(health := summary.get("health"), dict):
         counts = {**counts, **{key: health.get(key) for key in _TROUBLE}}
     keys = ("running", "waiting", *_TROUBLE, "paused", "disabled")
-    words = ", ".join(f"{counts[key]} {key}" for key in keys if counts.get(key))
+    notes = {"running": f" ({counts['active_runs']} runs)"} if counts.get("active_runs") else {}
+    words = ", ".join(f"{counts[key]} {key}{notes.get(key, '')}" for key in keys if counts.get(key))
     total = format_count(counts.get("total", 0), "job")
     lines = [_format_nodes(nodes, summary) for nodes in to_rows([summary.get("nodes")])]
     lines += [Cell(f"{summary.get('node_name')}: {total}{f', {words}' if words else ''}", "bold")]

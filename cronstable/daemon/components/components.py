@@ -91,6 +91,7 @@ from cronstable.engine.reporting.pinned_jobs import PinnedJobs
 from cronstable.engine.reporting.reports import Reports
 from cronstable.engine.reporting.silent_nodes import SilentNodes
 from cronstable.engine.reporting.store_events import StoreEvents
+from cronstable.engine.reporting.stream_watch import StreamWatch
 from cronstable.engine.reporting.stuck_runs import StuckRuns
 from cronstable.engine.reporting.undone import UndoneList
 from cronstable.engine.retry.earlier_starts import EarlierStarts
@@ -323,6 +324,7 @@ class Components:
     lateness_watch: LatenessWatch
     silent_nodes: SilentNodes
     stuck_runs: StuckRuns
+    stream_watch: StreamWatch
     pinned_jobs: PinnedJobs
     daemon_context: DaemonContext
     plugin_observers: PluginObservers

@@ -16,6 +16,7 @@ from cronstable.engine.journal.events import RunEvents
 from cronstable.engine.reporting.lateness import LatenessWatch
 from cronstable.engine.reporting.pinned_jobs import PinnedJobs
 from cronstable.engine.reporting.silent_nodes import SilentNodes
+from cronstable.engine.reporting.stream_watch import StreamWatch
 from cronstable.engine.reporting.stuck_runs import StuckRuns
 
 
@@ -45,6 +46,15 @@ def build_monitoring(parts: Components, deps: Dependencies) -> None:
         cluster_runs=parts.run_sharing,
         admissions=parts.admissions,
         alerts=parts.alerts,
+        log=parts.log,
+    )
+    parts.stream_watch = StreamWatch(
+        streams=deps.streams,
+        current=parts.current,
+        active=parts.active_runs,
+        cluster_runs=parts.run_sharing,
+        alerts=parts.alerts,
+        clock=parts.clock,
         log=parts.log,
     )
     parts.pinned_jobs = PinnedJobs(

@@ -97,6 +97,7 @@ def build_reporting(parts: Components, deps: Dependencies) -> None:
     parts.alerts = Alerts(
         tasks=parts.tasks,
         current=parts.current,
+        active=parts.active_runs,
         recent=parts.recent_runs,
         host=parts.daemon_host,
         state=parts.state_client,
@@ -167,7 +168,14 @@ def build_launcher(parts: Components, deps: Dependencies) -> None:
         log=parts.log,
     )
     parts.run_tools = RunTools(
-        deps.spawner, parts.clock, deps.seams.threads, parts.output_sink, parts.secrets, parts.log, deps.environ
+        deps.spawner,
+        parts.clock,
+        deps.seams.threads,
+        parts.output_sink,
+        parts.secrets,
+        parts.log,
+        deps.environ,
+        deps.streams,
     )
     parts.runners = Runners(
         tools=parts.run_tools, factories=parts.runner_factories, remote=parts.remote_runs, durable=parts.durable_runs

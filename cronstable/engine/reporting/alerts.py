@@ -17,6 +17,7 @@ from attrs import define
 
 from cronstable.config.current import Current
 from cronstable.engine.gate.gate import Gate
+from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.journal.recent_runs import RecentRuns
 from cronstable.engine.reporting.incidents import PREFIX, Change, Incidents
@@ -69,6 +70,7 @@ class Alerts(RunObserver):
 
     _tasks: TaskGroup
     _current: Current
+    _active: ActiveRuns
     _recent: RecentRuns
     _host: Host
     _state: StateClient
@@ -123,6 +125,8 @@ class Alerts(RunObserver):
             return
         if event == "onPermanentFailure" and self._is_overtaken(job, report.record):
             return
+        if event == "onSuccess" and any(run.hangs_on for run in self._active.list_runs(job.name)):
+            return  # Later runs succeed during a stall, but the job has not recovered while earlier ones hang.
         record = shorten_output(report.record)
         row = encode_run(record, self._current.node)
 

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from types import MappingProxyType
 from typing import Final
 
 import anyio
 from msgspec import Struct
+from msgspec.structs import replace
 
 from cronstable.engine.journal.capture import LineSink
 from cronstable.engine.journal.request import FORCED_KILL_GRACE, START_TIMEOUT, RunRequest
@@ -22,7 +24,8 @@ from cronstable.model.runs import EXECUTION_TIMEOUT, LAUNCH_FAILED, LiveRun, Out
 from cronstable.plugin.contract.runner import RunEnd, StartRefused, StartRequest, WriteOutput
 from cronstable.plugin.contract.system import Threads
 from cronstable.process.process_tree import kill, terminate
-from cronstable.process.spawn import Process, Spawner, SpawnFailed, Stream
+from cronstable.process.spawn import Process, Spawner, SpawnFailed, SpawnSpec, Stream
+from cronstable.process.standard_stream import StandardStream
 
 OUTPUT_GRACE: Final[Seconds] = 1.0
 """How long output from background children is still read after the command has exited."""
@@ -34,7 +37,7 @@ _EXIT_CODE_LOST: Final = RunEnd(1, "the exit code is unknown, because other code
 
 
 class RunTools(Struct, frozen=True):
-    """The dependencies that all commands share. ``environ`` is the daemon's environment, which jobs inherit."""
+    """The dependencies that all commands share. ``environ`` and ``streams`` are the daemon's, which jobs inherit."""
 
     spawner: Spawner
     clock: Clock
@@ -43,6 +46,7 @@ class RunTools(Struct, frozen=True):
     secrets: Secrets
     log: logging.Logger
     environ: Mapping[str, str]
+    streams: Sequence[StandardStream]
 
 
 class _CancelledBeforeSpawn(Exception):
@@ -107,6 +111,8 @@ class CommandRunner(GroupRunner):
         self._before_spawn = before_spawn
         self._on_started = on_started
         self._process: Process | None = None
+        self._piped: list[Stream] = []
+        self._relayed: dict[Stream, StandardStream] = {}
         self.started: Instant | None = None
 
     async def start(self, request: StartRequest) -> str:
@@ -114,6 +120,7 @@ class CommandRunner(GroupRunner):
         tools = self._tools
         try:
             spec = await prepare(self._job, request.variables, environ=tools.environ, threads=tools.threads)
+            spec = self._choose_pipes(spec)
             self._before_spawn()
             self.started = tools.clock.now()
             process = self._process = tools.spawner.spawn(spec)
@@ -128,13 +135,32 @@ class CommandRunner(GroupRunner):
             raise StartRefused(str(error)) from error
         return str(process.pid)
 
+    def _choose_pipes(self, spec: SpawnSpec) -> SpawnSpec:
+        """Give the command a pipe for each captured stream, and in place of a stream of the daemon that has a fault."""
+        self._piped = ["stdout"] if spec.capture_stdout else []
+        if spec.capture_stderr:
+            self._piped.append("stderr")
+        for stream in self._tools.streams:
+            if stream.name not in self._piped and not stream.may_inherit():
+                self._piped.append(stream.name)
+                self._relayed[stream.name] = stream
+                spec = replace(spec, capture_stdout="stdout" in self._piped, capture_stderr="stderr" in self._piped)
+        return spec
+
+    async def _relay(self, write: WriteOutput, stream: Stream, data: bytes) -> None:
+        """Pass output that the job does not capture to the daemon's stream, unchanged."""
+        if stream not in self._relayed:
+            await write(stream, data)
+            return
+        self._relayed[stream].write(data)
+        await self._tools.sink.ready()
+        await anyio.lowlevel.checkpoint()
+
     async def follow(self, handle: str, write: WriteOutput) -> RunEnd:
         """Copy the captured streams until the command has exited."""
         if (process := self._process) is None:
             return RunEnd(1, "this runner has started no process")
-        streams: list[Stream] = ["stdout"] if self._job.options.capture_stdout else []
-        if self._job.options.capture_stderr:
-            streams.append("stderr")
+        streams, write = self._piped, partial(self._relay, write) if self._relayed else write
         try:
             code = await (self._wait_and_copy(process, streams, write) if streams else self._wait(process))
         finally:

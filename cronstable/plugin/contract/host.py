@@ -169,6 +169,8 @@ class HostSnapshot:
     """Access to the past of the jobs on all nodes."""
     undone: Mapping[str, Mapping[str | None, Sequence[Series]]] = field(default_factory=lambda: MappingProxyType({}))
     """What is undone of the jobs with ``onMissed: run-all`` and their descendants, by job and ``JobHistory.node``."""
+    output_faults: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
+    """A message for each place that takes no output now, by its name, such as ``stdout`` or ``stderr``."""
 
 
 class Host(Protocol):

@@ -77,6 +77,7 @@ def tools(sink: RecordingSink, spawner: PosixSpawner) -> RunTools:
         make_secrets(clock, threads),
         logging.getLogger("cronstable.test"),
         dict(os.environ),
+        (),
     )
 
 

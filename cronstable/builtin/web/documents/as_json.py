@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import math
 import shlex
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
 
 from cronstable.api import (
@@ -315,7 +315,7 @@ def summarize(snapshot: HostSnapshot, wall: float) -> dict[str, Json]:
             "total": len(jobs),
             "enabled": len(enabled),
             "disabled": len(jobs) - len(enabled),
-            "running": sum(1 for runs in snapshot.live.values() if runs),
+            **count_running(map(len, snapshot.live.values())),
             "paused": sum(1 for job in jobs if job.name in snapshot.paused),
             "failing": sum(1 for job in enabled if _is_failing(snapshot, job)),
             **({"interrupted": interrupted} if interrupted else {}),
@@ -333,6 +333,12 @@ def summarize(snapshot: HostSnapshot, wall: float) -> dict[str, Json]:
         "cluster": _summarize_cluster(snapshot),
         **describe_conditions(snapshot, **describe_peers(snapshot)),
     }
+
+
+def count_running(counts: Iterable[int]) -> dict[str, Json]:
+    """Sum up each job's number of active runs. ``active_runs`` is left out if it equals the ``running`` jobs."""
+    runs = [count for count in counts if count]
+    return {"running": len(runs), **({"active_runs": sum(runs)} if sum(runs) > len(runs) else {})}
 
 
 def describe_cluster(snapshot: HostSnapshot) -> dict[str, Json]:

@@ -9,6 +9,7 @@ from typing import Final
 from cronstable.api import Coverage, HostSnapshot, Job, JobRuns, Json, Member, RunRecord
 from cronstable.builtin.web.documents.as_json import (
     SPREAD,
+    count_running,
     describe_handle,
     describe_history,
     describe_key,
@@ -142,8 +143,8 @@ def summarize_cluster(snapshot: HostSnapshot, wall: float, node: str | None) -> 
     coverage = get_coverage(snapshot)
     if coverage.source == "local":
         return summarize(snapshot, wall)
-    running = sum(1 for job in add_removed(snapshot).jobs.values() if get_job_runs(snapshot, job, node).running)
-    runs: Json = {"source": coverage.source, "note": coverage.note, "running": running}
+    counts = (len(get_job_runs(snapshot, job, node).running) for job in add_removed(snapshot).jobs.values())
+    runs: Json = {"source": coverage.source, "note": coverage.note, **count_running(counts)}
     return {**summarize(widen(snapshot, node), wall), "runs": runs}
 
 

@@ -40,6 +40,7 @@ def describe_conditions(snapshot: HostSnapshot, **first: str) -> dict[str, Json]
         messages["cluster-store-warning"] = f"the cluster's store needs attention: {view.store_warning}"
     if state is not None and state.warning:
         messages["state-store-warning"] = f"the state store needs attention: {state.warning}"
+    messages |= snapshot.output_faults
     if reports := snapshot.undelivered:
         more = f"; and {len(reports) - NAMED_REPORTS} more" if len(reports) > NAMED_REPORTS else ""
         messages["report-undelivered"] = "; ".join(map(_format_report, reports[:NAMED_REPORTS])) + more

@@ -224,6 +224,11 @@ def add_delay(summary: dict[str, Json], snapshot: HostSnapshot, wall: float) -> 
 
 def list_problems(snapshot: HostSnapshot) -> list[Json]:
     """Return what keeps a ready node from doing all its work. The texts are public, so they hold no details."""
+    streams = (name for name in ("stdout", "stderr") if name in snapshot.output_faults)
+    return [*_list_cluster_and_store_problems(snapshot), *(f"the daemon's {name} takes no output" for name in streams)]
+
+
+def _list_cluster_and_store_problems(snapshot: HostSnapshot) -> list[Json]:
     view, state, problems = snapshot.cluster, snapshot.state, list[Json]()
     if view is not None and view.lease is not None and (view.store_error or not view.quorate):
         problems.append(f"no contact with the cluster's store ({view.backend})")

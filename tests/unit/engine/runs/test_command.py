@@ -150,7 +150,7 @@ class RunHarness:
 
     async def run(self) -> RunRecord:
         tools = RunTools(
-            self, self.clock, self.threads, self.sink, make_secrets(self.clock, self.threads), LOG, {"PATH": "/bin"}
+            self, self.clock, self.threads, self.sink, make_secrets(self.clock, self.threads), LOG, {"PATH": "/bin"}, ()
         )
         request = RunRequest(KEY, self.job, self.cancellation)
         return await run_command(request, tools, on_started=self.started.append)

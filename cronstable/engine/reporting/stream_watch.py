@@ -1,0 +1,126 @@
+"""Watches the daemon's stdout and stderr, and reports the runs that hang on them."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Sequence
+from typing import Final
+
+import anyio
+from attrs import define
+from msgspec import Struct
+
+from cronstable.config.current import Current
+from cronstable.engine.journal.active import ActiveRun, ActiveRuns
+from cronstable.engine.reporting.alerts import Alerts
+from cronstable.engine.reporting.rules.outages import CHECK_INTERVAL
+from cronstable.model.clock import Clock, time_until_next_tick
+from cronstable.model.cluster_runs import MIN_STUCK_SECONDS, STUCK_FACTOR
+from cronstable.model.decision import STUCK
+from cronstable.model.job import Job
+from cronstable.model.printable import format_count
+from cronstable.model.runs import Outcome, RunRecord
+from cronstable.plugin.contract.cluster_runs import ClusterRuns
+from cronstable.process.spawn import Stream
+from cronstable.process.standard_stream import STALLED, StandardStream
+
+NAMED_JOBS: Final = 3
+
+
+class _Fault(Struct, frozen=True):
+    """A stream's fault, and the wall time at which the stream stopped being passed to new runs."""
+
+    text: str
+    since: float
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class StreamWatch:
+    """Checks each stream every few seconds. A run that hangs on one counts as stuck."""
+
+    _streams: Sequence[StandardStream]
+    _current: Current
+    _active: ActiveRuns
+    _cluster_runs: ClusterRuns
+    _alerts: Alerts
+    _clock: Clock
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
+        self._faults: dict[Stream, _Fault] = {}
+
+    def describe(self) -> dict[str, str]:
+        """Return a message for each stream that has a fault, by the stream's name."""
+        return {name: self._describe(name, fault) for name, fault in self._faults.items()}
+
+    def _describe(self, name: Stream, fault: _Fault) -> str:
+        effect = ": its reader takes no output" if fault.text == STALLED else ", so output to it is lost"
+        text = f"the daemon's {name} {fault.text}{effect}"
+        if not (runs := [active for active in self._active.list_all() if active.hangs_on == name]):
+            return text
+        jobs = sorted({active.job.name for active in runs})
+        more = f" and {len(jobs) - NAMED_JOBS} more" if len(jobs) > NAMED_JOBS else ""
+        return f"{text}; it blocks {format_count(len(runs), 'run')} of {', '.join(jobs[:NAMED_JOBS])}{more}"
+
+    async def run(self) -> None:
+        """Check until cancelled."""
+        async with anyio.create_task_group() as tasks:
+            for stream in self._streams:
+                tasks.start_soon(self._watch, stream)
+
+    async def _watch(self, stream: StandardStream) -> None:
+        while True:
+            await self._clock.sleep(time_until_next_tick(CHECK_INTERVAL, self._clock.now()))
+            before, text = self._faults.get(stream.name), await stream.check(has_runs=not self._active.is_idle)
+            if text != (before and before.text):
+                self._change(stream.name, text)
+            elif before is not None and text == STALLED:
+                # Only a second check reports runs, so that a short stall pages no one.
+                await self._find_hanging(stream, before.since)
+
+    def _change(self, name: Stream, text: str | None) -> None:
+        for active in self._active.list_all():
+            if active.hangs_on == name:
+                active.hangs_on = None
+        if text is None:
+            del self._faults[name]
+            self._log.info("the daemon's %s takes output again", name)
+        else:
+            self._faults[name] = _Fault(text, self._clock.now().wall)
+            self._log.warning("%s", self._describe(name, self._faults[name]))
+
+    async def _find_hanging(self, stream: StandardStream, since: float) -> None:
+        runs = [each for each in self._active.list_all() if not each.hangs_on and _inherits(each, stream.name, since)]
+        if not runs:
+            return
+        sessions = await stream.find_blocked_sessions()
+        oldest: dict[str, ActiveRun] = {}
+        for active in runs:
+            is_blocked = sessions is None or active.as_live().pid in sessions or self._is_overdue(active)
+            if is_blocked and self._active.find(active.job.name, active.key.run_id) is not None:
+                active.hangs_on = stream.name
+                oldest.setdefault(active.job.name, active)
+        for active in oldest.values():
+            self._report(self._current.jobs.get(active.job.name, active.job), active)
+
+    def _is_overdue(self, active: ActiveRun) -> bool:
+        """Return True if a run lasts far longer than usual. A program such as ssh waits in poll, and not in a write."""
+        usual = self._cluster_runs.get_job(active.job).usual_duration
+        lasts = self._clock.now().wall - active.as_live().started_at
+        return usual is not None and lasts >= max(MIN_STUCK_SECONDS, STUCK_FACTOR * usual)
+
+    def _report(self, job: Job, active: ActiveRun) -> None:
+        node, started, now = self._current.node, active.as_live().started_at, self._clock.now().wall
+        detail = f"a run cannot write its output, because the daemon's {active.hangs_on} {STALLED}"
+        self._log.warning("job %s: run %s is stuck: %s", job.name, active.key.run_id, detail)
+        row = RunRecord(
+            active.key, Outcome.SKIPPED, None, started, now, None, None, STUCK, node=node, skip_detail=detail
+        )
+        self._alerts.count_missed(job, row, 1)
+
+
+def _inherits(active: ActiveRun, name: Stream, since: float) -> bool:
+    """Return True if a run's command has the stream itself. One that started after ``since`` got a pipe instead."""
+    options = active.job.options
+    is_captured = options.capture_stdout if name == "stdout" else options.capture_stderr
+    return not is_captured and active.job.runner is None and active.run is not None and active.run.started_at <= since
