@@ -1,5 +1,6 @@
 """Work that waits for a pool, a parent or its own job survives a pause, a restart, a kill and an edit."""
 
+import anyio
 import pytest
 
 from cronstable.api import Done, Pause, PauseJobs, Refused, Resume, ResumeJobs, StartRun
@@ -378,3 +379,18 @@ async def test_the_child_of_a_skipped_parent_is_missed_unless_the_skip_was_asked
         await flow.wait_until(60)
         expected = ("not-admitted", "b was skipped") if is_paused else ("missed-by-rule", "b was missed")
         assert (list_skips(node, "c"), len(flow.messages)) == ([expected], 0 if is_paused else 1)
+
+
+@virtual
+async def test_a_wait_outlasts_a_restart_although_a_fast_clock_had_skipped_its_time():
+    flow = Flow(job("parent", at(100, 200)), child("child", "parent"), job("tick", "*/2 * * * * * *"), state="local")
+    flow.lengths["tick"] = 0
+    async with flow.running():
+        node = await flow.start()
+        flow.clock.step_wall(600)
+        await anyio.sleep(2)
+        flow.clock.step_wall(-600)
+        await flow.wait_until(101)
+        await replace_node(flow, node, "stop")
+        await flow.wait_until(120)
+        assert list_times(flow, "child") == [100]

@@ -114,7 +114,9 @@ class SavedWaits:
         """Dispatch a waiting attempt again. Drop it if it has a row, and skip it if its job is gone or claimed."""
         job, now = self._gate.jobs.get(wait.job), self._clock.now().wall
         drop = partial(self._stored.drop, wait.key)
-        if any(row.key.scheduled_at == wait.at and row.key.attempt >= wait.attempt for row in rows):
+        # A fast clock may have skipped the time before it was due.
+        keys = (row.key for row in rows if row.skip_reason != Reason.LATE_RESYNC)
+        if any(key.scheduled_at == wait.at and key.attempt >= wait.attempt for key in keys):
             drop()
             return
         if job is None or self._claims.needs_claim(job):
