@@ -760,3 +760,14 @@ a daemon without a state store stops during its catch-up:
   faults:
     - {kind: freeze, at: 12.0, length: 30.0}
     - {kind: stop, at: 44.0, length: 1.0}
+
+a local run takes the permit of a catch-up that waits for a full log:
+  setup: both
+  seed: 0
+  machines: a
+  jobs:
+    - {name: each, period: 20, offset: 10, lasts: 3.0, on_missed: run-all, pool: {name: db, limit: 1}, flow: true}
+    - {name: local, period: 120, offset: 79, policy: EveryNode, lasts: 12.0, pool: {name: db, limit: 1}, flow: true}
+  faults:
+    - {kind: stop, at: 5.0, length: 70.0}
+    - {kind: no-room, at: 75.3, length: 3.6}

@@ -77,8 +77,13 @@ class LoggedWaits:
             self._skip(Start(key.job, key.scheduled_at or 0), Decision(Verdict.SKIP, Reason.STARTED_UNCLAIMED))
 
     def recall(self, pools: Collection[str]) -> None:
-        """Decide again on the admitted occurrences in ``pools``, because a run without a claim has taken a permit."""
-        self._recall(lambda job: any(pool in pools for pool in self._queue.rules.list_pools(job)))
+        """Decide again on the admitted attempts in ``pools``, because a run without a claim has taken a permit."""
+
+        def is_in_pools(job: str) -> bool:
+            return any(pool in pools for pool in self._queue.rules.list_pools(job))
+
+        self._recall(is_in_pools)
+        self._claims.defer_unsent(is_in_pools)
 
     def _recall(self, is_wanted: Callable[[str], object]) -> None:
         if (log := self._log) is None:

@@ -166,6 +166,11 @@ class LocalClaims:
         for attempt in self.pending.withdraw_all(self.session):
             attempt.finish(NOT_NOW)
 
+    def defer_unsent(self, is_wanted: Callable[[str], object]) -> None:
+        """Give back the requested attempts of some jobs that have no claim yet, so that they are admitted again."""
+        for attempt in () if self.session is None else self.pending.withdraw_unsent(self.session, is_wanted):
+            attempt.finish(NOT_NOW)
+
     # -- the session --------------------------------------------------------------------------------------------------
 
     @property

@@ -137,6 +137,13 @@ class PendingClaims:
         launching = {make_claim_key(claim.start) for claim in claims if claim.run_id in self._launching}
         return [self._requested.pop(key) for key in tuple(self._requested) if key not in launching]
 
+    def withdraw_unsent(self, session: Session, is_wanted: Callable[[str], object]) -> list[Attempt]:
+        """Remove and return the requested attempts of some jobs, unless their claims are logged or on their way."""
+        if session.state.pending_append is not None:
+            return []
+        claimed = {make_claim_key(claim.start) for claim in session.state.pending}
+        return [self._requested.pop(key) for key in tuple(self._requested) if key not in claimed and is_wanted(key[0])]
+
     def withdraw(self, start: Start) -> Attempt | None:
         """Remove and return the attempt that requested ``start``, if there is one."""
         return self._requested.pop(make_claim_key(start), None)
