@@ -211,6 +211,16 @@ def withdrawn_before_state_returned(track, at):
     return bool(lives) and not any(map(could_ask, lives))
 
 
+def backlog_died_with_its_node(track, at):
+    """Without a state store, a backlog without claims is only in memory. Its daemon was killed during the catch-up."""
+
+    def was_behind(life):
+        last = [run for run in track.runs if run.life is life and run.at is not None and not run.attempt][-1:]
+        return life.killed and any(run.catch_up and run.at < at <= life.end for run in last)
+
+    return not track.evidence.has_state and not track.claimed and any(map(was_behind, track.lives))
+
+
 def name_ended_without_state(track, at):
     """Only its own node records an ``EveryNode`` job. It could store nothing more, and its name never returned."""
     lives = [life for life in track.lives if life.end > at]
@@ -322,6 +332,7 @@ _NEVER_KNOWN = (
     edit_dated_by_wrong_clock,
     no_store_heard_of_the_job,
     due_during_handover,
+    backlog_died_with_its_node,
     name_ended_without_state,
     hidden_by_the_row_of_a_peer,
 )

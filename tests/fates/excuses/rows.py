@@ -110,6 +110,12 @@ def skipped_by_another_node(track, row, other):
     return track.is_best_effort and row.life is not other.life and is_follower
 
 
+def skipped_after_early_start(track, row, other):
+    """Without claims, a leader does not ask what its predecessor's fast clock has started. It may skip that time."""
+    is_early = isinstance(other, Run) and other.clock_error > 0 and other.start < other.at
+    return track.is_best_effort and is_early and row.life.node != other.life.node and row.made > other.start
+
+
 def handover_found_later(track, row):
     """Without claims, a handover leaves no row. A later leader may find the hole, and cannot know its cause."""
     return row.reason in ("downtime", "fate-unknown") and due_during_handover(track, row.at)
@@ -135,4 +141,5 @@ for_second_fate = any_of(
     skipped_after_unstored_start,
     only_a_peer_stored_the_skip,
     skipped_by_another_node,
+    skipped_after_early_start,
 )

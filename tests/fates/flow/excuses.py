@@ -39,12 +39,18 @@ def retry_waited_too_long(evidence, text):
 
 
 def wait_died_with_its_node(evidence, text):
-    """Rows outlive a node only with a state store. Nothing else knows what waited there without a claim."""
+    """Rows outlive a node only with a state store. Nothing else knows what waited there without a claim.
+
+    No store has the wait of a ``PreferLeader`` occurrence that left the log, because the log took no claim.
+    """
     last = next(reversed(_find_waits(evidence, text)), None)
-    if last is None or evidence.has_state:
+    if last is None:
         return False
-    is_claimed = evidence.get_track(last.wait.job, last.life).claimed
-    return not is_claimed and last.life.killed
+    track, at = evidence.get_track(last.wait.job, last.life), last.wait.scheduled_at
+    is_refused = any(each.refused and each.life is last.life and at <= each.at <= last.at for each in evidence.appends)
+    if track.claimed and track.job.policy == "PreferLeader" and is_refused:
+        return last.life.killed and last.life.end <= last.at + 1
+    return not evidence.has_state and not track.claimed and last.life.killed
 
 
 def row_died_with_its_node(evidence, text):
