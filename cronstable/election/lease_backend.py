@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import logging
+import math
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, TypeAlias, assert_never
 
@@ -112,6 +113,7 @@ class LeaseBackend:
         )
         self._log = ElectionLog(host, context.backend)
         self.__view: tuple[object, ClusterView] | None = None  # name-mangled, so no subclass can clash with it
+        self.__others_led_until: float | None = None  # a boot time; infinite until this node takes over
         self._change: anyio.Event | None = None
         self._rescheduled = anyio.Event()
         self._sleep = anyio.CancelScope()
@@ -164,6 +166,7 @@ class LeaseBackend:
             is_leader=is_leader,
             available=available,
             deadline=state.deadline,
+            since=self.__others_led_until if is_leader and self._claims is None else None,
             store_error=error,
             store_warning=warning,
             lease=LeaseView(
@@ -408,6 +411,7 @@ class LeaseBackend:
         before = self._state
         self._state, commands = lease.step(before, event, now)
         self._health = self._health.apply(event, before, self._state)
+        self.__note_holder(now.boot)
         for command in commands:
             self._log.log_command(command, self._health.error)
         answered = isinstance(event, Answered) and event.observation is not None
@@ -420,6 +424,14 @@ class LeaseBackend:
             self._rescheduled.set()
             self._rescheduled = anyio.Event()
         return commands
+
+    def __note_holder(self, boot: float) -> None:
+        """Keep the time at which this node last took over from another."""
+        state = self._state
+        if state.leading and self.__others_led_until == math.inf:
+            self.__others_led_until = boot
+        elif not state.leading and state.holder is not None and state.holder.name != state.me.name:
+            self.__others_led_until = math.inf
 
     @staticmethod
     def _summarise(state: LeaseState, now: Instant) -> tuple[bool, bool, str | None]:

@@ -771,3 +771,14 @@ a local run takes the permit of a catch-up that waits for a full log:
   faults:
     - {kind: stop, at: 5.0, length: 70.0}
     - {kind: no-room, at: 75.3, length: 3.6}
+
+a slow clock is corrected just after its node has taken over without claims:
+  setup: no-claims
+  seed: 0
+  machines: ab
+  jobs:
+    - {name: tick, period: 2}
+    - {name: rare, period: 60, offset: 19}
+  faults:
+    - {kind: clock, at: 10.0, length: 13.0, target: follower, amount: -3600}
+    - {kind: stop, at: 20.0, length: 5.0}

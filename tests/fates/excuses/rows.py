@@ -107,6 +107,7 @@ def skipped_by_another_node(track, row, other):
     """Without claims, each node decides for itself. One that cannot run the job writes a row for its own skip."""
     skips = (each for each in (row, other) if getattr(each, "reason", None) in ("no-quorum", "paused"))
     is_follower = any(not each.life.led(each.made - 1, each.made + 1) for each in skips)
+    is_follower |= row.reason == "due-before-term" and not row.life.led(row.at - 1, row.at + 1)
     return track.is_best_effort and row.life is not other.life and is_follower
 
 
