@@ -138,6 +138,7 @@ def section(request, repo, tmp_path, free_ports):
             server = start_stand_in(tmp_path, *free_ports(1))
             servers.callback(servers.enter_context(server.process).kill)
             keys = f"kubeconfig: {server.kubeconfig}, clientLibrary: http, leaseDurationSeconds: 900"
+            keys += ", renewDeadlineSeconds: 400, retryPeriodSeconds: 300"
         elif backend == "postgres":
             if not Server.find():
                 pytest.skip(Server.MISSING)
@@ -180,5 +181,5 @@ def test_only_the_restart_of_a_dead_leader_takes_its_lease(section, make_fleet, 
     kill(first)
     first.start()
     waiting(lambda: fleet.leaders() == [first], 60, "the restarted daemon to lead")
-    assert RESTART_MESSAGE in first.log.read_text()
+    waiting(lambda: RESTART_MESSAGE in first.log.read_text(), 60, "its log line")
     assert fetch_fence(first) > before
