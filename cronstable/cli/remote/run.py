@@ -20,7 +20,8 @@ from cronstable.cli.remote.client import (
 )
 from cronstable.cli.remote.node_options import EPILOG, JOB, build_query, node_options
 from cronstable.cli.remote.overlap import can_ask, start_with_consent
-from cronstable.cli.remote.start_options import check_params, param_option, read_node_time, resolve_moment
+from cronstable.cli.remote.param_options import check_params, param_options, read_params
+from cronstable.cli.remote.start_options import read_node_time, resolve_moment
 from cronstable.cli.remote.time_of_day import TimeArgument, choose_shown_zone, parse_moment
 from cronstable.cli.remote.why_not_due import fetch_not_due_reason, format_not_due
 from cronstable.cli.schedule_tools import format_rfc3339
@@ -33,7 +34,7 @@ from cronstable.system.clock import SystemIds
 @click.command("run", epilog=EPILOG)
 @click.argument("job", type=JOB)
 @node_options
-@param_option
+@param_options
 @click.option("--scheduled-at", "when", metavar="T", help="Run the job for this scheduled time.")
 @click.option("--force", is_flag=True, help="Start even into a full pool or beside a retry, and accept any T.")
 @click.option("--wait", is_flag=True, help="Wait for the run to finish and print its outcome.")
@@ -43,6 +44,7 @@ def run_command(
     job: str,
     node: NodeClient,
     params: dict[str, str],
+    sources: dict[str, str],
     when: str | None,
     force: bool,
     wait: bool,
@@ -63,13 +65,15 @@ def run_command(
     cronstable run nightly-backup --url http://node-a:8080
     cronstable run nightly-backup --wait && echo fine
     cronstable run export --scheduled-at 02:30 -p REGION=us
+    cronstable run unlock --param-from PASSPHRASE=prompt
 
     Exit code: 0 if the job started, 1 if the request fails, 2 for wrong usage. With --wait, it is also 1 if the run
     does not succeed or the node loses track of it.
     """
     moment = None if when is None else parse_moment(when)
     ask = not yes and can_ask()
-    entry = node.get(build_job_path(job)) if params or moment is not None or ask else {}
+    entry = node.get(build_job_path(job)) if params or sources or moment is not None or ask else {}
+    params = read_params(node, entry, params, sources)
     if ask and moment is None and not params:
         _offer_repair(entry)
     body: dict[str, Json] = {}

@@ -1,8 +1,8 @@
-"""What ``run``, ``rerun`` and ``backfill`` share: the option ``-p``, the node's time, and a job's occurrences."""
+"""What ``run``, ``rerun`` and ``backfill`` share: the node's time, and a job's occurrences."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from datetime import datetime
 from typing import Final
 
@@ -12,53 +12,13 @@ from cronstable.cli.remote.client import NodeClient, NodeError, to_rows
 from cronstable.cli.remote.node_options import build_query
 from cronstable.cli.remote.time_of_day import TimeArgument, get_job_zone
 from cronstable.cli.schedule_tools import format_rfc3339
-from cronstable.cli.terminal import parse_time, sanitize
-from cronstable.config.validation.params import InvalidParams, accept_values
-from cronstable.model.job import JobOptions, Json
-from cronstable.model.runs import Params
+from cronstable.cli.terminal import parse_time
+from cronstable.model.job import Json
 
 PAGE: Final = 1000
 """The most occurrences that a node lists in one answer."""
 LAST_TIME: Final = 4_102_444_799
 """The end of 2099. The API takes times from 1970 to then."""
-
-
-def _parse_params(context: click.Context, option: click.Parameter, texts: Sequence[str]) -> dict[str, str]:
-    params: dict[str, str] = {}
-    for text in texts:
-        name, equals, value = text.partition("=")
-        if not (name and equals):
-            raise click.BadParameter(f"{text!r} is not NAME=VALUE (hint: -p REGION=us)")
-        if params.setdefault(name, value) != value:
-            raise click.BadParameter(f"{name!r} is given twice")
-    return params
-
-
-param_option: Final = click.option(
-    "-p",
-    "--param",
-    "params",
-    metavar="NAME=VALUE",
-    multiple=True,
-    callback=_parse_params,
-    help="Set a parameter that the job declares. May be repeated.",
-)
-
-
-def read_param_options(entry: Mapping[str, Json]) -> JobOptions:
-    """Return options that declare the parameters of a job's ``entry``."""
-    return JobOptions(raw={"params": {str(param.get("name")): param for param in to_rows(entry.get("params"))}})
-
-
-def check_params(node: NodeClient, entry: Mapping[str, Json], given: Mapping[str, str]) -> Params:
-    """Return the values that differ from the defaults in the job's ``entry``, or raise ``NodeError``.
-
-    The node cannot be left to check them, because a job without parameters ignores them.
-    """
-    try:
-        return accept_values(read_param_options(entry), given)
-    except InvalidParams as error:
-        raise NodeError(f"{node.label}: {sanitize(error)}") from None
 
 
 def read_time(text: Json) -> float | None:

@@ -14,10 +14,11 @@ from msgspec import Struct
 from cronstable.cli.registry import FAILED, OK
 from cronstable.cli.remote.client import NodeClient, NodeError, build_job_path
 from cronstable.cli.remote.node_options import EPILOG, JOB, node_options
+from cronstable.cli.remote.param_options import check_params, param_options, read_params
 from cronstable.cli.remote.repair.backfill_driver import Backfill, BackfillPlan, Event, Step
 from cronstable.cli.remote.repair.backfill_plan import MAX_OCCURRENCES, Left, PastRuns, Planner
 from cronstable.cli.remote.repair.backfill_rules import Row, SeenRuns, find_beginning, find_horizon
-from cronstable.cli.remote.start_options import check_params, list_occurrences, param_option, read_node_time
+from cronstable.cli.remote.start_options import list_occurrences, read_node_time
 from cronstable.cli.remote.time_of_day import choose_shown_zone, get_job_zone, parse_moment
 from cronstable.cli.schedule_tools import format_rfc3339
 from cronstable.cli.terminal import BAD, DIM, GOOD, convert_times, is_terminal, sanitize
@@ -61,7 +62,7 @@ class NodeTimer:
 @node_options
 @click.option("--from", "first", metavar="T", required=True, help="The start of the range.")
 @click.option("--to", "last", metavar="T", required=True, help="The end of the range, which is included.")
-@param_option
+@param_options
 @click.option("--parallel", metavar="N", type=click.IntRange(1, MAX_PARALLEL), default=1, help="Run N at a time.")
 @click.option("--dry-run", is_flag=True, help="List the occurrences, and start nothing.")
 @click.option("--keep-going", is_flag=True, help="Do not stop at a failure.")
@@ -73,6 +74,7 @@ def backfill_command(
     first: str,
     last: str,
     params: dict[str, str],
+    sources: dict[str, str],
     parallel: int,
     dry_run: bool,
     keep_going: bool,
@@ -94,6 +96,7 @@ def backfill_command(
     Exit code: 0 if nothing is left to run, 1 if a run or a request fails, 2 for wrong usage, 130 after Ctrl-C.
     """
     entry, timer = node.get(build_job_path(job)), NodeTimer(node)
+    params = read_params(node, entry, params, sources)
     has_own_params = bool(check_params(node, entry, params))
     if with_children and has_own_params:
         raise click.UsageError("no job follows a run with parameters of its own; leave out -p or --with-children")

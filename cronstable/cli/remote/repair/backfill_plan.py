@@ -12,9 +12,10 @@ from typing import Final
 from msgspec import Struct
 
 from cronstable.cli.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_rows
+from cronstable.cli.remote.param_options import read_param_options
 from cronstable.cli.remote.repair.backfill_driver import MAX_ROWS, fetch_rows
 from cronstable.cli.remote.repair.backfill_rules import Row, SeenRuns, find_covered
-from cronstable.cli.remote.start_options import LAST_TIME, list_occurrences, read_param_options
+from cronstable.cli.remote.start_options import LAST_TIME, list_occurrences
 from cronstable.cli.remote.time_of_day import get_job_zone
 from cronstable.cli.terminal import sanitize
 from cronstable.engine.retry.rules.policy import read_retry_policy
