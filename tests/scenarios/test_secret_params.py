@@ -1,11 +1,15 @@
 """Secret parameters and unmasked output, in whole daemons on virtual time."""
 
+from types import SimpleNamespace
+
 import anyio
 import pytest
 
 from cronstable.api import Done, StartRun, template_variables
+from cronstable.daemon import assembly
+from cronstable.engine.journal.observer import RunObserver
 from cronstable.model.fingerprint import hash_job
-from tests.daemons import DUE, Fleet, virtual
+from tests.daemons import DUE, Fleet, Node, virtual
 
 GIVEN = (("OTP", "given-4711"),)
 RETRY = {"maximumRetries": 2, "initialDelay": 20, "maximumDelay": 20, "backoffMultiplier": 1}
@@ -97,3 +101,54 @@ async def test_the_default_is_no_part_of_the_job_set_id():
         async with Fleet(job).running() as fleet:
             digests.add(hash_job(fleet.load("a").config.jobs[0]))
     assert len(digests) == 1
+
+
+@pytest.mark.parametrize("captures_stderr", [True, False])
+@virtual
+async def test_a_stream_that_is_not_captured_is_masked_but_neither_kept_nor_judged(captures_stderr, monkeypatch):
+    passed = {"stdout": bytearray(), "stderr": bytearray()}
+
+    async def check(has_runs):
+        return None
+
+    streams = [SimpleNamespace(name=n, may_inherit=lambda: True, check=check, write=passed[n].extend) for n in passed]
+    monkeypatch.setattr(Node, "streams", streams)
+
+    class Loud(Printing):
+        def script(self, process):
+            process.stdout = b"\xff known-0815\r\nand given-4711"
+            process.stderr = b"given-4711\n"
+
+    job = JOB | {"captureStderr": captures_stderr, "failsWhen": {"producesStderr": False, "producesStdout": True}}
+    async with Loud(job, state="shared").running() as fleet:
+        node = await fleet.start()
+        await node.do(StartRun("job", params=GIVEN))
+        await anyio.sleep(30)
+        assert passed["stdout"] == b"\xff [redacted]\r\nand [redacted]"
+        assert passed["stderr"] == (b"" if captures_stderr else b"[redacted]\n")
+        (row,) = node.get_rows()
+        assert (row.outcome, row.stdout, row.stderr) == ("success", None, "[redacted]\n" if captures_stderr else None)
+        assert ["stdout" in record for record in fleet.read_stream("logs/job")] == [False] * captures_stderr
+        assert "given-4711" not in fleet.dump()
+
+
+@virtual
+async def test_a_token_of_a_plugin_is_masked_and_plain_settings_are_not(monkeypatch):
+    class Vault(RunObserver):
+        def on_starting(self, job, key, variables):
+            variables.update(VAULT_TOKEN="hvs.4711", VAULT_TOKEN_TTL="3600")
+
+    class Loud(Fleet):
+        def script(self, process):
+            process.stderr = b"hvs.4711 3600 1000 false /srv name 123456\n"
+
+    observers = assembly.list_observers
+    monkeypatch.setattr(assembly, "list_observers", lambda parts: [*observers(parts), Vault()])
+    variables = {"MAX_TOKENS": "1000", "TOKENIZERS_PARALLELISM": "false", "OLDPWD": "/srv", "DB_PASSWORD": "123456"}
+    environment = [{"key": key, "value": value} for key, value in variables.items()]
+    job = {"name": "job", "command": "true", "schedule": "@manual", "environment": environment}
+    async with Loud(job | {"params": {"KEY": {"default": "name"}}}).running() as fleet:
+        node = await fleet.start()
+        await node.do(StartRun("job"))
+        await anyio.sleep(30)
+        assert node.get_rows()[0].stderr == "[redacted] 3600 1000 false /srv name [redacted]\n"

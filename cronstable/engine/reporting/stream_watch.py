@@ -123,4 +123,5 @@ def _inherits(active: ActiveRun, name: Stream, since: float) -> bool:
     """Return True if a run's command has the stream itself. One that started after ``since`` got a pipe instead."""
     options = active.job.options
     is_captured = options.capture_stdout if name == "stdout" else options.capture_stderr
-    return not is_captured and active.job.runner is None and active.run is not None and active.run.started_at <= since
+    has_pipe = is_captured or bool(options.secret_params)
+    return not has_pipe and active.job.runner is None and active.run is not None and active.run.started_at <= since

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from cronstable.engine.journal.capture import LineSink
 from cronstable.engine.journal.request import FORCED_KILL_GRACE, START_TIMEOUT, RunRequest
-from cronstable.engine.runs.masking import Secrets
+from cronstable.engine.runs.masking import MaskedRelay, Secrets
 from cronstable.engine.runs.prepare import prepare
 from cronstable.engine.runs.process_group import SIGKILL_TIMEOUT, GroupRunner
 from cronstable.engine.runs.rules.outcome import describe_timeout
@@ -107,12 +107,14 @@ class CommandRunner(GroupRunner):
         on_started: Callable[[int, float], None],
     ) -> None:
         super().__init__(request.job, request.key.run_id, tools.clock, tools.log)
+        self._request = request
         self._tools = tools
         self._before_spawn = before_spawn
         self._on_started = on_started
         self._process: Process | None = None
         self._piped: list[Stream] = []
         self._relayed: dict[Stream, StandardStream] = {}
+        self._masked: dict[Stream, MaskedRelay] = {}
         self.started: Instant | None = None
 
     async def start(self, request: StartRequest) -> str:
@@ -136,24 +138,30 @@ class CommandRunner(GroupRunner):
         return str(process.pid)
 
     def _choose_pipes(self, spec: SpawnSpec) -> SpawnSpec:
-        """Give the command a pipe for each captured stream, and in place of a stream of the daemon that has a fault."""
+        """Give the command a pipe for each captured stream, and in place of a stream of the daemon that has a fault.
+
+        A job with secret parameters inherits no stream, so that all its output is masked.
+        """
         self._piped = ["stdout"] if spec.capture_stdout else []
         if spec.capture_stderr:
             self._piped.append("stderr")
         for stream in self._tools.streams:
-            if stream.name not in self._piped and not stream.may_inherit():
+            if stream.name not in self._piped and (self._job.options.secret_params or not stream.may_inherit()):
                 self._piped.append(stream.name)
                 self._relayed[stream.name] = stream
+                if self._job.options.secret_params:
+                    self._masked[stream.name] = MaskedRelay(self._tools.secrets.open(self._request))
                 spec = replace(spec, capture_stdout="stdout" in self._piped, capture_stderr="stderr" in self._piped)
         return spec
 
     async def _relay(self, write: WriteOutput, stream: Stream, data: bytes) -> None:
-        """Pass output that the job does not capture to the daemon's stream, unchanged."""
+        """Pass output that the job does not capture to the daemon's stream, without a prefix."""
         if stream not in self._relayed:
             await write(stream, data)
             return
-        self._relayed[stream].write(data)
-        await self._tools.sink.ready()
+        if data := await self._masked[stream].feed(data) if stream in self._masked else data:
+            self._relayed[stream].write(data)
+        await self._tools.sink.ready(self._run_id)
         await anyio.lowlevel.checkpoint()
 
     async def follow(self, handle: str, write: WriteOutput) -> RunEnd:
@@ -164,6 +172,9 @@ class CommandRunner(GroupRunner):
         try:
             code = await (self._wait_and_copy(process, streams, write) if streams else self._wait(process))
         finally:
+            for stream, masked in self._masked.items():
+                if rest := masked.finish():
+                    self._relayed[stream].write(rest)
             await self._clean_up(process)
         return _EXIT_CODE_LOST if code is None else RunEnd(code)
 

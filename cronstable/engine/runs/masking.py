@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import cached_property, partial
 from typing import Final, TypeAlias
@@ -26,6 +26,8 @@ READ_TIMEOUT: Final[Seconds] = 5.0
 READ_INTERVAL: Final[Seconds] = 1.0
 """How old a run's secrets may be when it writes output. A file may be rotated during the run."""
 FILES_KEPT: Final = 1024
+MAX_HELD_BYTES: Final = 1 << 20
+"""How much of a line that is passed on uncaptured may wait for its end."""
 
 _File: TypeAlias = tuple[str, bool]
 """A path, and whether it is an env file."""
@@ -58,10 +60,12 @@ class Secrets:
         files |= set() if options.env_file is None else {(options.env_file, True)}
         values = [*self._inherited, *_select_secrets(options.environment)]
         values += (str(each.get("value") or self._environ.get(str(each.get("fromEnvVar")), "")) for each in sources)
-        values += list_file_secrets(request)
+        values += list_given_secrets(request)
+        if request.job.runner is not None:
+            values += _select_secrets(_find_runner_variables(options.raw.get(request.job.runner)))
         params = [request.variables.get(name, "") for name in options.secret_params]
         mask = RunMask(values, params, {file: self._share_read(file) for file in files}, self._clock)
-        if files and (options.capture_stdout or options.capture_stderr):
+        if files and (options.capture_stdout or options.capture_stderr or params):
             self._start(partial(mask.refresh, math.inf))
         return mask
 
@@ -109,9 +113,67 @@ class RunMask:
             self.unreadable = file[0]
 
 
-def list_file_secrets(request: RunRequest) -> list[str]:
-    """Return the values that a runner has got from the job's secret files. The files may have changed since."""
-    return [request.variables[name] for name, _ in request.job.options.secret_files if name in request.variables]
+class MaskedRelay:
+    """Masks a stream that is passed on without being captured, and changes no other byte.
+
+    It holds back an incomplete line, because that may end within a secret.
+    """
+
+    def __init__(self, mask: RunMask) -> None:
+        self._mask = mask
+        self._held = bytearray()
+
+    async def feed(self, data: bytes) -> bytes:
+        """Add bytes, and return those that may be passed on."""
+        await self._mask.refresh()
+        self._held += data
+        if (end := data.rfind(b"\n")) >= 0:
+            return self._take(len(self._held) - len(data) + end + 1)
+        if len(self._held) <= MAX_HELD_BYTES:
+            return b""
+        masked = self.finish()
+        self._held += masked[-MAX_HELD_BYTES // 2 :]
+        return masked[: -MAX_HELD_BYTES // 2]
+
+    def finish(self) -> bytes:
+        """Return all that is held back."""
+        return self._take(len(self._held))
+
+    def _take(self, size: int) -> bytes:
+        text = self._held[:size].decode("utf-8", "surrogateescape")
+        del self._held[:size]
+        return self._mask.known.apply(text).encode("utf-8", "surrogateescape")
+
+
+def list_given_secrets(request: RunRequest) -> list[str]:
+    """Return the secrets among the variables of a request: those of plugins, of secret files and of parameters.
+
+    The files may have changed since. A parameter that is not declared ``secret`` is none, as the history shows it.
+    """
+    options, variables = request.job.options, request.variables
+    declared = (*(name for name, _ in options.secret_files), *options.secret_params)
+    params = options.params
+    others = (pair for pair in variables.items() if pair[0] not in params)
+    return [*(variables[name] for name in declared if name in variables), *_select_secrets(others)]
+
+
+def _find_runner_variables(value: object, *, is_env: bool = False) -> Iterator[tuple[str, str]]:
+    """Yield the variables in each ``env`` or ``environment`` of a runner's section, as a mapping or as a list."""
+    if isinstance(value, list | tuple):
+        for entry in value:
+            if is_env and isinstance(entry, Mapping):
+                yield str(entry.get("name", entry.get("key"))), str(entry.get("value") or "")
+            elif is_env and isinstance(entry, str):
+                name, _, text = entry.partition("=")
+                yield name, text
+            else:
+                yield from _find_runner_variables(entry)
+    elif isinstance(value, Mapping):
+        for key, child in value.items():
+            if is_env and isinstance(child, str | int):
+                yield str(key), str(child)
+            else:
+                yield from _find_runner_variables(child, is_env=key in ("env", "environment"))
 
 
 def _read_file(path: str, is_env_file: bool) -> list[str]:

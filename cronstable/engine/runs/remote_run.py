@@ -15,7 +15,7 @@ from cronstable.engine.journal.capture import LineBatch, LineSink
 from cronstable.engine.journal.request import Cancellation, RunRequest
 from cronstable.engine.runs.guarded_runner import CALL_TIMEOUT, GuardedRunner
 from cronstable.engine.runs.lost_runs import LostRuns
-from cronstable.engine.runs.masking import Secrets, list_file_secrets
+from cronstable.engine.runs.masking import Secrets, list_given_secrets
 from cronstable.engine.runs.prepare import read_secret_variables
 from cronstable.engine.runs.rules.outcome import describe_timeout
 from cronstable.engine.runs.rules.overlap import REPLACE_GRACE
@@ -111,7 +111,7 @@ class RemoteRun:
         except (StartRefused, RunnerUnavailable) as error:
             outcome = Outcome.CANCELLED if request.cancellation.requested else Outcome.FAILURE
             now = self._host.clock.now().wall
-            reason = Mask(list_file_secrets(request)).apply(str(error))
+            reason = Mask(list_given_secrets(request)).apply(str(error))
             return RunRecord(request.key, outcome, LAUNCH_FAILED, None, now, None, f"launch failed: {reason}")
         self._set_handle(handle)
         return await self._supervise(self._runner, handle, started, self._compute_time_left(started))
