@@ -386,5 +386,6 @@ class Daemon:
             scopes=parts.admissions.queue.rules.scopes,
             waiting=waiting,
             pools=pools,
-            output_faults=parts.stream_watch.describe(),
+            output_faults={**parts.stream_watch.describe(), **parts.run_sharing.output.describe_faults()},
+            run_logs=parts.run_sharing.output,
         )

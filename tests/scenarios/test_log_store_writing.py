@@ -122,16 +122,16 @@ async def test_a_broken_store_costs_no_run_and_is_named_until_it_works(call, fau
         place = fleet.places["shared"]
         place.faults[call] = fault
         node = await fleet.start(wait=5)
-        for _ in range(2):
-            await run(node)
+        for wait in (WRITE_TIMEOUT, 0):
+            await run(node, wait + 0.05)
         first, second = node.get_rows()
         assert (first.outcome, first.stdout, second.outcome) == (Outcome.SUCCESS, "out\n", Outcome.SUCCESS)
-        assert first.finished_at - fleet.starts[0].when <= WRITE_TIMEOUT
-        assert second.finished_at == pytest.approx(fleet.starts[1].when, abs=0.01)
+        assert node.snapshot().output_faults == {"log-store": f"logs are not being saved: {problem}"}
         assert not node.logged("hunter22")
         place.faults.clear()
         await anyio.sleep(200)
         assert place.get_texts(await run(node)) == ["out", "err"]
+        assert node.snapshot().output_faults == {}
 
 
 @virtual

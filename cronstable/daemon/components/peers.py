@@ -72,7 +72,12 @@ def build_replica(parts: Components) -> None:
     )
     parts.departures = Departures()
     parts.self_description = SelfDescription(
-        current=parts.current, own=parts.own_work, departures=parts.departures, clock=parts.clock, ids=parts.ids
+        current=parts.current,
+        own=parts.own_work,
+        departures=parts.departures,
+        log_stores=parts.log_stores,
+        clock=parts.clock,
+        ids=parts.ids,
     )
     parts.replica = Replica(
         clock=parts.clock,
@@ -142,6 +147,8 @@ def build_sharing(parts: Components) -> None:
         open_work=parts.open_work_list,
         undone=parts.undone_list,
         own_history=parts.own_history,
+        log_stores=parts.log_stores,
+        recent_output=parts.recent_output,
     )
     parts.cluster_histories = ClusterHistories(
         current=parts.current,

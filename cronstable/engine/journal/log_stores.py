@@ -28,18 +28,22 @@ from cronstable.plugin.contract.log_store import LogStore, LogWriter, StoredLog
 from cronstable.plugin.descriptors import LogStoreBackend
 from cronstable.plugin.errors import PluginError
 from cronstable.plugin.manager import Plugins, Provided, load_factory
+from cronstable.system.bounded_dict import BoundedDict
 
 START_TIMEOUT: Final[Seconds] = 60.0
 """How long a store may take to open. The check of the configuration then tries again, once a minute."""
 OPEN_TIMEOUT: Final[Seconds] = 3.0
 """How long a start or a reload waits for a new store. A slower one gets the active runs once it is ready."""
 CLOSE_TIMEOUT: Final[Seconds] = 5.0
-WRITE_TIMEOUT: Final[Seconds] = 1.0
+WRITE_TIMEOUT: Final[Seconds] = 0.8
 """How long a run waits for a store that is behind. After that, no run waits for ``FAULT_TIME``."""
 FAULT_TIME: Final[Seconds] = 60.0
 READ_TIMEOUT: Final[Seconds] = 8.0
 FAILING_READ_TIMEOUT: Final[Seconds] = 2.0
 """The limit of a read while the store has a problem. Another copy of the log may be at hand."""
+SAVE_TIME: Final[Seconds] = 30.0
+"""How long after a run's end its last lines may still be on their way into a working store."""
+RUNS_REMEMBERED: Final = 256
 MAX_PROBLEM: Final = 300
 
 T = TypeVar("T")
@@ -84,6 +88,7 @@ class LogStores(RunObserver):
         self._latest: _Lifetime | None = None
         self._lifetimes: list[_Lifetime] = []
         self._logs: dict[str, _OpenLog] = {}
+        self._saved_by: dict[str, float] = BoundedDict(RUNS_REMEMBERED)
 
     @property
     def section(self) -> str | None:
@@ -224,10 +229,16 @@ class LogStores(RunObserver):
             if self._host.clock.now().boot >= lifetime.waits_from:
                 lifetime.error = None
             self._call(log, writer.close)
+            self._saved_by[run_id] = self._host.clock.now().boot + SAVE_TIME
         lifetime.writers -= 1
         self._release(lifetime)
 
     # -- reading ------------------------------------------------------------------------------------------------------
+
+    def is_saving(self, run_id: str) -> bool:
+        """Return True if the store may soon have more lines of a run."""
+        is_written = run_id in self._logs or self._host.clock.now().boot < self._saved_by.get(run_id, -math.inf)
+        return is_written and self.problem is None
 
     async def find(self, job: str, run_id: str) -> tuple[StoredLog, int] | None:
         """Return a run's log and the number of its last line, or None if there is no store or no such log."""

@@ -10,6 +10,7 @@ from attrs import define
 
 from cronstable import __version__
 from cronstable.config.current import Current
+from cronstable.engine.journal.log_stores import LogStores
 from cronstable.engine.peers.own_work import OwnWork
 from cronstable.engine.peers.rules.departures import Departures
 from cronstable.engine.peers.rules.messages import Lifetime, Sender
@@ -29,6 +30,7 @@ class SelfDescription:
     _current: Current
     _own: OwnWork
     _departures: Departures
+    _log_stores: LogStores
     _clock: Clock
     _ids: Ids
 
@@ -50,7 +52,8 @@ class SelfDescription:
         current = self._current
         address = find_web_address(current.config.sections.get("web", {}).get("listen"), current.hostname)
         lifetime = Lifetime(self._started_at, self.stopped_at, self._departures.formed_at)
-        return Sender(current.node, self._instance, __version__, address, self.term, self._own.is_drained, lifetime)
+        drained, problem = self._own.is_drained, self._log_stores.problem
+        return Sender(current.node, self._instance, __version__, address, self.term, drained, lifetime, problem)
 
     def read_waits(self) -> View:
         """Return this node's waiting attempts, pools and retries."""

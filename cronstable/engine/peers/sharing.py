@@ -14,10 +14,13 @@ from attrs import define
 from cronstable.config.current import Current
 from cronstable.engine.gate.rollout import Rollout
 from cronstable.engine.journal.active import ActiveRuns
+from cronstable.engine.journal.log_stores import LogStores
 from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.journal.recent_output import RecentOutput
 from cronstable.engine.peers.cancelling import Cancelling
 from cronstable.engine.peers.leader_calls import LeaderCalls
 from cronstable.engine.peers.listening import AFTER_RUN, Listening
+from cronstable.engine.peers.log_copies import NearCopies
 from cronstable.engine.peers.messenger import Messenger
 from cronstable.engine.peers.open_work import OpenWorkList
 from cronstable.engine.peers.output import RunOutput
@@ -94,6 +97,8 @@ class RunSharing(RunObserver):
     _open_work: OpenWorkList
     _undone: UndoneList
     _own_history: OwnHistory
+    _log_stores: LogStores
+    _recent_output: RecentOutput
 
     def __attrs_post_init__(self) -> None:
         current, host, state, own, replica = self._current, self._host, self._state, self._own, self._replica
@@ -119,7 +124,15 @@ class RunSharing(RunObserver):
             is_used=self._takes_requests,
         )
         messenger = Messenger(self._exchange, self._requests)
-        self._output = RunOutput(host=host, state=state, replica=replica, messenger=messenger, own=own)
+        self.output = RunOutput(
+            host=host,
+            state=state,
+            stores=self._log_stores,
+            near=NearCopies(stores=self._log_stores, recent=self._recent_output, host=host),
+            replica=replica,
+            messenger=messenger,
+            own=own,
+        )
         self.cancelling = Cancelling(
             own=own,
             cluster_runs=self,
@@ -355,10 +368,10 @@ class RunSharing(RunObserver):
         return self._replica.table.list_changed(version)
 
     def read_output(self, job: str, run_id: str, node: str, after: int, *, saved: bool) -> AsyncIterator[OutputPage]:
-        return self._output.read(node, AskOutput(job, run_id, after, saved))
+        return self.output.read(node, AskOutput(job, run_id, after, saved))
 
     async def read_own_output(self, job: str, run_id: str, after: int, *, saved: bool) -> OutputPage:
-        return await self._output.read_own(AskOutput(job, run_id, after, saved))
+        return await self.output.read_own(AskOutput(job, run_id, after, saved))
 
     async def answer(self, request: bytes) -> bytes:
         if (found := self._statuses.answer(request) or self._rollout.answer(request)) is not None:
@@ -369,7 +382,7 @@ class RunSharing(RunObserver):
         """Answer another node. With ``long_poll``, a request for output waits a while for new lines."""
         match request:
             case AskOutput():
-                return encode(await (self._output.wait_own if long_poll else self._output.read_own)(request))
+                return encode(await (self.output.wait_own if long_poll else self.output.read_own)(request))
             case AskWork() | AskCancel():
                 return encode(await self.cancelling.answer(request))
             case AskRuns():

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
-from dataclasses import dataclass
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from dataclasses import dataclass, field
 from typing import Final, Protocol
 
 from cronstable.model.account import JobHistory
@@ -22,12 +22,64 @@ class OutputPage:
 
     ``saved``: the lines come from the run's record or the archive, so they are numbered unlike the live lines.
     ``problem``: the reason why the remaining output is not available, or None.
+    The other fields are those of ``RunLog``. Only ``read_own_output`` sets them, and not before version 2.4.
     """
 
     lines: tuple[Line, ...] = ()
     saved: bool = False
     done: bool = True
     problem: str | None = None
+    total: int | None = field(default=None, compare=False, repr=False)
+    kept: int = field(default=0, compare=False, repr=False)
+    active: bool = field(default=False, compare=False, repr=False)
+    is_complete: bool = field(default=False, compare=False, repr=False)
+
+
+@dataclass(frozen=True, slots=True)
+class RunLog:
+    """One copy of a run's output, as it is now.
+
+    ``read(after, containing)`` works like ``LogStore.read``, and raises ``OSError``. Close it if you stop early.
+    ``total``: the number of the last line. ``kept``: how many lines the copy has, at most. ``saved``: see
+    ``OutputPage``. ``active``: more lines may follow. ``is_complete``: no line is known to be missing.
+    ``problem``: why a better copy could not be read. ``hint``: why lines are missing, and which key would keep them.
+    ``started_at``: the Unix time of the run's start, if the log store has told it.
+    """
+
+    read: Callable[[int, str], AsyncGenerator[Sequence[Line], None]]
+    total: int = 0
+    kept: int = 0
+    saved: bool = False
+    active: bool = False
+    is_complete: bool = False
+    problem: str | None = None
+    hint: str | None = None
+    started_at: float | None = None
+
+
+class RunLogs(Protocol):
+    """Finds the output of runs in the log store, in the memory of their nodes and in the archive.
+
+    Use it on the event loop. A call may take half a minute if it has to wake an idle node.
+    """
+
+    def explain(self, job: str) -> str | None:
+        """Name the streams that a job does not keep, with their keys. Return None if it keeps both."""
+
+    async def open(self, job: str, run_id: str, node: str | None, *, saved: bool | None = None) -> RunLog:
+        """Return the most complete copy of a run that ran on ``node``, which is None if it is unknown.
+
+        ``saved`` restricts the choice to the copies of one numbering.
+        """
+
+    def open_all(
+        self, job: str, runs: Sequence[tuple[str, str | None]], first: str = ""
+    ) -> AsyncGenerator[tuple[str, RunLog], None]:
+        """Yield the id and the copy of each (id, node) in ``runs``, and then of the job's other stored runs.
+
+        Those come newest first. With ``first``, skip the runs before that id. If the stored runs cannot be listed, the
+        id is empty and the copy has a ``problem``.
+        """
 
 
 class ClusterRuns(Protocol):

@@ -21,7 +21,7 @@ from cronstable.model.job import Job, Json
 from cronstable.model.metrics import Metrics
 from cronstable.model.results import LastRun
 from cronstable.model.runs import Line, LiveRun, PendingRetry, Resources, RunRecord
-from cronstable.plugin.contract.cluster_runs import ClusterRuns, Histories, PeerExchange
+from cronstable.plugin.contract.cluster_runs import ClusterRuns, Histories, PeerExchange, RunLogs
 from cronstable.plugin.contract.commands import Actor, Command, CommandOutcome, Pause
 from cronstable.plugin.contract.system import FileSystem, Http, Ids, Processes, Rng, Started, Threads
 
@@ -171,6 +171,8 @@ class HostSnapshot:
     """What is undone of the jobs with ``onMissed: run-all`` and their descendants, by job and ``JobHistory.node``."""
     output_faults: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
     """A message for each place that takes no output now, by its name, such as ``stdout`` or ``stderr``."""
+    run_logs: RunLogs | None = None
+    """Access to the output of runs on all nodes."""
 
 
 class Host(Protocol):

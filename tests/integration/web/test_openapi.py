@@ -97,6 +97,7 @@ def site(tmp_path_factory: pytest.TempPathFactory, free_ports: Callable[[int], l
 
 ASKED = {
     "/jobs/{name}/output": "?run=0",
+    "/jobs/{name}/logs/search": "?text=a",
     "/schedule/preview": "?expression=*/5+*+*+*+*",
     "/schedule/why": "?job=a&at=2027-01-15T08:00:00Z",
 }

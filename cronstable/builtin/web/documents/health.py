@@ -225,7 +225,9 @@ def add_delay(summary: dict[str, Json], snapshot: HostSnapshot, wall: float) -> 
 def list_problems(snapshot: HostSnapshot) -> list[Json]:
     """Return what keeps a ready node from doing all its work. The texts are public, so they hold no details."""
     streams = (name for name in ("stdout", "stderr") if name in snapshot.output_faults)
-    return [*_list_cluster_and_store_problems(snapshot), *(f"the daemon's {name} takes no output" for name in streams)]
+    outputs = [f"the daemon's {name} takes no output" for name in streams]
+    outputs += ["logs are not being saved"] if "log-store" in snapshot.output_faults else []
+    return [*_list_cluster_and_store_problems(snapshot), *outputs]
 
 
 def _list_cluster_and_store_problems(snapshot: HostSnapshot) -> list[Json]:

@@ -4,18 +4,28 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Iterable
+from contextlib import aclosing, suppress
 from typing import Final
 
 import anyio
 from aiohttp import web
 from msgspec import Struct, to_builtins
 
-from cronstable.api import ClusterRuns, Coverage, Host, HostSnapshot, Job, JobRuns, Json, Line, LiveRun, RunRecord
+from cronstable.api import ClusterRuns, Coverage, Host, HostSnapshot, Job, Json, Line, RunLog, RunLogs, RunRecord
 from cronstable.builtin.web.documents.as_json import format_time
-from cronstable.builtin.web.documents.cluster_runs import get_coverage, get_job_runs, list_members
-from cronstable.builtin.web.server.context import MAX_RUNS, NODE, ApiContext
+from cronstable.builtin.web.documents.cluster_runs import get_coverage
+from cronstable.builtin.web.endpoints.run_lookup import (
+    MAX_ID_LENGTH,
+    RUN,
+    describe_line,
+    find_newest_run,
+    find_origin,
+    is_run_of_other_job,
+    parse_run,
+)
+from cronstable.builtin.web.server.context import NODE, ApiContext
 from cronstable.builtin.web.server.event_log import KINDS, EventLog
-from cronstable.builtin.web.server.responses import fail, parse_flag, respond_json
+from cronstable.builtin.web.server.responses import fail, parse_flag, parse_number, respond_json
 from cronstable.builtin.web.server.routes import EVENTS, Query, get
 from cronstable.builtin.web.server.streams import Streams, encode_event
 
@@ -24,10 +34,8 @@ MAX_PENDING_BYTES: Final = 64 * 1024
 LINE_CACHE_BYTES: Final = 4 << 20
 RECORD_ID_PREFIX: Final = "kept-"
 """Marks the id of a line from a run record. A record may hold only the last lines, so its line numbers differ."""
-_MAX_ID_LENGTH: Final = 100
-_MAX_DECISIONS: Final = 10_000
 
-_RUN = Query("run", "A run id (default: the active or latest run)", {"type": "string"})
+_STREAM = (RUN, NODE, Query("last", "Begin with the last so many lines", {"type": "integer", "minimum": 1}))
 _PAGE = (
     Query("run", "A run id", {"type": "string"}, required=True),
     Query("after", "Start after the line with this number", {"type": "integer", "minimum": 0}),
@@ -64,16 +72,18 @@ class LogStreamEndpoints:
         self._streams = streams
         self._events = events
 
-    @get("/jobs/{name}/logs", "Stream the output of a run", "", 400, 404, 503, media=(EVENTS,), query=(_RUN, NODE))
+    @get("/jobs/{name}/logs", "Stream the output of a run", "", 400, 404, 503, media=(EVENTS,), query=_STREAM)
     async def _stream_logs(self, request: web.Request) -> web.StreamResponse:
         _, job = await self._context.find_job_or_removed(request)
         snapshot, node = await self._context.read_cluster(request, job)
-        newest = _find_newest_run(get_job_runs(snapshot, job, node), snapshot)
+        newest = "" if "run" in request.query else await find_newest_run(snapshot, job, node)
         position = _find_start_position(self._context.host, snapshot, job, request, newest)
-        origin = await self._find_origin(snapshot, job, position.run, node)
-        tail = OutputTail(
-            self._context.host, self._cache, position, _find_record(snapshot, job.name, position.run), origin
-        )
+        last, origin = parse_number(request, "last", 1, 999_999_999), None
+        if (runs := snapshot.cluster_runs) is not None and (logs := snapshot.run_logs) is not None:
+            ran_on, started_at = await find_origin(self._context, snapshot, job, position.run, node)
+            origin = Origin(runs, logs, job.name, ran_on, snapshot.node_name, started_at, get_coverage(snapshot))
+        record = _find_record(snapshot, job.name, position.run)
+        tail = OutputTail(self._context.host, self._cache, position, record, origin, last)
         if request.method == "HEAD":
             return await self._streams.serve(request, tail)
         # Check before the task group, which would wrap the failure in an ExceptionGroup.
@@ -84,32 +94,15 @@ class LogStreamEndpoints:
             tasks.cancel_scope.cancel()
         return response
 
-    async def _find_origin(self, snapshot: HostSnapshot, job: Job, run: str, wanted: str | None) -> Origin | None:
-        """Return the node that ran ``run``, or fail with 404 if it is not ``wanted``. The default is this node."""
-        if snapshot.cluster_runs is None:
-            return None
-        runs, coverage = get_job_runs(snapshot, job), get_coverage(snapshot)
-        rows = [row for part in (runs, *runs.nodes.values()) for row in part.history]
-        rows += filter(None, (runs.last and (runs.last.run, runs.last.judged)) or ())
-        known: list[tuple[str | None, LiveRun | RunRecord]] = [*runs.running, *((row.node, row) for row in rows)]
-        if run and all(entry.key.run_id != run for _, entry in known):
-            known = [(row.node, row) for row in await self._context.list_runs(snapshot, job, wanted, MAX_RUNS)]
-        matches = ((name, entry.started_at) for name, entry in known if run and entry.key.run_id == run)
-        node, started_at = next(matches, (wanted, None))
-        node = node or snapshot.node_name
-        if wanted not in (None, node):
-            fail(404, f"the run {run!r} ran on {node}, not on {wanted}")
-        return Origin(snapshot.cluster_runs, job.name, node, started_at, coverage)
-
     @get("/jobs/{name}/output", "Get a masked page of this node's output", "OutputPage", 400, 404, query=_PAGE)
     async def _get_output(self, request: web.Request) -> web.Response:
         snapshot, job = await self._context.find_job_or_removed(request)
         run, after = request.query.get("run", ""), _parse_line_number(request.query.get("after", "0"))
-        if not run or len(run) > _MAX_ID_LENGTH or after is None:
+        if not run or len(run) > MAX_ID_LENGTH or after is None:
             fail(400, "run must be the id of a run, and after the number of a line")
         is_this_node = request.query.get("node", snapshot.node_name) == snapshot.node_name
         runs = snapshot.cluster_runs
-        if runs is None or not is_this_node or _is_run_of_other_job(self._context.host, snapshot, run, job.name):
+        if runs is None or not is_this_node or is_run_of_other_job(self._context.host, snapshot, run, job.name):
             fail(404, f"{run!r} is not a run of the job {job.name!r} on {snapshot.node_name}")
         page = await runs.read_own_output(job.name, run, after, saved=parse_flag(request, "saved"))
         return respond_json(to_builtins(page))
@@ -118,7 +111,7 @@ class LogStreamEndpoints:
     async def _stream_events(self, request: web.Request) -> web.StreamResponse:
         kinds = frozenset(filter(None, request.query.get("kinds", "").split(",")))
         if unknown := sorted(kinds - set(KINDS)):
-            fail(400, f"there are no events {unknown[0][:_MAX_ID_LENGTH]!r}; there are {', '.join(KINDS)}")
+            fail(400, f"there are no events {unknown[0][:MAX_ID_LENGTH]!r}; there are {', '.join(KINDS)}")
         return await self._streams.serve(
             request, self._events.open_reader(request.headers.get("Last-Event-ID", ""), kinds)
         )
@@ -136,28 +129,20 @@ class Origin(Struct, frozen=True):
     """The node that ran a run of ``job``, and the means to fetch output that is not in the live log."""
 
     runs: ClusterRuns
+    logs: RunLogs
     job: str
-    node: str
+    ran_on: str | None  # None if no row tells
+    own_node: str
     started_at: float | None
     coverage: Coverage
+
+    @property
+    def node(self) -> str:
+        return self.ran_on or self.own_node
 
 
 def _parse_line_number(text: str) -> int | None:
     return int(text) if text.isascii() and text.isdigit() and len(text) < 16 else None
-
-
-def _find_newest_run(runs: JobRuns, snapshot: HostSnapshot) -> str:
-    """Return the id of the newest active run, preferably this node's, or else of the last run."""
-    silent = {member.name for member in list_members(snapshot) if member.status == "silent"}
-    if active := [pair for pair in reversed(runs.running) if pair[0] not in silent]:
-        return max(active, key=lambda pair: pair[0] == snapshot.node_name)[1].key.run_id
-    last = None if runs.last is None else runs.last.run
-    if not runs.running and (last is None or not last.interrupted):
-        return "" if last is None else last.key.run_id
-    # A lost node's run is listed as active for a while, and then gets its row after those of newer runs.
-    known: list[LiveRun | RunRecord] = [*filter(None, [last]), *runs.history, *(run for _, run in runs.running)]
-    started = (run for run in known if run.key.run_id)
-    return max(started, key=lambda run: run.started_at or run.key.scheduled_at or 0).key.run_id
 
 
 def _find_start_position(host: Host, snapshot: HostSnapshot, job: Job, request: web.Request, newest: str) -> Position:
@@ -166,29 +151,15 @@ def _find_start_position(host: Host, snapshot: HostSnapshot, job: Job, request: 
     A client that reconnects continues its run, even if a newer run has started. A run of another job fails with 404 in
     the query and is ignored in the header.
     """
-    requested = request.query.get("run")
+    requested = parse_run(request, host, snapshot, job)
     run, _, number = request.headers.get("Last-Event-ID", "").rpartition(":")
     from_record, number = number.startswith(RECORD_ID_PREFIX), number.removeprefix(RECORD_ID_PREFIX)
     after = _parse_line_number(number) or 0
     if requested is not None:
-        if not requested or len(requested) > _MAX_ID_LENGTH:
-            fail(400, "run must be the id of a run")
-        if _is_run_of_other_job(host, snapshot, requested, job.name):
-            fail(404, f"{requested!r} is not a run of the job {job.name!r}")
         return Position(requested, after, from_record) if run in ("", requested) else Position(requested, 0)
-    if run and len(run) <= _MAX_ID_LENGTH and after and not _is_run_of_other_job(host, snapshot, run, job.name):
+    if run and len(run) <= MAX_ID_LENGTH and after and not is_run_of_other_job(host, snapshot, run, job.name):
         return Position(run, after, from_record)
     return Position(newest, after, from_record) if not run else Position(newest, 0)
-
-
-def _is_run_of_other_job(host: Host, snapshot: HostSnapshot, run: str, job: str) -> bool:
-    """Return True if ``run`` is known to belong to a job other than ``job``."""
-    sources = (snapshot.live, snapshot.history)
-    if any(entry.key.run_id == run for runs in sources for entry in runs.get(job, ())):
-        return False
-    return any(entry.key.run_id == run for runs in sources for rows in runs.values() for entry in rows) or any(
-        entry.run_id == run for name in snapshot.jobs if name != job for entry in host.decisions(name, _MAX_DECISIONS)
-    )
 
 
 def _find_record(snapshot: HostSnapshot, job: str, run: str) -> RunRecord | None:
@@ -196,11 +167,22 @@ def _find_record(snapshot: HostSnapshot, job: str, run: str) -> RunRecord | None
 
 
 class OutputTail:
-    """The ``Source`` for the output of one run. ``follow`` fills its buffer and waits while the buffer is full."""
+    """The ``Source`` for the output of one run. ``follow`` fills its buffer and waits while the buffer is full.
+
+    A new client that asks for the ``last`` lines gets no earlier ones. Without an ``origin``, only memory is read.
+    """
 
     def __init__(
-        self, host: Host, cache: LineCache, position: Position, record: RunRecord | None, origin: Origin | None = None
+        self,
+        host: Host,
+        cache: LineCache,
+        position: Position,
+        record: RunRecord | None,
+        origin: Origin | None = None,
+        last: int | None = None,
     ) -> None:
+        self._last = None if position.after else last
+        self._gap_hint: str | None = None
         self._origin = origin
         self._host = host
         self._cache = cache
@@ -235,37 +217,66 @@ class OutputTail:
 
     def _describe_run(self) -> Json:
         origin, run = self._origin, self._run or None
+        hint = _describe_hint(None if origin is None else origin.logs.explain(origin.job))
         if origin is not None and origin.coverage.source != "local":
             note = {"note": origin.coverage.note} if run and origin.coverage.source == "none" else {}
-            return {"run_id": run, "started_at": format_time(origin.started_at), "node": run and origin.node, **note}
-        return {"run_id": run, "started_at": None if self._record is None else format_time(self._record.started_at)}
+            started_at = format_time(origin.started_at)
+            return {"run_id": run, "started_at": started_at, "node": run and origin.node, **note, **hint}
+        started_at = None if self._record is None else format_time(self._record.started_at)
+        return {"run_id": run, "started_at": started_at, **hint}
 
     async def _copy_lines(self) -> Json:
-        """Buffer the lines from the first source that has them, and return the data of the ``end`` event."""
-        origin, detail = self._origin, None
-        if not self._from_record and await self._copy_live_lines():
-            return {}
-        if origin is not None and self._run:
-            detail = await self._copy_pages(origin)
-            if detail is None and self._after:
-                return {}
-        if (self._after == 0 or self._from_record) and await self._copy_record_lines():
-            return {}
-        # Without the lines, tell the client that the output it has may be incomplete.
-        end: dict[str, Json] = {"reason": "forgotten" if self._after else "no-output"}
-        if origin is not None and origin.coverage.source != "local":
-            end["detail"] = detail if self._run else origin.coverage.note
-        return end
+        """Buffer the lines of the most complete copy, and return the data of the ``end`` event."""
+        if (origin := self._origin) is None:
+            is_live = not self._from_record and await self._copy_live_lines()
+            is_known = is_live or ((self._after == 0 or self._from_record) and await self._copy_record_lines())
+            return {} if is_known else self._describe_loss(None, None)
+        if not self._run:
+            return self._describe_loss(origin.coverage.note, None)
+        saved = self._from_record or (False if self._after else None)
+        log = await origin.logs.open(origin.job, self._run, origin.ran_on, saved=saved)
+        if self._last is not None:
+            self._after = max(0, log.total - self._last)
+        try:
+            await self._copy_log(log)
+        except OSError as error:
+            if not log.active:
+                return self._describe_loss(str(error), None)
+        if log.active:
+            return await self._follow_run(origin)
+        if not log.total:
+            is_missing = not log.is_complete and origin.coverage.source != "local"
+            return self._describe_loss(log.problem or (log.hint if is_missing else None), log.hint)
+        return _describe_hint(log.hint) if log.problem is None else self._describe_loss(log.problem, log.hint)
 
-    async def _copy_pages(self, origin: Origin) -> str | None:
-        """Buffer the lines from the run's node or from the archive. Return the reason if some are missing."""
+    def _describe_loss(self, detail: str | None, hint: str | None) -> Json:
+        """Return the data of an ``end`` event which says that the client's output may be incomplete."""
+        end: dict[str, Json] = {"reason": "forgotten" if self._after else "no-output"}
+        if self._origin is not None and (detail or self._origin.coverage.source != "local"):
+            end["detail"] = detail
+        return end | _describe_hint(None if hint == detail else hint)
+
+    async def _copy_log(self, log: RunLog) -> None:
+        """Buffer the lines that a copy had when it was opened."""
+        self._gap_hint, prefix = log.problem or log.hint, f"{self._run}:{RECORD_ID_PREFIX if log.saved else ''}"
+        async with aclosing(log.read(self._after, "")) as batches:
+            async for batch in batches:
+                for line in batch:
+                    if line.number > log.total:
+                        return
+                    await self._put_line(line, _encode_line(prefix, line))
+
+    async def _follow_run(self, origin: Origin) -> Json:
+        """Buffer the further lines of an active run, and return the data of the ``end`` event."""
         problem = None
-        pages = origin.runs.read_output(origin.job, self._run, origin.node, self._after, saved=self._from_record)
-        async for page in pages:
-            problem, prefix = page.problem, f"{self._run}:{RECORD_ID_PREFIX if page.saved else ''}"
-            for line in page.lines:
-                await self._put_line(line, _encode_line(prefix, line))
-        return problem
+        if origin.node == origin.own_node:
+            await self._copy_live_lines()
+        else:
+            async for page in origin.runs.read_output(origin.job, self._run, origin.node, self._after, saved=False):
+                problem, prefix = page.problem, f"{self._run}:{RECORD_ID_PREFIX if page.saved else ''}"
+                for line in page.lines:
+                    await self._put_line(line, _encode_line(prefix, line))
+        return {} if self._after and problem is None else self._describe_loss(problem, None)
 
     async def _copy_live_lines(self) -> bool:
         """Buffer the run's lines from memory, and return False if the node no longer has them.
@@ -276,6 +287,10 @@ class OutputTail:
         if self._run:
             async for line in self._host.output(self._run, max(0, self._after - 1)):
                 known = True
+                if line.number > self._after + 1 and (origin := self._origin) is not None:
+                    log = await origin.logs.open(origin.job, self._run, origin.node, saved=False)
+                    with suppress(OSError):  # The client then gets a ``gap``.
+                        await self._copy_log(log)
                 if line.number > self._after:
                     await self._put_line(line, self._cache.encode(self._run, line))
         return known
@@ -291,7 +306,8 @@ class OutputTail:
 
     async def _put_line(self, line: Line, encoded: bytes) -> None:
         if line.number > self._after + 1:
-            await self._put(encode_event("gap", {"from": self._after + 1, "to": line.number - 1}))
+            gap: dict[str, Json] = {"from": self._after + 1, "to": line.number - 1}
+            await self._put(encode_event("gap", gap | _describe_hint(self._gap_hint)))
         self._after = line.number
         await self._put(encoded)
 
@@ -304,8 +320,11 @@ class OutputTail:
 
 
 def _encode_line(id_prefix: str, line: Line) -> bytes:
-    data: Json = {"stream": line.stream, "line": line.text, "number": line.number, "at": format_time(line.at)}
-    return encode_event("line", data, f"{id_prefix}{line.number}")
+    return encode_event("line", describe_line(line), f"{id_prefix}{line.number}")
+
+
+def _describe_hint(hint: str | None) -> dict[str, Json]:
+    return {"hint": hint} if hint else {}
 
 
 def _read_record_lines(record: RunRecord) -> Iterable[Line]:

@@ -18,6 +18,7 @@ from cronstable.builtin.web.endpoints.control import ControlEndpoints
 from cronstable.builtin.web.endpoints.dashboard import Dashboard
 from cronstable.builtin.web.endpoints.definitions import DefinitionEndpoints
 from cronstable.builtin.web.endpoints.leadership import LeadershipLog
+from cronstable.builtin.web.endpoints.log_pages import LogPageEndpoints
 from cronstable.builtin.web.endpoints.log_streams import LogStreamEndpoints
 from cronstable.builtin.web.endpoints.metrics import MetricsEndpoint
 from cronstable.builtin.web.endpoints.periods import PeriodEndpoints
@@ -70,6 +71,7 @@ class Api:
             PeriodEndpoints(self._context),
             DefinitionEndpoints(self._context),
             LogStreamEndpoints(self._context, self.streams, self.events),
+            LogPageEndpoints(self._context, self.streams),
             ScheduleEndpoints(self._context),
             ActionEndpoints(self._context, self.events),
             CancelEndpoint(self._context),

@@ -1,9 +1,11 @@
-"""Sends server-sent event streams and limits their number and rate."""
+"""Sends server-sent event streams and downloads, and limits their number."""
 
 from __future__ import annotations
 
 import json
 import logging
+from collections.abc import AsyncGenerator, Mapping
+from contextlib import aclosing
 from typing import Final, Protocol
 
 import anyio
@@ -88,6 +90,32 @@ class Streams:
                 self._log.debug("web: the client of %s disconnected", request.rel_url.raw_path)
             finally:
                 self._scopes.discard(scope)
+        return response
+
+    async def download(
+        self, request: web.Request, headers: Mapping[str, str], chunks: AsyncGenerator[bytes, None]
+    ) -> web.StreamResponse:
+        """Send ``chunks`` as fast as the client reads. Break the connection if any is missing, so that it notices."""
+        if request.method == "HEAD":
+            return web.Response(headers=headers)
+        self.check_capacity()
+        response, is_sent = web.StreamResponse(headers=headers), False
+        with anyio.CancelScope() as scope:
+            self._scopes.add(scope)
+            try:
+                await response.prepare(request)
+                async with aclosing(chunks):
+                    async for chunk in chunks:
+                        with anyio.fail_after(SEND_TIMEOUT):
+                            await response.write(chunk)
+                        await anyio.lowlevel.checkpoint()
+                is_sent = True
+            except OSError as error:
+                self._log.info("web: the download of %s has failed: %r", request.rel_url.raw_path, error)
+            finally:
+                self._scopes.discard(scope)
+                if not is_sent and request.transport is not None:
+                    request.transport.abort()
         return response
 
     async def _send_chunks(self, request: web.Request, response: web.StreamResponse, source: StreamSource) -> None:

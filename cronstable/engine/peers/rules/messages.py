@@ -53,6 +53,7 @@ class Sender(Struct, frozen=True):
     term: int | None = None
     drained: bool = False
     lifetime: Lifetime | None = None
+    log_problem: str | None = None
 
     @property
     def is_stopping(self) -> bool:
@@ -166,12 +167,18 @@ class Stopping(Struct, frozen=True, tag="stopping"):
 
 
 class AskOutput(Struct, frozen=True, tag="output"):
-    """A request for the page of a run's output that follows line ``after``."""
+    """A request for the page of a run's output that follows line ``after``.
+
+    With ``after`` 0, the node chooses its most complete copy. It may skip the lines that lack ``containing``.
+    ``is_probe``: the node should not wait for new lines. Versions up to 2.3 ignore these two fields.
+    """
 
     job: str
     run: str
     after: int = 0
     saved: bool = False
+    containing: str = ""
+    is_probe: bool = False
 
 
 class Changed(Struct, frozen=True, tag="changed"):

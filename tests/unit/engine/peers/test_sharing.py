@@ -217,7 +217,10 @@ def test_an_old_run_is_found_in_the_archive():
             fleet.add_record("logs/j0", {"runId": run, "finishedAt": 1, "stderr": text})
         (found,), (missing,) = [await b.read_output(run, "gone") for run in "rx"]
         assert [line.text for line in found.lines] == ["whole"]
-        assert missing.problem == "gone is not in contact, and it is not archived (see archiveOutput)"
+        assert missing.problem == (
+            "gone is not in contact, and it is not archived (see archiveOutput); "
+            "add a `logs` section to keep whole logs"
+        )
 
     play(scenario)
 

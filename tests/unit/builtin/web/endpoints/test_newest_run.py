@@ -6,7 +6,7 @@ import pytest
 
 from cronstable.api import JobRuns, LastRun, LiveRun, Member, Outcome, RunKey, RunRecord
 from cronstable.builtin.web.documents.trends import describe_trends
-from cronstable.builtin.web.endpoints.log_streams import _find_newest_run
+from cronstable.builtin.web.endpoints.run_lookup import _find_newest_row
 
 MEMBERS = [Member("dead", "silent"), Member("b", "up")]
 SNAPSHOT = SimpleNamespace(node_name="b", state=None, cluster_runs=SimpleNamespace(list_members=lambda: MEMBERS))
@@ -26,7 +26,7 @@ OLDER = LiveRun(LOST.key, 1, 10)
     ],
 )
 def test_the_run_of_a_lost_node_does_not_hide_a_newer_one(runs, shown):
-    assert _find_newest_run(runs, SNAPSHOT) == shown
+    assert _find_newest_row(runs, SNAPSHOT) == shown
 
 
 def test_trends_name_the_windows_that_their_rows_do_not_fill():

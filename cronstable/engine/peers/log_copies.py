@@ -1,0 +1,135 @@
+"""Presents each copy of a run's output as a ``RunLog``, and finds the best one that this node reaches by itself."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import aclosing
+from dataclasses import replace
+from functools import partial
+from typing import Final
+
+from attrs import define
+
+from cronstable.engine.journal.log_stores import LogStores
+from cronstable.engine.journal.recent_output import LiveLog, RecentOutput
+from cronstable.engine.state.output_archive import ArchivedRun
+from cronstable.model.clock import Seconds
+from cronstable.model.output import DISCARDED, is_shortened
+from cronstable.model.runs import Line, RunRecord
+from cronstable.plugin.contract.cluster_runs import RunLog
+from cronstable.plugin.contract.host import Host
+
+BATCH_LINES: Final = 1000
+POLL_INTERVAL: Final[Seconds] = 0.25
+
+
+async def _read_lines(lines: Sequence[Line], after: int, containing: str) -> AsyncGenerator[Sequence[Line], None]:
+    for first in range(max(0, after - lines[0].number + 1) if lines else 0, len(lines), BATCH_LINES):
+        yield lines[first : first + BATCH_LINES]
+
+
+def wrap_lines(lines: Sequence[Line], *, saved: bool, active: bool = False) -> RunLog:
+    """Return consecutive lines as a log."""
+    total = lines[-1].number if lines else 0
+    is_complete = len(lines) == total and not (saved and any(is_shortened(line.text) for line in lines))
+    return RunLog(partial(_read_lines, lines), total, len(lines), saved=saved, active=active, is_complete=is_complete)
+
+
+NO_LOG: Final = replace(wrap_lines((), saved=False), is_complete=False)
+
+
+def wrap_saved(record: RunRecord | ArchivedRun) -> RunLog:
+    """Return saved stdout, then stderr, as a log. Each line gets the run's end as its time."""
+    streams = (("stdout", record.stdout), ("stderr", record.stderr))
+    texts = ((stream, line) for stream, text in streams for line in (text or "").splitlines())
+    return wrap_lines([Line(number, *each, record.finished_at) for number, each in enumerate(texts, 1)], saved=True)
+
+
+def _wrap_live(live: LiveLog | None) -> RunLog:
+    """Return what a live log has now. An empty one proves nothing, because the run may have been adopted."""
+    if live is None:
+        return NO_LOG
+    log = wrap_lines(tuple(live.lines), saved=False, active=not live.done)
+    return replace(log, is_complete=live.is_whole and log.total > 0)
+
+
+def join(start: RunLog, rest: RunLog) -> RunLog:
+    """Continue a stored log with the newer lines that its node has. Both have the same numbers."""
+
+    async def read(after: int, containing: str) -> AsyncGenerator[Sequence[Line], None]:
+        for part in (start, rest):
+            if after < part.total:
+                async with aclosing(part.read(after, containing)) as batches:
+                    async for batch in batches:
+                        yield batch
+                        after = batch[-1].number
+                after = max(after, part.total)
+
+    total = max(start.total, rest.total)
+    kept = min(total, start.kept + rest.kept)
+    is_complete = start.is_complete or rest.is_complete or (kept == total > 0 and (rest.active or rest.total > 0))
+    log = replace(start, read=read, total=total, kept=kept, active=rest.active, is_complete=is_complete)
+    return replace(log, problem=start.problem or rest.problem)
+
+
+def pick(first: RunLog, second: RunLog) -> RunLog:
+    """Return the copy with more lines, or else a complete one, or else ``first``. It has the problems of both."""
+    best = second if (second.kept, second.is_complete) > (first.kept, first.is_complete) else first
+    problems = dict.fromkeys(filter(None, (first.problem, second.problem)))
+    return replace(best, problem=", and ".join(problems) or None)
+
+
+def is_known(log: RunLog) -> bool:
+    """Return False if no copy was found."""
+    return bool(log.total or log.active or log.is_complete)
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class NearCopies:
+    """The copies in the log store and in this node's memory."""
+
+    _stores: LogStores
+    _recent: RecentOutput
+    _host: Host
+
+    async def open_stored(self, job: str, run_id: str) -> RunLog:
+        """Return the copy in the log store."""
+        try:
+            found = await self._stores.find(job, run_id)
+        except OSError as error:
+            return replace(NO_LOG, problem=str(error))
+        if found is None:
+            return NO_LOG
+        log, total = found
+        read = partial(self._stores.read, log)
+        return RunLog(read, total, total, is_complete=log.is_complete, started_at=log.started_at)
+
+    async def open_own(self, job: str, run_id: str, after: int, patience: Seconds, *, saved: bool | None) -> RunLog:
+        """Return the best copy of a run of this node, for a reader who needs the lines after ``after``.
+
+        Wait up to ``patience`` for the store to get the lines that have left the live log.
+        """
+        if saved:
+            return self._open_record(job, run_id)
+        live = _wrap_live(self._recent.find(run_id))
+        if live.is_complete or (live.total and after > 0 and after >= live.total - live.kept):
+            return live
+        deadline = self._host.clock.now().boot + patience
+        while True:
+            log = join(await self.open_stored(job, run_id), live)
+            is_behind = log.kept < log.total and log.problem is None and self._stores.is_saving(run_id)
+            if not is_behind or self._host.clock.now().boot >= deadline:
+                break
+            await self._host.clock.sleep(POLL_INTERVAL)
+        if log.problem is None and self._stores.section is None:
+            log = live
+        return log if log.is_complete or log.active or saved is False else pick(log, self._open_record(job, run_id))
+
+    def _open_record(self, job: str, run_id: str) -> RunLog:
+        history = self._host.snapshot().history.get(job, ())
+        record = next((row for row in history if row.key.run_id == run_id), None)
+        texts = () if record is None else (record.stdout, record.stderr)
+        if record is None or DISCARDED in texts or set(texts) == {None}:
+            return NO_LOG
+        log = wrap_saved(record)
+        return replace(log, is_complete=log.is_complete and not record.interrupted)

@@ -1,0 +1,389 @@
+"""The web API shows the most complete copy of a run's output, on any node. The handlers run on virtual time."""
+
+import json
+import math
+from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
+from urllib.parse import urlencode
+
+import anyio
+import pytest
+from aiohttp.test_utils import make_mocked_request
+
+from cronstable.api import FleetReport, StartRun
+from cronstable.builtin.web.endpoints.log_pages import LogPageEndpoints
+from cronstable.builtin.web.endpoints.log_streams import LogStreamEndpoints
+from cronstable.builtin.web.server.context import ApiContext
+from cronstable.builtin.web.server.responses import ApiError
+from cronstable.builtin.web.server.routes import collect_routes
+from cronstable.builtin.web.server.streams import Streams
+from tests.daemons import Fleet, Node, StateStore, virtual
+from tests.log_stores import Places, add_plugin
+
+LONG = [f"line {number}" if number != 2500 else "ERROR in the middle" for number in range(1, 6001)]
+SOURCES = pytest.mark.parametrize("source", ["store", "peers"])
+
+
+class PagedStore(StateStore):
+    async def read_before(self, stream, before=None):
+        records = [record for record in await self.read(stream) if before is None or record.name < before]
+        self.node.fleet.pages_read += 1
+        return records[-3:]
+
+
+class Member(Node):
+    """A daemon with a web API, which is its own ``PeerExchange``. With ``is_old``, it answers like version 2.3."""
+
+    is_old = False
+
+    async def run(self):
+        if self.fleet.has_peers:
+            self.host.publish(FleetReport("test", ({"node_name": self.name},), exchange=self))
+        await super().run()
+
+    def list_peers(self):
+        return [node.name for node in self.fleet.nodes if node.is_running and node is not self]
+
+    async def ask(self, name, request):
+        await anyio.sleep(0.01)
+        node = next((node for node in self.fleet.nodes if node.name == name and node.is_running), None)
+        if node is None:
+            raise OSError("refused")
+        answer = await node.snapshot().cluster_runs.answer(request)
+        assert len(answer) <= 256 * 1024
+        if node.is_old and json.loads(request).get("type") == "output":
+            page = json.loads(answer)
+            return json.dumps({key: page[key] for key in ("lines", "saved", "done", "problem")}).encode()
+        return answer
+
+    def make_store(self, config, host):
+        store = super().make_store(config, host)
+        if self.fleet.has_pages:
+            store.__class__ = PagedStore
+        return store
+
+    async def start(self, wait=2):
+        run_id = (await self.do(StartRun("job"))).detail
+        await anyio.sleep(wait)
+        return run_id
+
+    async def get(self, path, headers=None, **query):
+        """Return the JSON of a route below ``/jobs/job/logs``, or else its body and whether it was broken off."""
+        context = ApiContext(self.host, None, None)
+        streams = Streams(self.clock, self.host.log, Mock(is_outdated=lambda _: False), 100)
+        routes = collect_routes(LogPageEndpoints(context, streams), LogStreamEndpoints(context, streams, None))
+        endpoint = next(route.endpoint for route in routes if route.path == f"/jobs/{{name}}/logs{path}")
+        writer, transport = AsyncMock(enable_chunking=Mock(), send_headers=Mock()), Mock()
+        url, keys = f"/?{urlencode(query)}", {"writer": writer, "transport": transport}
+        response = await endpoint(make_mocked_request("GET", url, headers, match_info={"name": "job"}, **keys))
+        if response.content_type == "application/json":
+            return json.loads(response.body)
+        body = b"".join(call.args[0] for call in writer.write.call_args_list).decode()
+        return SimpleNamespace(text=body, is_broken=transport.abort.called)
+
+    async def stream(self, headers=None, **query):
+        """Return the texts of the stream's lines, and the data of its other events by name."""
+        blocks = [block.splitlines() for block in (await self.get("", headers, **query)).text.split("\n\n")]
+        fields = [dict(line.split(": ", 1) for line in block) for block in blocks]
+        events = [(each["event"], json.loads(each["data"])) for each in fields if "event" in each]
+        return [data["line"] for name, data in events if name == "line"], {n: d for n, d in events if n != "line"}
+
+    async def walk(self, **query):
+        """Return the texts of all pages, and the last page."""
+        lines, page = [], None
+        while not lines or lines[-1]["number"] < page["total"]:
+            page = await self.get("/page", after=lines[-1]["number"] if lines else 0, limit=2500, **query)
+            if not page["lines"]:
+                break
+            lines += page["lines"]
+        return [line["line"] for line in lines], page
+
+    async def search(self, text, **query):
+        """Return the (run, number) pairs of all matches, the runs that were not searched, and the requests made."""
+        pages = [await self.get("/search", text=text, **query)]
+        while pages[-1]["next"]:
+            pages.append(await self.get("/search", text=text, cursor=pages[-1]["next"], **query))
+        matches = [(match["run_id"], match["number"]) for page in pages for match in page["matches"]]
+        return matches, [run for page in pages for run in page["unsearched"]], len(pages)
+
+
+class Cluster(Fleet):
+    """A nightly job that prints ``LONG``. ``source`` connects the nodes, and ``place`` is that of the log store."""
+
+    node_class = Member
+    has_pages, pages_read = True, 0
+
+    def __init__(self, source=None, place="shared", state=None, **keys):
+        job = {"name": "job", "command": "true", "schedule": "0 3 * * *", **keys}
+        sections = {} if place is None else {"kept": {"place": place}}
+        state = "shared" if source == "store" else state
+        super().__init__(job, election=source and "scripted", state=state, **sections)
+        self.plugins, self.places, self.has_peers = add_plugin("kept"), Places(), source == "peers"
+        self.print(LONG)
+
+    def print(self, lines, **behavior):
+        self.behavior = {"stdout": "".join(f"{line}\n" for line in lines).encode(), **behavior}
+
+    def script(self, process):
+        vars(process).update(self.behavior)
+
+
+async def check_whole(node, run_id, lines=LONG):
+    texts, page = await node.walk(run=run_id)
+    assert (texts, page["hint"], page["detail"], page["total"]) == (lines, None, None, len(lines))
+    assert [line["line"] for line in (await node.get("/page", run=run_id, last=3))["lines"]] == lines[-3:]
+    assert (await node.get("/text", run=run_id)).text.splitlines() == lines
+    texts, events = await node.stream(run=run_id)
+    assert (texts, events["end"], "gap" in events) == (lines, {}, False)
+    assert (await node.stream(run=run_id, last=2))[0] == lines[-2:]
+    assert (await node.search("ERROR", run=run_id))[:2] == ([(run_id, 2500)], [])
+
+
+# -- the log store
+
+
+@virtual
+async def test_a_single_daemon_without_a_history_shows_its_newest_log_after_a_restart():
+    async with Cluster().running() as fleet:
+        node = await fleet.start()
+        run_id = await node.start()
+        await check_whole(node, run_id)
+        await node.stop()
+        node = await fleet.start()
+        await check_whole(node, run_id)
+        page = await node.get("/page", last=1)
+        assert (page["run_id"], page["started_at"]) == (run_id, "2027-01-15T07:59:52+00:00")
+
+
+@SOURCES
+@pytest.mark.parametrize("place", ["shared", "own"])
+@virtual
+async def test_a_follower_reads_the_whole_log_and_a_shared_store_outlives_the_node(source, place):
+    async with Cluster(source, place).running() as fleet:
+        a, b = await fleet.start("a", wait=1), await fleet.start("b", wait=1)
+        run_id = await a.start()
+        await a.stop()
+        a = await fleet.start("a", wait=120 if source == "store" else 10)
+        await check_whole(b, run_id)
+        a.kill()
+        await anyio.sleep(120)
+        if place == "shared":
+            await check_whole(b, run_id)
+        else:
+            page = await b.get("/page", run=run_id)
+            assert (page["lines"], page["detail"][:19], page["node"]) == ([], "a is not in contact", "a")
+            assert [run["failed"] for run in (await b.search("ERROR"))[1]] == [True]
+
+
+@pytest.mark.parametrize("place", ["shared", "own"])
+@virtual
+async def test_a_log_is_found_after_its_row_is_gone(place):
+    async with Cluster("peers", place).running() as fleet:
+        a, b = await fleet.start("a", wait=1), await fleet.start("b", wait=1)
+        run_id = await a.start()
+        fleet.print(["short"])
+        for _ in range(25):
+            await a.start()
+        assert (await b.walk(run=run_id))[0] == LONG
+        assert (await a.search("error", ignore_case="true"))[:2] == ([(run_id, 2500)], [])
+
+
+@SOURCES
+@pytest.mark.parametrize("viewer", ["a", "b"])
+@virtual
+async def test_an_active_run_is_followed_from_its_first_line_while_the_store_is_behind(source, viewer):
+    async with Cluster(source).running() as fleet:
+        nodes = {name: await fleet.start(name, wait=1) for name in "ab"}
+        fleet.places["shared"].delay = 1.5 if viewer == "a" else 0.5
+        fleet.print(LONG, lasts=30, stderr=b"the end")
+        await nodes["a"].start(wait=0.1)
+        page = await nodes[viewer].get("/page", last=1)
+        assert (page["active"], page["total"], page["hint"]) == (True, 6000, None)
+        texts, events = await nodes[viewer].stream()
+        assert (texts, events["end"], "gap" in events) == ([*LONG, "the end"], {}, False)
+
+
+@virtual
+async def test_a_burst_that_passes_a_follower_is_filled_in_from_the_store():
+    async with Cluster().running() as fleet:
+        node, chunks = await fleet.start(), [b"", fleet.behavior["stdout"]]
+
+        async def read(stream):
+            await anyio.sleep(5)
+            return chunks.pop() if stream == "stdout" else b""
+
+        fleet.behavior = {"read": read, "lasts": 20}
+        await node.start(wait=1)
+        texts, events = await node.stream()
+        assert (texts, "gap" in events) == (LONG, False)
+
+
+@SOURCES
+@virtual
+async def test_an_interrupted_run_has_what_reached_the_store(source):
+    async with Cluster(source).running() as fleet:
+        a, b = await fleet.start("a", wait=1), await fleet.start("b", wait=1)
+        fleet.print(LONG, lasts=math.inf)
+        run_id = await a.start(wait=10)
+        a.kill()
+        fleet.leader = "b"
+        await anyio.sleep(300)
+        texts, page = await b.walk(run=run_id)
+        assert (texts, page["active"], page["detail"]) == (LONG, False, None)
+        assert "lacks some" in page["hint"]
+
+
+@pytest.mark.parametrize(
+    ("fault", "detail"), [("raise", "cannot be read: no such bucket"), ("hang", "does not answer")]
+)
+@virtual
+async def test_a_store_that_cannot_be_read_is_named_beside_the_next_best_copy(fault, detail):
+    async with Cluster().running() as fleet:
+        node, place = await fleet.start(), fleet.places["shared"]
+        await node.start()
+        place.faults["find"] = fault
+        texts, events = await node.stream()
+        assert (texts[0], texts[-1], events["end"]["detail"]) == (LONG[0], LONG[-1], f"the log store {detail}")
+        assert detail in (await node.get("/text")).text.splitlines()[-1]
+        place.faults = {"read": fault}
+        assert (await node.get("/text")).is_broken
+        assert (await node.get("/page"))["detail"] == f"the log store {detail}"
+        assert [run["detail"] for run in (await node.search("x"))[1]] == [f"the log store {detail}"]
+
+
+@SOURCES
+@virtual
+async def test_every_node_names_the_node_whose_store_fails(source):
+    async with Cluster(source, "own").running() as fleet:
+        a, b = await fleet.start("a", wait=1), await fleet.start("b", wait=1)
+        for problem in ("the disk is full", None):
+            fleet.places["a"].problem = problem
+            await anyio.sleep(60)
+            await b.snapshot().cluster_runs.refresh()
+            faults = [a.snapshot().output_faults.get("log-store"), b.snapshot().output_faults.get("peer-log-store")]
+            assert faults == [problem and f"logs are not being saved{on}: {problem}" for on in ("", " on a")]
+
+
+@virtual
+async def test_a_page_reads_little_and_is_bounded_in_size():
+    async with Cluster().running() as fleet:
+        node, place = await fleet.start(), fleet.places["shared"]
+        fleet.print([f"{number} {'x' * 1000}" for number in range(3000)])
+        await node.start()
+        assert len((await node.get("/page", limit=10))["lines"]) == 10
+        assert place.lines_read == 500
+        first, last = [(await node.get("/page", **query))["lines"] for query in ({"limit": 3000}, {"last": 3000})]
+        assert (first[0]["number"], last[-1]["number"]) == (1, 3000)
+        assert 1000 < len(first) < 1100
+        assert 1000 < len(last) < 1100
+
+
+@virtual
+async def test_a_search_finds_each_match_once_across_its_requests():
+    async with Cluster().running() as fleet:
+        node = await fleet.start()
+        fleet.print(["a.c", "abc", "A.C", "a.c"])
+        runs = [await node.start() for _ in range(30)][::-1]
+        matches, unsearched, requests = await node.search("a.c", limit=7)
+        assert (matches, unsearched, requests) == ([(run, n) for run in runs for n in (1, 4)], [], 9)
+        assert (await node.search("A.c", run=runs[3], after=1, ignore_case="true"))[0] == [(runs[3], 3), (runs[3], 4)]
+
+
+# -- without a log store
+
+
+@pytest.mark.parametrize("is_old", [False, True])
+@virtual
+async def test_the_record_is_shown_if_it_has_more_than_the_live_log(is_old):
+    async with Cluster("peers", None, captureStdout=True).running() as fleet:
+        a, b = await fleet.start("a", wait=1), await fleet.start("b", wait=1)
+        a.is_old = is_old
+        fleet.print(LONG[:4000])
+        run_id = await a.start()
+        for node in (a, b):
+            await check_whole(node, run_id, LONG[:4000])
+        fleet.print(LONG)
+        await a.start()
+        texts, page = await b.walk()
+        assert (texts[2048], page["saved"]) == ("[.... 1904 lines discarded ...]", True)
+        assert (
+            page["hint"]
+            == "only a part of the output is kept (`saveLimit: 4096`); add a `logs` section to keep whole logs"
+        )
+
+
+@virtual
+async def test_the_live_log_is_shown_if_it_has_more_than_the_record():
+    async with Cluster(place=None, captureStdout=True, saveLimit=10).running() as fleet:
+        node = await fleet.start()
+        await node.start()
+        texts, events = await node.stream()
+        assert (texts, events["gap"]["to"]) == (LONG[-2000:], 4000)
+        assert "saveLimit: 10" in events["gap"]["hint"]
+        assert (await node.get("/text")).text.startswith("[.... 4000 lines discarded ...]\nline 4001\n")
+
+
+@pytest.mark.parametrize("has_pages", [True, False])
+@virtual
+async def test_every_archived_run_is_found_and_a_search_reads_the_archive_once(has_pages):
+    async with Cluster(place=None, state="local", captureStdout=True, archiveOutput=True).running() as fleet:
+        fleet.has_pages = has_pages
+        fleet.add_record("logs/job", {"runId": "r59", "finishedAt": 0, "stdout": "an earlier record"})
+        for number in range(60):
+            fleet.add_record("logs/job", {"runId": f"r{number}", "finishedAt": 1, "stdout": f"end of {number}\n"})
+        node = await fleet.start()
+        for number in (0, 31, 59):
+            assert (await node.stream(run=f"r{number}"))[0] == [f"end of {number}"]
+        fleet.pages_read = 0
+        assert (await node.search("end of"))[:2] == ([(f"r{number}", 1) for number in range(59, -1, -1)], [])
+        assert fleet.pages_read <= 2 * 22
+        node.state_down = True
+        end = (await node.stream(run="r0"))[1]["end"]
+        assert (end["reason"], end["detail"]) == ("no-output", "the state store does not answer")
+
+
+@pytest.mark.parametrize(
+    ("keys", "texts", "restarted"),
+    [
+        ({}, ["stdout is not kept; set `captureStdout: true`"], False),
+        ({"captureStdout": True, "captureStderr": False}, ["set `captureStderr: true`"], False),
+        ({"captureStdout": True}, ["not archived (see archiveOutput)", "add a `logs` section"], True),
+        ({"captureStdout": True, "archiveOutput": True, "saveLimit": 0}, ["`saveLimit: 0`"], True),
+    ],
+)
+@virtual
+async def test_a_single_daemon_names_the_key_that_keeps_output_out(keys, texts, restarted):
+    async with Cluster(place=None, state="local", **keys).running() as fleet:
+        node = await fleet.start()
+        fleet.print(["out"], stderr=b"err\n")
+        await node.start()
+        if restarted:
+            await node.stop()
+            node = await fleet.start(wait=1)
+        events, page = (await node.stream())[1], await node.get("/page")
+        assert "detail" not in events["end"]
+        assert all(text in page["hint"] and text in events["end" if restarted else "run"]["hint"] for text in texts)
+
+
+@pytest.mark.parametrize(
+    ("path", "query", "status"),
+    [
+        ("/page", {"last": 5, "after": 1}, 400),
+        ("/page", {"limit": 10_001}, 400),
+        ("/page", {"run": "x" * 101}, 400),
+        ("/page", {"node": "z"}, 404),
+        ("/text", {}, 404),
+        ("/text", {"run": "../unknown"}, 404),
+        ("/search", {}, 400),
+        ("/search", {"text": "a", "after": 1}, 400),
+        ("/search", {"text": "a", "cursor": "nonsense"}, 400),
+        ("", {"last": 0}, 400),
+    ],
+)
+@virtual
+async def test_a_wrong_request_is_refused(path, query, status):
+    async with Cluster().running() as fleet:
+        node = await fleet.start()
+        with pytest.raises(ApiError) as refused:
+            await node.get(path, **query)
+        assert refused.value.status == status
