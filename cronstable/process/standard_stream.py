@@ -48,7 +48,7 @@ class StandardStream(Protocol):
         """Return the sessions in which a process or a descendant may hang on the stream, or None if that is unknown."""
 
 
-class Writer(Protocol):
+class StreamWriter(Protocol):
     """The part of ``system.console.Console`` that a stream needs."""
 
     @property
@@ -63,7 +63,7 @@ class Writer(Protocol):
 class PosixStream:
     """A ``StandardStream`` that is a pipe, a socket, a terminal or a file."""
 
-    def __init__(self, name: Stream, writer: Writer, threads: Threads) -> None:
+    def __init__(self, name: Stream, writer: StreamWriter, threads: Threads) -> None:
         self.name: Stream = name
         self._writer = writer
         self._threads = threads

@@ -154,4 +154,5 @@ async def test_it_survives_the_daemon_and_does_not_hold_the_daemons_streams(tmp_
     finally:
         with contextlib.suppress(ProcessLookupError):
             daemon.kill()
+    assert daemon.returncode == (0 if number == signal.SIGTERM else -number)
     await program.finish()
