@@ -127,8 +127,11 @@ async def test_more_programs_than_the_limit_of_open_files_cost_no_descriptors(sp
     resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
     try:
         for number in range(count):
-            command = f"exec 3<{go}; (read x <&3; echo && echo >&2 && : >{tmp_path}/done{number}) &"
-            assert await leave_pipes(spawner, command)
+            taken, done = tmp_path / f"taken{number}", tmp_path / f"done{number}"
+            steps = f"head -c {MORE_THAN_A_PIPE} /dev/zero; : >{taken}; read x <&3; echo && echo >&2 && : >{done}"
+            assert await leave_pipes(spawner, f"exec 3<{go}; ({steps}) &")
+            # The limit also applies to the descriptors that are on their way to a helper.
+            await until(taken.exists, within=60)
         helpers = len(spawner.get_owned_pids())
         assert 2 <= helpers <= 3
         assert len(os.listdir("/proc/self/fd")) <= len(before) + 1 + helpers
