@@ -27,6 +27,7 @@ SEND_TIMEOUT: Final[Seconds] = 20.0
 """Timeout for delivering one event, in seconds."""
 DEFAULT_PAUSE: Final[Seconds] = 60.0
 """The pause after a status 429 that names none. Sentry's protocol sets it."""
+_MIN_LENGTH_WITH_START: Final = 32
 _RETRYABLE_STATUSES: Final = frozenset({408, 425, 429})
 """HTTP statuses that are retried, in addition to 5xx."""
 _REMEDIES: Final = {401: "; check `dsn`", 403: "; check `dsn`", 404: "; check `dsn`", 413: "; lower `maxStringLength`"}
@@ -63,7 +64,7 @@ SCHEMA = reporter(
         "type": "integer",
         "exclusiveMinimum": 0,
         "default": 8192,
-        "description": "Sentry's SDK truncates strings to this many characters.",
+        "description": "The most bytes of a string in the event. A longer one loses its middle.",
     },
 )
 
@@ -194,10 +195,11 @@ class Sentry:
             if variables[key] is not None
         }
         extra |= {key: render(f"extra.{key}", "") for key in settings.extra}
+        extra = {key: _fit(each, settings.max_length) if isinstance(each, str) else each for key, each in extra.items()}
         is_recovery = variables["alert"] == "recovered" or str(variables["event"]).endswith("_recovery")
         level = "info" if is_recovery else settings.level
         return {
-            "message": render("body", plain),
+            "message": _fit(render("body", plain), settings.max_length),
             "level": level,  # type: ignore[typeddict-item]  # the schema has checked it
             "logger": "cronstable",
             "server_name": str(variables["host"]),
@@ -274,6 +276,16 @@ class Sentry:
         if not answers:
             raise NotDelivered(f"the event was not accepted ({', '.join(dropped) or 'dropped by the SDK'})", retry=True)
         return answers[0]
+
+
+def _fit(text: str, limit: int) -> str:
+    """Cut the middle out of a text of more than ``limit`` bytes. The SDK would drop the end, which has the error."""
+    data = text.encode("utf-8", "replace")
+    if len(data) <= limit:
+        return text
+    mark = b"\n[...]\n" if limit >= _MIN_LENGTH_WITH_START else b""
+    head = data[: limit // 4 if mark else 0] + mark
+    return head.decode("utf-8", "ignore") + data[len(head) - limit :].decode("utf-8", "ignore")
 
 
 def _find_pause(answer: _Answer, now: float) -> Seconds:

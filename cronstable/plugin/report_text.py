@@ -94,7 +94,8 @@ def _list_cause(report: Report, reason: str, stderr: str | None) -> Iterator[_Li
         reason = describe_missed(record, report.job.schedule.zone)
     yield "reason", _LOST_NODE_TEXTS.get(reason, reason)
     if record.outcome is Outcome.FAILURE and stderr:
-        yield "error", stderr.rstrip().rpartition("\n")[2].strip()[:MAX_ERROR_LENGTH]
+        line, half = stderr.rstrip().rpartition("\n")[2].strip(), MAX_ERROR_LENGTH // 2
+        yield "error", line if len(line) <= MAX_ERROR_LENGTH else f"{line[:half]} [...] {line[-half:]}"
 
 
 def _list_place(report: Report) -> Iterator[_Line]:

@@ -45,13 +45,16 @@ def build_url(url: str, signal: str, run_id: str) -> str:
 
 
 def build_body(record: RunRecord) -> bytes:
-    """Return a run's failure reason, followed by as much of the end of its output as fits."""
+    """Return a run's failure reason, followed by as much of the end of each stream as fits."""
     reason = (record.fail_text or "")[:MAX_REASON_LENGTH].encode("utf-8", "replace")
     room = MAX_BODY_BYTES - (len(reason) + 1 if reason else 0)
-    output = "\n".join(text[-room:] for text in (record.stdout, record.stderr) if text)
+    stdout, stderr = ((text or "")[-room:].encode("utf-8", "replace") for text in (record.stdout, record.stderr))
+    room -= bool(stdout and stderr)
+    # Each stream gets at least half of the room.
+    stderr = stderr[-max(room // 2, room - len(stdout)) :]
     # Cutting may split a character, and a service may refuse invalid UTF-8.
-    tail = output.encode("utf-8", "replace")[-room:].decode("utf-8", "ignore").encode()
-    return b"\n".join(filter(None, (reason, tail)))
+    tails = (data.decode("utf-8", "ignore").encode() for data in (stdout[len(stderr) - room :], stderr))
+    return b"\n".join(filter(None, (reason, *tails)))
 
 
 def describe_run(key: RunKey, record: RunRecord | None) -> RunVariables:

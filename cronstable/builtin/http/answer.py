@@ -1,10 +1,11 @@
-"""Turns the body of an answer into a run's output: decoded, masked, and without overlong lines."""
+"""Turns the body of an answer into a run's output: decoded, masked, and with overlong lines shortened."""
 
 from __future__ import annotations
 
 import codecs
 import html
 import json
+import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from typing import Final
 from urllib.parse import quote, quote_plus
@@ -17,7 +18,11 @@ from cronstable.builtin.http.charsets import find_charset
 LONGEST_LINE: Final = 1 << 20
 """The most characters in a line of the output. It limits the memory of each open request."""
 
-_OVERLONG: Final = "[.... a line of the answer is too long and is left out ...]"
+KEPT_OF_LONG_LINE: Final = 60_000
+"""The characters kept from the end of a longer line. A live log shows that many."""
+
+_OVERLONG: Final = "[.... the start of a long line is left out ...] "
+_CUT_WORD: Final = re.compile(r"^[\w+/=.~%-]{0,4096}")
 _UNDECODABLE: Final = b"[.... the rest of the answer cannot be decompressed ...]\n"
 _MIN_SECRET_LENGTH: Final = 4
 _BYTE_ORDER_MARKS: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE, codecs.BOM_UTF32_BE)
@@ -67,7 +72,7 @@ class _Lines:
         self._decoder = codecs.getincrementaldecoder(codec)("replace")
         forms = (form for secret in secrets for form in _list_forms(secret, codec))
         self._hidden = {line for form in forms for line in form.splitlines() if len(line) >= _MIN_SECRET_LENGTH}
-        self._rest = ""
+        self._rest, self._is_cut = "", False
 
     def add(self, piece: bytes, *, final: bool = False) -> bytes:
         """Return the lines that ``piece`` completes."""
@@ -77,14 +82,23 @@ class _Lines:
             self._decoder = codecs.getincrementaldecoder("utf-8")("replace")
             decoded = self._decoder.decode(piece, final)
         *whole, rest = decoded.split("\n")
+        is_first_cut = self._is_cut
         if whole:
-            whole[0], self._rest = self._rest + whole[0], ""
-        if len(self._rest) <= LONGEST_LINE:
-            self._rest += rest
+            whole[0], self._rest, self._is_cut = self._rest + whole[0], "", False
+        self._rest += rest
         if final and self._rest:
             whole.append(self._rest)
-        text = "".join(f"{_OVERLONG if len(line) > LONGEST_LINE else line}\n" for line in whole)
+        elif len(self._rest) > LONGEST_LINE:
+            self._rest, self._is_cut = self._rest[-LONGEST_LINE // 2 :], True
+        text = "".join(
+            f"{self._keep_end(line) if len(line) > LONGEST_LINE or (is_first_cut and not at) else line}\n"
+            for at, line in enumerate(whole)
+        )
         return _mask(text, self._hidden).encode("utf-8", "replace")
+
+    def _keep_end(self, line: str) -> str:
+        """Mask a line, and then shorten it. The cut word goes too, because the host knows further secrets."""
+        return _OVERLONG + _CUT_WORD.sub("", _mask(line, self._hidden)[-KEPT_OF_LONG_LINE:])
 
 
 def _list_forms(secret: str, codec: str) -> list[str]:

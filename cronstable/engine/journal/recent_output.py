@@ -119,5 +119,6 @@ class RecentOutput:
 
 
 def truncate_line(line: Line, length: int) -> Line:
-    """Cut a longer line to ``length`` characters, and note how many are missing."""
-    return replace(line, text=f"{line.text[:length]} [.... {len(line.text) - length} characters more]")
+    """Keep ``length`` characters of a longer line, from its start and its end, and note how many are missing."""
+    text, head = line.text, length // 2
+    return replace(line, text=f"{text[:head]} [.... {len(text) - length} characters more] {text[head - length :]}")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping, Sequence
 from typing import Final
 
@@ -150,9 +151,8 @@ def _select_older(records: Sequence[StoredRecord], position: _Position) -> Seque
 
 def keep_tail(text: str) -> str:
     """Truncate ``text`` from the front to fit a record, and note how much was discarded."""
-    # Records are ASCII JSON, in which another character takes up to twelve bytes.
-    size = len(text) if text.isascii() else len(text) * 12
-    if size <= MAX_ARCHIVED_BYTES:
-        return text
-    kept = text[-(MAX_ARCHIVED_BYTES * len(text) // size) :]
-    return f"[.... {len(text) - len(kept)} characters discarded ...]\n{kept}"
+    kept = text[-MAX_ARCHIVED_BYTES:]
+    # Records are ASCII JSON, in which a quote, an escape or an emoji takes up to twelve bytes.
+    while (size := len(json.dumps(kept)) - 2) > MAX_ARCHIVED_BYTES:
+        kept = kept[-(len(kept) * MAX_ARCHIVED_BYTES // size * 99 // 100) :]
+    return text if len(kept) == len(text) else f"[.... {len(text) - len(kept)} characters discarded ...]\n{kept}"

@@ -19,7 +19,7 @@ from cronstable_k8s.access import PodEnvironment
 from cronstable_k8s.jobs.clusters import open_clusters
 from cronstable_k8s.jobs.runner import JobRunner
 
-from cronstable.api import HttpResponse, HttpStream, Occurrence, StartRequest
+from cronstable.api import HttpByteStream, HttpResponse, HttpStream, Occurrence, StartRequest
 from cronstable.config import load
 from cronstable.plugin.manager import load_plugins
 from cronstable.system.clock import SystemClock
@@ -93,7 +93,11 @@ class FaultyHttp:
         self.streams.append(url)
         try:
             async with self._http.stream(method, url, **options) as stream, aclosing(read(stream.lines)) as lines:
-                yield HttpStream(stream.status, stream.headers, lines)
+                if not isinstance(stream, HttpByteStream):
+                    yield HttpStream(stream.status, stream.headers, lines)
+                    return
+                async with aclosing(read(stream.pieces)) as pieces:
+                    yield HttpByteStream(stream.status, stream.headers, lines, pieces)
         finally:
             self.streams.remove(url)
 

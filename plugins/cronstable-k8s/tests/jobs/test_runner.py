@@ -511,13 +511,13 @@ def test_the_apiserver_refuses_a_misspelt_key_and_a_job_beyond_the_quota(play):
 
 
 @only_real
-def test_a_huge_line_ends_the_log_but_not_the_run(play):
+def test_a_huge_line_loses_only_its_middle(play):
     @play
     async def _(world):
         run = await world.start()
-        await world.finish(run.handle, 0, b"one\n" + b"x" * (2 << 20))
+        await world.finish(run.handle, 0, b"one\n" + b"x" * (2 << 20) + b"y\nlast")
         assert await world.wait_for_end(run) == RunEnd()
-        assert run.output["stdout"].startswith(b"one\n[.... the rest of the log")
+        assert bytes(run.output["stdout"]).replace(b"x", b"") == b"one\n [.... left out ...] y\nlast\n"
 
 
 @only_real

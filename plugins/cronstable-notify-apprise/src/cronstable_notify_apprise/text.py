@@ -15,6 +15,8 @@ _TITLE_MARKUP: Final = 16
 _ALWAYS_MARKDOWN: Final = frozenset({"Discord", "Fluxer", "Guilded", "Mattermost", "Zulip"})
 """Services that render Markdown even in what Apprise sends as plain text."""
 
+_STDERR_HEADING: Final = "\n\nstderr:\n"
+_STDOUT_HEADING: Final = "\n\nstdout:\n"
 _CONTROL: Final = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]|[\x00-\x08\x0b-\x1f\x7f-\x9f\ud800-\udfff]")
 _MENTION: Final = re.compile(r"@(?=\S)|<(?=[!@#]|users/|at\b)", re.IGNORECASE)
 """The start of a mention. Mail addresses count too, because Apprise reads their domain as a mention on Discord."""
@@ -27,12 +29,14 @@ def compose(service: NotifyBase, subject: str, message: str) -> tuple[str, str]:
     if not text:
         # Most services refuse an empty body.
         title, text = "", _CONTROL.sub("", subject)
+    # Apprise drops all further lines for a service that shows only a few.
+    line_end = " " if service.body_max_line_count > 0 else "\n"
     target = service.resolve_format(NotifyFormat.TEXT)
     fenced = target == NotifyFormat.TEXT and str(service.service_name) in _ALWAYS_MARKDOWN
     room = min(service.body_maxlen, _MAX_BYTES) - _measure(title, target) - _TITLE_MARKUP
     keep = min(len(text), max(room, 0))
     while True:
-        body = _break_mentions(_shorten(text, keep))
+        body = _break_mentions(_shorten(text, keep)).replace("\n", line_end)
         if fenced:
             body = "```\n" + re.sub(r"`(?=`)", "`\u200b", body) + "\n```"
         if keep == 0 or _measure(body, target) <= room:
@@ -46,10 +50,18 @@ def _break_mentions(text: str) -> str:
 
 
 def _shorten(text: str, keep: int) -> str:
+    """Return the start of a report, and the end of each of its streams, in about ``keep`` characters."""
     if keep >= len(text):
         return text
-    head = keep // 3
-    return f"{text[:head]}\n[...]\n{text[len(text) - keep + head :]}"
+    rest, heading, stdout = text.partition(_STDOUT_HEADING)
+    if _STDERR_HEADING not in rest or not heading:
+        return _cut_middle(text, keep, keep // 3)
+    share = min(len(stdout), max(keep // 3, keep - len(rest)))
+    return _cut_middle(rest, keep - share, keep // 3) + heading + _cut_middle(stdout, share, 0)
+
+
+def _cut_middle(text: str, keep: int, head: int) -> str:
+    return text if keep >= len(text) else f"{text[:head]}\n[...]\n{text[len(text) - keep + head :]}"
 
 
 def _measure(text: str, target: NotifyFormat) -> int:

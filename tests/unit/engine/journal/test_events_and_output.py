@@ -125,7 +125,7 @@ async def test_output_is_limited_in_characters_but_keeps_the_last_line() -> None
     hub.close("r")
     kept = await collected(hub, "r")
     assert sum(len(line.text) for line in kept) <= CHARACTERS_PER_RUN
-    assert kept[-1].text == "y" * LONGEST_LINE + " [.... 5 characters more]"
+    assert kept[-1].text == " [.... 5 characters more] ".join(["y" * (LONGEST_LINE // 2)] * 2)
     assert [line.number for line in kept] == list(range(kept[0].number, 202))
     assert kept[0].number > 50
 

@@ -201,7 +201,7 @@ def test_long_and_undecodable_output_is_fetched_in_pages():
         await anyio.sleep(1)
         *found, last = [line.text for page in await b.read_output(run_id, "a", saved=True) for line in page.lines]
         assert found == stdout.decode(errors="replace").splitlines()
-        assert last.endswith("[.... 52000 characters more]")
+        assert " [.... 52000 characters more] " in last
 
     play(scenario, "peers", captureStdout=True)
 

@@ -137,5 +137,6 @@ def _format_value(value: object) -> str:
 
 
 def _clean(text: str, limit: int) -> str:
-    text = mask_credentials(text)
-    return text if len(text) <= limit else f"{text[:limit]} [... cut]"
+    """Mask credentials, and cut the middle out of a long text. A traceback ends with its error."""
+    text, head = mask_credentials(text), limit // 2
+    return text if len(text) <= limit else f"{text[:head]} [... cut] {text[head - limit :]}"

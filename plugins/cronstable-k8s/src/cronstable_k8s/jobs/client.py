@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import ssl
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import aclosing, asynccontextmanager
 from typing import Final, TypeVar
 from urllib.parse import urlencode
 
 import anyio
 import msgspec
 
-from cronstable.api import Clock, HttpResponse, RunnerUnavailable, Seconds
+from cronstable.api import Clock, HttpByteStream, HttpResponse, RunnerUnavailable, Seconds
 from cronstable_k8s.answers import decode_status, extract_message, parse_retry_after
 from cronstable_k8s.transport import Transport
 
@@ -22,6 +22,7 @@ STREAM_DURATION: Final = 120
 """The seconds after which a stream is opened again. A connection that died silently is noticed by then."""
 MAX_REQUESTS: Final = 4
 """The limit for each of creations, other requests and reads of logs. None of them waits for another kind."""
+LONGEST_LINE: Final = 1 << 20
 MAX_LOG_STREAMS: Final = 32
 TRIES: Final = 6
 PAGE_SIZE: Final = 250
@@ -132,9 +133,29 @@ class Client:
 
     @asynccontextmanager
     async def stream(self, path: str, **query: str) -> AsyncIterator[AsyncIterator[bytes]]:
-        """Stream the lines of an answer. Failures raise ``OSError``."""
+        """Stream the lines of an answer. Failures raise ``OSError``. A very long line of a log loses its middle."""
         url = f"{path}?{urlencode(query)}"
         async with self._streams.stream(url, timeout=TIMEOUT, duration=STREAM_DURATION) as stream:
             if stream.status >= 300:
                 check(HttpResponse(stream.status, stream.headers, b"".join([line async for line in stream.lines])))
-            yield stream.lines
+            if path.endswith("/log") and isinstance(stream, HttpByteStream):
+                async with aclosing(split_log(stream.pieces)) as lines:
+                    yield lines
+            else:
+                yield stream.lines
+
+
+async def split_log(pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
+    """Yield the lines of a log. The host's own lines would end at the first one of over 1 MiB."""
+    rest = b""
+    try:
+        async for piece in pieces:
+            *lines, rest = (rest + piece).split(b"\n")
+            for line in lines:
+                yield line
+            if len(rest) > LONGEST_LINE:
+                rest = rest[: LONGEST_LINE // 4] + b" [.... left out ...] " + rest[-LONGEST_LINE // 4 :]
+    except ValueError:
+        raise ConnectionResetError("the log cannot be unpacked") from None
+    if rest:
+        yield rest
