@@ -1,0 +1,149 @@
+"""Logs in a local or mounted folder. Every call here blocks."""
+
+from __future__ import annotations
+
+import errno
+import heapq
+import os
+import re
+import tempfile
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from typing import Final
+
+from cronstable_logs import rows
+from cronstable_logs.location import Entry, Part
+from cronstable_logs.names import EARLIER, LOG, PARTS, LogName, is_job_folder, split_file_name
+
+FOLDER_MODE: Final = 0o750
+FILE_MODE: Final = 0o640
+MAX_RESERVE: Final = 256 << 20
+"""Logs leave this much of a disk free, or a twentieth of a small one. The jobs and the state store may need it."""
+MIN_FILE_SIZE: Final = 4096
+"""The space that a small file takes on most disks."""
+_PART: Final = re.compile(r"(\d{12,})\.log")
+
+
+class Folder:
+    """Implements ``Location``. ``open_root`` returns the folder's path, and may block or fail."""
+
+    def __init__(self, open_root: Callable[[], str]) -> None:
+        self._open_root = open_root
+
+    def get_path(self, name: LogName, suffix: str = LOG) -> str:
+        return os.path.join(self._open_root(), name.folder, name.stem + suffix)
+
+    def get_part_path(self, name: LogName, first: int) -> str:
+        return os.path.join(self.get_path(name, PARTS), f"{first:012}.log")
+
+    def check_space(self) -> None:
+        """Raise ``OSError`` if only the reserve of the disk is free."""
+        with suppress(FileNotFoundError):
+            disk = os.statvfs(self._open_root())
+            if disk.f_bavail * disk.f_frsize < min(MAX_RESERVE, disk.f_blocks * disk.f_frsize // 20):
+                raise OSError(errno.ENOSPC, "the disk is full, or nearly so")
+
+    def read(self, path: str, start: int, end: int) -> bytes:
+        descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+        try:
+            return os.pread(descriptor, end - start, start)
+        finally:
+            os.close(descriptor)
+
+    def list_parts(self, name: LogName) -> list[Part]:
+        # The end of a run moves the parts into the file. In this order, a line is in at least one of them.
+        parts = _list_part_files(self.get_path(name, PARTS))
+        with suppress(FileNotFoundError):
+            parts.insert(0, Part(0, path := self.get_path(name), os.stat(path).st_size))
+        return parts
+
+    def is_complete(self, name: LogName) -> bool:
+        try:
+            size = os.stat(path := self.get_path(name)).st_size
+            return rows.has_end(self.read(path, max(0, size - 100), size))
+        except FileNotFoundError:
+            return False
+
+    def find(self, folder: str, encoded_id: str) -> LogName | None:
+        ending = f"Z-{encoded_id}{LOG}"
+        stems = [split_file_name(each.name)[0] for each in self._iter_files(folder) if each.name.endswith(ending)]
+        stem = max((stem for stem in stems if LogName(folder, stem).encoded_id == encoded_id), default="")
+        return LogName(folder, stem) if stem else None
+
+    def list_logs(self, folder: str, limit: int, before: str) -> dict[str, bool]:
+        files = (split_file_name(each.name) for each in self._iter_files(folder))
+        stems = heapq.nlargest(limit, (stem for stem, suffix in files if suffix == LOG and stem < before))
+        return {stem: self.is_complete(LogName(folder, stem)) for stem in stems}
+
+    def list_folders(self) -> Sequence[str]:
+        found = self._iter_files("")
+        return [each.name for each in found if is_job_folder(each.name) and each.is_dir(follow_symlinks=False)]
+
+    def scan(self, folder: str) -> Iterator[Entry]:
+        for each in self._iter_files(folder):
+            stem, suffix = split_file_name(each.name)
+            with suppress(FileNotFoundError):
+                if suffix == PARTS and each.is_dir(follow_symlinks=False):
+                    parts = _list_part_files(each.path)
+                    paths, size = [*(part.path for part in parts), each.path], sum(part.size for part in parts)
+                elif suffix in (LOG, EARLIER) and each.is_file(follow_symlinks=False):
+                    paths, size = [each.path], each.stat().st_size
+                else:
+                    continue
+                yield Entry(LogName(folder, stem), paths, max(size, MIN_FILE_SIZE), each.stat().st_mtime)
+
+    def has_ended(self, entry: Entry) -> bool:
+        return self.is_complete(entry.name)
+
+    def remove(self, entry: Entry) -> None:
+        _remove_paths(entry.paths)
+        with suppress(OSError):  # The job has other files.
+            os.rmdir(os.path.dirname(self.get_path(entry.name)))
+
+    def remove_parts(self, name: LogName) -> None:
+        folder = self.get_path(name, PARTS)
+        _remove_paths([*(part.path for part in _list_part_files(folder)), folder])
+
+    def remove_log(self, name: LogName) -> None:
+        self.remove_parts(name)
+        self.remove(Entry(name, [self.get_path(name, EARLIER), self.get_path(name)], 0, 0.0))
+
+    def probe(self) -> tuple[float, float]:
+        make_folder(root := self._open_root())
+        self.check_space()
+        previous = os.stat(root).st_mtime
+        descriptor, path = tempfile.mkstemp(prefix=".probe-", dir=root)
+        try:
+            with open(descriptor, "wb") as file:
+                file.write(b"\n")
+            return previous, os.stat(path).st_mtime
+        finally:
+            os.unlink(path)
+
+    def _iter_files(self, folder: str) -> Iterator[os.DirEntry[str]]:
+        with suppress(FileNotFoundError), os.scandir(os.path.join(self._open_root(), folder)) as found:
+            yield from found
+
+
+def make_folder(path: str) -> None:
+    os.makedirs(path, FOLDER_MODE, exist_ok=True)
+
+
+def _list_part_files(folder: str) -> list[Part]:
+    parts = []
+    with suppress(FileNotFoundError, NotADirectoryError):
+        for name in sorted(os.listdir(folder)):
+            if found := _PART.fullmatch(name):
+                with suppress(FileNotFoundError):
+                    parts.append(Part(int(found[1]), path := os.path.join(folder, name), os.stat(path).st_size))
+    return parts
+
+
+def _remove_paths(paths: Sequence[str]) -> None:
+    for path in paths:
+        if path.endswith(PARTS):
+            with suppress(OSError):  # It is gone, or holds a file that is not ours.
+                os.rmdir(path)
+        else:
+            with suppress(FileNotFoundError):
+                os.unlink(path)

@@ -1,0 +1,119 @@
+"""Removes old logs, by age and by total size. Every call here blocks."""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from msgspec import Struct
+
+from cronstable.api import Seconds
+from cronstable_logs.location import HEARTBEAT, Entry, Location
+from cronstable_logs.shares import compute_share
+
+ACTIVE_FOR: Final[Seconds] = 6 * HEARTBEAT
+"""How long after its last change a log without an end counts as that of an active run."""
+_ENTRIES_AT_ONCE: Final = 20_000
+
+
+class Limits(Struct, frozen=True):
+    """The age and the total size of logs. None is no limit."""
+
+    keep: Seconds | None
+    max_size: int | None
+
+
+class _Usage(Struct):
+    """A job's latest finished log, and the bytes of its older and of its active ones."""
+
+    latest: Entry | None = None
+    older: int = 0
+    active: int = 0
+
+
+class Sweep:
+    """One pass over a location. ``now`` is None if the time is in doubt. Then no log is removed for its age.
+
+    Afterwards, ``size`` is the total that is left, and ``evicted`` the number of logs that were removed for space.
+    """
+
+    def __init__(self, location: Location, limits: Limits, now: float | None, is_stopped: Callable[[], bool]) -> None:
+        self._location, self._limits, self._now, self._is_stopped = location, limits, now, is_stopped
+        self.size = 0
+        self.evicted = 0
+        self.error: OSError | None = None
+
+    def run(self) -> None:
+        usages = {folder: self._remove_expired(folder) for folder in self._location.list_folders()}
+        latest = [usage.latest for usage in usages.values() if usage.latest]
+        older = [usage.older for usage in usages.values()]
+        self.size = sum(older) + sum(entry.size for entry in latest) + sum(each.active for each in usages.values())
+        if (limit := self._limits.max_size) is None or self.size <= limit:
+            return
+        # The jobs that take the most space give way. A tenth is freed, so that the next pass is not due at once.
+        share = compute_share(older, sum(older) - (self.size - limit * 9 // 10))
+        for folder, usage in usages.items():
+            self._remove_oldest(folder, usage, usage.older - share)
+        excess = sum(entry.size for entry in latest) - limit
+        for entry in sorted(latest, key=lambda entry: (-entry.size, entry.changed_at)):
+            if excess > 0:
+                excess -= self._evict(entry)
+
+    def _remove_expired(self, folder: str) -> _Usage:
+        usage, keep = _Usage(), self._limits.keep
+        for entry in self._scan(folder):
+            if self._is_active(entry):
+                usage.active += entry.size
+            elif keep is not None and self._now is not None and self._now - entry.changed_at > keep:
+                self._remove(entry)
+            elif usage.latest is None or _get_order(entry) > _get_order(usage.latest):
+                usage.older += usage.latest.size if usage.latest else 0
+                usage.latest = entry
+            else:
+                usage.older += entry.size
+        return usage
+
+    def _remove_oldest(self, folder: str, usage: _Usage, excess: int) -> None:
+        while excess > 0 and usage.latest:
+            newest, before = _get_order(usage.latest), excess
+            older = (each for each in self._scan(folder) if _get_order(each) < newest and not self._is_active(each))
+            for entry in heapq.nsmallest(_ENTRIES_AT_ONCE, older, key=_get_order):
+                if excess > 0:
+                    excess -= self._evict(entry)
+            if excess == before:
+                return
+
+    def _scan(self, folder: str) -> Iterator[Entry]:
+        """Yield the entries of a job. A folder that belongs to somebody else does not end the pass."""
+        if not self._is_stopped():
+            try:
+                yield from self._location.scan(folder)
+            except PermissionError:
+                return
+
+    def _is_active(self, entry: Entry) -> bool:
+        is_recent = self._now is None or self._now - entry.changed_at < ACTIVE_FOR
+        return is_recent and not self._location.has_ended(entry)
+
+    def _evict(self, entry: Entry) -> int:
+        """Remove an entry for its size, and return the bytes that this freed."""
+        if not self._remove(entry):
+            return 0
+        self.size -= entry.size
+        self.evicted += 1
+        return entry.size
+
+    def _remove(self, entry: Entry) -> bool:
+        if self._is_stopped():
+            return False
+        try:
+            self._location.remove(entry)
+        except PermissionError as error:
+            self.error = error
+            return False
+        return True
+
+
+def _get_order(entry: Entry) -> tuple[float, str]:
+    return entry.changed_at, entry.name.stem
