@@ -153,6 +153,9 @@ async def test_a_single_daemon_without_a_history_shows_its_newest_log_after_a_re
         await check_whole(node, run_id)
         page = await node.get("/page", last=1)
         assert (page["run_id"], page["started_at"]) == (run_id, "2027-01-15T07:59:52+00:00")
+        fleet.places["shared"].faults["list"] = "raise"
+        assert "no such bucket" in (await node.get("/page"))["detail"]
+        assert "no such bucket" in (await node.stream())[1]["end"]["detail"]
 
 
 @SOURCES
@@ -249,6 +252,17 @@ async def test_a_store_that_cannot_be_read_is_named_beside_the_next_best_copy(fa
         assert (await node.get("/text")).is_broken
         assert (await node.get("/page"))["detail"] == f"the log store {detail}"
         assert [run["detail"] for run in (await node.search("x"))[1]] == [f"the log store {detail}"]
+
+
+@virtual
+async def test_a_stored_log_that_has_lost_its_end_does_not_pass_for_whole():
+    async with Cluster().running() as fleet:
+        node, place = await fleet.start(), fleet.places["shared"]
+        run_id = await node.start(wait=60)
+        del place.lines[run_id][100:]
+        texts, page = await node.walk()
+        assert (len(texts), texts[-1], page["saved"]) == (4097, LONG[-1], True)
+        assert "lacks some" in page["hint"]
 
 
 @SOURCES

@@ -67,7 +67,8 @@ class _Lifetime(Struct, eq=False):
 
 class _OpenLog(Struct, eq=False):
     lifetime: _Lifetime
-    writer: LogWriter | None = None  # None after a failure
+    writer: LogWriter | None = None  # None if the store did not open it
+    has_failed: bool = False
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -195,15 +196,12 @@ class LogStores(RunObserver):
             log.writer.write(stream, lines[0].number, [line.text for line in lines], at)
 
     def _call(self, log: _OpenLog, call: Callable[[], None]) -> None:
-        """Call the plugin. After a failure, end the log, so that the store can release it."""
+        """Call the plugin. A log goes on after a failure, so that it has a gap and not a false end."""
         try:
             call()
         except Exception as error:  # noqa: BLE001 - a plugin can raise anything
             self._fail(log.lifetime, _describe(error))
-            writer, log.writer = log.writer, None
-            if writer is not None:
-                with suppress(Exception):
-                    writer.close()
+            log.has_failed = True
 
     async def ready(self, run_id: str) -> None:
         """Wait briefly while the store is behind a run."""
@@ -226,7 +224,7 @@ class LogStores(RunObserver):
         log = self._logs.pop(run_id)
         lifetime, writer, log.writer = log.lifetime, log.writer, None
         if writer is not None and lifetime.store is not None:
-            if self._host.clock.now().boot >= lifetime.waits_from:
+            if not log.has_failed and self._host.clock.now().boot >= lifetime.waits_from:
                 lifetime.error = None
             self._call(log, writer.close)
             self._saved_by[run_id] = self._host.clock.now().boot + SAVE_TIME

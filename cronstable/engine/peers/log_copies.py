@@ -67,7 +67,8 @@ def join(start: RunLog, rest: RunLog) -> RunLog:
 
     total = max(start.total, rest.total)
     kept = min(total, start.kept + rest.kept)
-    is_complete = start.is_complete or rest.is_complete or (kept == total > 0 and (rest.active or rest.total > 0))
+    has_end = start.is_complete or rest.active or rest.total > 0
+    is_complete = rest.is_complete or (kept == total > 0 and has_end)
     log = replace(start, read=read, total=total, kept=kept, active=rest.active, is_complete=is_complete)
     return replace(log, problem=start.problem or rest.problem)
 

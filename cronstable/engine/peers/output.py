@@ -141,7 +141,7 @@ class RunOutput:
                             yield run_id, await self._open(AskOutput(job, run_id), node, archive, saved=None)
                         seen.add(run_id)
             except OSError as error:
-                yield "", replace(NO_LOG, problem=f"older runs cannot be listed: {error}")
+                yield "", replace(NO_LOG, problem=f"the stored runs cannot be listed: {error}")
 
     async def _list_stored(self, job: str) -> AsyncGenerator[tuple[str, str | None], None]:
         before = None

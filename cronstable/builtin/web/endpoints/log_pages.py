@@ -67,6 +67,7 @@ class _Opened(Struct, frozen=True):
     facts: dict[str, Json]
     log: RunLog | None
     hint: str | None
+    problem: str | None
 
 
 class LogPageEndpoints:
@@ -85,13 +86,14 @@ class LogPageEndpoints:
 
     async def _open(self, request: web.Request, *, saved: bool | None) -> _Opened:
         snapshot, job, node, logs = await self._read_job(request)
-        run = parse_run(request, self._context.host, snapshot, job) or await find_newest_run(snapshot, job, node)
+        named = parse_run(request, self._context.host, snapshot, job)
+        run, problem = (named, None) if named else await find_newest_run(snapshot, job, node)
         if not run:
-            return _Opened(job.name, run, _describe_run("", None, None), None, logs.explain(job.name))
+            return _Opened(job.name, run, _describe_run("", None, None), None, logs.explain(job.name), problem)
         ran_on, started_at = await find_origin(self._context, snapshot, job, run, node)
         log = await logs.open(job.name, run, ran_on, saved=saved)
         hint = ". ".join(filter(None, (log.hint, logs.explain(job.name)))) or None
-        return _Opened(job.name, run, _describe_run(run, ran_on, started_at or log.started_at), log, hint)
+        return _Opened(job.name, run, _describe_run(run, ran_on, started_at or log.started_at), log, hint, log.problem)
 
     @get("/jobs/{name}/logs/page", "Get a page of the output of a run", "LogPage", 400, 404, 503, query=_PAGE)
     async def _get_page(self, request: web.Request) -> web.Response:
@@ -101,9 +103,9 @@ class LogPageEndpoints:
             fail(400, "last takes the place of after and limit")
         opened = await self._open(request, saved=parse_flag(request, "saved") if "saved" in request.query else None)
         page = _Page(last or limit or PAGE_LINES, keeps_end=last is not None)
-        body: dict[str, Json] = {"total": 0, "active": False, "saved": False, "detail": None}
+        body: dict[str, Json] = {"total": 0, "active": False, "saved": False, "detail": opened.problem}
         if (log := opened.log) is not None:
-            body = {"total": log.total, "active": log.active, "saved": log.saved, "detail": log.problem}
+            body |= {"total": log.total, "active": log.active, "saved": log.saved}
             try:
                 await page.fill(log, (after or 0) if last is None else max(0, log.total - last))
             except OSError as error:
@@ -114,12 +116,9 @@ class LogPageEndpoints:
     @get("/jobs/{name}/logs/text", "Download the output of a run", "", 400, 404, 503, media=(TEXT,), query=(RUN, NODE))
     async def _download(self, request: web.Request) -> web.StreamResponse:
         opened = await self._open(request, saved=None)
-        if (log := opened.log) is None:
-            fail(404, f"the job {opened.job!r} has no run yet")
-        if not (log.total or log.is_complete or log.active):
-            fail(
-                404 if log.problem is None else 503, f"the run {opened.run!r} has no log: {log.problem or opened.hint}"
-            )
+        if (log := opened.log) is None or not (log.total or log.is_complete or log.active):
+            why = opened.problem or (opened.hint if opened.run else "the job has no run yet")
+            fail(404 if opened.problem is None else 503, f"there is no log: {why}")
         name = re.sub(r"[^A-Za-z0-9_.-]", "_", f"{opened.job[:100]}-{opened.run}")
         headers = {
             "Content-Type": f"{TEXT}; charset=utf-8",

@@ -76,12 +76,13 @@ class LogStreamEndpoints:
     async def _stream_logs(self, request: web.Request) -> web.StreamResponse:
         _, job = await self._context.find_job_or_removed(request)
         snapshot, node = await self._context.read_cluster(request, job)
-        newest = "" if "run" in request.query else await find_newest_run(snapshot, job, node)
+        newest, problem = ("", None) if "run" in request.query else await find_newest_run(snapshot, job, node)
         position = _find_start_position(self._context.host, snapshot, job, request, newest)
         last, origin = parse_number(request, "last", 1, 999_999_999), None
         if (runs := snapshot.cluster_runs) is not None and (logs := snapshot.run_logs) is not None:
             ran_on, started_at = await find_origin(self._context, snapshot, job, position.run, node)
-            origin = Origin(runs, logs, job.name, ran_on, snapshot.node_name, started_at, get_coverage(snapshot))
+            coverage = get_coverage(snapshot)
+            origin = Origin(runs, logs, job.name, ran_on, snapshot.node_name, started_at, coverage, problem)
         record = _find_record(snapshot, job.name, position.run)
         tail = OutputTail(self._context.host, self._cache, position, record, origin, last)
         if request.method == "HEAD":
@@ -135,6 +136,7 @@ class Origin(Struct, frozen=True):
     own_node: str
     started_at: float | None
     coverage: Coverage
+    problem: str | None  # why no run may have been found
 
     @property
     def node(self) -> str:
@@ -232,7 +234,7 @@ class OutputTail:
             is_known = is_live or ((self._after == 0 or self._from_record) and await self._copy_record_lines())
             return {} if is_known else self._describe_loss(None, None)
         if not self._run:
-            return self._describe_loss(origin.coverage.note, None)
+            return self._describe_loss(origin.coverage.note or origin.problem, None)
         saved = self._from_record or (False if self._after else None)
         log = await origin.logs.open(origin.job, self._run, origin.ran_on, saved=saved)
         if self._last is not None:

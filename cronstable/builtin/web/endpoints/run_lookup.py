@@ -40,15 +40,18 @@ def is_run_of_other_job(host: Host, snapshot: HostSnapshot, run: str, job: str) 
     )
 
 
-async def find_newest_run(snapshot: HostSnapshot, job: Job, node: str | None) -> str:
-    """Return the id of the job's newest run, or an empty text. Stored logs outlast a history that is only in memory."""
+async def find_newest_run(snapshot: HostSnapshot, job: Job, node: str | None) -> tuple[str, str | None]:
+    """Return the id of the job's newest run, which may be empty, and why a run may have been missed.
+
+    Stored logs outlast a history that is only in memory.
+    """
     newest = _find_newest_row(get_job_runs(snapshot, job, node), snapshot)
     if newest or node is not None or snapshot.run_logs is None:
-        return newest
+        return newest, None
     async with aclosing(snapshot.run_logs.open_all(job.name, ())) as stored:
-        async for run, _ in stored:
-            return run
-    return ""
+        async for run, log in stored:
+            return run, None if run else log.problem
+    return "", None
 
 
 def _find_newest_row(runs: JobRuns, snapshot: HostSnapshot) -> str:
