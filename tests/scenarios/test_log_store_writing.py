@@ -8,6 +8,7 @@ from cronstable.config import load
 from cronstable.engine.journal.log_stores import CLOSE_TIMEOUT, WRITE_TIMEOUT
 from tests.daemons import DUE, Fleet, virtual
 from tests.log_stores import Places, add_plugin
+from tests.scenarios.test_interrupted_runs import add_engine
 
 
 class Printing(Fleet):
@@ -163,6 +164,22 @@ async def test_a_run_that_is_older_than_the_store_gets_its_earlier_lines():
         await node.reload()
         await anyio.sleep(10)
         assert fleet.places["shared"].get_texts(run_id) == ["first", "last"]
+
+
+@virtual
+async def test_the_daemon_that_adopts_a_durable_run_stores_its_output():
+    fleet = Printing()
+    fleet.state, fleet.jobs = "local", [{"name": "job", "memory": {}, "schedule": "0 3 * * *"}]
+    engine = add_engine(fleet)
+    async with fleet.running():
+        first = await fleet.start()
+        run_id = await run(first, wait=10)
+        first.kill()
+        await fleet.start(wait=60)
+        await engine.finish(*engine.runs, 0, b"done\n")
+        await anyio.sleep(5)
+        place = fleet.places["shared"]
+        assert (place.get_texts(run_id), place.logs[run_id].is_complete) == (["done"], True)
 
 
 @virtual
