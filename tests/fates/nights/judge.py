@@ -38,10 +38,16 @@ def judge_audit(plan, evidence, account):
             )
             if is_done and not has_succeeded:
                 yield f"audit-says-done: {name}: {_describe_rows(evidence, name, night)}"
-            elif is_whole and series is None and (runs or node is None):
+            elif is_whole and series is None and (runs or (node is None and not _is_unseen(plan, history, night))):
                 yield f"audit-forgets: {name}: {_describe_rows(evidence, name, night)}"
             elif is_whole and has_succeeded and not (is_done or series.may_have_run):
                 yield f"audit-says-{series.cause}: {name}: {_describe_rows(evidence, name, night)}"
+
+
+def _is_unseen(plan, history, night):
+    """Without claims, a handover leaves no row. The account of a job that is minutes old begins with its first row."""
+    is_before_rows = all((row.key.scheduled_at or SECOND) > night for row in history.rows)
+    return SETUPS[plan.setup].election == "lease" and night == FIRST and is_before_rows
 
 
 def _list_runs(evidence, name, night, machine=None):
