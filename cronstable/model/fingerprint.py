@@ -28,7 +28,6 @@ from cronstable.model.job import (
     JobOptions,
     Json,
 )
-from cronstable.model.output import asks_for_stdout
 
 SCHEME = "v1"
 REDACTED = "<redacted>"
@@ -137,8 +136,9 @@ def _list_env_names(job: Job, env_names: EnvNames | None) -> list[str]:
 def _dump_options(options: JobOptions, env: list[str], rule_keys: Mapping[str, Json]) -> str:
     document: dict[str, Json] = {key.name: key.read(options) for key in _ALWAYS}
     document |= {key.name: value for key in _UNLESS_DEFAULT if (value := key.read(options)) != key.default}
-    # Nodes agree on their jobs while a log store is added to one after the other, and stored retries stay valid.
-    document["captureStdout"] = asks_for_stdout(options)
+    if options.is_stdout_implied:
+        # Nodes agree on their jobs while a log store is added to one after the other, and stored retries stay valid.
+        document["captureStdout"] = False
     fails: dict[str, Json] = {key: getattr(options.fails_when, name) for key, name in FAILS_WHEN_FIELDS.items()}
     if options.from_crontab:
         # Version 2.0 hashed crontab jobs with True. They keep their ID, stored retries and @reboot markers.

@@ -29,11 +29,6 @@ def needs_raw_output(options: JobOptions) -> bool:
     return is_asked or (options.archive_output and not options.redact_archived_secrets)
 
 
-def asks_for_stdout(options: JobOptions) -> bool:
-    """Return True if the job would capture stdout without a log store too. ``failsWhen`` and its hash go by this."""
-    return not options.is_stdout_implied and options.capture_stdout
-
-
 def explain_missing_output(options: JobOptions, *, is_empty: bool) -> str | None:
     """Name the keys that keep output out of a job's records, or return None. ``is_empty``: a record has no lines."""
     reasons = []

@@ -123,10 +123,9 @@ async def test_a_broken_store_costs_no_run_and_is_named_until_it_works(call, fau
         place = fleet.places["shared"]
         place.faults[call] = fault
         node = await fleet.start(wait=5)
-        for wait in (WRITE_TIMEOUT, 0):
+        for wait in (1, WRITE_TIMEOUT - 1, 0):
             await run(node, wait + 0.05)
-        first, second = node.get_rows()
-        assert (first.outcome, first.stdout, second.outcome) == (Outcome.SUCCESS, "out\n", Outcome.SUCCESS)
+        assert [(row.outcome, row.stdout) for row in node.get_rows()] == [(Outcome.SUCCESS, "out\n")] * 3
         assert node.snapshot().output_faults == {"log-store": f"logs are not being saved: {problem}"}
         assert not node.logged("hunter22")
         place.faults.clear()

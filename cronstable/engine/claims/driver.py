@@ -1,4 +1,4 @@
-"""Runs a ``LogWriter`` on the claim log of the current election, and replaces it when the election restarts."""
+"""Runs a ``ClaimWriter`` on the claim log of the current election, and replaces it when the election restarts."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from cronstable.engine.claims.rules.pending import Admitter
 from cronstable.engine.claims.rules.session import SWEEP_INTERVAL, Session
 from cronstable.engine.claims.rules.sweep import CatchUpMode, compute_auto_window
 from cronstable.engine.claims.rules.types import Spawned, TermPhase
-from cronstable.engine.claims.writer import LogWriter
+from cronstable.engine.claims.writer import ClaimWriter
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.gate.pauses import Pauses
 from cronstable.engine.journal.active import ActiveRuns
@@ -80,7 +80,7 @@ class ClaimsDriver:
             clock=self._clock,
             log=self._log,
         )
-        self._writer: LogWriter | None = None
+        self._writer: ClaimWriter | None = None
         self._started_unlogged: tuple[str, ...] = ()
         """Runs that an earlier session started but did not log. The next session must not treat them as lost."""
         self._gaps: tuple[object, object] = ((), {})
@@ -125,7 +125,7 @@ class ClaimsDriver:
             if not again:
                 await self._claims.woken.wait(self._compute_delay(writer))
 
-    async def _run_round(self, writer: LogWriter) -> bool:
+    async def _run_round(self, writer: ClaimWriter) -> bool:
         self._in_round, again = True, False
         try:
             again = await writer.run_round()
@@ -141,12 +141,12 @@ class ClaimsDriver:
         if self._gaps != before or (self._writer is not None and self._writer.session.withdrawn.leftovers):
             self._observers.notify(RunObserver.on_gap)
 
-    def _compute_delay(self, writer: LogWriter | None) -> Seconds:
+    def _compute_delay(self, writer: ClaimWriter | None) -> Seconds:
         if writer is None:
             return time_until_next_tick(IDLE_INTERVAL, self._clock.now())
         return writer.session.compute_sleep(self._clock.now(), may_work=self._claims.may_work(writer.session))
 
-    def _sync_log(self) -> LogWriter | None:
+    def _sync_log(self) -> ClaimWriter | None:
         """Return the writer for the log of the running election. Create it if the election is new."""
         claims, now = self._cluster.claims, self._clock.now()
         if claims is None:
@@ -162,7 +162,7 @@ class ClaimsDriver:
             self._load_jobs(writer.session)
         return writer
 
-    def _open_log(self, claims: Claims) -> LogWriter:
+    def _open_log(self, claims: Claims) -> ClaimWriter:
         settings, token = self._cluster.catch_up, self._ids.token(6)
         window, limit = settings.get("window", "auto"), settings.get("limit", 100)
         cluster = self._current.config.cluster
@@ -179,7 +179,7 @@ class ClaimsDriver:
         self._tokens.append(token)
         self._claims.log, self._claims.session = claims, session
         entry = self._claims.entry = SharedEntry(claims, self._claims.status_readers)
-        return LogWriter(
+        return ClaimWriter(
             log=claims,
             entries=entry,
             session=session,
@@ -253,7 +253,7 @@ class ClaimsDriver:
             writer.session.closing = self._current.stopping
             self._claims.wake()
 
-    def _give_back(self, writer: LogWriter) -> None:
+    def _give_back(self, writer: ClaimWriter) -> None:
         if returned := writer.give_back():
             self._log.info("cluster: %d claimed runs are returned for the next leader", returned)
 

@@ -45,7 +45,7 @@ class Cluster(Protocol):
 
 
 class LocalClaims:
-    """This node's access to the claim log. It queues attempts, which ``LogWriter`` claims and launches.
+    """This node's access to the claim log. It queues attempts, which ``ClaimWriter`` claims and launches.
 
     The table shows the phases in which each member is true, or is not None. A job is one that can be claimed.
 

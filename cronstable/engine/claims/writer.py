@@ -67,7 +67,7 @@ class LogListener(Protocol):
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class LogWriter:
+class ClaimWriter:
     """Writes one election's claim log in rounds, and launches the claims that this node wins.
 
     ``take_over`` adopts or leaves durable runs, and returns the jobs that must wait.

@@ -35,8 +35,8 @@ START_TIMEOUT: Final[Seconds] = 60.0
 OPEN_TIMEOUT: Final[Seconds] = 3.0
 """How long a start or a reload waits for a new store. A slower one gets the active runs once it is ready."""
 CLOSE_TIMEOUT: Final[Seconds] = 5.0
-WRITE_TIMEOUT: Final[Seconds] = 0.8
-"""How long a run waits for a store that is behind. After that, no run waits for ``FAULT_TIME``."""
+WRITE_TIMEOUT: Final[Seconds] = 1.5
+"""How long runs wait for a store that is behind. After that, no run waits for ``FAULT_TIME``."""
 FAULT_TIME: Final[Seconds] = 60.0
 READ_TIMEOUT: Final[Seconds] = 8.0
 FAILING_READ_TIMEOUT: Final[Seconds] = 2.0
@@ -49,7 +49,7 @@ MAX_PROBLEM: Final = 300
 T = TypeVar("T")
 
 
-class _Lifetime(Struct, eq=False):
+class _StoreLifetime(Struct, eq=False):
     """One entry into a plugin's context manager. It lasts until it is outdated and its last run has ended."""
 
     provided: Provided[LogStoreBackend]
@@ -58,6 +58,8 @@ class _Lifetime(Struct, eq=False):
     error: str | None = None
     """The latest failure that the host has seen. It is shown until a later run is stored without one."""
     waits_from: float = 0.0
+    waited: Seconds = 0.0
+    """How long ``ready`` has not answered. The end of a short run cancels its wait before the timeout."""
     writers: int = 0
     scope: anyio.CancelScope = field(default_factory=anyio.CancelScope)
     settled: anyio.Event = field(default_factory=anyio.Event)
@@ -66,7 +68,7 @@ class _Lifetime(Struct, eq=False):
 
 
 class _OpenLog(Struct, eq=False):
-    lifetime: _Lifetime
+    lifetime: _StoreLifetime
     writer: LogWriter | None = None  # None if the store did not open it
     has_failed: bool = False
 
@@ -86,8 +88,8 @@ class LogStores(RunObserver):
     _host: Host
 
     def __attrs_post_init__(self) -> None:
-        self._latest: _Lifetime | None = None
-        self._lifetimes: list[_Lifetime] = []
+        self._latest: _StoreLifetime | None = None
+        self._lifetimes: list[_StoreLifetime] = []
         self._logs: dict[str, _OpenLog] = {}
         self._saved_by: dict[str, float] = BoundedDict(RUNS_REMEMBERED)
 
@@ -116,7 +118,7 @@ class LogStores(RunObserver):
         wanted = [(each, settings[each.descriptor.section]) for each in list_log_stores(self._plugins, settings)]
         if old is not None and wanted == [(old.provided, old.settings)] and not old.ended.is_set():
             return
-        new = _Lifetime(*wanted[0]) if wanted else None
+        new = _StoreLifetime(*wanted[0]) if wanted else None
         if new is not None:
             self._lifetimes.append(new)
             new.scope.deadline = anyio.current_time() + START_TIMEOUT
@@ -141,14 +143,14 @@ class LogStores(RunObserver):
             with anyio.move_on_after(CLOSE_TIMEOUT + 1):
                 await lifetime.ended.wait()
 
-    def _release(self, lifetime: _Lifetime) -> None:
+    def _release(self, lifetime: _StoreLifetime) -> None:
         if lifetime is not self._latest and not lifetime.writers:
             lifetime.unused.set()
             lifetime.scope.deadline = anyio.current_time() + CLOSE_TIMEOUT
             if lifetime.store is None:
                 lifetime.scope.cancel()
 
-    async def _run(self, lifetime: _Lifetime) -> None:
+    async def _run(self, lifetime: _StoreLifetime) -> None:
         load = partial(load_factory, lifetime.provided.descriptor.factory, lifetime.provided)
         try:
             with lifetime.scope:
@@ -167,7 +169,7 @@ class LogStores(RunObserver):
             lifetime.ended.set()
             self._lifetimes.remove(lifetime)
 
-    def _fail(self, lifetime: _Lifetime, error: str) -> None:
+    def _fail(self, lifetime: _StoreLifetime, error: str) -> None:
         if error != lifetime.error:
             self._host.log.error("logs: the store of plugin %s fails: %s", lifetime.provided.plugin, error)
         lifetime.error, lifetime.waits_from = error, self._host.clock.now().boot + FAULT_TIME
@@ -208,13 +210,19 @@ class LogStores(RunObserver):
         log = self._logs.get(run_id)
         if log is None or log.writer is None or self._host.clock.now().boot < log.lifetime.waits_from:
             return
+        lifetime, clock = log.lifetime, self._host.clock
+        since = clock.now().boot - lifetime.waited
         try:
-            with anyio.move_on_after(WRITE_TIMEOUT) as limit:
+            with anyio.move_on_after(WRITE_TIMEOUT - lifetime.waited) as limit:
                 await log.writer.ready()
+        except anyio.get_cancelled_exc_class():
+            lifetime.waited = max(lifetime.waited, clock.now().boot - since)
+            raise
         except Exception as error:  # noqa: BLE001 - a plugin can raise anything
-            self._fail(log.lifetime, _describe(error))
+            self._fail(lifetime, _describe(error))
+        lifetime.waited = 0.0
         if limit.cancelled_caught:
-            self._fail(log.lifetime, "it does not keep up with the output")
+            self._fail(lifetime, "it does not keep up with the output")
 
     def on_ended(self, job: Job, key: RunKey, record: RunRecord | None) -> None:
         if key.run_id in self._logs:

@@ -19,7 +19,7 @@ from cronstable.engine.journal.request import RunRequest
 from cronstable.engine.runs.masking import Secrets
 from cronstable.engine.runs.rules.outcome import find_fail_reason
 from cronstable.model.clock import Clock, Instant, Seconds
-from cronstable.model.output import WITHHELD, asks_for_stdout, needs_raw_output
+from cronstable.model.output import WITHHELD, needs_raw_output
 from cronstable.model.printable import format_count
 from cronstable.model.runs import Outcome, RunRecord
 from cronstable.plugin.contract.runner import RunEnd, Runner
@@ -99,7 +99,8 @@ class RunSupervisor:
 
     def judge(self, end: RunEnd, detail: str | None = None) -> RunVerdict:
         """Apply the job's ``failsWhen``. ``detail`` is added to the reason, and always fails the run."""
-        judged = ("stdout", "stderr") if asks_for_stdout(self._options) else ("stderr",)
+        # A log store captures stdout too, which must fail no job.
+        judged = ("stderr",) if self._options.is_stdout_implied else ("stdout", "stderr")
         produced = [stream for stream, capture in self._captures.items() if capture.produced and stream in judged]
         reason = end.failure or find_fail_reason(self._options.fails_when, end.exit_code, produced, detail)
         outcome = Outcome.SUCCESS if reason is None else Outcome.FAILURE

@@ -72,7 +72,7 @@ class ArchivedRun(Struct, rename="camel"):
     stderr: str | None = None
 
 
-class _Position(Struct, frozen=True):
+class _PageStart(Struct, frozen=True):
     """The page of the records whose names are below ``before``. ``newer`` counts the other records."""
 
     before: str | None = None
@@ -88,8 +88,8 @@ class ArchiveReader:
     def __init__(self, state: StateClient, job: str) -> None:
         self._state = state
         self._stream = make_stream_name("logs", job)
-        self._next: _Position | None = _Position() if state.configured else None
-        self._positions: dict[str, _Position] = {}
+        self._next: _PageStart | None = _PageStart() if state.configured else None
+        self._positions: dict[str, _PageStart] = {}
         self._names: dict[str, str] = {}
         self._page: dict[str, ArchivedRun] = {}
         self._has_gaps = False
@@ -103,7 +103,7 @@ class ArchiveReader:
                 raise OSError("some records of the archive cannot be read")
             return None
         # Newer records may have pushed the run out of the page in which it was.
-        position: _Position | None = self._positions[run_id]
+        position: _PageStart | None = self._positions[run_id]
         while run_id not in self._page and position is not None:
             position = await self._load(position)
         return self._page.get(run_id)
@@ -114,7 +114,7 @@ class ArchiveReader:
             self._next = await self._load(self._next)
         return list(self._positions)
 
-    async def _load(self, position: _Position) -> _Position | None:
+    async def _load(self, position: _PageStart) -> _PageStart | None:
         """Read a page, and return the position of the next one."""
         self._page = {}
         try:
@@ -131,9 +131,9 @@ class ArchiveReader:
             if run is not None and self._names.setdefault(run.run_id, record.name) == record.name:
                 page[run.run_id], self._positions[run.run_id] = run, position
         self._page = page
-        return _Position(records[0].name, position.newer + len(records)) if records else None
+        return _PageStart(records[0].name, position.newer + len(records)) if records else None
 
-    async def _read(self, store: StateStore, position: _Position) -> Sequence[StoredRecord]:
+    async def _read(self, store: StateStore, position: _PageStart) -> Sequence[StoredRecord]:
         if isinstance(store, HasPages):
             return await store.read_before(self._stream, position.before)
         # Such a store returns only the newest records. Doubling their number keeps the search for a recent run small.
@@ -145,7 +145,7 @@ class ArchiveReader:
         return _select_older(found, position)
 
 
-def _select_older(records: Sequence[StoredRecord], position: _Position) -> Sequence[StoredRecord]:
+def _select_older(records: Sequence[StoredRecord], position: _PageStart) -> Sequence[StoredRecord]:
     return [record for record in records if position.before is None or record.name < position.before]
 
 

@@ -33,7 +33,7 @@ class LogWriter(Protocol):
         """
 
     async def ready(self) -> None:
-        """Wait up to half a second while a working store is behind the run. Return at once while the store fails."""
+        """Wait up to a second while a working store is behind the run. Return at once while the store fails."""
 
     def close(self) -> None:
         """End the log. The store saves the rest in the background."""

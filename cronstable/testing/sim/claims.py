@@ -1,4 +1,4 @@
-"""Runs the daemon's ``LogWriter`` in a fiber, and shows the checker what it does."""
+"""Runs the daemon's ``ClaimWriter`` in a fiber, and shows the checker what it does."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from cronstable.engine.claims.rules.gaps import GapKind
 from cronstable.engine.claims.rules.handover import Handover
 from cronstable.engine.claims.rules.session import SWEEP_INTERVAL, Session
 from cronstable.engine.claims.rules.types import AppendAnswered, Command, Event, Skip, Spawn
-from cronstable.engine.claims.writer import LogWriter
+from cronstable.engine.claims.writer import ClaimWriter
 from cronstable.model.clock import EpochSeconds, Instant, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.open_run import Fate
@@ -66,7 +66,7 @@ class SimClaims:
         if world.elects:
             lease.claims = claims.log = log
             claims.session = session
-        self._writer = LogWriter(
+        self._writer = ClaimWriter(
             log=log,
             entries=log,
             session=session,

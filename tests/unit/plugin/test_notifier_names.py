@@ -74,3 +74,23 @@ def test_a_plugin_keeps_the_job_key_docker(install, monkeypatch, code, owners):
     plugins = load_plugins({})
     assert [runner.plugin.distribution for name, runner in plugins.runners.items() if name == "docker"] == owners
     assert list(plugins.list_warnings()) == []
+
+
+LOG_STORE = """
+    from cronstable.api import LogStoreBackend, hookimpl
+
+    @hookimpl
+    def cronstable_log_stores():
+        schema = {"$id": f"urn:{__name__}", "type": "object", "additionalProperties": False, "examples": [{}]}
+        yield LogStoreBackend(name="files", factory="somewhere:make", section="logs", schema=schema)
+"""
+
+
+@pytest.mark.parametrize("key", ["logs", "logs.level"])
+def test_a_plugin_keeps_the_key_logs(install, monkeypatch, key):
+    monkeypatch.setattr(hints, "PATHS", {**hints.PATHS, "logs": "first-party"})
+    install("first-party", LOG_STORE)
+    assert list(load_plugins({}).log_stores) == ["files"]
+    install("acme", KEY.replace("state.redis", key))
+    plugins = load_plugins({})
+    assert (dict(plugins.log_stores), list(plugins.list_warnings())) == ({}, [])

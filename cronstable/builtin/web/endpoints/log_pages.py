@@ -102,7 +102,7 @@ class LogPageEndpoints:
         if last is not None and (after, limit) != (None, None):
             fail(400, "last takes the place of after and limit")
         opened = await self._open(request, saved=parse_flag(request, "saved") if "saved" in request.query else None)
-        page = _Page(last or limit or PAGE_LINES, keeps_end=last is not None)
+        page = _LinePage(last or limit or PAGE_LINES, keeps_end=last is not None)
         body: dict[str, Json] = {"total": 0, "active": False, "saved": False, "detail": opened.problem}
         if (log := opened.log) is not None:
             body |= {"total": log.total, "active": log.active, "saved": log.saved}
@@ -163,7 +163,7 @@ def _describe_run(run: str, node: str | None, started_at: float | None) -> dict[
     return {"run_id": run or None, "node": node, "started_at": format_time(started_at)}
 
 
-class _Page:
+class _LinePage:
     """Up to ``limit`` lines and ``PAGE_CHARACTERS``. With ``keeps_end``, later lines push out the earlier ones."""
 
     def __init__(self, limit: int, *, keeps_end: bool) -> None:

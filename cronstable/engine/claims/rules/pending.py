@@ -1,7 +1,7 @@
 """Connects the scheduler to the claim log, and the claim log to the launcher.
 
 This module decides whether a claim may be launched and what is logged if it is not. ``ClaimLauncher`` and
-``LogWriter`` do the launching, waiting and writing.
+``ClaimWriter`` do the launching, waiting and writing.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ import pytest
 
 from cronstable.engine.claims.driver import ClaimsDriver
 from cronstable.engine.claims.local import LocalClaims
-from cronstable.engine.claims.writer import LogWriter
+from cronstable.engine.claims.writer import ClaimWriter
 from tests.daemons import Fleet, make_job, virtual
 
 JOB = make_job()
@@ -42,7 +42,7 @@ class Samples(dict):
 @pytest.fixture
 def samples(monkeypatch):
     """Sample the three phases that last only until the driver's next step."""
-    samples, run, run_round, lead = Samples(), ClaimsDriver.run, LogWriter.run_round, LogWriter._lead
+    samples, run, run_round, lead = Samples(), ClaimsDriver.run, ClaimWriter.run_round, ClaimWriter._lead
 
     async def sample_run(driver):
         samples.claims = driver._claims
@@ -61,8 +61,8 @@ def samples(monkeypatch):
         return await lead(writer)
 
     monkeypatch.setattr(ClaimsDriver, "run", sample_run)
-    monkeypatch.setattr(LogWriter, "run_round", sample_round)
-    monkeypatch.setattr(LogWriter, "_lead", sample_lead)
+    monkeypatch.setattr(ClaimWriter, "run_round", sample_round)
+    monkeypatch.setattr(ClaimWriter, "_lead", sample_lead)
     return samples
 
 

@@ -451,7 +451,7 @@ async def test_a_job_that_the_log_lacks_keeps_its_gap(limit, is_new, state, caug
     async with World(soon, *[lacking] * (not is_new), state=state, **LOGGED).after_first_life() as world:
         world.jobs = [soon, lacking, job("0 0 1 1 *", name="new")]
         with monkeypatch.context() as patch:
-            patch.setattr("cronstable.engine.claims.writer.LogWriter.run_round", lambda _: anyio.sleep(1))
+            patch.setattr("cronstable.engine.claims.writer.ClaimWriter.run_round", lambda _: anyio.sleep(1))
             await world.live(100, 5)
         if is_cut_short:
             with monkeypatch.context() as patch:
