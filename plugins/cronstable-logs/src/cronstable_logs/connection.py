@@ -12,6 +12,7 @@ from datetime import datetime
 from functools import partial
 from typing import Any, Final
 
+import anyio
 from msgspec import Struct
 
 from cronstable.api import Host, InvalidSettings, Seconds
@@ -19,6 +20,7 @@ from cronstable_logs.failures import StoreFailure, describe, find_code
 from cronstable_logs.settings import S3_SCHEMES, Remote
 
 CONNECT_TIMEOUT: Final[Seconds] = 60.0
+CLOSE_TIMEOUT: Final[Seconds] = 0.4
 _S3_CONFIG: Final = {
     "connect_timeout": 5,
     "read_timeout": 30,
@@ -42,7 +44,7 @@ class RemoteFile(Struct, frozen=True):
 
 
 class Connection:
-    """The files below a URL. All methods but ``refresh`` block, and raise only ``OSError`` without secrets."""
+    """The files below a URL. The synchronous methods block. All raise only ``OSError``, without secrets."""
 
     def __init__(self, host: Host, remote: Remote) -> None:
         self._host, self._remote = host, remote
@@ -52,6 +54,7 @@ class Connection:
         self._error = "it is not connected yet"
         self._files: Any = None
         self._root = ""
+        self._is_closed = False
 
     async def refresh(self) -> None:
         """Connect, or connect again if a secret has changed."""
@@ -81,21 +84,41 @@ class Connection:
                 options["config_kwargs"] = _S3_CONFIG | options.get("config_kwargs", {})
             files, root = fsspec.url_to_fs(self._remote.url, **options)
             if self._is_s3:
+                # Otherwise, the garbage collector would close the client, on whichever event loop it interrupts.
+                files.asynchronous = True
                 files.retries = 2
                 files.connect()
-        self._files, self._root, self._secrets = files, root.rstrip("/"), secrets
+        earlier, self._files, self._root, self._secrets = self._files, files, root.rstrip("/"), secrets
+        self._disconnect(earlier)
+        if self._is_closed:
+            self._disconnect(files)
+
+    async def close(self) -> None:
+        """End the requests that are under way, and refuse new ones."""
+        self._is_closed, self._error = True, "the store is closed"
+        files, self._files = self._files, None
+        self._has_tried.set()
+        with anyio.CancelScope(shield=True), suppress(OSError):
+            await self._host.threads.run(partial(self._disconnect, files), timeout=CLOSE_TIMEOUT, lane="logs-close")
+
+    def _disconnect(self, files: Any) -> None:
+        if files is not None and self._is_s3:
+            from fsspec.asyn import sync
+
+            with _hide_errors():
+                sync(files.loop, files.s3.close)
 
     @contextmanager
     def _use(self, path: str) -> Iterator[tuple[Any, str]]:
         """Yield the file system and the full form of ``path``."""
         self._has_tried.wait(CONNECT_TIMEOUT)
-        if self._files is None:
+        if (files := self._files) is None or self._is_closed:
             raise StoreFailure(self._error)
         try:
             with _hide_errors():
-                yield self._files, f"{self._root}/{path}".rstrip("/")
+                yield files, f"{self._root}/{path}".rstrip("/")
         except StoreFailure:
-            if not self._files.async_impl:  # A client with one socket, such as that of SFTP, does not reconnect.
+            if not files.async_impl:  # A client with one socket, such as that of SFTP, does not reconnect.
                 self._secrets = None
             raise
 

@@ -19,7 +19,7 @@ _BY_CLASS: Final = {
 }
 _BY_CODE: Final = {
     "NoSuchBucket": "the bucket does not exist",
-    "AccessDenied": "access is denied",
+    "AccessDenied": "access is denied, or the bucket does not exist",
     "403": "access is denied",
     "InvalidAccessKeyId": "the server does not know the access key",
     "SignatureDoesNotMatch": "the secret access key is wrong",

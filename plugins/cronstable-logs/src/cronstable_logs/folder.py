@@ -12,6 +12,7 @@ from contextlib import suppress
 from typing import Final
 
 from cronstable_logs import rows
+from cronstable_logs.failures import StoreFailure
 from cronstable_logs.location import Entry, Part
 from cronstable_logs.names import EARLIER, LOG, PARTS, LogName, is_job_folder, split_file_name
 
@@ -41,7 +42,7 @@ class Folder:
         with suppress(FileNotFoundError):
             disk = os.statvfs(self._open_root())
             if disk.f_bavail * disk.f_frsize < min(MAX_RESERVE, disk.f_blocks * disk.f_frsize // 20):
-                raise OSError(errno.ENOSPC, "the disk is full, or nearly so")
+                raise StoreFailure(errno.ENOSPC, "the disk is full, or nearly so")
 
     def read(self, path: str, start: int, end: int) -> bytes:
         descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
@@ -111,7 +112,7 @@ class Folder:
     def probe(self) -> tuple[float, float]:
         make_folder(root := self._open_root())
         self.check_space()
-        previous = os.stat(root).st_mtime
+        previous = os.stat(root).st_ctime
         descriptor, path = tempfile.mkstemp(prefix=".probe-", dir=root)
         try:
             with open(descriptor, "wb") as file:

@@ -44,7 +44,7 @@ class Settings(Struct, frozen=True):
 def parse(section: Section) -> Settings:
     """Return the settings, or raise ``InvalidSettings`` with every mistake."""
     given: dict[str, Any] = {key: value for key, value in section.items() if value is not None}
-    problems = [*_check_keys(given), *_check_folders(given), *_check_url(given)]
+    problems = [*_check_keys(given), *_check_folders(given), *_check_url(given), *_check_connection(given)]
     sizes = {key: _parse_size(key, given, problems) for key in ("maxSize", "maxRunSize", "maxSpoolSize")}
     total = sizes["maxSize"]
     per_run = sizes["maxRunSize"] or min(DEFAULT_RUN_SIZE, total // 2 if total else DEFAULT_RUN_SIZE)
@@ -84,9 +84,15 @@ def _check_keys(given: Mapping[str, Any]) -> Iterator[Problem]:
             yield Problem((key,), f"{key} needs url", hint="remove the key")
         elif key in S3_KEYS and _get_scheme(given) not in S3_SCHEMES:
             yield Problem((key,), f"{key} needs a url that begins with s3://", hint="remove the key")
+
+
+def _check_connection(given: Mapping[str, Any]) -> Iterator[Problem]:
     for key, other in (("accessKeyId", "secretAccessKey"), ("secretAccessKey", "accessKeyId")):
         if SecretSource.of(given.get(key)) and not SecretSource.of(given.get(other)):
             yield Problem((key,), f"{key} needs {other}", hint="give both or neither")
+    for key in ("client_kwargs", "config_kwargs"):
+        if not isinstance(given.get("options", {}).get(key, {}), Mapping):
+            yield Problem(("options", key), f"{key} must be a mapping")
     if "endpoint" in given and not re.fullmatch(r"https?://[^\s/@?#]+(/[^\s@?#]*)?", given["endpoint"]):
         hint = "write an address such as `https://s3.example.com:9000`, without credentials"
         yield Problem(("endpoint",), "this is not the address of an S3 server", hint=hint)

@@ -116,6 +116,7 @@ async def _open_url(remote: Remote, settings: Settings, host: Host) -> AsyncIter
             tasks.cancel_scope.cancel()
     finally:
         spool.close()
+        await connection.close()
 
 
 def _count(sweeper: Sweeper, file: LogFile) -> None:

@@ -33,7 +33,6 @@ class Health:
         self._offset: float | None = None  # the location's clock minus the boot clock
         self._in_doubt_until = -math.inf
         self.error: str | None = None
-        self.recoveries = 0
 
     def doubt(self) -> None:
         """Probe soon, because an operation has failed."""
@@ -58,7 +57,6 @@ class Health:
             except OSError as error:
                 self.error = describe(error)
             else:
-                self.recoveries += self.error is not None
                 self.error = None
             self._probed.set()
             await self._host.clock.sleep(RETRY_DELAY)

@@ -20,7 +20,7 @@ from cronstable_logs.wakeup import Wakeup
 
 INTERVAL: Final[Seconds] = 2.0
 """How often the new lines of active runs are sent."""
-RETRY_DELAY: Final[Seconds] = 15.0
+MAX_RETRY_DELAY: Final[Seconds] = 60.0
 COLLECT_INTERVAL: Final[Seconds] = 60.0
 TIMEOUT: Final[Seconds] = 1800.0
 WORKERS: Final = 6
@@ -100,15 +100,16 @@ class Uploads:
         return [entry.name for folder in self._folder.list_folders() for entry in self._folder.scan(folder)]
 
     async def _tick(self) -> None:
-        retry_at, recoveries = 0.0, 0
+        retry_at, delay = 0.0, INTERVAL
         while True:
             if not self._changed and not self._failed:
                 await self._change.wait_for_next()
             await self._host.clock.sleep(INTERVAL)
             self._due |= self._changed
             self._changed.clear()
-            if (now := self._host.clock.now().boot) >= retry_at or recoveries != self._health.recoveries:
-                retry_at, recoveries = now + RETRY_DELAY, self._health.recoveries
+            if self._failed and (now := self._host.clock.now().boot) >= retry_at:
+                delay = min(MAX_RETRY_DELAY, 2 * delay) if now < retry_at + MAX_RETRY_DELAY else INTERVAL
+                retry_at = now + delay
                 self._due |= self._failed
                 self._failed.clear()
             self._work.set()

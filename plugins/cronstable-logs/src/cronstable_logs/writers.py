@@ -137,10 +137,16 @@ class Writers:
             self._work.set()
             if writer.is_closed:
                 self._hurry.set()
-        if self.size > MAX_BUFFER and (self.size > 4 * MAX_BUFFER or writer.error or self._get_wait() > HUNG_AFTER):
+        if self.size > MAX_BUFFER and self.size > self._compute_limit(writer):
             share = compute_share([each.size for each in self._open.values()], MAX_BUFFER * 3 // 4)
             for each in self._open.values():
                 each.drop(share)
+
+    def _compute_limit(self, writer: Writer) -> int:
+        """Return the unsaved bytes above which lines are dropped. A disk that is only busy gets more room."""
+        if writer.error or self._get_wait() > HUNG_AFTER:
+            return MAX_BUFFER
+        return MAX_BUFFER * (2 if self._get_wait() >= PATIENCE else 8)
 
     async def wait_while(self, condition: Callable[[], bool], timeout: Seconds = PATIENCE) -> None:
         """Wait while ``condition`` holds, but not for a write that has already taken ``timeout``."""

@@ -1,0 +1,123 @@
+"""A real S3 server."""
+
+import logging
+from contextlib import asynccontextmanager, contextmanager
+
+import pytest
+from anyio.from_thread import start_blocking_portal
+
+from cronstable.testing.clock import until
+from cronstable.testing.log_contract import LogStoreContract
+from cronstable.testing.proxy import TcpProxy
+from cronstable.testing.races import real_threads
+
+pytestmark = [pytest.mark.integration, pytest.mark.anyio]
+LOG = "job/2027-01-15/2027-01-15T080000Z-run.log"
+
+
+@pytest.fixture
+def anyio_backend():
+    return "asyncio"
+
+
+@pytest.fixture
+def open_node(open_node, tmp_path):
+    @asynccontextmanager
+    async def open_with_threads(**section):
+        with real_threads():
+            async with open_node(spool=tmp_path / "spool", **section) as node:
+                yield node
+
+    return open_with_threads
+
+
+class BucketHarness:
+    def __init__(self, open_node, server, proxy):
+        self._open_node, self._proxy, self._section = open_node, proxy, server.build_section(proxy.port)
+
+    @asynccontextmanager
+    async def open_store(self):
+        async with self._open_node(**self._section) as node:
+            yield node.store
+
+    @contextmanager
+    def outage(self):
+        with start_blocking_portal() as portal, portal.wrap_async_context_manager(self._proxy.outage()):
+            yield
+
+
+class TestBucket(LogStoreContract):
+    @pytest.fixture
+    def harness(self, open_node, server):
+        with TcpProxy(server.port) as proxy:
+            yield BucketHarness(open_node, server, proxy)
+
+
+async def wait_for_keys(server, section, *keys):
+    await until(lambda: server.list_keys(section) == [".index/.probe", *keys], within=120, every=0.2, what=str(keys))
+
+
+async def test_a_large_log_becomes_one_plain_object(server, open_node):
+    section = server.build_section()
+    async with open_node(**section) as node:
+        writer = node.start(texts=["1"])
+        await until(lambda: any(".parts/" in key for key in server.list_keys(section)), within=120, every=0.2)
+        await node.print(writer, 2, 12_000, width=1000)
+        writer.close()
+        await wait_for_keys(server, section, ".index/job/run", LOG)
+        assert await node.read_ranges(after=11_000) == [(11_001, 12_000)]
+    stored = server.client.get_object(Bucket="logs", Key=f"{section['url'].removeprefix('s3://logs/')}/{LOG}")
+    rows = stored["Body"].read().splitlines()
+    assert (len(rows), rows[0]) == (12_001, b"2027-01-15T08:00:00.000Z stdout 1 1")
+    assert stored["ContentType"].startswith("text/plain")
+
+
+async def test_old_objects_go_and_foreign_ones_stay(server, open_node):
+    section = server.build_section()
+    foreign = ["job/2027-01-15/2027-01-15T080000Z-run.log.gz", "job/notes.txt"]
+    async with open_node(**section) as node:
+        for key in foreign:
+            server.client.put_object(Bucket="logs", Key=f"{section['url'].removeprefix('s3://logs/')}/{key}", Body=b"x")
+        node.start(texts=["text"]).close()
+        await wait_for_keys(server, section, ".index/job/run", LOG, *foreign)
+    async with open_node(**section, keep=1) as node:
+        await wait_for_keys(server, section, *foreign)
+        assert await node.read() is None
+
+
+@pytest.mark.parametrize(
+    ("change", "reason"),
+    [
+        ({"url": "s3://absent/cron"}, "the bucket does not exist"),
+        ({"accessKeyId": {"value": "hunter2-id"}}, "the server does not know the access key"),
+        ({"secretAccessKey": {"value": "hunter2"}}, "the secret access key is wrong"),
+        ({"secretAccessKey": {"fromFile": "/absent"}}, "a credential is missing"),
+        ({"options": {"pasword": "hunter2"}}, "check logs.options"),
+        ({"endpoint": "https"}, "give a private CA as logs.ca"),
+    ],
+)
+async def test_a_mistake_is_named_before_the_first_run(server, open_node, caplog, change, reason):
+    caplog.set_level(logging.DEBUG)
+    section = server.build_section() | change
+    if section["endpoint"] == "https":
+        section["endpoint"] = f"https://127.0.0.1:{server.tls_port}"
+    async with open_node(**section) as node:
+        await until(lambda: node.store.problem, within=120)
+        assert reason in node.store.problem
+        with pytest.raises(OSError, match="cannot read s3://") as caught:
+            await node.store.find("job", "run")
+        assert "hunter2" not in f"{node.store.problem} {caught.value} {node.host.log_lines} {caplog.text}"
+    assert [bucket["Name"] for bucket in server.client.list_buckets()["Buckets"]] == ["logs"]
+
+
+async def test_a_private_ca_and_a_corrected_secret_are_used(server, open_node, tmp_path):
+    section, secret = server.build_section(), tmp_path / "secret"
+    right = section["secretAccessKey"]["value"]
+    secret.write_text("outdated")
+    section |= {"endpoint": f"https://127.0.0.1:{server.tls_port}", "secretAccessKey": {"fromFile": str(secret)}}
+    async with open_node(**section, ca=server.ca) as node:
+        node.start(texts=["text"]).close()
+        await until(lambda: node.store.problem, within=120)
+        secret.write_text(right)
+        await wait_for_keys(server, section, ".index/job/run", LOG)
+        await until(lambda: node.store.problem is None, within=120)
