@@ -17,6 +17,7 @@ RUN set -eu; \
     for name in $(echo "$PLUGINS" | tr , ' '); do \
       folder="./plugins/cronstable-${name#cronstable-}"; \
       [ -d "$folder" ] || { echo "PLUGINS: there is no plugin '$name'; choose from: $known" >&2; exit 1; }; \
+      case $folder in *-logs) folder="${folder}[s3]";; esac; \
       set -- "$@" "$folder"; \
     done; \
     python -m venv /opt/cronstable; \
