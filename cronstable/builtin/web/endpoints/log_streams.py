@@ -230,9 +230,7 @@ class OutputTail:
     async def _copy_lines(self) -> Json:
         """Buffer the lines of the most complete copy, and return the data of the ``end`` event."""
         if (origin := self._origin) is None:
-            is_live = not self._from_record and await self._copy_live_lines()
-            is_known = is_live or ((self._after == 0 or self._from_record) and await self._copy_record_lines())
-            return {} if is_known else self._describe_loss(None, None)
+            return {} if await self._copy_from_memory() else self._describe_loss(None, None)
         if not self._run:
             return self._describe_loss(origin.coverage.note or origin.problem, None)
         saved = self._from_record or (False if self._after else None)
@@ -244,8 +242,16 @@ class OutputTail:
         except OSError as error:
             if not log.active:
                 return self._describe_loss(str(error), None)
-        if log.active:
-            return await self._follow_run(origin)
+        return await self._follow_run(origin) if log.active else self._describe_end(origin, log)
+
+    async def _copy_from_memory(self) -> bool:
+        """Buffer the lines of the live log or else of the record, and return False if neither has the run."""
+        if not self._from_record and await self._copy_live_lines():
+            return True
+        return (self._after == 0 or self._from_record) and await self._copy_record_lines()
+
+    def _describe_end(self, origin: Origin, log: RunLog) -> Json:
+        """Return the data of the ``end`` event after the lines of a finished run."""
         if not log.total:
             is_missing = not log.is_complete and origin.coverage.source != "local"
             return self._describe_loss(log.problem or (log.hint if is_missing else None), log.hint)
