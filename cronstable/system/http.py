@@ -95,6 +95,8 @@ class HttpxClient:
                 response = await client.request(method, url, headers=dict(headers), content=content, timeout=timeout)
         except (httpx.HTTPError, httpx.InvalidURL) as error:
             raise _to_os_error(error) from error
+        # The stream points back at the response. That cycle would keep both bodies until a garbage collection.
+        response.stream = httpx.ByteStream(b"")
         return HttpResponse(response.status_code, dict(response.headers.items()), response.content)
 
     def stream(

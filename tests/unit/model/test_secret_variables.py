@@ -7,7 +7,7 @@ from cronstable.model.redaction import Mask, contains_secret, is_secret_variable
 READABLE = {
     "login shell": """PWD=/srv OLDPWD=/usr PWD=/builds/x7Kq9_2b/shop HOME=/root XAUTHORITY=/home/ann/.Xauthority
         SSH_AUTH_SOCK=/private/tmp/ssh-XXXXa8Bc2d/agent.4711 SSH_ASKPASS=/usr/bin/ssh-askpass SSH_ASKPASS_REQUIRE=force
-        PASSWORD_STORE_DIR=~/.password-store PGPASSFILE=/root/.pgpass SSH_KEY=/home/ann/.ssh/id_ed25519""",
+        PASSWORD_STORE_DIR=~/.password-store PGPASSFILE=~/.pgpass SSH_KEY=/home/ann/.ssh/id_ed25519""",
     "systemd": "CREDENTIALS_DIRECTORY=/run/credentials/cronstable.service NOTIFY_SOCKET=/run/systemd/notify",
     "python image": """GPG_KEY=7169605F62C751356D054A26A821E680E5FA6305 PYTHON_VERSION=3.12.1 PYTHONUNBUFFERED=true
         PYTHON_GET_PIP_URL=https://example.org/raw/4cfa4081d272/get-pip.py""",

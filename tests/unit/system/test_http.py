@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import ssl
 import subprocess
 import sys
@@ -9,6 +10,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 
 import anyio
+import httpx
 import pytest
 from anyio.abc import SocketStream
 
@@ -69,6 +71,17 @@ async def test_an_answer_comes_whole_with_lower_case_headers(client: HttpxClient
     async with server(HEAD + b"Content-Length: 2\r\n\r\n", b"ok") as url:
         answer = await client.request("GET", url, timeout=10)
     assert (answer.status, answer.headers["x-kind"], answer.content) == (200, "Test", b"ok")
+
+
+async def test_the_bodies_of_a_request_are_freed_without_a_garbage_collection(client, server) -> None:
+    gc.disable()
+    try:
+        async with server(HEAD + b"Content-Length: 2\r\n\r\n", b"ok") as url:
+            await client.request("GET", f"{url}freed", timeout=10)
+        responses = [each for each in gc.get_objects() if type(each) is httpx.Response]
+    finally:
+        gc.enable()
+    assert not [each for each in responses if each._request and each.url.path == "/freed"]
 
 
 async def test_lines_of_a_stream_arrive_before_it_ends(client: HttpxClient, server: Server) -> None:
