@@ -27,10 +27,14 @@ import runners
 import setups
 import sustained
 import validation
+import whole_logs
 from harness import Case, MeasurementFailed
 
 SCENARIOS = (
     *burst.STORES,
+    *burst.OUTPUTS,
+    "logs",
+    "logs-bucket",
     "sustained",
     "after",
     "pool",
@@ -49,6 +53,7 @@ TOOLS = {
         ("initdb", "apt-get install postgresql"),
     ),
     **dict.fromkeys(("etcd", "once-etcd"), ("etcd", "apt-get install etcd-server")),
+    "logs-bucket": ("weed", "micromamba install -c conda-forge seaweedfs"),
     "gossip": ("openssl", "apt-get install openssl"),
     **dict.fromkeys(("celery", "celery-results", "once-redis"), ("redis-server", "apt-get install redis-server")),
     "kubernetes-job": ("kube-apiserver", "make test-kubernetes"),
@@ -68,6 +73,7 @@ class Scenario:
     sizes: tuple[int, ...] = SIZES
     rounds: Callable[[int], int] = lambda jobs: 1
     concurrent: bool = False
+    unit: str = "Jobs"
 
 
 def build_scenario(name: str, options: argparse.Namespace) -> Scenario:
@@ -85,6 +91,12 @@ def build_scenario(name: str, options: argparse.Namespace) -> Scenario:
         store = burst.STORES[name]
         sizes = (options.due,) if store else SIZES
         return Scenario(burst.list_columns(store), partial(burst.measure, due=options.due, store=store), sizes)
+    if name in burst.OUTPUTS:
+        measure = partial(burst.measure, due=options.due, store=None, output=burst.OUTPUTS[name])
+        return Scenario(burst.list_columns(None), measure, (options.due,))
+    if name in ("logs", "logs-bucket"):
+        measure = partial(whole_logs.measure, in_bucket=name == "logs-bucket")
+        return Scenario(whole_logs.COLUMNS, measure, whole_logs.SIZES, unit="Output (MiB)")
     if name == "sustained":
         return Scenario(sustained.COLUMNS, partial(sustained.measure, seconds=options.seconds), (300,))
     if name == "audit":
@@ -131,7 +143,7 @@ def measure_sizes(scenario: Scenario, options: argparse.Namespace) -> Iterator[t
 def print_table(scenario: Scenario, options: argparse.Namespace) -> bool:
     """Measure a scenario and print its Markdown table. Return False if the first program failed."""
     labels = [[label] for label in ("cronstable", *options.beside)] if options.beside else [[]]
-    header = ["Jobs", *(["Program"] if options.beside else []), *scenario.columns]
+    header = [scenario.unit, *(["Program"] if options.beside else []), *scenario.columns]
     _print_row(header)
     print("|--:" * len(header) + "|")
     complete = True

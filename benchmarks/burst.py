@@ -17,11 +17,14 @@ from support import read_rss_mib
 
 STORES = {"burst": None, "burst-postgres": "postgres", "burst-directory": "directory"}
 """The store of each scenario's three nodes. Without one, a single daemon runs."""
+OUTPUTS = {"burst-output": "captured", "burst-logs": "saved"}
+"""What happens to the line that each job prints in these scenarios, on a single daemon."""
 BURSTS = 3
 """The number of measured bursts. One more comes first, and warms up."""
 _SECONDS_PER_RUN = 0.01
 """The time that is allowed for each run, so that a burst ends before the next begins."""
-_TOUCH = shutil.which("touch") or "touch"
+_TOUCH = [shutil.which("touch") or "touch"]
+_TOUCH_AND_PRINT = [shutil.which("cp") or "cp", "-v", os.devnull]
 
 
 def list_columns(store: str | None) -> tuple[str, ...]:
@@ -30,7 +33,7 @@ def list_columns(store: str | None) -> tuple[str, ...]:
     return (*common, *["Follower's CPU per run (ms)"] * bool(store), *["Commits per run"] * (store == "postgres"))
 
 
-def measure(case: Case, due: int, store: str | None) -> tuple[float, ...]:
+def measure(case: Case, due: int, store: str | None, output: str | None = None) -> tuple[float, ...]:
     """Measure bursts of at most ``due`` jobs, and return the median of each figure."""
     due = min(due, case.jobs)
     period = next((seconds for seconds in (5, 10, 20, 30) if seconds >= due * _SECONDS_PER_RUN), 60)
@@ -38,8 +41,10 @@ def measure(case: Case, due: int, store: str | None) -> tuple[float, ...]:
     with create_directory() as directory:
         stamps = [directory / str(i) for i in range(due)]
         bare = statistics.median(_measure_bare_loop(stamps) for _ in range(3))
-        jobs = [format_job(f"due-{stamp.name}", [_TOUCH, str(stamp)], schedule) for stamp in stamps]
-        with run_setup(case, jobs, store) as setup:
+        command = _TOUCH_AND_PRINT if output else _TOUCH
+        jobs = [format_job(f"due-{stamp.name}", [*command, str(stamp)], schedule) for stamp in stamps]
+        sections = {"captured": {"defaults": {"captureStdout": True}}, "saved": {"logs": {"path": f"{directory}/logs"}}}
+        with run_setup(case, jobs, store, **sections.get(output or "", {})) as setup:
             first = int((time.time() + 6) // period + 2) * period
             rows = [_measure_burst(setup, stamps, first + i * period, period, bare) for i in range(BURSTS)]
     return (due, *(statistics.median(values) for values in zip(*rows, strict=True)))[: len(list_columns(store))]
@@ -48,7 +53,7 @@ def measure(case: Case, due: int, store: str | None) -> tuple[float, ...]:
 def _measure_bare_loop(stamps: list[Path]) -> float:
     """Return the median delay of a loop that only spawns the commands."""
     began, environ = time.time(), dict(os.environ)
-    for pid in [os.posix_spawn(_TOUCH, [_TOUCH, str(stamp)], environ) for stamp in stamps]:
+    for pid in [os.posix_spawn(_TOUCH[0], [*_TOUCH, str(stamp)], environ) for stamp in stamps]:
         os.waitpid(pid, 0)
     return max(0.001, statistics.median(stamp.stat().st_mtime for stamp in stamps) - began)
 

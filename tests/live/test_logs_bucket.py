@@ -1,0 +1,74 @@
+"""Three real daemons keep their logs in a real bucket. The log of a run outlives its node."""
+
+import json
+import runpy
+import signal
+import subprocess
+import sys
+import urllib.request
+
+import pytest
+
+pytestmark = pytest.mark.integration
+
+ERROR = "ERROR: the ledger does not balance"
+JOBS = f"""\
+  - name: export
+    command: 'seq 1 99999; echo "{ERROR}"; seq 100001 200000; exit 3'
+    schedule: '0 0 29 2 *'
+"""
+
+
+def call(node, path, data=None):
+    with urllib.request.urlopen(f"http://127.0.0.1:{node.port}{path}", data, timeout=60) as response:
+        return json.load(response)
+
+
+def run_logs(node, *arguments):
+    command = [sys.executable, "-m", "cronstable", "logs", "export", *arguments]
+    url = f"http://127.0.0.1:{node.port}"
+    done = subprocess.run([*command, "--url", url], capture_output=True, text=True, timeout=240, check=False)
+    assert done.returncode == 0, done.stderr
+    return done.stdout.splitlines()
+
+
+@pytest.fixture
+def bucket(repo, tmp_path, free_ports, monkeypatch):
+    server_class = runpy.run_path(str(repo / "plugins/cronstable-logs/tests/server.py"))["Server"]
+    for name, value in server_class.ENVIRON.items():
+        monkeypatch.setenv(name, value)
+    (tmp_path / "s3").mkdir()
+    with server_class(tmp_path / "s3", free_ports) as server:
+        yield server
+
+
+@pytest.fixture
+def survivor(bucket, make_fleet, tmp_path, waiting):
+    """Run ``export``, whose line 100,000 is ``ERROR``. Then kill its node, and return another one."""
+    fleet, section = make_fleet(3, jobs=JOBS), bucket.build_section()
+    for node in fleet.nodes:
+        logs = json.dumps(section | {"spool": str(tmp_path / f"{node.name}-spool")})
+        node.config.write_text(
+            f"{node.config.read_text()}state: {{path: {tmp_path}/state, topology: shared}}\nlogs: {logs}\n"
+        )
+    fleet.start()
+    fleet.wait_until_whole(120)
+    call(fleet.nodes[0], "/jobs/export/start", b"")
+
+    def list_runs(node):
+        return [run for run in call(node, "/jobs/export/runs")["runs"] if run.get("exit_code") == 3]
+
+    def is_uploaded():
+        return any(key.endswith(".log") and ".parts/" not in key for key in bucket.list_keys(section))
+
+    waiting(lambda: all(map(list_runs, fleet.nodes)), 240, "the end of the run")
+    waiting(is_uploaded, 120, "the upload")
+    (run,) = list_runs(fleet.nodes[0])
+    victim = next(node for node in fleet.nodes if node.name == run["node"])
+    victim.send(signal.SIGKILL)
+    victim.wait(30)
+    return next(node for node in fleet.nodes if node is not victim)
+
+
+def test_a_survivor_shows_the_error_in_the_middle_of_a_long_log(survivor):
+    assert run_logs(survivor) == [ERROR if number == 100_000 else str(number) for number in range(1, 200_001)]
