@@ -35,13 +35,18 @@ class LogHarness(Protocol):
 
 
 async def _wait_for(what: str, look: Callable[[], Awaitable[_T | None]]) -> _T:
+    """Return the first true result of ``look``. A store that is still connecting may fail a read."""
+    failure = None
     with anyio.move_on_after(_TIMEOUT):
         while True:
-            if result := await look():
-                return result
+            try:
+                if result := await look():
+                    return result
+            except OSError as error:
+                failure = error
             with anyio.move_on_after(0.05):
                 await anyio.sleep_forever()
-    raise AssertionError(f"{what} within {_TIMEOUT:g} s")
+    raise AssertionError(f"{what} within {_TIMEOUT:g} s") from failure
 
 
 async def _wait_for_end(store: LogStore, job: str = _JOB, run_id: str = _RUN) -> StoredLog:
@@ -198,7 +203,7 @@ class LogStoreContract(AsyncContractKit, suite=True):
         async with harness.open_store() as store, harness.open_store() as other:
             _write(store, ["before"], run_id="before")
             await _wait_for_end(other, run_id="before")
-            assert store.problem is None
+            await _wait_for_problem(store, is_set=False)
             with harness.outage():
                 writer = store.open(_JOB, _RUN, _START)
                 writer.write("stdout", 1, ["during"], _START)

@@ -7,6 +7,7 @@ import subprocess
 import time
 import uuid
 from contextlib import suppress
+from pathlib import Path
 from types import MappingProxyType
 
 import botocore.config
@@ -32,7 +33,7 @@ class Server:
         binary = shutil.which("weed")
         if binary is None:
             pytest.skip("SeaweedFS is not on PATH: micromamba install -c conda-forge seaweedfs")
-        ports = dict(zip(_PORT_OPTIONS, free_ports(len(_PORT_OPTIONS)), strict=True))
+        ports = self._ports = dict(zip(_PORT_OPTIONS, free_ports(len(_PORT_OPTIONS)), strict=True))
         self.directory, self.port, self.tls_port = directory, ports["s3.port"], ports["s3.port.https"]
         self.ca = directory / "ca.pem"
         authority = trustme.CA()
@@ -76,12 +77,15 @@ class Server:
         self.process.kill()
         self.process.wait()
         self.client.close()
+        for part in ("s3", "master", "volume", "filer"):
+            Path(f"/tmp/seaweedfs-{part}-grpc-{self._ports[f'{part}.port.grpc']}.sock").unlink(missing_ok=True)
 
     def _is_ready(self):
         with suppress(botocore.exceptions.BotoCoreError, botocore.exceptions.ClientError):
             with suppress(botocore.exceptions.ClientError):
                 self.client.create_bucket(Bucket="logs")
-            return self.client.put_object(Bucket="logs", Key="ready", Body=b"ready")
+            # A new server takes the first object at once, and the second after about 15 seconds.
+            return [self.client.put_object(Bucket="logs", Key=key, Body=b"ready") for key in ("first", "second")]
 
     def build_section(self, port=None):
         """Return a section ``logs`` with a new, empty folder in the bucket ``logs``."""

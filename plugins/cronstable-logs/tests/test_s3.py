@@ -102,8 +102,7 @@ async def test_a_mistake_is_named_before_the_first_run(server, open_node, caplog
     if section["endpoint"] == "https":
         section["endpoint"] = f"https://127.0.0.1:{server.tls_port}"
     async with open_node(**section) as node:
-        await until(lambda: node.store.problem, within=120)
-        assert reason in node.store.problem
+        await until(lambda: reason in (node.store.problem or ""), within=120, what=reason)
         with pytest.raises(OSError, match="cannot read s3://") as caught:
             await node.store.find("job", "run")
         assert "hunter2" not in f"{node.store.problem} {caught.value} {node.host.log_lines} {caplog.text}"

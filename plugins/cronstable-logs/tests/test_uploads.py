@@ -9,6 +9,7 @@ import pytest
 from cronstable_logs.connection import Connection
 from cronstable_logs.settings import parse
 from cronstable_logs.spool import Spool
+from cronstable_logs.uploads import WORKERS
 
 pytestmark = pytest.mark.anyio
 LOG = "job/2027-01-15/2027-01-15T080000Z-run.log"
@@ -107,6 +108,17 @@ async def test_logs_wait_for_the_bucket_over_a_restart(site):
             ("run", False),
             ("ended", True),
         ]
+
+
+async def test_a_bucket_that_stops_answering_is_told_soon_after_a_run(site):
+    async with site.open("a") as node:
+        await anyio.sleep(5)
+        node.host.threads.hang |= {"logs-probe-url", *(f"logs-upload-{number}" for number in range(WORKERS))}
+        node.start(texts=["text"]).close()
+        await anyio.sleep(15)
+        assert node.store.problem == f"cannot upload to file://{site.bucket}: it does not answer"
+        began = anyio.current_time()
+    assert (anyio.current_time() - began < 1, len(site.list_files("a"))) == (True, 1)
 
 
 async def test_the_spool_is_bounded_and_empties_when_the_bucket_is_back(site):

@@ -13,6 +13,7 @@ from cronstable_logs import rows
 from cronstable_logs.names import LogName
 
 BLOCK: Final = 256 << 10
+MAX_READ: Final = 4 << 20
 SMALL_BLOCK: Final = 4 << 10
 HEARTBEAT: Final[Seconds] = 1800.0
 """How often the files of a quiet run are touched, so that other nodes see that it is active."""
@@ -72,13 +73,22 @@ class Location(Protocol):
 def iter_blocks(location: Location, parts: Sequence[Part], after: int, size: int = BLOCK) -> Iterator[bytes]:
     """Yield the rows whose numbers are above ``after``, in blocks of about ``size`` bytes."""
     start = max(0, bisect_right(parts, after + 1, key=lambda part: part.first) - 1)
+    ahead = size  # A bucket answers slowly, so a long read asks for more and more.
     for part in parts[start:]:
         offset = _seek(location, part, after) if after and part.first <= after else 0
-        while block := _read_rows(location, part, offset, size):
-            offset += len(block)
-            if block := rows.skip_through(block, after):
+        while data := _read_rows(location, part, offset, ahead):
+            offset, ahead = offset + len(data), max(size, min(2 * ahead, MAX_READ))
+            for block in _split(rows.skip_through(data, after), size):
                 after = rows.find_last_number(block)
                 yield block
+
+
+def _split(data: bytes, size: int) -> Iterator[bytes]:
+    start = 0
+    while start < len(data):
+        end = data.find(b"\n", start + size - 1) + 1 or len(data)
+        yield data[start:end]
+        start = end
 
 
 def _read_rows(location: Location, part: Part, offset: int, size: int) -> bytes:

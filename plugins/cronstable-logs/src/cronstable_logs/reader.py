@@ -15,7 +15,7 @@ from cronstable_logs.names import MAX_ID_LENGTH, LogName, encode_id, encode_job
 from cronstable_logs.writers import Writers
 
 _T = TypeVar("_T")
-TIMEOUT: Final[Seconds] = 10.0
+TIMEOUT: Final[Seconds] = 60.0
 _KNOWN_RUNS: Final = 1000
 _MAX_MOVES: Final = 5
 

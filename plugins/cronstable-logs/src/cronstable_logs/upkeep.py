@@ -14,7 +14,7 @@ from cronstable_logs.wakeup import Wakeup
 
 PROBE_INTERVAL: Final[Seconds] = 60.0
 RETRY_DELAY: Final[Seconds] = 3.0
-PROBE_TIMEOUT: Final[Seconds] = 15.0
+PROBE_TIMEOUT: Final[Seconds] = 10.0
 SWEEP_INTERVAL: Final[Seconds] = 3600.0
 SWEEP_TIMEOUT: Final[Seconds] = 6 * 3600.0
 CLOCK_JUMP: Final[Seconds] = 86_400.0

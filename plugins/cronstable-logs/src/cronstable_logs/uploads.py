@@ -22,6 +22,7 @@ INTERVAL: Final[Seconds] = 2.0
 """How often the new lines of active runs are sent."""
 MAX_RETRY_DELAY: Final[Seconds] = 60.0
 COLLECT_INTERVAL: Final[Seconds] = 60.0
+SLOW_AFTER: Final[Seconds] = 3.0
 TIMEOUT: Final[Seconds] = 1800.0
 WORKERS: Final = 6
 
@@ -124,9 +125,18 @@ class Uploads:
             for queue in (self._ended, self._due, self._changed, self._failed):
                 queue.pop(name, None)
             self._busy.add(name)
-            await self._send(self._track(name), lane, is_open)
+            async with anyio.create_task_group() as tasks:
+                tasks.start_soon(self._doubt_while_slow)
+                await self._send(self._track(name), lane, is_open)
+                tasks.cancel_scope.cancel()
             self._busy.remove(name)
             self._progress.set()
+
+    async def _doubt_while_slow(self) -> None:
+        """Let a probe tell a large upload from a server that has stopped answering."""
+        while True:
+            await self._host.clock.sleep(SLOW_AFTER)
+            self._health.doubt()
 
     async def _send(self, upload: Upload, lane: str, is_open: Callable[[LogName], bool]) -> None:
         name = upload.name
