@@ -108,6 +108,19 @@ async def test_a_page_and_a_count_read_little_of_a_log(open_node, tmp_path, monk
             assert sum(sizes) < 1 << 20
 
 
+async def test_paging_does_not_list_the_jobs_folder_again(open_node, tmp_path, monkeypatch):
+    async with open_node(path=tmp_path) as node, open_node(path=tmp_path) as other:
+        node.start(run_id="ended", texts=["text"]).close()
+        writer = node.start(texts=["text"])
+        await anyio.sleep(1)
+        await other.read(run_id="ended")
+        with monkeypatch.context() as patch:
+            patch.setattr(Folder, "find", None)
+            found = [await other.read(run_id="ended"), await node.read(), await node.read()]
+        assert [len(lines) for lines in found] == [1, 1, 1]
+        writer.close()
+
+
 async def test_a_thousand_runs_hold_no_file_open(open_node, tmp_path):
     async with open_node(path=tmp_path) as node:
         before = len(os.listdir("/dev/fd"))
@@ -171,6 +184,7 @@ async def test_one_folder_that_fails_does_not_stop_the_others(open_node, tmp_pat
     assert node.host.logged("output of 1 run(s) is lost")
 
 
+@pytest.mark.slow
 async def test_a_hung_mount_holds_up_no_run_and_fills_no_memory(open_node, tmp_path):
     async with open_node(path=tmp_path) as node:
         writer = node.start(texts=["1"])

@@ -15,7 +15,7 @@ from cronstable.api import InvalidSettings
     [
         ({}, (None, 512 << 20)),
         ({"maxSize": "10GiB"}, (10 << 30, 512 << 20)),
-        ({"maxSize": "100 MB"}, (100_000_000, 50_000_000)),
+        ({"maxSize": "100\N{NO-BREAK SPACE}MB"}, (100_000_000, 50_000_000)),
         ({"maxSize": "1.5g", "maxRunSize": "100Mi"}, (3 << 29, 100 << 20)),
     ],
 )

@@ -65,6 +65,7 @@ async def test_a_log_is_uploaded_at_the_end_of_its_run(site):
     assert (site.list_files(), site.list_files("a"), await site.read_ranges()) == ([LOG], [], [(1, 500)])
 
 
+@pytest.mark.slow
 async def test_a_slow_run_whose_node_dies_leaves_its_lines_for_linear_traffic(site, monkeypatch):
     sent, write = [], Connection.write
     monkeypatch.setattr(Connection, "write", lambda *call: sent.append(len(call[2])) or write(*call))

@@ -90,10 +90,10 @@ class Bucket:
         return _get_path(entry.name, LOG) in entry.paths
 
     def remove(self, entry: Entry) -> None:
-        if self.find(entry.name.folder, entry.name.encoded_id) == entry.name:
-            self._connection.remove(_get_index_path(entry.name.folder, entry.name.encoded_id))
         for path in entry.paths:
             self._connection.remove(path)
+        if self.find(entry.name.folder, entry.name.encoded_id) == entry.name:
+            self._connection.remove(_get_index_path(entry.name.folder, entry.name.encoded_id))
 
     def probe(self) -> tuple[float, float]:
         self._connection.write(_PROBE, b"\n")

@@ -167,8 +167,9 @@ class LogFile:
 
 def _open(path: str, flags: int) -> int:
     flags |= os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK
-    try:
-        return os.open(path, flags, FILE_MODE)
-    except FileNotFoundError:
-        make_folder(os.path.dirname(path))
-        return os.open(path, flags, FILE_MODE)
+    for _ in range(2):  # Another thread may remove the new folder, because it is empty.
+        try:
+            return os.open(path, flags, FILE_MODE)
+        except FileNotFoundError:
+            make_folder(os.path.dirname(path))
+    return os.open(path, flags, FILE_MODE)

@@ -45,7 +45,7 @@ class Reader:
         if found is None:
             return None
         name, is_complete = found
-        if is_complete:  # A daemon that adopts the run may give its log another name.
+        if is_complete or self._writers.is_open(name):  # A daemon that adopts the run may give its log another name.
             self.remember(name)
         return StoredLog(job, run_id, name.started_at, is_complete)
 
@@ -53,6 +53,8 @@ class Reader:
         for location in self._locations:
             if known and location.is_complete(known):
                 return known, True
+            if known and self._writers.is_open(known) and location.list_parts(known):
+                return known, False
             if name := location.find(folder, encoded_id):
                 if location.is_complete(name):
                     return name, True

@@ -59,7 +59,7 @@ def parse(section: Section) -> Settings:
 def _parse_size(key: str, given: Mapping[str, Any], problems: list[Problem]) -> int | None:
     if key not in given:
         return None
-    found = re.fullmatch(r"([0-9]{1,15}(?:\.[0-9]{1,9})?) ?([kmgt])(i?b|i)?", str(given[key]).strip().lower())
+    found = re.fullmatch(r"([0-9]{1,15}(?:\.[0-9]{1,9})?)\s?([kmgt])(i?b|i)?", str(given[key]).strip().lower())
     if found is None:
         problems.append(Problem((key,), "this is not a size", hint="write a size such as `500MiB` or `10GiB`"))
         return None

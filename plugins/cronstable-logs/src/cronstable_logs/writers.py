@@ -40,7 +40,7 @@ _RUNS_PER_CALL: Final = 50
 
 
 class Writer:
-    """Implements ``LogWriter``. ``error`` says why the latest attempt to save failed."""
+    """Implements ``LogWriter``. ``size`` counts its unsaved bytes."""
 
     def __init__(self, writers: Writers, name: LogName, file: LogFile) -> None:
         self._writers = writers
@@ -48,7 +48,6 @@ class Writer:
         self.chunks: deque[Chunk] = deque()
         self.size = 0
         self.is_closed = False
-        self.error: str | None = None
 
     def write(self, stream: str, first: int, texts: Sequence[str], at: float) -> None:
         if self.is_closed or not self._writers.has(self):
@@ -61,7 +60,7 @@ class Writer:
 
     async def ready(self) -> None:
         if self._is_behind():
-            await self._writers.wait_while(lambda: self._is_behind() and not self.error)
+            await self._writers.wait_while(lambda: self._is_behind() and not self._writers.is_failing(self))
 
     def close(self) -> None:
         if not self.is_closed and self._writers.has(self):
@@ -103,7 +102,8 @@ class Writers:
         self._host, self._folder, self._limit, self._on_saved = host, folder, limit, on_saved
         self._open: dict[LogName, Writer] = {}
         self._due: dict[Writer, None] = {}
-        self._failed: dict[Writer, None] = {}
+        self._failed: dict[Writer, None] = {}  # These wait for their next attempt.
+        self._errors: dict[Writer, str] = {}
         self._saving: Sequence[_Write] = ()
         self._saving_since = math.inf
         self._work, self._hurry, self._progress = Wakeup(), Wakeup(), Wakeup()
@@ -114,7 +114,7 @@ class Writers:
         """Why some log is not being saved, or None."""
         if self._get_wait() > HUNG_AFTER:
             return describe(TimeoutError())
-        return next((writer.error for writer in self._open.values() if writer.error), None)
+        return next(iter(self._errors.values()), None)
 
     def open(self, name: LogName) -> Writer:
         if name in self._open:
@@ -127,6 +127,9 @@ class Writers:
 
     def has(self, writer: Writer) -> bool:
         return self._open.get(writer.name) is writer
+
+    def is_failing(self, writer: Writer) -> bool:
+        return writer in self._errors
 
     def is_open(self, name: LogName) -> bool:
         return name in self._open
@@ -144,7 +147,7 @@ class Writers:
 
     def _compute_limit(self, writer: Writer) -> int:
         """Return the unsaved bytes above which lines are dropped. A disk that is only busy gets more room."""
-        if writer.error or self._get_wait() > HUNG_AFTER:
+        if writer in self._errors or self._get_wait() > HUNG_AFTER:
             return MAX_BUFFER
         return MAX_BUFFER * (2 if self._get_wait() >= PATIENCE else 8)
 
@@ -161,7 +164,8 @@ class Writers:
         goals = {each: each.chunks[-1].last if each.chunks else 0 for each in busy if is_wanted(each.name)}
 
         def is_unsaved(writer: Writer) -> bool:
-            return self.has(writer) and not writer.error and (writer.is_closed or writer.file.last < goals[writer])
+            is_behind = writer.is_closed or writer.file.last < goals[writer]
+            return is_behind and self.has(writer) and writer not in self._errors
 
         await self.wait_while(lambda: any(map(is_unsaved, goals)), timeout)
 
@@ -224,13 +228,13 @@ class Writers:
         return errors
 
     def _record(self, writer: Writer, error: str | None) -> None:
-        writer.error = error
+        self._errors.pop(writer, None)
         writer.release(writer.file.last)
         if writer.file.has_ended:
             self._forget(writer)
         elif error:
             self._due.pop(writer, None)
-            self._failed[writer] = None
+            self._failed[writer], self._errors[writer] = None, error
             return
         self._on_saved(writer.name, writer.file)
 
@@ -239,6 +243,7 @@ class Writers:
         del self._open[writer.name]
         self._due.pop(writer, None)
         self._failed.pop(writer, None)
+        self._errors.pop(writer, None)
 
     def _get_wait(self) -> Seconds:
         """Return how long the current write has taken. It is negative if there is none."""
