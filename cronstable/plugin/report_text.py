@@ -10,13 +10,16 @@ from typing import Final, TypeAlias
 from cronstable.model.account import Series
 from cronstable.model.decision import STUCK, UNSTORED, Reason, because
 from cronstable.model.hooks import Alert
+from cronstable.model.output import DISCARDED, explain_missing_output, is_shortened
 from cronstable.model.printable import format_count
 from cronstable.model.runs import INTERRUPTED, Outcome, RunRecord, Trigger
-from cronstable.plugin.contract.notifier import Report
+from cronstable.plugin.contract.notifier import SAMPLE_NAME, Report
 
 NAMED_JOBS: Final = 10
 NAMED_SERIES: Final = 5
 MAX_ERROR_LENGTH: Final = 300
+LONG_OUTPUT: Final = 1_000
+"""Characters of output above which a chat or paging service may shorten the message."""
 _EVENT_PHRASES: Final = {
     "onSuccess": "succeeded",
     "onFailure": "failed",
@@ -85,6 +88,7 @@ def format_message(report: Report, reason: str, stdout: str | None, stderr: str 
         lines += [("run", report.record.key.run_id), ("details", report.url or "")]
     else:
         lines += [*_list_advice(report), ("details", report.url or ""), *_list_streak(report), *_list_run(report)]
+        lines += _list_output_advice(report, "\n".join(streams))
     return "\n\n".join([_join_lines(lines), *streams]) + "\n"
 
 
@@ -141,6 +145,18 @@ def _list_run(report: Report) -> Iterator[_Line]:
         yield "took", "" if record.duration is None else f"{record.duration:.1f} s"
         yield "retry", str(record.key.attempt) if record.key.trigger is Trigger.RETRY else ""
         yield "run", record.key.run_id
+
+
+def _list_output_advice(report: Report, output: str) -> Iterator[_Line]:
+    """Say why a failure's output is missing, and how to read the rest of a long one."""
+    job, record = report.job, report.record
+    is_failure = record.outcome is Outcome.FAILURE and report.event != "onLate" and job.name != SAMPLE_NAME
+    # A runner writes its errors to stderr.
+    if is_failure and not (job.runner and output):
+        yield "output", explain_missing_output(job.options, is_empty=not output) or ""
+    is_long = len(output) > LONG_OUTPUT or DISCARDED.strip() in output or any(map(is_shortened, output.split("\n")))
+    if is_long and record.key.run_id:
+        yield "to read the log", f"cronstable logs {shlex.quote(job.name)} --run {record.key.run_id}"
 
 
 def _format_recovery(report: Report, alert: Alert) -> str:

@@ -6,13 +6,14 @@ from dataclasses import replace
 from datetime import UTC
 from zoneinfo import ZoneInfo
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from cronstable.cron.expression import Schedule
 from cronstable.model.hooks import Alert, JobEvent, Lateness
 from cronstable.model.job import Job, JobOptions
-from cronstable.model.output import OUTPUT_TAIL, truncate_output
+from cronstable.model.output import DISCARDED, OUTPUT_TAIL, truncate_output
 from cronstable.model.runs import Outcome, Resources, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.notifier import LeaderChange, QuorumLoss, Report
 from cronstable.plugin.variables import template_variables
@@ -33,7 +34,7 @@ RECORD = RunRecord(
 
 
 def report(event: JobEvent = "onFailure", record: RunRecord = RECORD, facts: Lateness | None = None) -> Report:
-    options = JobOptions(environment=(("LANG", "C"), ("TEAM", "ops")))
+    options = JobOptions(capture_stdout=True, environment=(("LANG", "C"), ("TEAM", "ops")))
     schedule = Schedule.parse("0 2 * * *", job_name="backup", zone=UTC)
     return Report(event, Job("backup", ("backup", "--to", "a b"), schedule, options), record, "host-1", facts)
 
@@ -55,6 +56,35 @@ def test_a_failure_message_has_the_reason_and_both_streams() -> None:
         "stderr:\ndisk full\n\n"
         "stdout:\ndone\n"
     )
+
+
+@pytest.mark.parametrize(
+    ("options", "key"),
+    [
+        ({}, "captureStdout"),
+        ({"from_crontab": True}, "CRONSTABLE_CAPTURE_STDOUT"),
+        ({"capture_stdout": True, "capture_stderr": False}, "captureStderr"),
+        ({"capture_stdout": True, "save_limit": 0}, "saveLimit"),
+        ({"capture_stdout": True}, None),
+    ],
+)
+def test_a_failure_without_output_names_the_key_that_would_keep_it(options, key):
+    failed = report(record=replace(RECORD, stdout=None, stderr=""))
+    failed = replace(failed, job=replace(failed.job, options=JobOptions(**options)))
+    found = template_variables(failed)
+    advice = str(found["message"]).partition("\noutput: ")[2]
+    assert key in advice if key else not advice
+    assert (found["stdout"], found["stderr"]) == (None, "")
+    succeeded = replace(failed, event="onSuccess", record=replace(failed.record, outcome=Outcome.SUCCESS))
+    assert template_variables(succeeded)["message"] == ""
+
+
+@pytest.mark.parametrize(
+    "stdout", ["x\n" * OUTPUT_TAIL, "x" * 1_001, "a\n[.... 7 lines discarded ...]\nz\n", DISCARDED], ids=range(4)
+)
+def test_a_message_with_a_part_of_the_output_has_the_command_for_the_rest(stdout):
+    text = str(template_variables(report(record=replace(RECORD, stdout=stdout)))["message"])
+    assert "\nto read the log: cronstable logs backup --run r1\n\n" in text
 
 
 def test_an_alert_names_its_node_and_has_times_in_the_zone_of_its_job() -> None:
