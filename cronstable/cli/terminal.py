@@ -111,6 +111,8 @@ def sanitize(text: object) -> str:
 
 def sanitize_output(text: str) -> str:
     """Remove control sequences from a line of job output. Keep its colours if stdout is a terminal."""
+    if text.replace("\t", "").isprintable():
+        return text
     colours = is_terminal()
     kept = _ESCAPE.sub(lambda match: match[0] if colours and _COLOUR.fullmatch(match[0]) else "", text)
     return "".join(char for char in kept if char.isprintable() or char in "\t\x1b")

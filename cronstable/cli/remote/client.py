@@ -14,6 +14,7 @@ from typing import Final, TypeAlias
 from urllib.parse import quote, unquote_to_bytes, urlsplit
 
 import click
+import msgspec
 from msgspec import Struct
 
 from cronstable.model.clock import Seconds
@@ -30,6 +31,7 @@ MAX_RESPONSE_BYTES: Final = 64 << 20
 """Maximum bytes read from a response. The largest real response, 10,000 decisions, has a few MiB."""
 MAX_TOKEN_BYTES: Final = 64 << 10
 """Maximum bytes read from a token file, which could be an endless device such as /dev/zero."""
+READ_BYTES: Final = 256 << 10
 LOOPBACK_FOR_WILDCARD: Final = {"0.0.0.0": "127.0.0.1", "*": "127.0.0.1", "::": "::1"}
 RECONNECT_INTERVAL: Final[Seconds] = 1.0
 MAX_RECONNECTS: Final = 60
@@ -56,11 +58,15 @@ class ConnectionLost(NodeError):
 
 
 class Message(Struct, frozen=True):
-    """A server-sent event. ``id`` is the position from which to resume the stream, or empty."""
+    """A server-sent event. ``id`` is the position from which to resume the stream, or empty.
+
+    ``has_next``: the next event has arrived too, so that reading it does not wait.
+    """
 
     event: str
     data: dict[str, Json]
     id: str
+    has_next: bool = False
 
 
 class _UnixConnection(http.client.HTTPConnection):
@@ -227,20 +233,28 @@ def _parse_json(body: bytes) -> Json:
 
 def _parse_events(response: http.client.HTTPResponse) -> Generator[Message, None, None]:
     """Parse a stream of server-sent events. The node always sends ``data`` on a single line."""
-    event, data, last = "message", "", ""
-    while line := response.readline(MAX_RESPONSE_BYTES):
-        name, _, value = line.decode("utf-8", "replace").rstrip("\r\n").partition(":")
-        value = value.removeprefix(" ")
-        if name == "event":
-            event = value
-        elif name == "data":
-            data = value
-        elif name == "id":
-            last = value
-        elif not name and not value and data:
-            parsed = _parse_json(data.encode())
-            yield Message(event, parsed if isinstance(parsed, dict) else {}, last)
-            event, data = "message", ""
+    rest, last = b"", ""
+    while len(rest) < MAX_RESPONSE_BYTES and (received := response.read1(READ_BYTES)):
+        *blocks, rest = (rest + received).replace(b"\r\n", b"\n").split(b"\n\n")
+        found = []
+        for block in blocks:
+            fields = {}
+            for line in block.decode("utf-8", "replace").split("\n"):
+                name, _, value = line.partition(":")
+                fields[name] = value.removeprefix(" ")
+            last = fields.get("id", last)
+            if data := fields.get("data"):
+                found.append((fields.get("event", "message"), _parse_data(data), last))
+        for number, (event, document, position) in enumerate(found, 1):
+            yield Message(event, document, position, number < len(found))
+
+
+def _parse_data(data: str) -> dict[str, Json]:
+    try:
+        parsed: Json = msgspec.json.decode(data)
+    except msgspec.DecodeError:
+        parsed = _parse_json(data.encode())  # This one is slower, but accepts lone surrogates.
+    return parsed if isinstance(parsed, dict) else {}
 
 
 def create_client(address: str, token: str | None = None) -> NodeClient:

@@ -1,0 +1,57 @@
+"""Writes the lines of a log to the terminal or to a file, and the notices about them to standard error."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TextIO
+
+import click
+
+from cronstable.cli.terminal import sanitize
+
+
+class LineWriter:
+    """Collects lines until ``flush``, because a write for each line is slow. A ``file`` gets both streams."""
+
+    def __init__(self, file: TextIO | None = None) -> None:
+        self._file = file
+        self._lines: list[str] = []
+        self._is_stderr = False
+
+    def add(self, text: str, *, is_stderr: bool = False) -> None:
+        """Add a line of text that is safe to print."""
+        if self._file is None and is_stderr != self._is_stderr:
+            self.flush()
+            self._is_stderr = is_stderr
+        self._lines.append(text)
+
+    def add_gap(self, text: str) -> None:
+        """Tell that lines are missing. A file gets the text too, so that it cannot pass for a whole log."""
+        if self._file is not None:
+            self.add(f"[.... {sanitize(text)} ...]")
+        self.notify(text)
+
+    def notify(self, text: str) -> None:
+        """Print a notice after the lines so far."""
+        self.flush()
+        click.echo(f"cronstable: {sanitize(text)}", err=True)
+
+    def finish(self) -> None:
+        """Create the file if no line has. It is opened late, so that a failed command leaves an older file intact."""
+        if self._file is not None:
+            self._file.write("")
+
+    def flush(self) -> None:
+        """Write the collected lines. Raise ``ClickException`` if they cannot be written, except to a closed pipe."""
+        lines, self._lines = self._lines, []
+        try:
+            if lines:
+                click.echo("\n".join(lines), self._file, err=self._is_stderr)
+        except BrokenPipeError:
+            # click would exit with 1 for an error with this number. The caller of the command ends quietly with 0.
+            raise BrokenPipeError from None
+        except OSError as error:
+            if self._file is not None:
+                with suppress(OSError):
+                    self._file.close()  # Closing it later would fail again.
+            raise click.ClickException(f"the log cannot be written: {error.strerror or error}") from None
