@@ -1,13 +1,16 @@
-"""The log tab in a real browser: reconnects and time zones."""
+"""The log tab in a real browser: reconnects, time zones, and paging, search and download of a long log."""
 
 from __future__ import annotations
 
 import json
 import re
 from typing import Any
+from urllib.parse import parse_qsl, urlsplit
 
 import pytest
 from playwright.sync_api import Page, Route, expect
+
+from tests.browser.test_incident import AXE, OVERFLOWING, SERIOUS
 
 
 def drop_once(page: Page, path: str, *lines: str, run: str) -> None:
@@ -25,7 +28,7 @@ def drop_once(page: Page, path: str, *lines: str, run: str) -> None:
         else:
             route.continue_()
 
-    page.route(f"**/{path}", dropped)
+    page.route(f"**/{path}?*", dropped)
 
 
 @pytest.fixture(scope="module")
@@ -60,7 +63,7 @@ def test_output_with_a_gap_is_not_shown_as_complete(node: Any, open_page: Any) -
     page = open_page("about:blank")
     events = {"run": {"run_id": "long"}, "gap": {"from": 1, "to": 9}, "line": {"line": "ten", "number": 10}, "end": {}}
     body = "".join(f"event: {name}\ndata: {json.dumps(data)}\n\n" for name, data in events.items())
-    page.route("**/jobs/idle/logs", lambda route: route.fulfill(body=body, content_type="text/event-stream"))
+    page.route("**/jobs/idle/logs?*", lambda route: route.fulfill(body=body, content_type="text/event-stream"))
     page.goto(f"{node.url}#/jobs/job/idle/log")
     expect(page.locator(".log-status")).to_have_text("Run long: the run has ended, and some lines are missing.")
 
@@ -78,3 +81,141 @@ def test_the_drawer_uses_the_selected_time_zone(node_with_output: Any, open_page
     expect(asked).to_contain_text("GMT+9")
     page.locator("#zone").click()
     expect(asked).to_contain_text("UTC")
+
+
+TOKEN = "a-token-for-the-logs"
+COUNT = 20_000
+ERROR = "ERROR [disk] is full"
+
+
+@pytest.fixture(scope="module")
+def node_with_logs(daemons, tmp_path_factory):
+    """A daemon with a token, whose job has printed a log that is too long for the page."""
+    command = f"seq -f 'row %g' {COUNT} | sed 's/^row 10000$/{ERROR}/'; exit 1"
+    one = daemons(
+        {"name": "export", "command": command},
+        {"name": "mute", "command": "echo lost; exit 1", "captureStdout": False},
+        name="logs",
+        web={"authToken": {"value": TOKEN}},
+        logs={"path": str(tmp_path_factory.mktemp("logs"))},
+    )
+    one.headers = {"Authorization": f"Bearer {TOKEN}"}
+    one.wait_until_ready()
+    one.run("export")
+    one.run("mute")
+    return one
+
+
+@pytest.fixture
+def open_view(node_with_logs, open_page):
+    def open_view(view, **options):
+        page = open_page("about:blank", **options)
+        page.add_init_script(f"sessionStorage.setItem('cronstable-token', '{TOKEN}')")
+        page.goto(f"{node_with_logs.url}#/{view}")
+        return page
+
+    return open_view
+
+
+def list_numbers(page):
+    return [int(text) for text in page.locator(".lines .n").all_text_contents() if text]
+
+
+def find_line(page, number):
+    return page.locator(".lines .line").filter(has=page.locator(f".n:text-is('{number}')"))
+
+
+def scroll(page, to_top):
+    page.locator(".lines").evaluate("(list, toTop) => list.scrollTo(0, toTop ? 0 : list.scrollHeight)", to_top)
+
+
+def test_an_error_in_the_middle_of_a_long_log_is_found_by_keyboard(open_view):
+    page = open_view("jobs/job/export/log")
+    expect(page.locator(".range")).to_have_text("Lines 18,001 to 20,000 of 20,000")
+    page.keyboard.press("/")
+    page.keyboard.type("error [disk]")
+    expect(page.locator(".line.now .content")).to_have_text(ERROR)
+    expect(page.locator(".found")).to_have_text("1 of 1 line")
+    for number in (9_997, 10_000, 10_003):
+        expect(find_line(page, number)).to_be_in_viewport()
+    page.get_by_label("Search the log").fill("row 1999")
+    expect(page.locator(".found")).to_have_text("1 of 11 lines")
+    page.keyboard.press("Enter")
+    expect(page.locator(".line.now .content")).to_have_text("row 19990")
+    page.get_by_label("Search the log").fill("row 1999[56]")
+    expect(page.locator(".found")).to_have_text("2 of 2 lines of those shown")
+    page.locator(".lines").press("Home")
+    expect(find_line(page, 1)).to_be_in_viewport()
+    page.locator(".lines").press("End")
+    expect(find_line(page, COUNT)).to_be_in_viewport()
+    expect(page.get_by_label("follow")).to_be_checked()
+
+
+def test_scrolling_loads_the_next_lines_and_keeps_few_in_the_page(open_view):
+    page = open_view("jobs/job/export/log")
+    expect(page.locator(".range")).to_contain_text("Lines 18,001")
+    page.get_by_label("follow").uncheck()
+    for first in range(17_001, 13_000, -1_000):
+        scroll(page, to_top=True)
+        expect(page.locator(".range")).to_contain_text(f"Lines {first:,} ")
+        expect(find_line(page, first + 1_000)).to_be_in_viewport()  # the reader's place is kept
+    assert list_numbers(page) == list(range(13_001, 18_001))
+    scroll(page, to_top=False)
+    expect(page.locator(".range")).to_have_text("Lines 14,001 to 19,000 of 20,000")
+    page.get_by_label("Go to line").fill("777")
+    page.keyboard.press("Enter")
+    expect(page.locator(".line.now .content")).to_have_text("row 777")
+
+
+def test_the_download_has_the_whole_log_and_no_token_in_its_address(open_view):
+    page = open_view("jobs/job/export/log")
+    with page.expect_download() as download, page.expect_request("**/logs/text?*") as request:
+        page.get_by_role("button", name="Download").click()
+    lines = download.value.path().read_text().splitlines()
+    assert (len(lines), lines[9_999], lines[-1]) == (COUNT, ERROR, f"row {COUNT}")
+    assert (TOKEN in request.value.url, request.value.headers["x-cronstable-token"]) == (False, TOKEN)
+
+
+def test_the_views_name_the_key_that_keeps_missing_output(open_view):
+    page = open_view("incidents")
+    expect(page.locator(".incidents")).to_contain_text("captureStdout")
+    page.goto(f"{page.url.partition('#')[0]}#/jobs/job/mute/log")
+    expect(page.locator(".log-hint")).to_contain_text("captureStdout")
+
+
+def test_a_long_log_with_a_search_fits_a_phone_and_passes_axe(open_view):
+    page = open_view("jobs/job/export/log", size=(390, 844), color_scheme="dark")
+    expect(page.locator(".range")).to_be_visible()
+    page.get_by_label("Search the log").fill("row 500")
+    expect(page.locator(".line.now .content")).to_have_text("row 500")
+    assert page.evaluate(OVERFLOWING) == []
+    if AXE.exists():
+        page.evaluate(AXE.read_text("utf-8"))
+        assert page.evaluate(SERIOUS) == []
+
+
+def test_scrolling_back_passes_a_gap_and_pages_that_are_cut_short(node, open_page):
+    kept = [*range(1, 301), *range(900_001, 900_601)]
+
+    def describe(number):
+        return {"number": number, "stream": "stdout", "line": f"row {number}"}
+
+    def answer(route):
+        query = dict(parse_qsl(urlsplit(route.request.url).query))
+        numbers = [number for number in kept if number > int(query["after"])][: min(400, int(query["limit"]))]
+        route.fulfill(json={"lines": list(map(describe, numbers)), "hint": "too long"})
+
+    events = [("run", {"run_id": "long"}), *(("line", describe(number)) for number in kept[-100:]), ("end", {})]
+    body = "".join(f"event: {name}\ndata: {json.dumps(data)}\n\n" for name, data in events)
+    page = open_page("about:blank")
+    page.route("**/jobs/idle/logs?*", lambda route: route.fulfill(body=body, content_type="text/event-stream"))
+    page.route("**/jobs/idle/logs/page?*", answer)
+    page.goto(f"{node.url}#/jobs/job/idle/log")
+    expect(page.locator(".log-status")).to_have_text("Run long: the run has ended.")
+    page.get_by_label("follow").uncheck()
+    while (first := list_numbers(page)[0]) > 1:
+        scroll(page, to_top=True)
+        expect(page.locator(".lines .n").first).not_to_have_text(str(first))
+    assert list_numbers(page) == kept
+    expect(page.locator(".s-note")).to_have_text("lines 301 to 900000 are not kept; too long")
+    expect(page.locator(".log-status")).to_contain_text("some lines are missing")

@@ -50,6 +50,19 @@ export class Api extends EventTarget {
     });
   }
 
+  /** Fetch JSON that is too large to cache, and that the node may have to get from elsewhere. */
+  async getOnce(path) {
+    return readJson(await this.#request("GET", path, {}, null, AbortSignal.timeout(COMMAND_TIMEOUT_MS)));
+  }
+
+  /** Fetch a file of any size as a Blob, which the browser may keep on disk. */
+  async blob(path) {
+    const response = await this.#request("GET", path, { Accept: "*/*" }, null, null);
+    return response.blob().catch(() => {
+      throw new ApiError(0, "the connection broke");
+    });
+  }
+
   /** Send a POST request with an optional JSON body. */
   async post(path, body = null, headers = {}) {
     const [type, text] = body === null ? [{}, null] : [{ "Content-Type": "application/json" }, JSON.stringify(body)];

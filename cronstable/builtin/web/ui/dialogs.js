@@ -258,7 +258,7 @@ export function askToken(node, refused) {
 }
 
 const KEYS = [
-  ["/", "search"],
+  ["/", "search the jobs, or the open log"],
   ["1 … 9", "filter by state"],
   ["j k ↓ ↑", "next and previous job"],
   ["Enter", "open the job"],
@@ -266,6 +266,7 @@ const KEYS = [
   ["c", "cancel it"],
   ["p", "pause or resume it"],
   ["x", "select it"],
+  ["Home End", "go to the start and the end of a log"],
   ["← → ↓ ↑", "move in the timeline"],
   ["g then j i t r c f s", "go to jobs, incidents, timeline, runs, cluster, fleet, schedule"],
   ["Esc", "close the drawer or dialog"],

@@ -184,7 +184,12 @@ export function renderScrollRegion(label, content) {
 
 /** Let the browser save `text` as a file. */
 export function downloadText(filename, type, text) {
-  const href = URL.createObjectURL(new Blob([text], { type }));
+  downloadBlob(filename, new Blob([text], { type }));
+}
+
+/** Let the browser save a Blob as a file. */
+export function downloadBlob(filename, blob) {
+  const href = URL.createObjectURL(blob);
   h("a", { href, download: filename }).click();
   setTimeout(() => URL.revokeObjectURL(href), 10_000);
 }

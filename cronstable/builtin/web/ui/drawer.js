@@ -7,7 +7,7 @@ import { h, renderButton, renderDim, renderHint, setChildren, setText, updateTre
 import { hasFlow, renderFlow } from "./flow.js";
 import { capitalize, formatCount, formatExit } from "./format.js";
 import { canCancel, describeProgress, describeWait, getRunState, getState } from "./health.js";
-import { Log } from "./log.js";
+import { Log } from "./log/view.js";
 import { STATES } from "./model.js";
 import { renderChip } from "./table.js";
 import { renderDecisions, renderHistory, renderJobDetails, renderSchedule } from "./tabs.js";
@@ -87,6 +87,13 @@ export class Drawer {
     this.refresh();
     this.#loadTab();
     if (!this.#element.contains(document.activeElement)) this.#element.querySelector("h2").focus();
+  }
+
+  /** Handle a key that was pressed in the drawer, and return true if it has a meaning there. */
+  handleKey(event) {
+    if (event.key !== "/" || !this.#log) return false;
+    this.#log.search.input.focus();
+    return true;
   }
 
   close() {

@@ -4,7 +4,16 @@ import { jobPath } from "./api.js";
 import { renderAnsi, stripEscapes } from "./ansi.js";
 import { describeUndoneCount, renderSeriesList } from "./audit/undone.js";
 import { showDialog } from "./dialogs.js";
-import { h, renderButton, renderHidden, renderHint, setChildren, setText, updateChildren } from "./dom.js";
+import {
+  h,
+  renderButton,
+  renderHidden,
+  renderHint,
+  renderMessage,
+  setChildren,
+  setText,
+  updateChildren,
+} from "./dom.js";
 import { capitalize, formatAge, formatClock, formatDetail, formatExit, formatTime, now, renderTime } from "./format.js";
 import { describeProgress, describeRetry, getRunState } from "./health.js";
 import { describeNextRun, renderChip, renderHandle } from "./table.js";
@@ -12,6 +21,7 @@ import { describeNextRun, renderChip, renderHandle } from "./table.js";
 const PAGE_SIZE = 20;
 const MAX_LINES_PER_JOB = 10;
 const MAX_LINES = 60;
+const READ_LINES = 500; // from the end of a log, to find its last error
 const MAX_ERROR_LENGTH = 500;
 const MAX_STREAK = 1000; // the node stops counting here
 const LOG_TIMEOUT_MS = 10_000;
@@ -91,13 +101,17 @@ export class IncidentsView {
     }, DRAW_DELAY_MS);
   }
 
-  /** Return a run's last `lines`, its last `error` line (preferably from stderr), and a `problem` in reading them. */
+  /** Return a run's last `lines`, its last `error` line (preferably from stderr), and a `problem` in reading them.
+   *
+   * `hint` says which output the job does not keep. */
   async #fetchOutput(name, run, isActive) {
     const lines = [];
     const last = {};
     let problem = "the node does not answer";
+    let hint = null;
     const onMessage = ({ event, data, id }) => {
       const payload = JSON.parse(data || "{}");
+      if (event !== "gap" && payload.hint) hint = hint ? `${payload.hint}; ${hint}` : payload.hint;
       if (event === "end") {
         problem = payload.detail ?? null;
         return "stop";
@@ -109,13 +123,13 @@ export class IncidentsView {
       last[payload.stream] = stripEscapes(String(payload.line)).trim() || last[payload.stream];
       return null;
     };
-    const path = jobPath(name, `/logs?run=${encodeURIComponent(run)}`);
+    const path = jobPath(name, `/logs?last=${READ_LINES}&run=${encodeURIComponent(run)}`);
     const signal = AbortSignal.timeout(isActive ? ACTIVE_LOG_MS : LOG_TIMEOUT_MS);
     await this.#api.follow(path, { signal, onMessage }).catch((error) => {
       problem = error.message;
     });
     const retryAt = problem ? now() + RETRY_MS : Infinity;
-    return { run, lines, error: last.stderr ?? last.stdout, problem: isActive ? null : problem, retryAt };
+    return { run, lines, error: last.stderr ?? last.stdout, hint, problem: isActive ? null : problem, retryAt };
   }
 
   /** Draw the newest incidents first. They keep their order while the pointer or the focus is in the list. */
@@ -271,8 +285,9 @@ function describeMiss({ scheduled_at: first, skipped_until: last, skipped_count:
 
 function renderErrorLine(output) {
   if (!output) return renderHint("Loading…");
-  const { error, problem } = output;
-  if (!error) return renderHint(problem ? `Output is missing: ${problem}.` : "No output was kept.");
+  const { error, problem, hint } = output;
+  if (!error && problem) return renderHint(`Output is missing: ${problem}.`);
+  if (!error) return renderHint(renderMessage(hint ? `No output was kept: ${hint}.` : "No output was kept."));
   const text = error.length > MAX_ERROR_LENGTH ? `${error.slice(0, MAX_ERROR_LENGTH)}…` : error;
   return h("code", { class: "block error-line" }, text);
 }

@@ -342,7 +342,7 @@ document.addEventListener("keydown", (event) => {
     }, 1500);
   } else if (event.key === "?") {
     showKeys();
-  } else if (!getElement("drawer").contains(event.target) && views[current]?.handleKey?.(event)) {
+  } else if ((getElement("drawer").contains(event.target) ? drawer : views[current])?.handleKey?.(event)) {
     event.preventDefault();
   }
 });

@@ -1,0 +1,170 @@
+// The search of the log tab. It finds plain text in the whole log, and ignores case.
+// If no line has the text, it tries the text as a regular expression on the lines in the page.
+
+import { stripEscapes } from "../ansi.js";
+import { h, renderButton, setText } from "../dom.js";
+import { formatCount } from "../format.js";
+
+const TYPING_PAUSE_MS = 300; // before a search that the node carries out
+
+export class LogSearch {
+  #log;
+  #test = null; // tells whether a text matches
+  #hits = []; // lines in the page, or { number } for the node's matches
+  #hit = -1;
+  #remote = null; // the node's search: { text, cursor, isBusy, problem }
+  #lastRemote = null; // stays when the node has found nothing
+  #timer = null;
+
+  /** `log` has the LineList `list`, the LogPages `pages`, `isWhole`, and `reveal` to show a hit. */
+  constructor(log) {
+    this.#log = log;
+    this.input = h("input", {
+      type: "search",
+      placeholder: "Search the log",
+      "aria-label": "Search the log",
+      title: "Plain text in the whole log, or a regular expression for the lines that are shown",
+      spellcheck: "false",
+      on: { input: () => this.restart(), keydown: (event) => this.#handleKey(event) },
+    });
+    this.count = h("span", { class: "dim", role: "status" });
+    const renderStep = (icon, text, by) =>
+      renderButton(icon, text, () => this.#step(by), { iconOnly: true, quiet: true });
+    this.steps = [renderStep("back", "Previous match", -1), renderStep("forward", "Next match", 1)];
+    this.result = h("span", { class: "found" }, this.count, this.steps);
+    this.#draw();
+  }
+
+  /** Drop the search that is under way. */
+  stop() {
+    clearTimeout(this.#timer);
+    this.#remote = null;
+  }
+
+  /** Search for the field's text, and show a match. */
+  restart() {
+    this.stop();
+    const text = this.input.value;
+    const lower = text.toLowerCase();
+    this.#lastRemote = null;
+    if (text && !this.#log.isWhole) {
+      const remote = { text, cursor: null, isBusy: true, problem: null };
+      this.#remote = this.#lastRemote = remote;
+      this.#timer = setTimeout(() => this.#fetchHits(remote), TYPING_PAUSE_MS);
+    }
+    this.#apply(text ? (line) => line.toLowerCase().includes(lower) : null);
+    if (text && !this.#remote) this.#showLastHit();
+  }
+
+  /** Drop the node's matches, because another run has begun. */
+  forgetRun() {
+    this.stop();
+    this.#apply(this.#test);
+    this.#lastRemote = null;
+  }
+
+  /** Highlight the matches among lines that have entered the page. */
+  mark(lines) {
+    const found = lines.filter(({ line, stream, element }) =>
+      element.classList.toggle("hit", stream !== "note" && (this.#test?.(stripEscapes(String(line))) ?? false)),
+    );
+    if (this.#test && !this.#remote) {
+      const current = this.#hits[this.#hit];
+      const hits = new Set([...this.#hits, ...found]);
+      this.#hits = this.#log.list.lines.filter((line) => hits.has(line));
+      this.#hit = this.#hits.indexOf(current);
+      // The log has outgrown the page since the search began.
+      if (!this.#hits.length && !this.#lastRemote && !this.#log.isWhole) this.restart();
+    }
+    this.#draw();
+  }
+
+  #apply(test) {
+    this.#test = test;
+    this.#hits = [];
+    this.#hit = -1;
+    this.#log.list.point(null);
+    this.mark(this.#log.list.lines);
+  }
+
+  #showLastHit() {
+    if (!this.#hits.length) {
+      const pattern = compile(this.input.value);
+      const test = this.#test;
+      if (pattern) this.#apply((line) => test(line) || pattern.test(line));
+    }
+    if (this.#hits.length) this.#show(this.#hits.length - 1);
+  }
+
+  /** Ask the node until it has found more matches or has read the whole log, and show the first new match. */
+  async #fetchHits(remote) {
+    const known = this.#hits.length;
+    remote.isBusy = true;
+    this.#draw();
+    try {
+      do {
+        const page = await this.#log.pages.search(remote.text, remote.cursor);
+        if (this.#remote !== remote) return;
+        this.#hits.push(...page.matches.map(({ number }) => ({ number })));
+        remote.cursor = page.next;
+        remote.problem = page.unsearched[0]?.detail ?? remote.problem;
+        if (known === 0 && this.#hit < 0 && this.#hits.length) this.#show(0);
+      } while (remote.cursor && this.#hits.length < known + 100);
+    } catch (error) {
+      remote.problem = error.message;
+    }
+    if (this.#remote !== remote) return;
+    remote.isBusy = false;
+    if (!this.#hits.length) this.#searchPage();
+    else if (known) this.#show(known % this.#hits.length);
+    this.#draw();
+  }
+
+  #searchPage() {
+    this.stop();
+    this.#apply(this.#test);
+    this.#showLastHit();
+  }
+
+  #handleKey(event) {
+    if (event.key !== "Enter") return;
+    event.preventDefault();
+    this.#step(event.shiftKey ? -1 : 1);
+  }
+
+  #step(by) {
+    const { length } = this.#hits;
+    if (this.#hit + by === length && this.#remote?.cursor) {
+      if (!this.#remote.isBusy) this.#fetchHits(this.#remote);
+    } else if (length) this.#show((Math.max(this.#hit, by < 0 ? 0 : -1) + by + length) % length);
+    else if (!this.#remote?.isBusy) this.restart();
+  }
+
+  #show(index) {
+    this.#hit = index;
+    this.#log.reveal(this.#hits[index]);
+    this.#draw();
+  }
+
+  #draw() {
+    const { length } = this.#hits;
+    const remote = this.#remote;
+    const position = this.#hit >= 0 ? `${this.#hit + 1} of ` : "";
+    const total = remote?.cursor ? `${length}+ lines` : formatCount(length, "line");
+    const problem = this.#lastRemote?.problem;
+    const isPartial = length > 0 && !remote && !this.#log.isWhole;
+    const scope = problem ? ` (not searched in full: ${problem})` : isPartial ? " of those shown" : "";
+    const text = remote?.isBusy && !length ? "Searching…" : position + total + scope;
+    setText(this.count, this.#test ? text : "");
+    this.result.classList.toggle("visually-hidden", !this.#test);
+    for (const button of this.steps) button.hidden = length < 2;
+  }
+}
+
+function compile(text) {
+  try {
+    return new RegExp(text, "i");
+  } catch {
+    return null;
+  }
+}
