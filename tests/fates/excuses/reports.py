@@ -138,6 +138,19 @@ def owner_never_heard_of_its_entry(evidence, first, second):
     return not evidence.has_shared_state and first.event == "onPermanentFailure" and is_owner and is_unanswered
 
 
+def ended_on_both_sides(evidence, first, second):
+    """Promise 4 is "at least once". A ``PreferLeader`` job runs on a cut-off node too, and that run ends its retry.
+
+    The node could not ask the state store whether the leader had reported it.
+    """
+    life, name = second.life, second.record.key.job
+    runs = (run for run in evidence.runs if run.life is life and run.job.name == name and not run.claimed)
+    since = first.record.finished_at
+    has_newer = any(run.job.policy == "PreferLeader" and since < run.start <= second.at for run in runs)
+    is_blind = is_covered(first.at, second.at, list_spells(evidence, life, STATE_FAULTS))
+    return life is not first.life and first.event == "onPermanentFailure" and has_newer and is_blind
+
+
 for_lost_run = any_of(died_with_the_only_copy)
 for_lost_interruption = any_of(died_with_the_only_copy, interrupted_job_was_removed)
 for_lost_report = any_of(report_had_nowhere_to_go, reporter_was_removed)
@@ -151,4 +164,5 @@ for_repeated_report = any_of(
     retry_ended_only_locally,
     reporter_left_before_the_owner_returned,
     owner_never_heard_of_its_entry,
+    ended_on_both_sides,
 )

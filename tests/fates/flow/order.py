@@ -31,7 +31,8 @@ def _list_parents(evidence, jobs, name, at, life):
     for parent, when in get_parents(jobs.get(name)):
         track, awaited = evidence.get_track(parent, life), jobs[name].find_awaited(jobs[parent], at)
         if not jobs[name].inherits and jobs[parent].enabled and _was_off(track, awaited):
-            awaited = max((time for time in track.started if time <= at), default=awaited)
+            skipped = (row.until for row in track.skips if row.until <= row.made)
+            awaited = max((time for time in (*track.started, *skipped) if time <= at), default=awaited)
         yield track, awaited, when
 
 
