@@ -195,13 +195,16 @@ def node(tmp_path_factory: pytest.TempPathFactory, free_ports: Callable[[int], l
         yield one
 
 
+def launch_chromium(playwright) -> Browser:
+    arguments = ["--no-sandbox", "--disable-gpu", "--disable-software-rasterizer"]
+    return playwright.chromium.launch(executable_path=CHROMIUM, args=arguments)
+
+
 @pytest.fixture(scope="module")
 def browser() -> Iterator[Browser]:
     """A browser per module. A longer scope would make its event loop conflict with async tests."""
     with sync_playwright() as playwright:
-        one = playwright.chromium.launch(
-            executable_path=CHROMIUM, args=["--no-sandbox", "--disable-gpu", "--disable-software-rasterizer"]
-        )
+        one = launch_chromium(playwright)
         yield one
         one.close()
 

@@ -6,8 +6,12 @@ import signal
 import subprocess
 import sys
 import urllib.request
+from contextlib import closing
 
 import pytest
+from playwright.sync_api import expect, sync_playwright
+
+from tests.browser.conftest import CHROMIUM, INSTALL, launch_chromium
 
 pytestmark = pytest.mark.integration
 
@@ -70,5 +74,26 @@ def survivor(bucket, make_fleet, tmp_path, waiting):
     return next(node for node in fleet.nodes if node is not victim)
 
 
+def check_dashboard(node):
+    with sync_playwright() as playwright, closing(launch_chromium(playwright)) as browser:
+        page = browser.new_page(reduced_motion="reduce")
+        page.set_default_timeout(120_000)
+        page.goto(f"http://127.0.0.1:{node.port}/#/jobs/job/export/log")
+        page.get_by_text("to 200,000 of 200,000").wait_for()
+        page.keyboard.press("/")
+        page.keyboard.insert_text("error")
+        assert page.locator(".line.now .content").inner_text() == ERROR
+        expect(page.locator(".line.now")).to_be_in_viewport()
+        assert page.locator(".line.now + .line .content").inner_text() == "100001"
+        assert page.locator(".line").count() <= 5_000
+
+
 def test_a_survivor_shows_the_error_in_the_middle_of_a_long_log(survivor):
-    assert run_logs(survivor) == [ERROR if number == 100_000 else str(number) for number in range(1, 200_001)]
+    (match,) = run_logs(survivor, "--grep", "ERROR")
+    assert match.endswith(f"  100000: {ERROR}")
+    around = run_logs(survivor, "--run", match.split()[0], "--from-line", "95001", "--limit", "20000")
+    assert around == [ERROR if number == 100_000 else str(number) for number in range(95_001, 115_001)]
+    assert run_logs(survivor, "--tail", "2") == ["199999", "200000"]
+    if CHROMIUM is None:
+        pytest.skip(f"Chromium is not installed: {INSTALL}")
+    check_dashboard(survivor)
