@@ -13,7 +13,8 @@ import click
 
 from cronstable.cli.loading import load_plugins_and_warn
 from cronstable.cli.registry import DEFAULT_CONFIG
-from cronstable.plugin.hints import STATE_STORE
+from cronstable.plugin.hints import PATHS, STATE_STORE
+from cronstable.plugin.manager import KEY
 from cronstable.system.clock import SystemIds
 
 FILE_NAME: Final = "cronstable.yaml"
@@ -72,6 +73,13 @@ _STATE: Final = """
 {0}  path: {1}
 """
 
+_LOGS: Final = """
+# Keeps the whole output of each run as a file.
+{0}logs:
+{0}  path: {1}
+{0}  keep: 30d
+"""
+
 _WEB: Final = f"""
 # The dashboard, and the address for commands such as `cronstable status`.
 web:
@@ -90,23 +98,29 @@ web:
 """
 
 
-def write_starter(directory: str, port: int | None, *, has_store: bool) -> str:
+def write_starter(directory: str, port: int | None, *, has_store: bool, has_logs: bool = False) -> str:
     """Write the starter configuration into ``directory``, which is created if needed. Return the file's path.
 
     Without a ``port``, the file is for the system service, whose user could not read a token of the caller's.
+    A section whose plugin is missing is written as a comment.
     Raises ``FileExistsError`` if the file exists, and ``OSError`` for other failures.
     """
     os.makedirs(directory, exist_ok=True)
     path = os.path.join(directory, FILE_NAME)
     state = "/var/lib/cronstable/state" if port is None else os.path.join(os.path.abspath(directory), "state")
-    quoted = json.dumps(state.replace("$", "$$"), ensure_ascii=False)
+    logs = "/var/log/cronstable" if port is None else os.path.join(os.path.abspath(directory), "logs")
     with open(path, "x", encoding="utf-8") as file:
-        file.write(_STARTER + _STATE.format("" if has_store else "# ", quoted))
+        file.write(_STARTER + _STATE.format("" if has_store else "# ", _quote_path(state)))
+        file.write(_LOGS.format("" if has_logs else "# ", _quote_path(logs)))
         file.write(_SERVICE_WEB if port is None else _WEB.format(port))
     if port is not None and not os.path.lexists(token := os.path.join(directory, TOKEN_FILE_NAME)):
         with open(os.open(token, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w", encoding="ascii") as file:
             file.write(f"{SystemIds().token(32)}\n")
     return path
+
+
+def _quote_path(path: str) -> str:
+    return json.dumps(path.replace("$", "$$"), ensure_ascii=False)
 
 
 def _is_free(port: int) -> bool:
@@ -122,16 +136,18 @@ def _is_free(port: int) -> bool:
 def init_command(directory: str) -> int:
     """Write a commented starter configuration into DIRECTORY. Never overwrites anything.
 
-    The daemon then keeps its history in DIRECTORY and serves the dashboard on 127.0.0.1. Starting and pausing jobs
-    needs the token in DIRECTORY, which only you can read. In /etc/cronstable.d, the file uses the directories of the
-    systemd service and a Unix socket instead.
+    The daemon then keeps its history and its logs in DIRECTORY, and serves the dashboard on 127.0.0.1. Starting and
+    pausing jobs needs the token in DIRECTORY, which only you can read. In /etc/cronstable.d, the file uses the
+    directories of the systemd service and a Unix socket instead.
     """
     is_service = os.path.abspath(directory) == DEFAULT_CONFIG
     port = None if is_service else next(filter(_is_free, PORTS), PORTS[0])
     plugins = load_plugins_and_warn(lambda _: None)
     has_store = "filesystem" in plugins.state_stores
+    logs_owner = plugins.find_section_owner("logs")
+    has_logs = logs_owner is not None and logs_owner.plugin.distribution == PATHS["logs"]
     try:
-        path = write_starter(directory, port, has_store=has_store)
+        path = write_starter(directory, port, has_store=has_store, has_logs=has_logs)
     except FileExistsError as error:
         print(f"cronstable: {error.filename or error} exists; nothing was written", file=sys.stderr)
         return 1
@@ -148,4 +164,6 @@ def init_command(directory: str) -> int:
     if not has_store:
         missing = plugins.explain_missing(STATE_STORE, "filesystem")
         print(f"the history is lost at each restart until you uncomment `state`; {missing}")
+    if logs_owner is None:
+        print(f"output is lost at each restart until you uncomment `logs`; {plugins.explain_missing(KEY, 'logs')}")
     return 0

@@ -44,4 +44,4 @@ def test_the_config_maps_of_the_examples(validate, tmp_path, name):
 @pytest.mark.parametrize("port", [8080, None])
 @pytest.mark.parametrize("has_store", [True, False])
 def test_the_files_of_init(validate, tmp_path, port, has_store):
-    assert validate(write_starter(str(tmp_path), port, has_store=has_store)) == ""
+    assert validate(write_starter(str(tmp_path), port, has_store=has_store, has_logs=has_store)) == ""

@@ -49,6 +49,7 @@ class Reader:
             text = text.replace(old, new)
         for node, port in {**self._ports, "localhost": self._ports[on]}.items():
             text = text.replace(f"{node}:8080", f"127.0.0.1:{port}")
+        text = text.replace("/var/log/cronstable", "${HOME}/${NODE}/var/log")
         text = re.sub(r" /(opt|etc|usr/local)/", rf" ~/{on}/\1/", text)
         machine = f"export NODE={on} PORT={self._ports[on]} CRONSTABLE_URL=http://127.0.0.1:{self._ports[on]}"
         return self._shell.run(machine, f"PATH=~/{on}/usr/local/bin:$PATH", text)

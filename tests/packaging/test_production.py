@@ -80,6 +80,8 @@ def test_a_new_user_sets_up_a_cluster_and_operates_it(shell, database, chat, fre
     assert reader.find_leader() == leader
     assert f"now exporting {days['2026-11-30']}" in reader.follow("Rerun last night's run", on=follower)
     reader.follow("Backfill a range", on=leader)
+    grep = "grep -rq 'now exporting' ~/node-?/var/log/export && echo found || true"
+    wait_until(lambda: "found" in shell.run(grep), 60, "a log file")
     assert reader.follow("Pause a job", on=follower).count("confirmed by the leader") == 2
     reader.follow("Rename a job", on=follower)
     runs = json.loads((tmp_path / "export-history.json").read_text())["runs"]

@@ -82,6 +82,16 @@ def test_init_writes_a_valid_starter_once_and_never_overwrites(
     assert "nothing was written" in capsys.readouterr().err
 
 
+@pytest.mark.parametrize("is_installed", [True, False])
+def test_init_keeps_whole_logs_or_names_the_plugin(tmp_path, capsys, monkeypatch, is_installed):
+    monkeypatch.setenv("CRONSTABLE_DISABLED_PLUGINS", "" if is_installed else "logs")
+    assert run(["init", str(tmp_path)]) == 0
+    assert ("until you uncomment `logs`; plugin logs" in capsys.readouterr().out) is not is_installed
+    section = f'\nlogs:\n  path: "{tmp_path}/logs"\n'
+    assert (section in (tmp_path / "cronstable.yaml").read_text()) is is_installed
+    assert run(["-v", "-c", str(tmp_path)]) == 0
+
+
 def test_the_schema_is_json_and_names_its_fragments(capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["schema"]) == 0
     schema = json.loads(capsys.readouterr().out)
