@@ -161,7 +161,7 @@ function renderClaims({ claims, leader, is_leader: isLeader }) {
   const rows = [
     ["Claims won", claims.won],
     ["Claims not won", claims.other],
-    ["Late starts and reruns", claims.catch_ups],
+    ["Late starts, reruns and repeats", claims.catch_ups],
   ];
   const text = h("p", { class: "big" }, leader ? `start on ${isLeader ? "this node" : leader}` : "wait for a leader");
   const hint = renderHint("The leader claims each occurrence, so that no two nodes start it. These are this node's claims.");

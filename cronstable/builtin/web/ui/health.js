@@ -108,9 +108,12 @@ function describeLateness(job) {
   return check ? `${LIMITS[check] ?? check} ${formatSpan(getLimit(check))}` : null;
 }
 
-/** Return "retry 2" or "rerun" for a run that repeats an earlier one, and else null. */
-export function nameAttempt({ attempt, trigger }) {
+/** Return "retry 2", "rerun" or "repeat" for a later attempt of an occurrence, and else null.
+ *
+ * A repeat is a run that `onUnfinishedClaim` has started. A waiting attempt has no run ID, and never a starter. */
+export function nameAttempt({ attempt, trigger, run_id: runId, started_by: starter }) {
   if (!attempt) return null;
+  if (trigger === "catchup" && runId && !starter) return "repeat";
   return trigger === "catchup" || trigger === "manual" ? "rerun" : `retry\u00a0${attempt}`;
 }
 
