@@ -13,7 +13,7 @@ from cronstable_logs import rows
 from cronstable_logs.names import LogName
 
 BLOCK: Final = 256 << 10
-MAX_READ: Final = 4 << 20
+MAX_READ: Final = 1 << 20
 SMALL_BLOCK: Final = 4 << 10
 HEARTBEAT: Final[Seconds] = 1800.0
 """How often the files of a quiet run are touched, so that other nodes see that it is active."""

@@ -14,7 +14,7 @@ from cronstable_logs.folder import Folder
 from cronstable_logs.location import Part, count_lines, iter_blocks
 from cronstable_logs.names import LogName
 
-MAX_PART: Final = 2 << 20
+MAX_PART: Final = 1 << 20
 MIN_PART: Final = 16 << 10
 """A smaller part is sent again with the next lines. That bounds the number of parts of a slow run."""
 
