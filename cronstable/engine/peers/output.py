@@ -208,7 +208,9 @@ class RunOutput:
     def _explain_gaps(self, log: RunLog, job: str, node: str, *, is_sure: bool) -> RunLog:
         """Add the hint to a copy. ``is_sure``: the log store and the archive have answered."""
         if log.is_complete or (log.active and not log.total):
-            return replace(log, problem=None, hint=None if log.total or log.active else "it wrote nothing that is kept")
+            return replace(
+                log, problem=None, hint=None if log.total or log.active else "it wrote to no captured stream"
+            )
         if not is_sure:
             return log
         found, has_state = self._own.find_job(job), self._state.configured

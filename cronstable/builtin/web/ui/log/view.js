@@ -176,6 +176,7 @@ export class Log {
   #describeEnd({ reason, detail }) {
     const run = this.#describeRun();
     if (detail) return this.#run ? `${run}: output is missing: ${detail}.` : `No run is known: ${detail}.`;
+    if (!this.#run) return `${run}.`;
     if (reason === "forgotten") return `${run}: the remaining output is no longer available.`;
     if (reason === "no-output" || !this.#total) return `${run}: no output was kept.`;
     if (this.#hasGap) return `${run}: the run has ended, and some lines are missing.`;
