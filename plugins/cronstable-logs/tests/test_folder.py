@@ -12,8 +12,15 @@ import pytest
 from cronstable_logs.folder import Folder
 from cronstable_logs.names import encode_job
 
+from cronstable.testing.clock import VirtualClock
+
 pytestmark = pytest.mark.anyio
 FILE = "job/2027-01-15T080000Z-run.log"
+
+
+async def pass_time(seconds):
+    """Let virtual time pass."""
+    await VirtualClock.of_loop().sleep(seconds)
 
 
 def list_files(top):
@@ -27,7 +34,7 @@ def list_notes(path):
 async def test_a_run_is_one_plain_file_that_grows_and_is_private(open_node, tmp_path):
     async with open_node(path=tmp_path) as node:
         writer = node.start(texts=["one", "two\nlines", "\udcff"])
-        await anyio.sleep(0.5)
+        await pass_time(0.5)
         inode = (tmp_path / FILE).stat().st_ino
         writer.write("stderr", 4, ["failed"], 1_800_000_001.25)
         writer.close()
@@ -112,7 +119,7 @@ async def test_paging_does_not_list_the_jobs_folder_again(open_node, tmp_path, m
     async with open_node(path=tmp_path) as node, open_node(path=tmp_path) as other:
         node.start(run_id="ended", texts=["text"]).close()
         writer = node.start(texts=["text"])
-        await anyio.sleep(1)
+        await pass_time(1)
         await other.read(run_id="ended")
         with monkeypatch.context() as patch:
             patch.setattr(Folder, "find", None)
@@ -125,7 +132,7 @@ async def test_a_thousand_runs_hold_no_file_open(open_node, tmp_path):
     async with open_node(path=tmp_path) as node:
         before = len(os.listdir("/dev/fd"))
         writers = [node.start(f"job-{number}", texts=["text"]) for number in range(1000)]
-        await anyio.sleep(0.5)
+        await pass_time(0.5)
         assert (len(list_files(tmp_path)), len(os.listdir("/dev/fd")) <= before) == (1000, True)
         for writer in writers:
             writer.close()
@@ -134,7 +141,7 @@ async def test_a_thousand_runs_hold_no_file_open(open_node, tmp_path):
 async def test_a_file_that_is_removed_during_its_run_gets_the_rest(open_node, tmp_path):
     async with open_node(path=tmp_path / "logs") as node:
         writer = node.start(texts=["1"])
-        await anyio.sleep(1)
+        await pass_time(1)
         shutil.rmtree(tmp_path / "logs")
         await node.print(writer, 2, 3)
         assert await node.read_ranges() == [(2, 3)]
@@ -143,9 +150,9 @@ async def test_a_file_that_is_removed_during_its_run_gets_the_rest(open_node, tm
 async def test_a_node_that_lost_its_run_leaves_the_new_file_alone(open_node, tmp_path):
     async with open_node(path=tmp_path) as old, open_node(path=tmp_path) as new:
         writer = old.start(texts=["first"])
-        await anyio.sleep(1)
+        await pass_time(1)
         new.start(texts=["again", "more"]).close()
-        await anyio.sleep(1)
+        await pass_time(1)
         writer.write("stdout", 2, ["late"], 0)
         writer.close()
         assert [line.text for line in await old.read()] == ["again", "more"]
@@ -161,14 +168,14 @@ async def test_a_write_that_fails_halfway_is_repeated(open_node, tmp_path, monke
     write = os.pwrite
     async with open_node(path=tmp_path) as node:
         writer = node.start(texts=["1"])
-        await anyio.sleep(1)
+        await pass_time(1)
         with monkeypatch.context() as patch:
             patch.setattr(os, "pwrite", write_half)
             await node.print(writer, 2, 100)
             writer.close()
-            await anyio.sleep(10)
+            await pass_time(10)
             assert node.store.problem == f"cannot write to {tmp_path}: {os.strerror(errno.EDQUOT).lower()}"
-        await anyio.sleep(10)
+        await pass_time(10)
         assert (await node.read_ranges(), node.store.problem) == ([(1, 100)], None)
     assert len((tmp_path / FILE).read_text().splitlines()) == 101
 
@@ -179,7 +186,7 @@ async def test_one_folder_that_fails_does_not_stop_the_others(open_node, tmp_pat
         node.start("broken", texts=["text"]).close()
         node.start(texts=["1"]).close()
         assert await node.read_ranges() == [(1, 1)]
-        await anyio.sleep(100)
+        await pass_time(100)
         assert "not a directory" in node.store.problem
     assert node.host.logged("output of 1 run(s) is lost")
 
@@ -188,7 +195,7 @@ async def test_one_folder_that_fails_does_not_stop_the_others(open_node, tmp_pat
 async def test_a_hung_mount_holds_up_no_run_and_fills_no_memory(open_node, tmp_path):
     async with open_node(path=tmp_path) as node:
         writer = node.start(texts=["1"])
-        await anyio.sleep(1)
+        await pass_time(1)
         node.host.threads.hang.add("logs-write")
         began = anyio.current_time()
         node.start("small", texts=["kept"]).close()
@@ -200,10 +207,10 @@ async def test_a_hung_mount_holds_up_no_run_and_fills_no_memory(open_node, tmp_p
             tracemalloc.stop()
         writer.close()
         assert (anyio.current_time() - began < 1.1, peak < 40 << 20) == (True, True)
-        await anyio.sleep(10)
+        await pass_time(10)
         assert node.store.problem == f"cannot write to {tmp_path}: it does not answer"
         node.host.threads.hang.clear()
-        await anyio.sleep(100)
+        await pass_time(100)
         start, (resume, last) = await node.read_ranges()
         assert (start, last, node.store.problem) == ((1, 1), 15_000, None)
         assert list_notes(tmp_path / FILE)[0] == f"lines 2 to {resume - 1} are lost: they could not be saved"
@@ -212,7 +219,7 @@ async def test_a_hung_mount_holds_up_no_run_and_fills_no_memory(open_node, tmp_p
 
 async def test_a_hung_mount_is_told_and_blocks_neither_start_nor_stop(open_node, tmp_path):
     async with open_node(path=tmp_path, hang=["logs-write", "logs-probe", "logs-read"]) as node:
-        await anyio.sleep(16)
+        await pass_time(16)
         assert node.store.problem == f"cannot write to {tmp_path}: it does not answer"
         with pytest.raises(OSError, match="it does not answer"):
             await node.store.find("job", "run")
@@ -238,8 +245,8 @@ async def test_a_full_disk_is_told_before_a_run_and_loses_no_line(open_node, sma
         await node.print(writer, 1, 8000)
         writer.close()
         os.truncate(small_disk / "filler", 3 << 19)
-        await anyio.sleep(10)
+        await pass_time(10)
         assert node.store.problem is not None
         (small_disk / "filler").write_bytes(b"")
-        await anyio.sleep(10)
+        await pass_time(10)
         assert (await node.read_ranges(), node.store.problem) == ([(1, 8000)], None)

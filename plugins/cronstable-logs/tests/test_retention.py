@@ -3,13 +3,19 @@
 import os
 import time
 
-import anyio
 import pytest
 from cronstable_logs.folder import Folder
+
+from cronstable.testing.clock import VirtualClock
 
 pytestmark = pytest.mark.anyio
 DAY = 86_400
 END = "2020-01-01T00:00:00.000Z cronstable 1 end of log\n"
+
+
+async def pass_time(seconds):
+    """Let virtual time pass."""
+    await VirtualClock.of_loop().sleep(seconds)
 
 
 def plant(top, job, run_id, days, size=4096, ending=END, suffix=".log"):
@@ -33,7 +39,7 @@ async def test_old_logs_go_and_other_files_stay(open_node, tmp_path):
     (logs / "link").symlink_to(tmp_path / "outside")
     (logs / "job" / kept[-1].name).symlink_to(kept[-1])
     async with open_node(path=logs, keep=30 * DAY):
-        await anyio.sleep(1)
+        await pass_time(1)
     assert [path for path in [*gone, *kept] if path.exists()] == kept
     assert not (logs / "removed").exists()
 
@@ -44,7 +50,7 @@ async def test_a_frequent_job_does_not_push_out_a_monthly_one(open_node, tmp_pat
     async with open_node(path=tmp_path, maxSize="200KiB") as node:
         for number in range(100):
             node.start("frequent", f"{number:02}", ["x" * 10_000]).close()
-            await anyio.sleep(2)
+            await pass_time(2)
             assert sum(path.stat().st_size for path in tmp_path.rglob("*.log")) < 215 << 10
     assert list_runs(tmp_path, "monthly") == ["m1", "m2"]
     frequent = list_runs(tmp_path, "frequent")
@@ -57,20 +63,20 @@ async def test_latest_logs_go_only_if_they_alone_exceed_the_limit(open_node, tmp
         plant(tmp_path, job, "latest", days, size)
         plant(tmp_path, job, "older", days + 1)
     async with open_node(path=tmp_path, maxSize="100KiB"):
-        await anyio.sleep(1)
+        await pass_time(1)
     assert [list_runs(tmp_path, job) for job in ("small", "large", "larger")] == [["latest"], ["latest"], []]
 
 
 async def test_the_quiet_run_of_another_node_stays(open_node, tmp_path):
     async with open_node(path=tmp_path) as busy:
         writer = busy.start(texts=["x" * 100_000])
-        await anyio.sleep(1)
+        await pass_time(1)
         (path,) = tmp_path.glob("job/*.log")
         os.utime(path, (time.time() - 40 * DAY,) * 2)
-        await anyio.sleep(3600)
+        await pass_time(3600)
         os.utime(path, (path.stat().st_mtime - 3600,) * 2)
         async with open_node(path=tmp_path, keep=60, maxSize="64KiB"):
-            await anyio.sleep(1)
+            await pass_time(1)
         assert path.exists()
         writer.close()
 
@@ -79,7 +85,7 @@ async def test_a_node_whose_clock_is_ahead_removes_nothing_early(open_node, tmp_
     plant(tmp_path, "job", "new", 1)
     plant(tmp_path, "job", "old", 31)
     async with open_node(path=tmp_path, keep=30 * DAY, ahead=365 * DAY):
-        await anyio.sleep(1)
+        await pass_time(1)
     assert list_runs(tmp_path, "job") == ["new"]
 
 
@@ -87,7 +93,7 @@ async def test_a_jump_of_the_disks_clock_suspends_keep_for_a_day(open_node, tmp_
     plant(tmp_path, "job", "new", 1)
     monkeypatch.setattr(Folder, "probe", lambda self: (time.time(), time.time() + 365 * DAY))
     async with open_node(path=tmp_path, keep=30 * DAY, ahead=365 * DAY):
-        await anyio.sleep(DAY - 60)
+        await pass_time(DAY - 60)
         assert list_runs(tmp_path, "job") == ["new"]
-        await anyio.sleep(7200)
+        await pass_time(7200)
         assert list_runs(tmp_path, "job") == []

@@ -11,8 +11,15 @@ from cronstable_logs.settings import parse
 from cronstable_logs.spool import Spool
 from cronstable_logs.uploads import WORKERS
 
+from cronstable.testing.clock import VirtualClock
+
 pytestmark = pytest.mark.anyio
 LOG = "job/2027-01-15/2027-01-15T080000Z-run.log"
+
+
+async def pass_time(seconds):
+    """Let virtual time pass."""
+    await VirtualClock.of_loop().sleep(seconds)
 
 
 class Site:
@@ -58,10 +65,10 @@ def site(tmp_path, open_node):
 async def test_a_log_is_uploaded_at_the_end_of_its_run(site):
     async with site.open_and_kill("a") as node:
         writer = node.start(texts=["1"])
-        await anyio.sleep(5)
+        await pass_time(5)
         await node.print(writer, 2, 500)
         writer.close()
-        await anyio.sleep(0.001)
+        await pass_time(0.001)
     assert (site.list_files(), site.list_files("a"), await site.read_ranges()) == ([LOG], [], [(1, 500)])
 
 
@@ -73,7 +80,7 @@ async def test_a_slow_run_whose_node_dies_leaves_its_lines_for_linear_traffic(si
         writer = node.start()
         for first in range(1, 6000, 30):
             await node.print(writer, first, first + 29)
-            await anyio.sleep(3)
+            await pass_time(3)
     size = sum(path.stat().st_size for path in site.bucket.rglob("*.log"))
     assert (sum(sent) < 3 * size, len(site.list_files()) <= size // 16_000 + 1) == (True, True)
     assert (await site.read_ranges(), await site.read_ranges(4321)) == ([(1, 6000)], [(4322, 6000)])
@@ -84,7 +91,7 @@ async def test_the_parts_of_an_active_run_obey_its_limit(site):
         writer = node.start()
         for first in range(1, 20_000, 200):
             await node.print(writer, first, first + 199)
-            await anyio.sleep(3)
+            await pass_time(3)
     (first, stop), (resume, last) = await site.read_ranges()
     assert (first, stop > 3000, last - resume > 200, last) == (1, True, True, 20_000)
     assert sum(path.stat().st_size for path in site.bucket.rglob("*.log")) < 550 << 10
@@ -94,16 +101,16 @@ async def test_logs_wait_for_the_bucket_over_a_restart(site):
     async with site.open_and_kill("a") as node:
         active = node.start()
         await node.print(active, 1, 1000)
-        await anyio.sleep(5)
+        await pass_time(5)
         with site.outage():
             await node.print(active, 1001, 2000)
             node.start(run_id="ended", texts=["text"]).close()
-            await anyio.sleep(100)
+            await pass_time(100)
             assert node.store.problem.startswith(f"cannot upload to file://{site.bucket}: ")
             assert [line.text for line in await node.read(run_id="ended")] == ["text"]
     assert await site.read_ranges() == [(1, 1000)]
     async with site.open("a") as node:
-        await anyio.sleep(1)
+        await pass_time(1)
         assert (site.list_files("a"), node.store.problem, await node.read_ranges()) == ([], None, [(1, 2000)])
         assert [(log.run_id, log.is_complete) for log in await node.store.list_logs("job", 9)] == [
             ("run", False),
@@ -113,10 +120,10 @@ async def test_logs_wait_for_the_bucket_over_a_restart(site):
 
 async def test_a_bucket_that_stops_answering_is_told_soon_after_a_run(site):
     async with site.open("a") as node:
-        await anyio.sleep(5)
+        await pass_time(5)
         node.host.threads.hang |= {"logs-probe-url", *(f"logs-upload-{number}" for number in range(WORKERS))}
         node.start(texts=["text"]).close()
-        await anyio.sleep(15)
+        await pass_time(15)
         assert node.store.problem == f"cannot upload to file://{site.bucket}: it does not answer"
         began = anyio.current_time()
     assert (anyio.current_time() - began < 1, len(site.list_files("a"))) == (True, 1)
@@ -127,10 +134,10 @@ async def test_the_spool_is_bounded_and_empties_when_the_bucket_is_back(site):
         with site.outage():
             for number in range(50):
                 node.start(run_id=f"{number:02}", texts=["x" * 10_000]).close()
-                await anyio.sleep(2)
+                await pass_time(2)
             assert 8 <= len(site.list_files("a")) <= 11
             assert node.host.logged("more than logs.maxSpoolSize waited")
-        await anyio.sleep(10)
+        await pass_time(10)
         assert (site.list_files("a"), node.store.problem) == ([], None)
         assert site.list_files()[-1].endswith("-49.log")
 
@@ -141,7 +148,7 @@ async def test_a_daemon_takes_over_the_spool_of_one_that_has_stopped(site):
             async with site.open("a") as leaving:
                 leaving.start(texts=["1"]).close()
             assert leaving.host.logged("1 log(s) wait in the spool")
-        await anyio.sleep(70)
+        await pass_time(70)
         assert (site.list_files(), await staying.read_ranges()) == ([LOG], [(1, 1)])
 
 
@@ -149,18 +156,18 @@ async def test_a_daemon_takes_over_the_spool_of_one_that_has_stopped(site):
 async def test_a_returning_node_does_not_replace_the_log_of_the_adopter(site, has_ended):
     async with site.open_and_kill("a") as first:
         writer = first.start(texts=["1", "2"])
-        await anyio.sleep(5)
+        await pass_time(5)
         with site.outage():
             if has_ended:
                 writer.close()
-            await anyio.sleep(5)
+            await pass_time(5)
     async with site.open("b") as adopter:
         writer = adopter.start(texts=["1", "2", "3"], at=1_800_000_100)
-        await anyio.sleep(5)
+        await pass_time(5)
         assert await site.read_ranges() == [(1, 3)]
         writer.close()
     async with site.open("a"):
-        await anyio.sleep(5)
+        await pass_time(5)
     assert (await site.read_ranges(), site.list_files("a")) == ([(1, 3)], [])
 
 
@@ -168,15 +175,15 @@ async def test_old_logs_go_with_their_parts_and_index_but_a_quiet_run_stays(site
     async with site.open_and_kill("dead") as node:
         node.start(run_id="dead", texts=["text"])
         node.start(run_id="ended", texts=["text"]).close()
-        await anyio.sleep(5)
+        await pass_time(5)
     async with site.open("a") as node:
         writer = node.start(texts=["1"])
-        await anyio.sleep(5)
+        await pass_time(5)
         for path in site.bucket.rglob("*"):
             os.utime(path, (time.time() - 86_400,) * 2)
-        await anyio.sleep(3600)
+        await pass_time(3600)
         async with site.open("b", keep=3600) as other:
-            await anyio.sleep(1)
+            await pass_time(1)
             assert [log.run_id for log in await other.store.list_logs("job", 9)] == ["run"]
         assert os.listdir(site.bucket / ".index/job") == ["run"]
         writer.close()

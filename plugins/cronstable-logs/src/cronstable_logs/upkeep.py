@@ -108,7 +108,7 @@ class Sweeper:
                 took = clock.now().boot - began
                 await clock.sleep(min(SWEEP_INTERVAL, max(1.0, 10 * took)))
                 if self._added <= self._allowance:
-                    await self._full.wait(max(interval - 1, min(86_400.0, 200 * took)))
+                    await self._full.wait(max(interval - 1, min(86_400.0, keep or math.inf, 200 * took)))
         finally:
             self._is_stopped = True
 
