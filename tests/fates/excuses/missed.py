@@ -81,12 +81,19 @@ def loaded_by_fast_clock_without_state(track, at):
 
 
 def new_name_began_under_wrong_clock(track, at):
-    """A node under a new name has no records of its own jobs. Its clock was wrong from its start until after ``at``."""
+    """A node under a new name has no records of its own jobs. Its clock was wrong from its start until after ``at``.
+
+    If its daemon ended before the correction, the next one counts from its own start.
+    """
     evidence = track.evidence
     firsts = {life.hostname: life for life in reversed(evidence.lives)}.values()
     new = (life for life in firsts if life.node == track.node and life.hostname != life.node and life.start <= at)
     clocks = (each for life in new for each in evidence.find_episodes({"clock"}, life.start, life.start, life.node))
-    return any(at <= each.end for each in clocks)
+    seen = (
+        min((max(each.end, life.start) for life in track.lives if life.end > each.end), default=each.end)
+        for each in clocks
+    )
+    return any(at <= until for until in seen)
 
 
 def added_by_believed_clock(track, at):
@@ -159,6 +166,15 @@ def killed_between_skip_and_row(track, at):
     is_skipped = track.may_be_paused(at) or track.job.forbid or track.job.gated
     was_logged = any(not each.refused and at <= each.at <= at + WINDOW for each in last)
     return track.claimed and not track.evidence.has_shared_state and is_skipped and was_logged
+
+
+def skip_died_with_its_leader(track, at):
+    """Without claims, only the state store knows of a skip. Its leader could not store it, and a follower took over."""
+    is_skipped = track.may_be_paused(at) or track.job.forbid or track.job.gated
+    leaders = (life for life in track.lives if life.led(at - 1, at))
+    return (
+        track.is_best_effort and is_skipped and any(ended_without_state(track.evidence, life, at) for life in leaders)
+    )
 
 
 def withdrawn_before_any_claim(track, at):
@@ -337,7 +353,11 @@ _NEVER_KNOWN = (
     hidden_by_the_row_of_a_peer,
 )
 for_no_fate = any_of(
-    *_NEVER_KNOWN, killed_between_skip_and_row, withdrawn_before_any_claim, withdrawn_before_state_returned
+    *_NEVER_KNOWN,
+    killed_between_skip_and_row,
+    skip_died_with_its_leader,
+    withdrawn_before_any_claim,
+    withdrawn_before_state_returned,
 )
 for_no_catch_up = any_of(*_NEVER_KNOWN, killed_between_skip_and_row, passed_by_fast_clock, crowded_out_by_fast_clock)
 for_time_off = any_of(

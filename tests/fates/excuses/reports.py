@@ -1,5 +1,7 @@
 """Excuses for a lost row or report."""
 
+import logging
+
 from tests.fates.evidence import STATE_FAULTS, Run, get_machine
 from tests.fates.excuses.spells import (
     BRIDGED,
@@ -19,6 +21,15 @@ def died_with_the_only_copy(evidence, run):
     """A daemon ended before a state store had heard of a run that had no claim, or whose claim the log lost."""
     is_unlogged = not run.claimed or evidence.has_forgotten(run.start)
     return is_unlogged and ended_without_state(evidence, run.life, run.start)
+
+
+def claim_fell_into_a_hole(evidence, run):
+    """A missing record may have closed any claim. A rollback left one before a leader could judge the killed run."""
+    until = run.life.end + 4 * TTL
+    lines = (text for life in evidence.lives for text in life.list_lines(logging.WARNING, run.life.end, until))
+    has_hole = any("of the claim log is missing" in text for text in lines)
+    is_rolled_back = bool(evidence.find_episodes({"rollback"}, run.start, until))
+    return run.life.killed and has_hole and is_rolled_back and ended_without_state(evidence, run.life, run.start)
 
 
 def result_was_never_stored(evidence, run):
@@ -151,8 +162,8 @@ def ended_on_both_sides(evidence, first, second):
     return life is not first.life and first.event == "onPermanentFailure" and has_newer and is_blind
 
 
-for_lost_run = any_of(died_with_the_only_copy)
-for_lost_interruption = any_of(died_with_the_only_copy, interrupted_job_was_removed)
+for_lost_run = any_of(died_with_the_only_copy, claim_fell_into_a_hole)
+for_lost_interruption = any_of(died_with_the_only_copy, claim_fell_into_a_hole, interrupted_job_was_removed)
 for_lost_report = any_of(report_had_nowhere_to_go, reporter_was_removed)
 for_lost_result = any_of(outlived_its_daemon, result_was_never_stored)
 for_false_failure = any_of(outlived_its_daemon, result_was_never_stored, silent_when_judged, rollback_forgot_the_result)
