@@ -16,6 +16,9 @@ BYTES_PER_QUEUE: Final = 8 << 20
 """How much output may wait in one queue before further records are shortened."""
 DISCARDED: Final = "[.... output discarded to save memory ...]\n"
 WITHHELD: Final = "[.... output withheld: a secret file cannot be read, so only the daemon's log has it ...]\n"
+ONLY_LAST_OUTPUT: Final = "the run was interrupted, and this is only the last output that its node had saved"
+NO_END: Final = "the log has no end: its node went down during the run, or has not saved the last lines"
+ADD_LOGS: Final = "add a `logs` section to keep whole logs"
 
 _SHORTENED: Final = re.compile(r"\[\.{4} [0-9]+ (lines|characters) discarded \.{3}\]")
 _CUT_NOTICE: Final = re.compile(r"\[\.\.\. [0-9]{1,20} bytes cut \.\.\.\]\n")
@@ -45,17 +48,16 @@ def explain_missing_output(options: JobOptions, *, is_empty: bool) -> str | None
 
 def explain_lost_output(options: JobOptions | None, section: str | None, *, has_state: bool, is_absent: bool) -> str:
     """Say why a run's stored output is incomplete or absent, and name the key. ``section`` is the log store's."""
-    remedy = "add a `logs` section to keep whole logs"
     if section is not None and is_absent:
         return f"the log store (`{section}`) has no log of it: the run wrote nothing, or its log was not kept"
     if section is not None:
         return f"the log store (`{section}`) lacks some or all of the output"
     if not is_absent:
         limit = "" if options is None else f" (`saveLimit: {options.save_limit}`)"
-        return f"only a part of the output is kept{limit}; {remedy}"
+        return f"only a part of the output is kept{limit}; {ADD_LOGS}"
     if has_state and options is not None and options.archive_output:
-        return f"it is not in the archive, which gets a run's output at its end; {remedy}"
-    return f"it is not archived (see archiveOutput); {remedy}"
+        return f"it is not in the archive, which gets a run's output at its end; {ADD_LOGS}"
+    return f"it is not archived (see archiveOutput); {ADD_LOGS}"
 
 
 def is_shortened(line: str) -> bool:

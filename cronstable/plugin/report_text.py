@@ -148,14 +148,15 @@ def _list_run(report: Report) -> Iterator[_Line]:
 
 
 def _list_output_advice(report: Report, output: str) -> Iterator[_Line]:
-    """Say why a failure's output is missing, and how to read the rest of a long one."""
+    """Say why a failure's output is missing, and how to read the rest of a long or an interrupted one."""
     job, record = report.job, report.record
     is_failure = record.outcome is Outcome.FAILURE and report.event != "onLate" and job.name != SAMPLE_NAME
     # A runner writes its errors to stderr.
     if is_failure and not (job.runner and output):
         yield "output", explain_missing_output(job.options, is_empty=not output) or ""
     is_long = len(output) > LONG_OUTPUT or DISCARDED.strip() in output or any(map(is_shortened, output.split("\n")))
-    if is_long and record.key.run_id:
+    may_have_log = record.interrupted and job.options.capture_stdout
+    if (is_long or may_have_log) and record.key.run_id:
         yield "to read the log", f"cronstable logs {shlex.quote(job.name)} --run {record.key.run_id}"
 
 

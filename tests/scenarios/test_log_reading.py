@@ -233,7 +233,43 @@ async def test_an_interrupted_run_has_what_reached_the_store(source):
         await anyio.sleep(300)
         texts, page = await b.walk(run=run_id)
         assert (texts, page["active"], page["detail"]) == (LONG, False, None)
-        assert "lacks some" in page["hint"]
+        assert page["hint"].startswith("the log has no end: its node went down")
+
+
+@pytest.mark.parametrize("place", ["own", "shared", None])
+@virtual
+async def test_the_archived_end_of_an_interrupted_run_does_not_pass_for_its_whole_log(place):
+    async with Cluster("store", place, captureStdout=True, archiveOutput=True).running() as fleet:
+        a, b = await fleet.start("a", wait=1), await fleet.start("b", wait=1)
+        fleet.print(LONG, lasts=math.inf)
+        run_id = await a.start(wait=10)
+        a.kill()
+        fleet.leader = "b"
+        await anyio.sleep(300)
+        texts, page = await b.walk(run=run_id)
+        matches, unsearched, _ = await b.search("ERROR")
+        assert [run["failed"] for run in unsearched] == [place == "own"]
+        assert page["detail"] == ("a is not in contact, and may have the whole log" if place == "own" else None)
+        if place != "shared":
+            assert (texts[-1], page["saved"], matches) == (LONG[-1], True, [])
+            assert page["hint"].startswith("the run was interrupted")
+            assert ("add a `logs` section" in page["hint"]) == (place is None)
+        if place is not None:
+            await fleet.start("a", wait=120)
+            assert (await b.walk(run=run_id))[0] == LONG
+            assert (await b.search("ERROR"))[0] == [(run_id, 2500)]
+
+
+@virtual
+async def test_the_archived_part_of_a_log_names_the_absent_node_that_has_the_rest():
+    async with Cluster("store", "own", archiveOutput=True).running() as fleet:
+        a, b = await fleet.start("a", wait=1), await fleet.start("b", wait=1)
+        await a.start(wait=10)
+        a.kill()
+        await anyio.sleep(300)
+        texts, page = await b.walk()
+        assert (len(texts), page["detail"]) == (4097, "a is not in contact, and may have the whole log")
+        assert page["hint"] == "this is the part that the archive has"
 
 
 @pytest.mark.parametrize(

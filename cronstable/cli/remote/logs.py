@@ -105,7 +105,7 @@ class _RunPrinter(Struct, kw_only=True):
     _cutoff: datetime | None = None
     _checked_time: Json = None  # many lines in a row have the same time
     _hint: str = ""  # what the job does not keep
-    _told: set[str] = field(default_factory=set)  # the hints that were printed
+    _told: set[str] = field(default_factory=set)  # the sentences of hints that were printed
 
     def print_all(self, messages: Iterable[Message]) -> None:
         """Print the messages. Without ``follow``, stop at the first line that is newer than the command."""
@@ -171,8 +171,9 @@ class _RunPrinter(Struct, kw_only=True):
             self.writer.notify(convert_times(heading, _fetch_zone(node, job)) if in_zone else heading)
 
     def _add_hints(self, text: str, *hints: Json) -> str:
-        """Return ``text`` with those of the node's hints that were not printed yet."""
-        new = [str(hint) for hint in hints if hint and not any(str(hint) in told for told in self._told)]
+        """Return ``text`` with those sentences of the node's hints that were not printed yet."""
+        sentences = dict.fromkeys(sentence for hint in hints if hint for sentence in str(hint).split(". "))
+        new = [sentence for sentence in sentences if sentence not in self._told]
         self._told.update(new)
         return "; ".join(filter(None, (text, *new)))
 

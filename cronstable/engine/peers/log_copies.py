@@ -14,7 +14,7 @@ from cronstable.engine.journal.log_stores import LogStores
 from cronstable.engine.journal.recent_output import LiveLog, RecentOutput
 from cronstable.engine.state.output_archive import ArchivedRun
 from cronstable.model.clock import Seconds
-from cronstable.model.output import DISCARDED, is_shortened
+from cronstable.model.output import DISCARDED, ONLY_LAST_OUTPUT, is_shortened
 from cronstable.model.runs import Line, RunRecord
 from cronstable.plugin.contract.cluster_runs import RunLog
 from cronstable.plugin.contract.host import Host
@@ -42,7 +42,8 @@ def wrap_saved(record: RunRecord | ArchivedRun) -> RunLog:
     """Return saved stdout, then stderr, as a log. Each line gets the run's end as its time."""
     streams = (("stdout", record.stdout), ("stderr", record.stderr))
     texts = ((stream, line) for stream, text in streams for line in (text or "").splitlines())
-    return wrap_lines([Line(number, *each, record.finished_at) for number, each in enumerate(texts, 1)], saved=True)
+    log = wrap_lines([Line(number, *each, record.finished_at) for number, each in enumerate(texts, 1)], saved=True)
+    return replace(log, is_complete=False, hint=ONLY_LAST_OUTPUT) if record.interrupted else log
 
 
 def _wrap_live(live: LiveLog | None) -> RunLog:
@@ -132,5 +133,4 @@ class NearCopies:
         texts = () if record is None else (record.stdout, record.stderr)
         if record is None or DISCARDED in texts or set(texts) == {None}:
             return NO_LOG
-        log = wrap_saved(record)
-        return replace(log, is_complete=log.is_complete and not record.interrupted)
+        return wrap_saved(record)

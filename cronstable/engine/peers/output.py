@@ -24,7 +24,7 @@ from cronstable.engine.peers.store_feed import BUSY_INTERVAL, IDLE_INTERVAL
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.output_archive import ArchiveReader
 from cronstable.model.clock import Seconds
-from cronstable.model.output import explain_lost_output, explain_missing_output
+from cronstable.model.output import ADD_LOGS, NO_END, explain_lost_output, explain_missing_output
 from cronstable.model.runs import Line
 from cronstable.plugin.contract.cluster_runs import OutputPage, RunLog
 from cronstable.plugin.contract.host import Host
@@ -191,7 +191,7 @@ class RunOutput:
             log = pick(log, archived := await self._open_archived(archive, ask.run))
         if self._is_worth_waking(name, log):
             log = pick(await self._add_remote(near, name, ask, saved, wake=True), archived)
-        return self._explain_gaps(log, ask.job, name, is_sure=not (near.problem or archived.problem))
+        return self._explain_gaps(log, near, ask.job, name, is_sure=not (near.problem or archived.problem))
 
     async def _ask_around(self, log: RunLog, ask: AskOutput, saved: bool | None) -> RunLog:
         """Look for a run whose row is gone on the other nodes, each of which may have a log store of its own."""
@@ -205,8 +205,11 @@ class RunOutput:
         has_enough = log.is_complete or (is_known(log) and self._stores.section is None)
         return log.problem is not None and not has_enough and self._can_wake(node)
 
-    def _explain_gaps(self, log: RunLog, job: str, node: str, *, is_sure: bool) -> RunLog:
-        """Add the hint to a copy. ``is_sure``: the log store and the archive have answered."""
+    def _explain_gaps(self, log: RunLog, near: RunLog, job: str, node: str, *, is_sure: bool) -> RunLog:
+        """Add the hint to a copy.
+
+        ``near`` is the copy that this node has itself. ``is_sure``: the log store and the archive have answered.
+        """
         if log.is_complete or (log.active and not log.total):
             return replace(
                 log, problem=None, hint=None if log.total or log.active else "it wrote to no captured stream"
@@ -217,11 +220,24 @@ class RunOutput:
         options = None if found is None else found.options
         hint = explain_lost_output(options, self._stores.section, has_state=has_state, is_absent=not is_known(log))
         if is_known(log):
-            # A node that is gone will not send the rest.
-            return replace(log, problem=None if log.problem == f"{node} {_GONE}" else log.problem, hint=hint)
+            return self._explain_part(log, near, node, hint)
         if log.problem is None:
             return replace(log, hint=f"{node} {_NOT_IN_MEMORY}, and {hint}")
         return replace(log, problem=f"{log.problem}, and {hint}")
+
+    def _explain_part(self, log: RunLog, near: RunLog, node: str, hint: str) -> RunLog:
+        """Say why a copy has only a part of the output. ``hint`` applies if no closer reason is known."""
+        has_store, is_gone = self._stores.section is not None, log.problem == f"{node} {_GONE}"
+        if has_store and is_gone and not is_known(near):
+            # Each node may have a log store of its own.
+            problem = f"{log.problem}, and may have the whole log"
+            return replace(log, problem=problem, hint=log.hint or "this is the part that the archive has")
+        if log.hint is not None:
+            hint = log.hint if has_store else f"{log.hint}; {ADD_LOGS}"
+        elif has_store and log.kept == log.total and not (log.saved or log.active):
+            hint = NO_END
+        # A node that is gone will not send the rest.
+        return replace(log, problem=None if is_gone else log.problem, hint=hint)
 
     async def _open_archived(self, archive: ArchiveReader, run_id: str) -> RunLog:
         try:

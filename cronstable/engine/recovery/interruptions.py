@@ -328,5 +328,10 @@ class Interruptions:
             self._journal.add_row(record)
         output = {name: text for name, text in (("stdout", record.stdout), ("stderr", record.stderr)) if text}
         if output and policy is not None:
-            data: dict[str, Json] = {"runId": key.run_id, "finishedAt": record.finished_at, **output}
+            data: dict[str, Json] = {
+                "runId": key.run_id,
+                "finishedAt": record.finished_at,
+                "interrupted": True,
+                **output,
+            }
             self._state.write(WriteKind.LOG, make_stream_name("logs", key.job), data, keep=policy.max_runs_per_job)

@@ -64,12 +64,13 @@ class Archive(RunObserver):
 
 
 class ArchivedRun(Struct, rename="camel"):
-    """A record of the archive."""
+    """A record of the archive. ``interrupted``: it has only the output that a run list had."""
 
     run_id: str
     finished_at: float = 0.0
     stdout: str | None = None
     stderr: str | None = None
+    interrupted: bool = False
 
 
 class _PageStart(Struct, frozen=True):

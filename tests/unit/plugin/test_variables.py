@@ -14,7 +14,7 @@ from cronstable.cron.expression import Schedule
 from cronstable.model.hooks import Alert, JobEvent, Lateness
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.output import DISCARDED, OUTPUT_TAIL, truncate_output
-from cronstable.model.runs import Outcome, Resources, RunKey, RunRecord, Trigger
+from cronstable.model.runs import INTERRUPTED, Outcome, Resources, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.notifier import LeaderChange, QuorumLoss, Report
 from cronstable.plugin.variables import template_variables
 
@@ -85,6 +85,15 @@ def test_a_failure_without_output_names_the_key_that_would_keep_it(options, key)
 def test_a_message_with_a_part_of_the_output_has_the_command_for_the_rest(stdout):
     text = str(template_variables(report(record=replace(RECORD, stdout=stdout)))["message"])
     assert "\nto read the log: cronstable logs backup --run r1\n\n" in text
+
+
+@pytest.mark.parametrize("is_captured", [True, False])
+def test_the_message_of_an_interrupted_run_has_the_command_for_its_log(is_captured):
+    record = replace(RECORD, outcome=Outcome.UNKNOWN, fail_reason=INTERRUPTED, stdout=None, stderr=None)
+    lost = report(record=record)
+    lost = replace(lost, job=replace(lost.job, options=JobOptions(capture_stdout=is_captured)))
+    text = str(template_variables(lost)["message"])
+    assert ("\nto read the log: cronstable logs backup --run r1\n" in text) == is_captured
 
 
 def test_an_alert_names_its_node_and_has_times_in_the_zone_of_its_job() -> None:

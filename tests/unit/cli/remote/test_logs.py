@@ -312,6 +312,12 @@ def test_the_reason_for_missing_output_is_printed_once(scripted, rest, notice):
     assert (result.exit_code, result.stderr) == (0, f"cronstable: {notice}\n")
 
 
+def test_the_hint_of_a_page_is_not_printed_again_at_the_end(scripted):
+    scripted.pages = [{"run_id": "r1", "total": 2, "hint": "cut. set X"}]
+    scripted.streams = [line(2, "two") + event("end", hint="cut")]
+    assert run_logs(scripted, "--tail", "1").stderr == "cronstable: cut; set X\n"
+
+
 def test_a_broken_connection_is_resumed_without_the_partial_event(scripted):
     scripted.streams = [RUN + line(1, "one") + BREAK, line(2, "two").replace(b"\n", b"\r\n") + END]
     assert run_logs(scripted).stdout == "one\ntwo\n"
