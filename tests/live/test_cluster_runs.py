@@ -116,7 +116,8 @@ def test_any_node_answers_for_the_cluster(cluster, source, waiting):
     waiting(lambda: all(call(n, "/summary")["jobs"]["failing"] == 2 for n in nodes), 30, "the failure")
     last = call(a, LEDGER)["last_run"]
     heading = f"cronstable: run {failed} on node-a, started {last['started_at'][:19]}Z: failure"
-    assert invoke(logs_command, b, "close/ledger") == f"{heading}\nORA-01653\n"
+    notice = "cronstable: stdout is not kept; set `captureStdout: true`"
+    assert invoke(logs_command, b, "close/ledger") == f"{heading}\nORA-01653\n{notice}\n"
     if source == "store":
         waiting(lambda: call(b, "/state/records?prefix=logs/")["total"], 30, "the archive")
     a.send(signal.SIGKILL)
