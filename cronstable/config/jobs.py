@@ -47,7 +47,7 @@ class JobCollector(Struct):
     calendars: Calendars
     unscheduled: dict[str, None] = field(default_factory=dict)
     _files: list[tuple[YamlDocument, FileDefaults]] = field(default_factory=list)
-    _origins: dict[str, tuple[Map, tuple[Layer, ...]]] | None = None
+    _origins: dict[str, tuple[int, int]] = field(default_factory=dict)  # indexes into `_files`, and into its jobs
     _jobs: dict[str, Job] = field(default_factory=dict)
     _places: dict[str, tuple[str, int]] = field(default_factory=dict)
     _disabled: dict[str, Layer] = field(default_factory=dict)
@@ -119,16 +119,14 @@ class JobCollector(Struct):
         else:
             self._report(origin[1], problem, owner)
 
-    def _find_origin(self, name: str) -> tuple[Map, tuple[Layer, ...]] | None:
-        """Return a YAML job as it is written, with its layers. The index is built late, because few loads need it."""
-        if self._origins is None:
-            self._origins = {}
-            for document, defaults in self._files:
-                for i, keys in _enumerate_jobs(document):
-                    job = self._jobs.get(str(keys.get("name")))
-                    if job is not None and job.source == f"{document.file}:{document.locate(('jobs', i))[0]}":
-                        self._origins.setdefault(job.name, (keys, (Layer(document, ("jobs", i)), *defaults.layers)))
-        return self._origins.get(name)
+    def _find_origin(self, name: str) -> tuple[Mapping[str, Json], tuple[Layer, ...]] | None:
+        """Return a YAML job as it is written, with its layers."""
+        if name not in self._origins:
+            return None
+        file, i = self._origins[name]
+        document, defaults = self._files[file]
+        own = Layer(document, ("jobs", i))
+        return own.keys, (own, *defaults.layers)
 
     def add_file(self, document: YamlDocument, checked: Validation, defaults: FileDefaults) -> None:
         """Add the jobs of a YAML file and report their problems. A disabled job is added without its invalid keys."""
@@ -220,6 +218,7 @@ class JobCollector(Struct):
             if action is not None:
                 source = f"{document.file}:{line}"
                 self._jobs[name] = Job(name, action.command, schedule, options, source, action.runner, action.settings)
+                self._origins[name] = (len(self._files) - 1, i)
         return problems + found
 
     def _waits_for_schedule(self, job: Mapping[str, Json]) -> bool:
@@ -270,6 +269,7 @@ class JobCollector(Struct):
             self._report([layer], excuse_disabled(_describe_duplicate(name, layer.document.file, place)))
             del self._places[name]
             self._jobs.pop(name, None)
+            self._origins.pop(name, None)
             self.unscheduled.pop(name, None)
 
     def _report(self, layers: Sequence[Layer], problem: Problem, owner: str | None = None) -> None:
@@ -360,12 +360,17 @@ class MergedJobs(Sequence[dict[str, Json]]):
     def __len__(self) -> int:
         return len(self._jobs)
 
+    def __iter__(self) -> Iterator[dict[str, Json]]:
+        return map(self._merge, self._jobs)
+
     @overload
     def __getitem__(self, index: int) -> dict[str, Json]: ...
     @overload
     def __getitem__(self, index: slice) -> list[dict[str, Json]]: ...
     def __getitem__(self, index: int | slice) -> dict[str, Json] | list[dict[str, Json]]:
         if isinstance(index, slice):
-            return [self[i] for i in range(*index.indices(len(self)))]
-        job = self._jobs[index]
+            return list(map(self._merge, self._jobs[index]))
+        return self._merge(self._jobs[index])
+
+    def _merge(self, job: Json) -> dict[str, Json]:
         return deep_merge(self._defaults, job) if isinstance(job, dict) else {}

@@ -47,6 +47,7 @@ REPORTER_DEFAULTS: Mapping[str, Mapping[str, Json]] = MappingProxyType(
         "webhook": {"method": "POST", "contentType": "application/json", "headers": {}, "timeout": 10},
     }
 )
+_CANONICAL = json.JSONEncoder(sort_keys=True, separators=(",", ":"), ensure_ascii=True)
 _SECRETS = frozenset({("sentry", "dsn"), ("mail", "password"), ("webhook", "url")})
 _ALWAYS = tuple(key for key in JOB_KEYS.values() if key.in_id is InId.ALWAYS)
 _UNLESS_DEFAULT = tuple(key for key in JOB_KEYS.values() if key.in_id is InId.UNLESS_DEFAULT)
@@ -247,4 +248,4 @@ def _normalise_numbers(value: Json) -> Json:
 
 def dump_canonical(value: object) -> str:
     """Serialise ``value`` as JSON with sorted keys, no spaces and only ASCII."""
-    return json.dumps(value, sort_keys=True, separators=(",", ":"), ensure_ascii=True)
+    return _CANONICAL.encode(value)

@@ -193,8 +193,10 @@ def check_jobs(job_set: JobCollector, jobs: Sequence[Job], sections: Collection[
         groups.setdefault((id(job.options), *kind), []).append(job)
     for check in _CHECKS:
         if not any(section in sections for section in check.unless):
-            found = [job for group in groups.values() if check.applies(group[0]) for job in group]
             problem = _advise(tuple(check.key.split(".")), f"`{check.key}` has no effect {check.reason}", check.hint)
+            # Jobs that share their options have the same keys, so one job shows whether the key is written at all.
+            matching = (group for group in groups.values() if check.applies(group[0]))
+            found = [job for group in matching if _find_layer(job_set, group[0], problem.path) for job in group]
             _report(job_set, problem, found, jobs, in_defaults=check.in_defaults)
     _check_process_defaults(job_set, jobs)
     _check_reports(job_set, jobs, plugins)
