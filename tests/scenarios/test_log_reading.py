@@ -174,7 +174,8 @@ async def test_a_follower_reads_the_whole_log_and_a_shared_store_outlives_the_no
             await check_whole(b, run_id)
         else:
             page = await b.get("/page", run=run_id)
-            assert (page["lines"], page["detail"][:19], page["node"]) == ([], "a is not in contact", "a")
+            assert (page["lines"], page["node"]) == ([], "a")
+            assert page["detail"] == "a is not in contact, and may have the whole log"
             assert [run["failed"] for run in (await b.search("ERROR"))[1]] == [True]
 
 
@@ -256,7 +257,8 @@ async def test_the_archived_end_of_an_interrupted_run_does_not_pass_for_its_whol
             assert ("add a `logs` section" in page["hint"]) == (place is None)
         if place is not None:
             await fleet.start("a", wait=120)
-            assert (await b.walk(run=run_id))[0] == LONG
+            texts, page = await b.walk(run=run_id)
+            assert (texts, page["hint"][:18]) == (LONG, "the log has no end")
             assert (await b.search("ERROR"))[0] == [(run_id, 2500)]
 
 

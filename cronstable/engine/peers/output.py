@@ -216,22 +216,22 @@ class RunOutput:
             )
         if not is_sure:
             return log
+        if self._stores.section is not None and log.problem == f"{node} {_GONE}" and not is_known(near):
+            # Each node may have a log store of its own.
+            hint = log.hint or ("this is the part that the archive has" if log.total else None)
+            return replace(log, problem=f"{log.problem}, and may have the whole log", hint=hint)
         found, has_state = self._own.find_job(job), self._state.configured
         options = None if found is None else found.options
         hint = explain_lost_output(options, self._stores.section, has_state=has_state, is_absent=not is_known(log))
         if is_known(log):
-            return self._explain_part(log, near, node, hint)
+            return self._explain_part(log, node, hint)
         if log.problem is None:
             return replace(log, hint=f"{node} {_NOT_IN_MEMORY}, and {hint}")
         return replace(log, problem=f"{log.problem}, and {hint}")
 
-    def _explain_part(self, log: RunLog, near: RunLog, node: str, hint: str) -> RunLog:
+    def _explain_part(self, log: RunLog, node: str, hint: str) -> RunLog:
         """Say why a copy has only a part of the output. ``hint`` applies if no closer reason is known."""
         has_store, is_gone = self._stores.section is not None, log.problem == f"{node} {_GONE}"
-        if has_store and is_gone and not is_known(near):
-            # Each node may have a log store of its own.
-            problem = f"{log.problem}, and may have the whole log"
-            return replace(log, problem=problem, hint=log.hint or "this is the part that the archive has")
         if log.hint is not None:
             hint = log.hint if has_store else f"{log.hint}; {ADD_LOGS}"
         elif has_store and log.kept == log.total and not (log.saved or log.active):
@@ -261,7 +261,12 @@ class RunOutput:
         else:
             read = partial(self._read_remote, node, ask, first)
             log = RunLog(read, first.total, first.kept, first.saved, first.active, first.is_complete)
-        return pick(stored, log) if log.saved else join(stored, log)
+        if log.saved:
+            return pick(stored, log)
+        # The node's own store has every line up to its death, and no end.
+        lacks_end = self._stores.section is not None and log.kept == log.total and not (log.is_complete or log.active)
+        joined = join(stored, log)
+        return replace(joined, is_complete=False) if lacks_end else joined
 
     async def _load_all(self, node: str, ask: AskOutput, page: OutputPage) -> RunLog:
         """Fetch the copy of a node of version 2.3, which does not tell its size and has no log store."""
