@@ -15,7 +15,7 @@ import signal
 import sys
 import tempfile
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Literal, Protocol, TypeAlias
 
@@ -126,6 +126,7 @@ class PosixSpawner:
             argv, env, cwd = tuple(map(to_os_text, spec.argv)), spec.env, spec.cwd
             extra: tuple[int, ...] = ()
             if spec.identity is not None:
+                _give_pipes(pipes.values(), spec.identity)
                 plan = _write_plan(spec, spec.identity)
                 status = os.pipe()
                 cwd, extra = None, (plan, status[1])
@@ -161,6 +162,13 @@ class PosixSpawner:
         with open(os.devnull, "wb") as null:
             pid = start_process(argv, env=env, stdout=null.fileno(), stderr=null.fileno(), keep=(channel,))
         self._watch(pid, {}, None).release()
+
+
+def _give_pipes(pipes: Iterable[tuple[int, int]], user: ProcessUser) -> None:
+    """Make ``user`` the owner of the pipes, because only the owner can open them as /dev/stdout or /dev/stderr."""
+    for _, writing in pipes:
+        with contextlib.suppress(OSError):  # Without CAP_CHOWN, the job still has its descriptors.
+            os.fchown(writing, -1 if user.uid is None else user.uid, -1)
 
 
 def _make_helper_command(script: str, *descriptors: int) -> tuple[tuple[str, ...], dict[str, str]]:

@@ -42,6 +42,12 @@ async def test_a_job_runs_as_its_user_with_that_users_groups_and_home(run: Run) 
 
 
 @as_root
+async def test_another_user_can_open_its_captured_streams_by_name(run: Run) -> None:
+    record = await run("echo out >/dev/stdout; echo err >/dev/stderr", capture_stdout=True, user="nobody")
+    assert (record.stdout, record.stderr) == ("out\n", "err\n")
+
+
+@as_root
 async def test_numeric_user_is_accepted(run: Run) -> None:
     record = await run("id -u; id -g", capture_stdout=True, user=NOBODY.pw_uid, group=NOBODY.pw_gid)
     assert (record.stdout or "").split() == [str(NOBODY.pw_uid), str(NOBODY.pw_gid)]
