@@ -15,7 +15,7 @@ from cronstable.cron.exclusions import NamedCalendar
 from cronstable.model.admission import NO_RULES, JobRules
 from cronstable.model.clock import Seconds
 from cronstable.model.finding import Finding, KeyPath, Problem, Severity
-from cronstable.model.job import Job, Json
+from cronstable.model.job import SECRET_SOURCES, Job, Json
 from cronstable.model.printable import format_count
 from cronstable.model.redaction import find_secret_sources
 from cronstable.plugin.descriptors import ElectionBackend, Section, StateStoreBackend
@@ -86,7 +86,14 @@ class Config(Struct, frozen=True, dict=True):
     def secret_sources(self) -> list[Mapping[str, Json]]:
         """The secrets of the sections outside the jobs."""
         stores = [each.section for each in (self.cluster, self.state) if each is not None]
-        return list(find_secret_sources([self.sections, *stores]))
+        return list(find_secret_sources([self.sections, *stores, _list_tokens(self.sections.get("web"))]))
+
+
+def _list_tokens(web: Mapping[str, Json] | None) -> list[Json]:
+    """Return the sources of ``web.authTokens``. They stand beside a label and scopes, so their shape hides them."""
+    tokens = None if web is None else web.get("authTokens")
+    entries = [each for each in tokens if isinstance(each, Mapping)] if isinstance(tokens, list | tuple) else []
+    return [{key: each[key] for key in each.keys() & SECRET_SOURCES} for each in entries]
 
 
 class LoadResult(Struct):

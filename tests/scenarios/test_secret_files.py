@@ -47,6 +47,13 @@ def read(tmp_path):
     return read
 
 
+@pytest.mark.parametrize("source", ["fromFile: login", "value: sesame-sesame-sesame"])
+def test_a_token_with_a_label_is_among_the_secrets_that_are_masked(read, tmp_path, source):
+    web = f"web: {{listen: ['http://127.0.0.1:1'], authTokens: [{{label: ops, scopes: [control], {source}}}]}}\n"
+    expected = {"fromFile": str(tmp_path / "login")} if "File" in source else {"value": "sesame-sesame-sesame"}
+    assert read(web + JOB % "").config.secret_sources == [expected]
+
+
 def test_the_job_set_id_and_the_definition_have_no_value(read, tmp_path):
     text = JOB % "environment: [{key: A, fromFile: login}]"
     configs = [read(text).config, read(text, "other").config, read(JOB % "environment: [{key: A, value: x}]").config]
