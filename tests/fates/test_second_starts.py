@@ -72,6 +72,22 @@ def die_without_the_state_store(setup="single", away_from=29, killed=34, first_i
     return case
 
 
+@limits(
+    starts.start_was_not_stored_yet,
+    {"away_from": 31},
+    {"away_until": 33},
+    {"restarted": 20},
+    {"is_late": False},
+    {"setup": "both"},
+)
+def restart_beside_a_cut_off_leader(setup="no-claims", away_from=29, away_until=60, restarted=40, is_late=True):
+    case = Case(RARE, setup)
+    case.rerun(30, life=case.b, claimed=setup == "both")
+    case.fault("cut-off", away_from, away_until, "b")
+    case.run(30, start=50, life=restart(case, restarted, "a"), claimed=setup == "both", catch_up=is_late)
+    return case
+
+
 @limits(starts.both_stores_lack_the_start, {"away_from": 31}, {"lost": 29}, {"is_late": False}, {"setup": "log"})
 def lose_the_leader_and_the_log(setup="both", away_from=29, lost=35, is_late=True):
     case = Case(RARE, setup)
@@ -89,6 +105,18 @@ def restart_without_the_state_store(setup="single", away_from=19, away_until=35)
     case.fault("state-outage", away_from, away_until, "a")
     case.run(30, life=restart(case, 20, "a"), claimed=setup == "both")
     return case
+
+
+@pytest.mark.parametrize(
+    ("behind", "away_until", "excuse"), [(3600, 45, "early_start_was_unreadable"), (1, 45, None), (3600, 31.5, None)]
+)
+def test_a_slow_clock_repeats_only_what_it_has_not_reached_and_cannot_read(behind, away_until, excuse):
+    case = Case(RARE, "single")
+    case.rerun(30, claimed=False)
+    case.fault("state-outage", 31, away_until, "a")
+    case.fault("clock", 31, 38, "a", amount=-behind)
+    case.run(30, start=39, life=restart(case, 32, "a"), claimed=False)
+    assert list_excuses(case) == [excuse]
 
 
 @limits(starts.early_start_by_former_leader, {"setup": "both"}, {"second": "a"}, {"is_late": True}, {"ahead": 0})

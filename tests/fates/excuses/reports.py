@@ -162,6 +162,18 @@ def ended_on_both_sides(evidence, first, second):
     return life is not first.life and first.event == "onPermanentFailure" and has_newer and is_blind
 
 
+def killed_between_report_and_record(evidence, first, second):
+    """Promise 4 is "at least once". A newer run ended a retry, and the daemon was killed before it could store that.
+
+    One successor delivered the report that it had left, and another found the retry.
+    """
+    record = first.record
+    runs = (run for run in evidence.runs if (run.job.name, run.life.hostname) == (record.key.job, record.node))
+    newer = next((run for run in runs if run.start > record.finished_at), None)
+    is_killed = newer is not None and newer.life.killed and newer.life.end <= min(first.at, newer.start + WRITE_TIME)
+    return first.event == "onPermanentFailure" and first.life is not second.life and is_killed
+
+
 for_lost_run = any_of(died_with_the_only_copy, claim_fell_into_a_hole)
 for_lost_interruption = any_of(died_with_the_only_copy, claim_fell_into_a_hole, interrupted_job_was_removed)
 for_lost_report = any_of(report_had_nowhere_to_go, reporter_was_removed)
@@ -176,4 +188,5 @@ for_repeated_report = any_of(
     reporter_left_before_the_owner_returned,
     owner_never_heard_of_its_entry,
     ended_on_both_sides,
+    killed_between_report_and_record,
 )

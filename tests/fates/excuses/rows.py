@@ -81,7 +81,11 @@ def first_fate_was_forgotten(track, row, other):
 def skipped_after_unstored_start(track, row, other):
     """The next daemon cannot tell a downtime from a time in which its predecessor could not store its starts."""
     is_local = isinstance(other, Run) and not track.claimed and row.life is not other.life
-    return is_local and ended_without_state(track.evidence, other.life, other.start)
+    if not is_local:
+        return False
+    spells = list_spells_without_state(track.evidence, other.life)
+    is_cut_off = track.elected and row.reason == "downtime" and is_covered(other.start, row.made, spells)
+    return is_cut_off or ended_without_state(track.evidence, other.life, other.start)
 
 
 def uptime_was_never_stored(track, row):
@@ -105,7 +109,8 @@ def late_start_was_never_stored(track, row):
 
 def skipped_by_another_node(track, row, other):
     """Without claims, each node decides for itself. One that cannot run the job writes a row for its own skip."""
-    skips = (each for each in (row, other) if getattr(each, "reason", None) in ("no-quorum", "paused"))
+    reasons = ("no-quorum", "deadline-passed", "paused")
+    skips = (each for each in (row, other) if getattr(each, "reason", None) in reasons)
     is_follower = any(not each.life.led(each.made - 1, each.made + 1) for each in skips)
     is_follower |= row.reason == "due-before-term" and not row.life.led(row.at - 1, row.at + 1)
     return track.is_best_effort and row.life is not other.life and is_follower

@@ -44,6 +44,14 @@ def start_was_never_stored(evidence, first, second):
     return is_local and is_repeat and ended_without_state(evidence, first.life, first.start)
 
 
+def start_was_not_stored_yet(evidence, first, second):
+    """Likewise, if the first daemon lives, but was cut off from the store until a new daemon led and caught up."""
+    is_best_effort = evidence.is_elected(first.job) and not evidence.is_claimed(first.job)
+    is_repeat = second.catch_up and not first.catch_up and first.start < second.life.start
+    is_cut_off = is_covered(first.start, second.start, list_spells_without_state(evidence, first.life))
+    return is_best_effort and is_repeat and is_cut_off
+
+
 def both_stores_lack_the_start(evidence, first, second):
     """The log was lost, and the leader before it could store the start. Both stores look as if it had died earlier."""
     is_lost = first.claimed and bool(evidence.find_episodes({"new-store"}, first.start, second.start))
@@ -52,9 +60,15 @@ def both_stores_lack_the_start(evidence, first, second):
 
 
 def early_start_was_unreadable(evidence, first, second):
-    """Only the state store knows that a fast clock has started an occurrence. The next daemon could not read it."""
-    is_early = not evidence.is_claimed(first.job) and first.life is not second.life and first.start < first.at
-    return is_early and is_covered(second.life.start, second.start, list_spells_without_state(evidence, second.life))
+    """Only the state store knows that an occurrence has started. The next daemon could not read it.
+
+    By that daemon's clock, the occurrence was still to come: the first clock was fast, or the second was slow.
+    """
+    life = second.life
+    error = sum(each.amount for each in evidence.find_episodes({"clock"}, life.start, life.start, life.node))
+    is_ahead = first.start < first.at or (not second.catch_up and life.start + error < first.at <= life.start)
+    is_early = not evidence.is_claimed(first.job) and first.life is not life and is_ahead
+    return is_early and is_covered(life.start, second.start, list_spells_without_state(evidence, life))
 
 
 def early_start_by_former_leader(evidence, first, second):
@@ -77,6 +91,7 @@ for_second_start = any_of(
     rollback_forgot_the_claim,
     early_start_on_lost_log,
     start_was_never_stored,
+    start_was_not_stored_yet,
     both_stores_lack_the_start,
     early_start_was_unreadable,
     early_start_by_former_leader,
