@@ -133,6 +133,8 @@ def _run_options(options: argparse.Namespace) -> int:
     if hasattr(signal, "SIGHUP"):
         # Ignore reload requests until the daemon installs its handler. The configuration is read next anyway.
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    # The daemon collects once, when it has loaded. An earlier collection would only delay its start.
+    gc.set_threshold(1_000_000)
     from cronstable.cli.serve import DaemonOptions, serve
 
     return serve(DaemonOptions(path, options.log_level.upper(), options.format, log_format, grace))

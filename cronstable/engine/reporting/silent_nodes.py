@@ -15,7 +15,7 @@ from msgspec import Struct, to_builtins
 from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.reporting.reports import Reports
-from cronstable.engine.reporting.rules.outages import CHECK_INTERVAL, Outage
+from cronstable.engine.reporting.rules.outages import CHECK_INTERVAL, UNUSED_INTERVAL, Outage
 from cronstable.engine.state.client import StateClient, Stored, Unavailable
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.cluster_runs import Member
@@ -74,10 +74,13 @@ class SilentNodes:
     async def run(self) -> None:
         """Check until cancelled."""
         while True:
-            await self._clock.sleep(time_until_next_tick(CHECK_INTERVAL, self._clock.now()))
-            is_wanted = self._reports.is_selected("node_silence") or self._reports.is_selected("node_recovery")
-            if is_wanted and self._can_judge():
+            interval = CHECK_INTERVAL if self._is_wanted() else UNUSED_INTERVAL
+            await self._clock.sleep(time_until_next_tick(interval, self._clock.now()))
+            if self._is_wanted() and self._can_judge():
                 await self._check()
+
+    def _is_wanted(self) -> bool:
+        return self._reports.is_selected("node_silence") or self._reports.is_selected("node_recovery")
 
     def _can_judge(self) -> bool:
         """Return False while the silence of the others may be this node's own fault."""

@@ -6,7 +6,7 @@ from attrs import define
 
 from cronstable.config.current import Current
 from cronstable.engine.reporting.reports import Reports
-from cronstable.engine.reporting.rules.outages import CHECK_INTERVAL, Outage
+from cronstable.engine.reporting.rules.outages import CHECK_INTERVAL, UNUSED_INTERVAL, Outage
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.node_records import Manifests
 from cronstable.model.clock import Clock, time_until_next_tick
@@ -27,7 +27,8 @@ class StoreEvents:
         """Check until cancelled."""
         outage = Outage()
         while True:
-            await self._clock.sleep(time_until_next_tick(CHECK_INTERVAL, self._clock.now()))
+            interval = CHECK_INTERVAL if self._current.config.state or outage.is_open else UNUSED_INTERVAL
+            await self._clock.sleep(time_until_next_tick(interval, self._clock.now()))
             status, now = self._state.status(), self._clock.now()
             error = None if status is None else status.error or status.write_error
             if outage.check(now.boot, is_failing=error is not None):
