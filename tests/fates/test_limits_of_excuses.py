@@ -197,7 +197,7 @@ def test_a_wrong_clock_hides_a_time_only_from_a_node_that_is_new(hostname, start
     case = Case(RARE, "both-renamed")
     restart(case, 20, hostname)
     case.fault("clock", start, end, "a", amount=3600)
-    track = SimpleNamespace(evidence=case.evidence, node="a")
+    track = SimpleNamespace(evidence=case.evidence, node="a", lives=case.evidence.lives[-1:])
     assert new_name_began_under_wrong_clock(track, DUE + 30) is expected
 
 

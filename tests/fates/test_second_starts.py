@@ -127,6 +127,17 @@ def hand_over_after_an_early_start(setup="no-claims", second="b", is_late=False,
     return case
 
 
+@pytest.mark.parametrize(
+    ("policy", "slow", "excuse"),
+    [("PreferLeader", "b", "early_start_by_former_leader"), ("PreferLeader", "a", None), ("Leader", "b", None)],
+)
+def test_a_corrected_clock_repeats_only_a_prefer_leader_job(policy, slow, excuse):
+    case = Case(replace(TICK, policy=policy), "no-claims")
+    case.fault("clock", 40, 53, slow, amount=-7)
+    case.run(50, start=54, life=case.b)
+    assert list_excuses(case) == [excuse]
+
+
 @limits(starts.early_start_had_its_own_retry, {"is_repeated": False}, {"retries": (38, 46)})
 def retry_an_early_start_and_its_repeat(is_repeated=True, retries=(38,)):
     case = Case(RETRIED, "no-claims")

@@ -161,8 +161,17 @@ def no_store_heard_of_the_job(track, at):
 
 
 def killed_between_skip_and_row(track, at):
-    """Rows outlive a node only with a state store. The log took the skip, and its leader died before the answer."""
-    last = (each for each in track.evidence.appends if each.life.killed and each.life.end - each.at < 0.01)
+    """Rows outlive a node only with a state store. The log took the skip, and its leader died before the answer.
+
+    The same holds if it was cut off before the answer, until its term was over.
+    """
+
+    def is_unanswered(append):
+        life, when = append.life, append.at
+        is_cut_off = is_covered(when, when + TTL - 1, list_spells(track.evidence, life, NO_LOG))
+        return (life.killed and life.end - when < 0.01) or (is_cut_off and not life.led(when, when + TTL))
+
+    last = filter(is_unanswered, track.evidence.appends)
     is_skipped = track.may_be_paused(at) or track.job.forbid or track.job.gated
     was_logged = any(not each.refused and at <= each.at <= at + WINDOW for each in last)
     return track.claimed and not track.evidence.has_shared_state and is_skipped and was_logged

@@ -72,9 +72,14 @@ def early_start_was_unreadable(evidence, first, second):
 
 
 def early_start_by_former_leader(evidence, first, second):
-    """Without claims, a leader does not ask what its predecessor started. Their clocks differed."""
+    """Without claims, a leader does not ask what its predecessor started. Their clocks differed.
+
+    A ``PreferLeader`` job runs when in doubt, so it is also repeated if a slow clock is corrected after the takeover.
+    """
     is_best_effort = evidence.is_elected(first.job) and not evidence.is_claimed(first.job)
-    is_on_time = not (second.catch_up or second.attempt) and first.clock_error > second.clock_error
+    clocks = evidence.find_episodes({"clock"}, first.start, first.start, second.life.node)
+    was_slow = second.job.policy == "PreferLeader" and any(each.amount < 0 for each in clocks)
+    is_on_time = not (second.catch_up or second.attempt) and (first.clock_error > second.clock_error or was_slow)
     return is_best_effort and is_on_time and first.life.node != second.life.node
 
 
