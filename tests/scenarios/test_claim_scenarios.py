@@ -317,7 +317,8 @@ def test_every_documented_rule_has_a_scenario_or_a_test() -> None:
     documented = set(re.findall(r"^### `([a-z-]+)`", pages, re.MULTILINE))
     scenarios = [*SCENARIOS, *tests.glob("scenarios/lease/*.*.txt")]
     with_scenario = {path.name.partition(".")[0] for path in scenarios}
-    sources = "".join(path.read_text() for path in tests.glob("unit/engine/claims/**/test_*.py"))
+    units = [*tests.glob("unit/engine/claims/**/test_*.py"), *tests.glob("unit/election/**/test_*.py")]
+    sources = "".join(path.read_text() for path in units)
     with_test = {rule for rule in documented if f"def test_{rule.replace('-', '_')}_rule_" in sources}
     assert with_scenario | with_test == documented
     assert {"single-writer", "takeover"} <= with_scenario

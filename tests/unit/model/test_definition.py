@@ -29,6 +29,7 @@ def test_every_option_has_its_key() -> None:
         "overridden",
         "rule_keys",
         "secret_files",
+        "is_stdout_implied",
     }
     assert fields - KEY_OF_FIELD.keys() == {
         "fails_when",
@@ -38,6 +39,7 @@ def test_every_option_has_its_key() -> None:
         "from_crontab",
         "overridden",
         "secret_files",
+        "is_stdout_implied",
     }
 
 

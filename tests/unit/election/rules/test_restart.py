@@ -38,7 +38,7 @@ CASES = {
 
 
 @pytest.mark.parametrize(("fields", "answers", "takes_over"), CASES.values(), ids=CASES)
-def test_only_a_write_of_the_dead_process_is_replaced_at_once(fields, answers, takes_over):
+def test_restart_rule_replaces_only_a_write_of_the_dead_process(fields, answers, takes_over):
     state = LeaseState(ME, TIMING, **{"dead_writes": frozenset({"dead.1", "dead.2"}), **fields})
     state, commands = step(state, DriverIdle("new.0", "token"), Instant(0, 0))
     for second, answer in enumerate(answers):
