@@ -84,7 +84,8 @@ def skipped_after_unstored_start(track, row, other):
     if not is_local:
         return False
     spells = list_spells_without_state(track.evidence, other.life)
-    is_cut_off = track.elected and row.reason == "downtime" and is_covered(other.start, row.made, spells)
+    is_downtime = track.elected and row.reason == "downtime" and other.start < row.life.start
+    is_cut_off = is_downtime and is_covered(other.start, row.made, spells)
     return is_cut_off or ended_without_state(track.evidence, other.life, other.start)
 
 
