@@ -51,7 +51,8 @@ def port(tmp_path_factory: pytest.TempPathFactory, free_ports: Callable[[int], l
         f"cluster: {{backend: filesystem, nodeName: node-a, filesystem: {{path: {directory}/shared, ttl: 5}}}}\n"
         f"web: {{listen: ['http://127.0.0.1:{number}']}}\n"
         "jobs:\n"
-        "  - {name: refresh-cache, command: 'true', schedule: '* * * * * * *', clusterPolicy: PreferLeader}\n"
+        "  - {name: refresh-cache, command: echo done >&2, schedule: '* * * * * * *', clusterPolicy: PreferLeader,\n"
+        "     failsWhen: {producesStderr: false}}\n"
         "  - {name: charge-cards, command: 'true', schedule: '@yearly'}\n",
         encoding="utf-8",
     )
@@ -88,6 +89,11 @@ def keys(value: Any) -> Any:
 # /fleet needs several nodes and is covered by tests/live/test_gossip.py.
 @pytest.mark.parametrize(("path", "text"), [pytest.param(p, t, id=p) for p, t in ANSWERS if p != "/fleet"])
 def test_a_documented_answer_has_the_keys_of_a_real_one(port: int, path: str, text: str) -> None:
+    if "/logs/" in path:
+        # The newest run may have just begun, and have no output yet.
+        runs = json.loads(get(port, "/jobs/refresh-cache/runs")[1])["runs"]
+        run_id = max((run["started_at"], run["run_id"]) for run in runs if run["outcome"] == "success")[1]
+        path += f"?run={run_id}" + ("&text=done" if path.endswith("/search") else "")
     status, body = get(port, path.replace("{name}", "refresh-cache"))
     assert status == 200
     real, documented = json.loads(body), json.loads(text)
@@ -95,8 +101,8 @@ def test_a_documented_answer_has_the_keys_of_a_real_one(port: int, path: str, te
     assert keys(real) == keys(documented)
 
 
-def test_eight_answers_are_documented_in_full() -> None:
-    of_a_job = ["/jobs/{name}", "/jobs/{name}/runs", "/jobs/{name}/decisions"]
+def test_ten_answers_are_documented_in_full() -> None:
+    of_a_job = [f"/jobs/{{name}}{end}" for end in ("", "/runs", "/decisions", "/logs/page", "/logs/search")]
     assert [path for path, _ in ANSWERS] == [*of_a_job, "/activity", "/cluster", "/fleet", "/node", "/summary"]
 
 
