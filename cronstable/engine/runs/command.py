@@ -145,11 +145,12 @@ class CommandRunner(GroupRunner):
         self._piped = ["stdout"] if spec.capture_stdout else []
         if spec.capture_stderr:
             self._piped.append("stderr")
+        has_secrets = bool(self._job.options.secret_params)
         for stream in self._tools.streams:
-            if stream.name not in self._piped and (self._job.options.secret_params or not stream.may_inherit()):
+            if stream.name not in self._piped and (has_secrets or not stream.may_inherit()):
                 self._piped.append(stream.name)
                 self._relayed[stream.name] = stream
-                if self._job.options.secret_params:
+                if has_secrets:
                     self._masked[stream.name] = MaskedRelay(self._tools.secrets.open(self._request))
                 spec = replace(spec, capture_stdout="stdout" in self._piped, capture_stderr="stderr" in self._piped)
         return spec

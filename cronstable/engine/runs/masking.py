@@ -58,16 +58,21 @@ class Secrets:
         files = {(path, False) for source in sources if isinstance(path := source.get("fromFile"), str)}
         files |= {(path, False) for _, path in options.secret_files}
         files |= set() if options.env_file is None else {(options.env_file, True)}
-        values = [*self._inherited, *_select_secrets(options.environment)]
-        values += (str(each.get("value") or self._environ.get(str(each.get("fromEnvVar")), "")) for each in sources)
-        values += list_given_secrets(request)
-        if request.job.runner is not None:
-            values += _select_secrets(_find_runner_variables(options.raw.get(request.job.runner)))
         params = [request.variables.get(name, "") for name in options.secret_params]
+        values = partial(self._list_values, request, sources)
         mask = RunMask(values, params, {file: self._share_read(file) for file in files}, self._clock)
         if files and (options.capture_stdout or options.capture_stderr or params):
             self._start(partial(mask.refresh, math.inf))
         return mask
+
+    def _list_values(self, request: RunRequest, sources: Iterable[Mapping[str, Json]]) -> list[str]:
+        """Return the secrets of a run that are in no file."""
+        options = request.job.options
+        values = [*self._inherited, *_select_secrets(options.environment), *list_given_secrets(request)]
+        values += (str(each.get("value") or self._environ.get(str(each.get("fromEnvVar")), "")) for each in sources)
+        if request.job.runner is not None:
+            values += _select_secrets(_find_runner_variables(options.raw.get(request.job.runner)))
+        return values
 
     def _share_read(self, file: _File) -> _Read:
         if file not in self._reads:
@@ -81,16 +86,29 @@ class Secrets:
 
 
 class RunMask:
-    """The secrets of one run: ``known`` masks all of them, and ``params`` only the secret parameters."""
+    """The secrets of one run. ``apply`` masks all of them, and ``params`` only the secret parameters.
 
-    def __init__(self, values: list[str], params: list[str], files: dict[_File, _Read], clock: Clock) -> None:
-        self.known, self.params = Mask([*values, *params]), Mask(params)
+    ``list_values`` is called for the first text, because many runs write nothing.
+    """
+
+    def __init__(
+        self, list_values: Callable[[], list[str]], params: list[str], files: dict[_File, _Read], clock: Clock
+    ) -> None:
+        self._known, self.params = Mask(params), Mask(params)
+        self._list_values: Callable[[], list[str]] | None = list_values
         self._files = files
         self._clock = clock
         self._read_at: float | None = None
         self._reading = anyio.Lock(fast_acquire=True) if files else None
         self.unreadable = ""
         """The path of a file that could not be read even once, so that the mask may lack its secrets."""
+
+    def apply(self, text: str) -> str:
+        """Return the text without secrets."""
+        if text and self._list_values is not None:
+            self._known.add(self._list_values())
+            self._list_values = None
+        return text and self._known.apply(text)
 
     async def refresh(self, max_age: Seconds = READ_INTERVAL) -> None:
         """Add the present content of the files, unless it is fresh. A file that fails is not read again."""
@@ -106,7 +124,7 @@ class RunMask:
 
     async def _add(self, file: _File) -> None:
         if (found := await self._files[file].get()) is not None:
-            self.known.add(found)
+            self._known.add(found)
             return
         del self._files[file]
         if self._read_at is None:
@@ -142,7 +160,7 @@ class MaskedRelay:
     def _take(self, size: int) -> bytes:
         text = self._held[:size].decode("utf-8", "surrogateescape")
         del self._held[:size]
-        return self._mask.known.apply(text).encode("utf-8", "surrogateescape")
+        return self._mask.apply(text).encode("utf-8", "surrogateescape")
 
 
 def list_given_secrets(request: RunRequest) -> list[str]:

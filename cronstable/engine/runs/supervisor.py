@@ -63,7 +63,7 @@ class RunSupervisor:
         capture = partial(
             StreamCapture, options.save_limit, options.max_line_length, marks_overlong=self._sink.is_stored
         )
-        self._captures = {stream: capture(self._mask.known.apply) for stream in streams}
+        self._captures = {stream: capture(self._mask.apply) for stream in streams}
         self._unmasked = {stream: capture(self._mask.params.apply) for stream in streams if needs_raw_output(options)}
         self._lines = 0
         self._kill_at: float | None = None
@@ -81,7 +81,7 @@ class RunSupervisor:
         self._finish_output()
         if self._lines or (end is not None and end.failure):
             await self._mask.refresh(0)
-        if end is not None and end.failure and (failure := self._mask.known.apply(end.failure)) != end.failure:
+        if end is not None and end.failure and (failure := self._mask.apply(end.failure)) != end.failure:
             return replace(end, failure=failure)
         return end
 
@@ -110,7 +110,7 @@ class RunSupervisor:
         """Return the run's record with its output. Call this once. ``ended`` defaults to now."""
         ended = ended or self._clock.now()
         # The last read may have found a secret that is newer than the lines.
-        texts = {stream: self._mask.known.apply(capture.text()) for stream, capture in self._captures.items()}
+        texts = {stream: self._mask.apply(capture.text()) for stream, capture in self._captures.items()}
         texts = {stream: text and WITHHELD for stream, text in texts.items()} if self._mask.unreadable else texts
         raw = tuple((name, text) for name, capture in self._unmasked.items() if (text := capture.text()) != texts[name])
         # Free the lines now. The traceback of a cancelled timer keeps this object until the next garbage collection.

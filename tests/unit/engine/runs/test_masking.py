@@ -30,7 +30,7 @@ def open_mask(job, **variables):
 )
 def test_the_variables_in_a_runners_section_are_masked_by_their_names(section):
     job = replace(make_job(raw={"engine": section}), runner="engine")
-    assert open_mask(job).known.apply("abcdef 1000 None") == "[redacted] 1000 None"
+    assert open_mask(job).apply("abcdef 1000 None") == "[redacted] 1000 None"
 
 
 @pytest.mark.anyio
