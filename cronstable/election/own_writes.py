@@ -27,7 +27,7 @@ REMOVE_TIMEOUT: Final[Seconds] = 0.5
 
 @runtime_checkable
 class HasNodeLocks(Protocol):
-    """The host of a daemon. Other hosts, such as those of the test kit, have no node locks."""
+    """A host that can make node locks. A daemon's host can, and those of the test kit cannot."""
 
     def make_node_lock(self, name: str) -> NodeLock | None:
         """Return the lock with this file name, or None if there are none. Do no I/O."""

@@ -107,9 +107,9 @@ class NearCopies:
         return RunLog(read, total, total, is_complete=log.is_complete, started_at=log.started_at)
 
     async def open_own(self, job: str, run_id: str, after: int, patience: Seconds, *, saved: bool | None) -> RunLog:
-        """Return the best copy of a run of this node, for a reader who needs the lines after ``after``.
+        """Return the most complete copy of the output of a run on this node, from line ``after`` + 1 on.
 
-        Wait up to ``patience`` for the store to get the lines that have left the live log.
+        Some lines may have left the live log before the log store has them. Wait up to ``patience`` for those.
         """
         if saved:
             return self._open_record(job, run_id)

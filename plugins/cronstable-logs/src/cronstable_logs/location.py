@@ -28,7 +28,7 @@ class Part(Struct):
 
 
 class Entry(Struct, frozen=True):
-    """Files of one run that are removed together. ``changed_at`` is by the location's clock."""
+    """Files of one run that are removed together. ``changed_at`` comes from the clock of the file server or bucket."""
 
     name: LogName
     paths: Sequence[str]

@@ -99,7 +99,7 @@ class Spool:
 
 
 def _try_lock(folder: str) -> int | None:
-    """Return a descriptor that locks a folder, or None if another daemon has locked it."""
+    """Lock a folder and return the descriptor that holds the lock. Return None if another daemon holds it."""
     descriptor = os.open(f"{folder}.lock", os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -76,7 +76,7 @@ class Writer:
             self._count(self.chunks.popleft(), -1)
 
     def drop(self, size: int) -> None:
-        """Drop the oldest lines until ``size`` bytes are left. The end of a log matters most."""
+        """Drop the oldest unsaved lines until at most ``size`` bytes are left."""
         if self.size > size:
             first = last = self.chunks[0].first
             while self.size > size:
@@ -159,7 +159,7 @@ class Writers:
                 await self._progress.wait_for_next()
 
     async def flush(self, is_wanted: Callable[[LogName], bool], timeout: Seconds = PATIENCE) -> None:
-        """Wait briefly until what some runs have written so far is saved."""
+        """Wait up to ``timeout`` until the buffered lines are saved, for the logs that ``is_wanted`` selects."""
         busy = {*self._due, *(write.writer for write in self._saving)}
         goals = {each: each.chunks[-1].last if each.chunks else 0 for each in busy if is_wanted(each.name)}
 
