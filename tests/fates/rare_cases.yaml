@@ -782,3 +782,14 @@ a slow clock is corrected just after its node has taken over without claims:
   faults:
     - {kind: clock, at: 10.0, length: 13.0, target: follower, amount: -3600}
     - {kind: stop, at: 20.0, length: 5.0}
+
+a launched retry dies with its leader, and the log stays full until the next occurrence fails:
+  setup: both
+  seed: 406
+  machines: ab
+  jobs:
+    - {name: plot, period: 300, offset: 38}
+    - {name: outlast, period: 10, offset: 1, fails: always, retries: 3, delay: 4.0}
+  faults:
+    - {kind: no-room, at: 37.33, length: 31.6}
+    - {kind: kill, at: 39.86, length: 14}

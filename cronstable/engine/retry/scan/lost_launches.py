@@ -8,6 +8,7 @@ from typing import Final
 import anyio
 from attrs import define
 from msgspec import Struct
+from msgspec.structs import replace
 
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.journal.active import ActiveRuns
@@ -34,11 +35,11 @@ LAUNCH_GRACE: Final[Seconds] = 10.0
 
 
 class _Launch(Struct, frozen=True):
-    """A retry whose last record says "launched". The scan first saw that at ``since``, on the event loop's clock."""
+    """A retry whose last record says "launched". ``since``: when its grace began, on the event loop's clock."""
 
     planned: PlannedAttempt
     record: Settled
-    since: float
+    since: float | None = None
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -57,7 +58,7 @@ class LostLaunches:
     _active: ActiveRuns
 
     def __attrs_post_init__(self) -> None:
-        self._in_grace: dict[str, _Launch] = {}
+        self._undecided: dict[str, _Launch] = {}
 
     async def check_own(self, name: str, records: Sequence[RetryRecord]) -> Seconds | None:
         """Check the last launch among this node's ``records``, after its restart."""
@@ -65,7 +66,7 @@ class LostLaunches:
         if job is None or launch is None:
             return None
         if (runs := await self._history.read_latest(name)) is None:
-            return RETRY_DELAY
+            return self._postpone(name, launch)
         if self._may_have_run(name, launch.planned, runs):
             return None
         if self._was_inherited(launch.planned, records):
@@ -79,7 +80,7 @@ class LostLaunches:
         if job is None or launch is None or not self._is_always_claimed(job):
             return None
         if self._claims.open_log is None or (runs := await self._history.read_latest(name)) is None:
-            return RETRY_DELAY
+            return self._postpone(name, launch)
         if self._may_have_run(name, launch.planned, runs) or not self._earlier_starts.is_unclaimed(
             name, launch.planned
         ):
@@ -88,12 +89,12 @@ class LostLaunches:
 
     def _find_launch(self, name: str, records: Sequence[RetryRecord]) -> _Launch | None:
         """Return the launch to check, or None if there is none by another daemon."""
-        # A newer sequence may launch a retry during the grace, so the launch that was found first is kept.
-        launch = self._in_grace.pop(name, None)
+        # A newer sequence may plan a retry before the decision, so the launch that was found first is kept.
+        launch = self._undecided.pop(name, None)
         if launch is None or find_latest(records, launch.planned.first_run_id) != launch.record:
             if (last := find_last_launch(records)) is None:
                 return None
-            launch = _Launch(*last, since=anyio.current_time())
+            launch = _Launch(*last)
         return None if launch.planned.failed is None or self._found.is_known(name, launch.planned) else launch
 
     def _was_inherited(self, planned: PlannedAttempt, records: Sequence[RetryRecord]) -> bool:
@@ -111,9 +112,15 @@ class LostLaunches:
         is_active = any(key.scheduled_at == planned.scheduled_at and key.attempt >= planned.attempt for key in keys)
         return is_active or not has_no_row(planned, self._found.collect_facts(name, runs).runs)
 
+    def _postpone(self, name: str, launch: _Launch) -> Seconds:
+        """Keep a launch while a store cannot tell what became of it. Its grace begins again after that."""
+        self._undecided[name] = replace(launch, since=None)
+        return RETRY_DELAY
+
     def _end_after_grace(self, job: Job, launch: _Launch, runs: Sequence[RunRecord], now: float) -> Seconds | None:
-        if now < launch.since + LAUNCH_GRACE:
-            self._in_grace[job.name] = launch
-            return launch.since + LAUNCH_GRACE - now
+        since = now if launch.since is None else launch.since
+        if now < since + LAUNCH_GRACE:
+            self._undecided[job.name] = replace(launch, since=since)
+            return since + LAUNCH_GRACE - now
         self._found.end_lost_launch(job, launch.planned, runs)
         return None
