@@ -793,3 +793,16 @@ a launched retry dies with its leader, and the log stays full until the next occ
   faults:
     - {kind: no-room, at: 37.33, length: 31.6}
     - {kind: kill, at: 39.86, length: 14}
+
+a retry ends while a dead node holds its lock, and its daemon stops:
+  setup: both-renamed
+  seed: 429
+  machines: ab
+  jobs:
+    - {name: outlast, period: 6, offset: 1, fails: always, retries: 3, delay: 4.0}
+  faults:
+    - {kind: kill, at: 14.6, length: 1}
+    - {kind: all-down, at: 13.95, length: 13.27, cue: failing}
+    - {kind: all-down, at: 22.45, length: 1.02, cue: failed, variant: true}
+    - {kind: all-down, at: 38.15, length: 8.18, cue: failing, variant: true}
+    - {kind: all-down, at: 69.01, length: 0.97, cue: failed}

@@ -70,7 +70,7 @@ class RetryClosing:
                 report()
             self._retry_outbox.remove(retry.pending)
         if self._retry_log.state.configured and (retry.write is not PendingWrite.UNSENT or is_logged):
-            self._background.start(partial(self._write_end, retry, record, None))
+            self._background.start(partial(self._write_end, retry, record, None, is_exclusive=is_exclusive))
 
     def _is_exclusive(self, retry: SavedRetry, *, is_owner: bool) -> bool:
         """Return True if no other node can have taken the retry over or ended it."""
@@ -86,13 +86,19 @@ class RetryClosing:
 
     async def _close_and_report(self, retry: SavedRetry, record: Settled, report: ReportFailure) -> None:
         try:
-            await self._write_end(retry, record, report)
+            await self._write_end(retry, record, report, is_exclusive=False)
         finally:
             self._undecided_reports -= 1
         self._retry_outbox.remove(retry.pending)
 
-    async def _write_end(self, retry: SavedRetry, record: Settled, report: ReportFailure | None) -> None:
-        """Write ``record`` after a check of the store. Do without the check if it is needless or impossible."""
+    async def _write_end(
+        self, retry: SavedRetry, record: Settled, report: ReportFailure | None, *, is_exclusive: bool
+    ) -> None:
+        """Write ``record`` after a check of the store. Do without the check if it is needless or impossible.
+
+        An exclusive retry does not wait for the lock, whose holder may be dead. Until the store has the record, the
+        next daemon would report the failure again.
+        """
         name = retry.job.name
         for _ in range(LOCK_TRIES):
             async with self._retry_log.get_lock(name):
@@ -101,7 +107,7 @@ class RetryClosing:
                 result = await self.close_if_open(name, retry.planned, record, report, launches=retry.launches)
             if result.is_final:
                 return
-            if result is ChangeResult.UNKNOWN:
+            if result is ChangeResult.UNKNOWN or is_exclusive:
                 break
             await self._clock.sleep(LOCK_RETRY_DELAY)
         self.close_unchecked(name, retry.planned, record, report)
