@@ -83,13 +83,16 @@ def test_a_stop_gives_a_retry_up_only_while_the_state_store_is_away(is_away, exc
     assert case.find(5) == {f"retry-dropped{excuse}"}
 
 
-@pytest.mark.parametrize(("setup", "excuse"), [("local-stores", ": lost_log_forgot_the_absence"), ("both", "")])
-def test_a_lost_log_forgets_that_a_job_was_off_only_without_a_shared_store(setup, excuse):
+@pytest.mark.parametrize(
+    ("setup", "lost", "excuse"),
+    [("local-stores", 39, ": lost_log_forgot_the_absence"), ("local-stores", 15, ""), ("both", 39, "")],
+)
+def test_a_lost_log_forgets_that_a_job_was_off_only_without_a_shared_store(setup, lost, excuse):
     case = Case(setup=setup)
     for life in case.evidence.lives:
         life.configs += [(DUE + 23, {}), (DUE + 37, {"tick": case.job})]
     case.drop(20, 40)
-    case.fault("new-store", 39, 39)
+    case.fault("new-store", lost, lost)
     case.skip(20, "fate-unknown", 40, 11, made=45)
     assert case.find(1) == {f"two-fates{excuse}"}
 

@@ -300,10 +300,13 @@ def absence_was_never_stored(track, at):
 
 
 def lost_log_forgot_the_absence(track, at):
-    """Without a shared store, only the log knows that a job was off. The row of the next log calls that unknown."""
+    """Without a shared store, only the log knows that a job was off. The row of the next log calls that unknown.
+
+    That includes the time until the next log takes its first write.
+    """
     evidence, rows = track.evidence, track.get_skips(at)
     is_unknown = bool(rows) and not track.was_attempted(at) and all(row.reason == "fate-unknown" for row in rows)
-    is_lost = is_unknown and bool(evidence.find_episodes({"new-store"}, at, rows[0].made))
+    is_lost = is_unknown and bool(evidence.find_new_logs(at - TTL, rows[0].made))
     return track.claimed and not evidence.has_shared_state and is_lost
 
 
