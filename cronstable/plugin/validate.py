@@ -83,12 +83,14 @@ def is_first_party(descriptor: Descriptor) -> bool:
 
 
 def validate_schemas(descriptor: Descriptor) -> None:
-    """Check that a descriptor's schemas are valid, self-contained and matched by their examples."""
+    """Check that a descriptor's schemas are valid, closed, self-contained and matched by their examples."""
     # Imported late, because a command that only asks a node needs no schema.
     from jsonschema import Draft202012Validator
     from jsonschema.exceptions import SchemaError
 
     for where, schema in list_schemas(descriptor):
+        _check_closed(where, schema)
+        _check_self_contained(where, schema)
         try:
             Draft202012Validator.check_schema(schema)
         except SchemaError as error:
@@ -200,8 +202,6 @@ def _check_section(schema: object) -> None:
         raise PluginError("its schema has no $id; give it a unique URI")
     if not schema.get("examples"):
         raise PluginError("its schema has no examples; give at least one valid section")
-    _check_closed("its schema", schema)
-    _check_self_contained("its schema", schema)
 
 
 def _check_fragment(fragment: ConfigFragment) -> None:
@@ -215,8 +215,6 @@ def _check_fragment(fragment: ConfigFragment) -> None:
             raise PluginError(f"{where} is a {type(schema).__name__}; it must be a mapping")
         if not (schema.get("examples") or _is_enumerated(schema)):
             raise PluginError(f"{where} has no examples; give at least one valid value")
-        _check_closed(where, schema)
-        _check_self_contained(where, schema)
     for path in fragment.not_in_defaults:
         if path not in fragment.schemas:
             raise PluginError(f"not_in_defaults names {path}, of which the fragment has no schema")

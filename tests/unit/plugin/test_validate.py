@@ -45,6 +45,11 @@ def fragment(path: str = "jobs[].team", **schema: object) -> ConfigFragment:
     return ConfigFragment(id="https://example.org/team", schemas={path: schema})
 
 
+def check_fully(descriptor):
+    check(descriptor)
+    validate_schemas(descriptor)
+
+
 @pytest.mark.parametrize(
     "descriptor",
     [
@@ -69,8 +74,7 @@ def fragment(path: str = "jobs[].team", **schema: object) -> ConfigFragment:
     ],
 )  # fmt: skip
 def test_a_sound_descriptor_passes(descriptor: Descriptor) -> None:
-    check(descriptor)
-    validate_schemas(descriptor)
+    check_fully(descriptor)
 
 
 @pytest.mark.parametrize(
@@ -122,7 +126,7 @@ def test_a_sound_descriptor_passes(descriptor: Descriptor) -> None:
 )
 def test_the_structure_of_a_descriptor_is_checked(descriptor: Descriptor, said: str) -> None:
     with pytest.raises(PluginError) as raised:
-        check(descriptor)
+        check_fully(descriptor)
     assert said in str(raised.value)
 
 
