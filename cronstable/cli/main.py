@@ -128,13 +128,13 @@ def _run_options(options: argparse.Namespace) -> int:
             _build_parser().print_usage(sys.stderr)
             return FAILED
         path = DEFAULT_CONFIG
+    # Loading creates little garbage. The daemon collects it once, when it has loaded.
+    gc.set_threshold(1_000_000)
     if options.validate_config or options.job_set_id:
         return _validate(path, options.format, print_id=options.job_set_id, offline=options.offline)
     if hasattr(signal, "SIGHUP"):
         # Ignore reload requests until the daemon installs its handler. The configuration is read next anyway.
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
-    # The daemon collects once, when it has loaded. An earlier collection would only delay its start.
-    gc.set_threshold(1_000_000)
     from cronstable.cli.serve import DaemonOptions, serve
 
     return serve(DaemonOptions(path, options.log_level.upper(), options.format, log_format, grace))

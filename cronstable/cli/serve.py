@@ -59,6 +59,8 @@ class DaemonOptions(Struct, frozen=True):
 
 def serve(options: DaemonOptions) -> int:
     """Run the daemon until it stops, and return the exit code."""
+    # The imported modules last as long as the daemon. Scanning them for garbage would delay its start.
+    gc.freeze()
     hold_standard_descriptors()
     keep_descriptors_from_children()
     clean_signal_state()
