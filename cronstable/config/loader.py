@@ -43,10 +43,10 @@ from cronstable.config.validation.secrets import check_secrets
 from cronstable.config.validation.validate import Validation, Validator
 from cronstable.config.validation.variables import VariableChecks
 from cronstable.config.zones import LOCALTIME, list_zone_files
-from cronstable.model.admission import NO_RULES, JobRules
 from cronstable.model.finding import Finding, KeyPath, Problem, Severity
 from cronstable.model.fingerprint import compute_job_set_id
 from cronstable.model.job import JOB_KEYS, ClusterPolicy, Job, Json
+from cronstable.model.job_rules import NO_RULES, JobRules
 from cronstable.plugin.descriptors import Capability, ElectionBackend, Section, StateStoreBackend
 from cronstable.plugin.errors import InvalidSettings
 from cronstable.plugin.hints import CALENDAR_SOURCE, INSTALL_WITH, YIELDING_KEYS

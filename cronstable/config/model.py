@@ -12,10 +12,10 @@ from msgspec import Struct, field, structs
 
 from cronstable.config.limits import MAX_FINDINGS
 from cronstable.cron.exclusions import NamedCalendar
-from cronstable.model.admission import NO_RULES, JobRules
 from cronstable.model.clock import Seconds
 from cronstable.model.finding import Finding, KeyPath, Problem, Severity
 from cronstable.model.job import SECRET_SOURCES, Job, Json
+from cronstable.model.job_rules import NO_RULES, JobRules
 from cronstable.model.printable import format_count
 from cronstable.model.redaction import find_secret_sources
 from cronstable.plugin.descriptors import ElectionBackend, Section, StateStoreBackend

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
-from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
 
 from cronstable.model.clock import EpochSeconds, Seconds
@@ -188,52 +187,6 @@ class AppliedRule:
     rule: AdmissionRule
     scope: RuleScope
 
-
-class JobRules:
-    """The admission rules of one configuration, by job. Jobs without a rule are absent."""
-
-    def __init__(self, applied: Mapping[str, Iterable[AppliedRule]]) -> None:
-        self.by_job: Mapping[str, tuple[AppliedRule, ...]] = {job: tuple(rules) for job, rules in applied.items()}
-        self.scopes: Mapping[str, tuple[RuleScope, ...]] = MappingProxyType(
-            {job: tuple(each.scope for each in rules) for job, rules in self.by_job.items()}
-        )
-        scopes = [scope for each in self.scopes.values() for scope in each]
-        self.parents = frozenset(parent for scope in scopes for parent in scope.parents)
-        self.limits: Mapping[str, int | None] = {scope.pool: scope.limit for scope in scopes if scope.pool is not None}
-        """The limit of each pool."""
-        self._dependents: dict[str, list[str]] = {}
-        for job, each in self.scopes.items():
-            for parent in (parent for scope in each for parent in scope.required):
-                self._dependents.setdefault(parent, []).append(job)
-
-    def list_blocked(self, job: str) -> tuple[str, ...]:
-        """Return the descendants that cannot run unless the job succeeds, nearest first."""
-        found, seen = [job], {job}
-        for name in found:
-            found += (new := [child for child in dict.fromkeys(self._dependents.get(name, ())) if child not in seen])
-            seen.update(new)
-        return tuple(found[1:])
-
-    def list_pools(self, job: str) -> tuple[str, ...]:
-        """Return the pools in which the job's runs are counted."""
-        return tuple(scope.pool for scope in self.scopes.get(job, ()) if scope.pool is not None)
-
-    def list_parents(self, job: str) -> tuple[str, ...]:
-        """Return the jobs whose runs and statuses the job's rules read."""
-        return tuple(parent for scope in self.scopes.get(job, ()) for parent in scope.parents)
-
-    def find_group(self, job: str) -> str:
-        """Return the wait group, whose jobs share one capacity: the job's pool, or else its first parent's group."""
-        seen = {job}
-        while not (pools := self.list_pools(job)):
-            parent = next(iter(self.list_parents(job)), job)
-            if parent in seen:
-                return f"job {job}"
-            seen.add(job := parent)
-        return f"pool {pools[0]}"
-
-
-NO_RULES: Final = JobRules({})
 
 NO_PERMIT: Final = ("",)
 """Stands for the pools of a run that needs no permit, whatever pools its job has."""

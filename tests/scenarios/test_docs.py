@@ -22,8 +22,8 @@ from cronstable.builtin.web.settings import WebSettings
 from cronstable.cli.main import COMMANDS
 from cronstable.config import LoadResult, compose_schema, format_findings, load
 from cronstable.cron.expression import NICKNAMES
+from cronstable.engine.occurrences.ids import build_occurrence_env
 from cronstable.model.decision import REASON_KINDS, Reason
-from cronstable.model.occurrence import build_occurrence_env
 from cronstable.model.runs import RunKey
 from cronstable.plugin import hookspecs
 from cronstable.plugin.manager import Plugins, load_plugins

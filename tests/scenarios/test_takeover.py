@@ -13,7 +13,7 @@ import pytest
 from msgspec import structs
 
 from cronstable.api import Actor, CancelRun, Occurrence, RunEnd, RunnerBackend, RunnerUnavailable, StartRun
-from cronstable.model.occurrence import make_occurrence_id
+from cronstable.engine.occurrences.ids import make_occurrence_id
 from cronstable.testing.clock import run_virtual, until
 from tests.daemons import DUE
 

@@ -17,10 +17,11 @@ from cronstable.config.model import LoadAborted
 from cronstable.config.validation.queue_capacity import check_capacity
 from cronstable.config.validation.validate import NO_SCHEDULE
 from cronstable.cron.expression import Schedule
-from cronstable.model.admission import AppliedRule, JobRules, RuleScope
+from cronstable.model.admission import AppliedRule, RuleScope
 from cronstable.model.finding import Problem, Severity
 from cronstable.model.fingerprint import dump_canonical
 from cronstable.model.job import Job, JobOptions, Json
+from cronstable.model.job_rules import JobRules
 from cronstable.plugin.descriptors import Capability, RuleProvider, Section
 from cronstable.plugin.discovery import format_error
 from cronstable.plugin.errors import InvalidSettings, PluginError

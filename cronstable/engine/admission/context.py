@@ -14,10 +14,11 @@ from cronstable.engine.gate.pauses import Pauses
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.scope import JobScopes
-from cronstable.model.admission import ActiveAttempt, JobRules
+from cronstable.model.admission import ActiveAttempt
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Decision, Verdict
 from cronstable.model.job import Job
+from cronstable.model.job_rules import JobRules
 from cronstable.model.runs import RunKey
 
 

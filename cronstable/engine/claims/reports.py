@@ -13,9 +13,9 @@ from cronstable.engine.claims.abandoned import AbandonedClaims
 from cronstable.engine.claims.rules.types import Skip
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.journal import Journal
+from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
-from cronstable.model.occurrence import format_scheduled_at
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 
 LOG_INTERVAL: Final[Seconds] = 60.0

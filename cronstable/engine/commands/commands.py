@@ -25,13 +25,13 @@ from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.engine.peers.cancelling import Cancelling
 from cronstable.engine.reporting.pinned_jobs import PinnedJobs
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Seconds
 from cronstable.model.decision import Decision, DecisionRecord, Reason, Verdict, because
 from cronstable.model.job import MASK, Job
-from cronstable.model.occurrence import format_scheduled_at
 from cronstable.model.printable import format_count
 from cronstable.model.runs import MAX_LABEL, Params
 from cronstable.plugin.contract.commands import (

@@ -30,6 +30,7 @@ from cronstable.engine.commands.rules.reruns import (
 )
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
+from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.engine.peers.leader_calls import LeaderCalls
 from cronstable.engine.reporting.undone import UndoneList
 from cronstable.engine.retry.retries import Retries
@@ -39,7 +40,6 @@ from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Verdict
 from cronstable.model.job import Job
-from cronstable.model.occurrence import format_scheduled_at
 from cronstable.model.results import name_occurrence
 from cronstable.model.runs import LATE_SUCCESS, MAX_LABEL, RunRecord
 from cronstable.plugin.contract.cluster_runs import ClusterRuns, Histories

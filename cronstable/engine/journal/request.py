@@ -10,9 +10,9 @@ from typing import Final
 import anyio
 from msgspec import Struct, field
 
+from cronstable.engine.occurrences.ids import build_occurrence_env, make_start_id
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job
-from cronstable.model.occurrence import build_occurrence_env, make_start_id
 from cronstable.model.runs import MAX_LABEL, RunKey, Trigger
 from cronstable.plugin.contract.runner import Occurrence, StartRequest
 

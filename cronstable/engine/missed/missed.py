@@ -24,12 +24,12 @@ from cronstable.engine.missed.rules.missed import (
     list_superseded,
     plan_gap,
 )
+from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.engine.occurrences.ranges import TimeRange, span
 from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Reason
 from cronstable.model.job import Job, OnMissed
-from cronstable.model.occurrence import format_scheduled_at
 from cronstable.model.printable import format_count
 from cronstable.model.runs import RunRecord
 from cronstable.system.background_tasks import BackgroundTasks

@@ -13,6 +13,7 @@ from cronstable.config.current import Current
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.missed.checkpoints import Checkpoints, has_checkpoint
+from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.engine.reporting.reports import Reports
 from cronstable.engine.reporting.rules.alerts import parse_policy
 from cronstable.engine.retry.record_log import get_retry_stream
@@ -22,7 +23,6 @@ from cronstable.model.clock import Clock
 from cronstable.model.decision import UNSTORED
 from cronstable.model.hooks import FAILURE_EVENTS, Alert
 from cronstable.model.job import Job
-from cronstable.model.occurrence import format_scheduled_at
 from cronstable.model.output import discard_output
 from cronstable.model.runs import Outcome, RunRecord, Trigger
 from cronstable.plugin.contract.notifier import HealthChange, Report

@@ -1,1 +1,1 @@
-"""Computes the next occurrences of jobs, and ranges of past ones. It uses no I/O, clock or randomness."""
+"""Computes the next occurrences of jobs, ranges of past ones, and their ids. It uses no I/O, clock or randomness."""

@@ -11,6 +11,7 @@ from attrs import define
 
 from cronstable.config.current import Current
 from cronstable.engine.gate.gate import Gate
+from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.engine.peers.own_history import PARSE_TIMEOUT, ROWS_ON_THE_LOOP
 from cronstable.engine.reporting.alerts import Alerts
 from cronstable.engine.reporting.rules.undone import find_reach, is_trimmed, update_undone
@@ -18,7 +19,6 @@ from cronstable.engine.reporting.undone import UndoneList
 from cronstable.model.account import JobHistory, Series
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.job import Job
-from cronstable.model.occurrence import format_scheduled_at
 from cronstable.plugin.contract.cluster_runs import Histories
 from cronstable.plugin.contract.system import Threads
 from cronstable.system.wakeup import EventWakeup

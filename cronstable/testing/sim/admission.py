@@ -11,10 +11,11 @@ from cronstable.engine.admission.lookups import POLL_INTERVAL
 from cronstable.engine.admission.rules.statuses import STATUSES
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.claims.open_gaps import OpenGaps
-from cronstable.model.admission import ActiveAttempt, JobRules, OccurrenceStatus
+from cronstable.model.admission import ActiveAttempt, OccurrenceStatus
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Decision, DecisionRing, Verdict
 from cronstable.model.job import Job
+from cronstable.model.job_rules import JobRules
 from cronstable.model.runs import RunKey
 from cronstable.testing.sim.engine import FiberWakeup, Steps, follow
 from cronstable.testing.sim.node import DaemonProcess

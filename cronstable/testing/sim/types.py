@@ -7,9 +7,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from cronstable.engine.claims.rules.sweep import CatchUpMode
-from cronstable.model.admission import NO_RULES, JobRules
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job
+from cronstable.model.job_rules import NO_RULES, JobRules
 from cronstable.testing.memory import MemoryLeaseStore
 from cronstable.testing.sim.faults import Fault, Kind
 

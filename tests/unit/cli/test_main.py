@@ -121,7 +121,7 @@ def test_the_help_lists_each_command_once_and_the_daily_ones_first(capsys: pytes
 @pytest.mark.parametrize(
     ("arguments", "unused"),
     [
-        ("-v -c {file}", "anyio asyncio click rich"),
+        ("-v -c {file}", "anyio asyncio click rich cronstable.model.admission cronstable.model.runs"),
         ("status --socket {file}.sock", "anyio jsonschema yaml pluggy stevedore cronstable_fs"),
         ("health --socket {file}.sock", "anyio jsonschema"),
     ],

@@ -8,8 +8,8 @@ from jsonschema import Draft202012Validator
 
 from cronstable.api import InvalidSettings, Problem, RuleProvider, RuleScope, definitions, parse_schedule
 from cronstable.config import compose_schema, format_findings
-from cronstable.model.admission import NO_RULES
 from cronstable.model.fingerprint import hash_job
+from cronstable.model.job_rules import NO_RULES
 from cronstable.plugin.errors import PluginError
 from cronstable.plugin.validate import check
 from tests.rule_plugins import use_factory

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 
 from cronstable.engine.scope import is_every_node
-from cronstable.model.admission import NO_PERMIT, ActiveAttempt, JobRules
+from cronstable.model.admission import NO_PERMIT, ActiveAttempt
 from cronstable.model.job import ConcurrencyPolicy, Job
+from cronstable.model.job_rules import JobRules
 
 
 class Occupancy:

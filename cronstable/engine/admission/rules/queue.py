@@ -22,18 +22,17 @@ from cronstable.model.admission import (
     MAX_REASON_LENGTH,
     MAX_WAITING,
     MAX_WAITING_PER_JOB,
-    NO_RULES,
     ActiveAttempt,
     Admission,
     AdmissionRequest,
     AppliedRule,
-    JobRules,
     PoolUse,
     WaitingAttempt,
 )
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import ConcurrencyPolicy, Job
+from cronstable.model.job_rules import NO_RULES, JobRules
 from cronstable.model.runs import Trigger
 
 REVIEW_INTERVAL: Final[Seconds] = 10.0

@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
+from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.model.account import DISMISSED, JobHistory, Series, Standing
 from cronstable.model.clock import EpochSeconds
-from cronstable.model.occurrence import format_scheduled_at
 from cronstable.model.runs import MAX_LABEL, Outcome, RunKey, RunRecord, Trigger
 
 MAX_REASON: Final = 300

@@ -8,8 +8,8 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.model.clock import EpochSeconds
-from cronstable.model.occurrence import format_scheduled_at
 from cronstable.model.results import is_done, stands_for
 from cronstable.model.runs import Params, RunKey, RunRecord
 

@@ -6,11 +6,12 @@ from collections.abc import Mapping, Sequence
 from graphlib import CycleError, TopologicalSorter
 from typing import Final, TypeAlias
 
+from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.model.account import JobHistory, Series
-from cronstable.model.admission import JobRules, OccurrenceStatus
+from cronstable.model.admission import OccurrenceStatus
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import ConcurrencyPolicy, Job
-from cronstable.model.occurrence import format_scheduled_at
+from cronstable.model.job_rules import JobRules
 from cronstable.model.results import is_done
 from cronstable.model.runs import RunRecord
 

@@ -10,10 +10,10 @@ from dataclasses import replace
 from typing import Final
 
 from cronstable.model.account import NO_HISTORY, JobHistory, Series, Standing
-from cronstable.model.admission import JobRules
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import REASON_KINDS, Reason, ReasonKind
 from cronstable.model.job import Job, OnMissed
+from cronstable.model.job_rules import JobRules
 from cronstable.model.runs import Outcome, RunRecord
 
 _UNSETTLED: Final = (Standing.NOT_DONE, Standing.UNKNOWN)

@@ -9,7 +9,8 @@ from cronstable.engine.admission.rules.queue import AdmissionQueue
 from cronstable.engine.admission.rules.statuses import Statuses
 from cronstable.engine.admission.rules.waiter import Waiter
 from cronstable.engine.claims.values import Results
-from cronstable.model.admission import MAX_WAITING, AppliedRule, JobRules
+from cronstable.model.admission import MAX_WAITING, AppliedRule
+from cronstable.model.job_rules import JobRules
 from tests.daemons import make_job
 
 

@@ -27,11 +27,11 @@ from cronstable.engine.reporting.reports import (
     Reports,
 )
 from cronstable.engine.reporting.rules import resending as backlog
-from cronstable.model.admission import NO_RULES
 from cronstable.model.events import LeaderChanged, QuorumChanged
 from cronstable.model.finding import Problem
 from cronstable.model.hooks import Alert
 from cronstable.model.job import Job, JobOptions, Json
+from cronstable.model.job_rules import NO_RULES
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import LeaderChange, Message, Notifier, QuorumLoss, Report

@@ -4,8 +4,9 @@ import pytest
 
 from cronstable.engine.commands.rules.reruns import MAX_RERUNS, list_occurrences
 from cronstable.engine.retry.rules.policy import RetryPolicy
-from cronstable.model.admission import AppliedRule, JobRules, RuleScope
+from cronstable.model.admission import AppliedRule, RuleScope
 from cronstable.model.job import ConcurrencyPolicy
+from cronstable.model.job_rules import JobRules
 from tests.daemons import DUE, make_job
 
 HOURLY = "0 * * * *"

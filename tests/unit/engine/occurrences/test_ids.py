@@ -7,7 +7,7 @@ from dataclasses import replace
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cronstable.model.occurrence import build_occurrence_env, format_scheduled_at, make_occurrence_id
+from cronstable.engine.occurrences.ids import build_occurrence_env, format_scheduled_at, make_occurrence_id
 from cronstable.model.runs import RunKey, Trigger
 
 KEY = RunKey("r1", "backup", 1767225600)
