@@ -395,7 +395,8 @@ class Track:
         wait = TTL + 3
         if self.evidence.has_shared_state and self.evidence.find_episodes({"kill", *STATE_FAULTS}, 0, due):
             # The job's lock in the state store may not have been released. Its next user waits until it has expired.
-            wait += int(LOCK_TTL) * any(each.life is not run.life for each in newer[:1])
+            is_new = due < run.life.start + LOCK_TTL or any(each.life is not run.life for each in newer[:1])
+            wait += int(LOCK_TTL) * is_new
         return [] if self.find_able(due, start, seconds=wait) and not was_paused else newer
 
     def _list_pauses(self):

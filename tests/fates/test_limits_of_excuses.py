@@ -8,8 +8,13 @@ import pytest
 
 from cronstable.api import Outcome
 from tests.daemons import DUE
-from tests.fates.evidence import Message
-from tests.fates.excuses.missed import lost_log_without_state, new_name_began_under_wrong_clock
+from tests.fates.evidence import Life, Message
+from tests.fates.excuses.missed import (
+    added_between_two_fast_clocks,
+    crowded_out_by_fast_clock,
+    lost_log_without_state,
+    new_name_began_under_wrong_clock,
+)
 from tests.fates.excuses.rows import only_a_peer_stored_the_skip
 from tests.fates.flow.excuses import permit_of_a_killed_node, skip_was_never_stored, took_over_a_full_log
 from tests.fates.flow.order import _find_lie
@@ -274,3 +279,73 @@ def test_a_failed_parent_counts_as_missed_only_if_no_store_had_heard_of_its_run(
     monkeypatch.setattr("tests.fates.flow.order.describe_end", lambda *_: ("failure", run))
     kind, _, excuse = _find_lie(case.evidence, row, {"missed"}, case.evidence.tracks[0], run.at, "success")
     assert (kind, excuse) == ("alert-per-descendant", expected)
+
+
+@pytest.mark.parametrize(
+    ("policy", "slow_from", "killed", "excuse"),
+    [
+        ("PreferLeader", 36, 40, ": killed_between_launch_and_spawn"),
+        ("PreferLeader", 39.5, 40, ""),
+        ("PreferLeader", 36, 37, ""),
+        ("Leader", 36, 40, ""),
+    ],
+)
+def test_a_kill_loses_only_a_due_retry_that_could_have_started_without_its_claim(policy, slow_from, killed, excuse):
+    case = Case(replace(RETRIED, policy=policy))
+    fail(case)
+    case.fault("log-slow", slow_from, 50)
+    case.kill(killed)
+    assert case.find(5) == {f"retry-untold{excuse}"}
+
+
+@pytest.mark.parametrize(
+    ("node", "ahead", "excuse"), [("b", 7, ": passed_by_a_fast_follower"), ("b", 3, ""), ("b", 40, ""), ("a", 7, "")]
+)
+def test_a_new_leader_passes_over_only_what_its_fast_clock_had_reached(node, ahead, excuse):
+    case = Case(RARE, "no-claims")
+    case.fault("clock", 15, 24, node, amount=ahead)
+    hand_over(case, 25, 26)
+    case.drop(30)
+    case.skip(30, "downtime")
+    assert case.find(1) == {f"wrong-reason{excuse}"}
+
+
+@pytest.mark.parametrize(("slow_until", "expected"), [(69, {"missed-unwarned"}), (80, set())])
+def test_the_summary_of_missed_runs_is_late_only_while_the_state_store_is_slow(slow_until, expected):
+    case = Case(RARE)
+    case.outage(25, 70)
+    case.fault("state-slow", 60, slow_until)
+    case.skip(30, "outside-window", made=70, told=False)
+    case.a.lines.append((DUE + 74, logging.WARNING, "15 more occurrences of 15 jobs were missed"))
+    assert case.find(3) - {"missed-uncounted"} == expected
+
+
+@pytest.mark.parametrize(("corrected", "excuse"), [(11, ""), (14, ": pause_expired_by_fast_clock")])
+def test_a_fast_clock_ends_a_pause_only_after_its_request(corrected, excuse):
+    case = Case(RARE)
+    case.fault("pause", 12, 45, "a", job="rare", amount=33)
+    case.fault("confirmed-pause", 20, 45, "a", job="rare")
+    case.fault("clock", 5, corrected, "a", amount=3600)
+    assert case.find(10) == {f"ran-after-pause{excuse}"}
+
+
+@pytest.mark.parametrize(
+    ("on_missed", "ahead", "expected"), [("run-once", 25, True), ("run-once", 90, False), ("skip", 25, False)]
+)
+def test_a_leader_with_claims_picks_later_times_only_by_a_clock_that_it_believes(on_missed, ahead, expected):
+    case = Case(replace(TICK, on_missed=on_missed))
+    case.fault("clock", 27, 29, "a", amount=ahead)
+    case.drop(30)
+    case.skip(30, "outside-window", made=28)
+    assert crowded_out_by_fast_clock(case.evidence.tracks[0], DUE + 30) is expected
+
+
+@pytest.mark.parametrize(("ends", "expected"), [((10, 28), True), ((10,), False), ((28,), False)])
+def test_a_new_job_loses_its_downtime_only_after_two_daemons_have_ended_under_a_fast_clock(ends, expected):
+    case = Case(RARE, "single")
+    adder = restart(case, 10, "a")
+    case.a.configs, adder.end = [(DUE, {})], DUE + 28
+    for end in ends:
+        case.fault("clock", end - 1, end + 0.5, "a", amount=3600)
+    track = SimpleNamespace(evidence=case.evidence, job=RARE, claimed=False, lives=[case.a, adder, Life("a", DUE + 40)])
+    assert added_between_two_fast_clocks(track, DUE + 30) is expected

@@ -63,12 +63,21 @@ def passed_by_fast_clock(track, at):
 
 
 def crowded_out_by_fast_clock(track, at):
-    """A clock that no store contradicts is believed. ``onMissed`` picks the newest times that it passes."""
+    """A clock that no store contradicts is believed. ``onMissed`` picks the newest times that it passes.
+
+    A store contradicts no clock that is less than a minute ahead.
+    """
     evidence = track.evidence
+
+    def is_believed(row):
+        clocks = evidence.find_episodes({"clock"}, row.made - 1, row.made, row.life.node)
+        is_near = track.job.on_missed != "skip" and all(each.amount <= 60 for each in clocks)
+        return not track.claimed or is_near or evidence.find_episodes({"store-clock"}, row.made - 1, row.made)
+
     # An earlier backlog gives way in the same step.
     steps = {(row.life, row.made) for row in track.get_skips(at)}
     rows = [row for row in track.skips if (row.life, row.made) in steps and written_by_fast_clock(evidence, row)]
-    return any(not track.claimed or evidence.find_episodes({"store-clock"}, row.made - 1, row.made) for row in rows)
+    return any(map(is_believed, rows))
 
 
 def loaded_by_fast_clock_without_state(track, at):
@@ -136,6 +145,24 @@ def edit_dated_by_wrong_clock(track, at):
         if any(loaded <= at <= start + 1 for start in starts):
             return True
     return False
+
+
+def added_between_two_fast_clocks(track, at):
+    """Without claims, a job is added after the last snapshot. A jump past a fast clock's looks like a correction.
+
+    The daemon that had added the job ended under that clock. The job counts from the start of the next one.
+    """
+    evidence, name = track.evidence, track.job.name
+
+    def ended_ahead(life):
+        clocks = evidence.find_episodes({"clock"}, life.end - NOTICE_TIME, life.end, life.node)
+        return any(each.amount > 60 for each in clocks)
+
+    return not track.claimed and any(
+        ended_ahead(before) and ended_ahead(adder) and adder.end - NOTICE_TIME <= at <= after.start
+        for before, adder, after in zip(track.lives, track.lives[1:], track.lives[2:], strict=False)
+        if not is_due(before.configs[-1][1], name, at)
+    )
 
 
 def no_store_heard_of_the_job(track, at):
@@ -358,6 +385,7 @@ _NEVER_KNOWN = (
     added_by_believed_clock,
     decided_early_without_the_job,
     edit_dated_by_wrong_clock,
+    added_between_two_fast_clocks,
     no_store_heard_of_the_job,
     due_during_handover,
     backlog_died_with_its_node,

@@ -19,10 +19,11 @@ def log_forgot_the_pause(evidence, pause, run):
 
 
 def pause_expired_by_fast_clock(evidence, pause, run):
-    """The end of a pause is a wall time, which a fast clock passes early."""
-    asked = (each for each in evidence.find_episodes({"pause"}, pause.start, pause.start) if each.job == pause.job)
+    """The end of a pause is a wall time, which a fast clock passes early. That can be before the confirmation."""
+    asked = [each for each in evidence.find_episodes({"pause"}, pause.start, pause.start) if each.job == pause.job]
     deadline = max((each.start + each.amount for each in asked), default=pause.end)
-    clocks = evidence.find_episodes({"clock"}, pause.start, run.start, run.life.node)
+    since = min(each.start for each in (pause, *asked))
+    clocks = evidence.find_episodes({"clock"}, since, run.start, run.life.node)
     return any(deadline <= min(each.end, run.start) + each.amount for each in clocks)
 
 

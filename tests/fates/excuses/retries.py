@@ -117,6 +117,17 @@ def retry_died_with_its_node(track, run):
     )
 
 
+def killed_between_launch_and_spawn(track, run):
+    """The state store had a ``PreferLeader`` retry as launched, and its daemon was killed while it awaited a claim.
+
+    Such a retry can start without a claim, so no other daemon can rule its run out.
+    """
+    life, due = run.life, run.end + run.job.delay
+    is_held_up = due <= life.end and is_covered(due, life.end, list_spells(track.evidence, life, NO_LOG))
+    is_launched = track.evidence.has_state and run.attempt < run.job.retries and run.job.policy == "PreferLeader"
+    return track.claimed and life.killed and is_launched and is_held_up
+
+
 def retry_died_in_a_full_pool(track, run):
     """No store had heard of a retry without a claim. It was due, and waited for its pool until the kill.
 
@@ -158,6 +169,7 @@ def log_lost_the_retry_of_a_stopped_node(track, run):
 def for_open_sequence(track, run):
     own = any_of(
         retry_died_with_its_node,
+        killed_between_launch_and_spawn,
         retry_died_in_a_full_pool,
         job_was_removed,
         node_left_the_cluster,

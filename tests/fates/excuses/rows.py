@@ -128,6 +128,20 @@ def handover_found_later(track, row):
     return row.reason in ("downtime", "fate-unknown") and due_during_handover(track, row.at)
 
 
+def passed_by_a_fast_follower(track, row):
+    """Without claims, a follower's clock passed the time early. A step back of up to 10 s repeats no time."""
+    return (
+        track.is_best_effort
+        and row.reason == "downtime"
+        and any(
+            0 <= row.at - clock.end <= clock.amount <= 10 and not life.led(clock.end - 1, clock.end)
+            for life in track.lives
+            if life.led(row.at - 1, row.at)
+            for clock in track.evidence.find_episodes({"clock"}, life.start, row.at, life.node)
+        )
+    )
+
+
 def paused_in_the_window_of_a_new_log(track, row):
     """A new log starts the times of its window together. For a job without ``onMissed``, they wait for no pause."""
     is_new = track.claimed and bool(track.evidence.find_new_logs(row.made - 2 * TTL, row.made))
@@ -136,7 +150,11 @@ def paused_in_the_window_of_a_new_log(track, row):
 
 for_wrong_row = any_of(written_by_fast_clock)
 for_wrong_reason = any_of(
-    uptime_was_never_stored, late_start_was_never_stored, handover_found_later, paused_in_the_window_of_a_new_log
+    uptime_was_never_stored,
+    late_start_was_never_stored,
+    handover_found_later,
+    passed_by_a_fast_follower,
+    paused_in_the_window_of_a_new_log,
 )
 for_second_fate = any_of(
     one_was_written_by_fast_clock,

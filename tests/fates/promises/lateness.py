@@ -103,9 +103,9 @@ def judge_missed_runs(evidence, reasons=MISSED):
             # A fast clock may skip times that are still to come. They are not missed.
             if row.reason not in reasons or row.made > evidence.last or row.is_inherited or row.at > row.made:
                 continue
-            # After ten warnings in a minute, one line sums up the other jobs.
-            freezes = evidence.find_episodes({"freeze"}, row.made, row.made + 2, row.life.node)
-            awake = max([row.made, *(each.end for each in freezes)])
+            # After ten warnings in a minute, one line sums up the other jobs. It waits for the last of their rows.
+            delays = evidence.find_episodes({"freeze", "state-slow"}, row.made, row.made + 2, row.life.node)
+            awake = max([row.made, *(each.end for each in delays)])
             warnings = row.life.list_lines(logging.WARNING, row.made - 2, awake + 2)
             if not any(job.name in text or "jobs were missed" in text for text in warnings):
                 yield "missed-unwarned", f"{row}", excuses.for_missing_warning(row)
