@@ -349,3 +349,12 @@ def test_a_new_job_loses_its_downtime_only_after_two_daemons_have_ended_under_a_
         case.fault("clock", end - 1, end + 0.5, "a", amount=3600)
     track = SimpleNamespace(evidence=case.evidence, job=RARE, claimed=False, lives=[case.a, adder, Life("a", DUE + 40)])
     assert added_between_two_fast_clocks(track, DUE + 30) is expected
+
+
+@pytest.mark.parametrize(("killed", "excuse"), [(42, ": retry_died_with_its_node"), (55, "")])
+def test_a_silent_state_store_holds_a_retry_up_only_until_the_timeout(killed, excuse):
+    case = Case(RETRIED, "single")
+    fail(case).claimed = False
+    case.fault("state-outage", 25, 60, "a")
+    case.kill(killed)
+    assert case.find(5) == {f"retry-untold{excuse}"}

@@ -1,6 +1,8 @@
 """Excuses for a retry sequence that ends in silence, or too early."""
 
 from cronstable.engine.retry.rules.decisions import TAKEOVER_GRACE
+from cronstable.engine.retry.rules.ownership import REQUEST_TIMEOUT
+from tests.fates.evidence import STATE_FAULTS
 from tests.fates.excuses.reports import died_with_the_only_copy, for_lost_report, outlived_its_daemon
 from tests.fates.excuses.spells import (
     NO_LOG,
@@ -106,9 +108,11 @@ def node_left_the_cluster(track, run):
 def retry_died_with_its_node(track, run):
     """A daemon ended while a retry waited. No store had heard of the run before the kill, or the log forgot it.
 
-    The retry was not due yet, or its daemon was frozen, or the retry waited for a lease or a claim.
+    The retry was not due yet, or its daemon was frozen, or the retry waited for a lease, a claim or a silent store.
     """
+    timeout = run.end + run.job.delay + REQUEST_TIMEOUT
     held_up = list_spells(track.evidence, run.life, NO_LOG if track.elected else {"freeze"})
+    held_up += [(start, min(end, timeout)) for start, end in list_spells(track.evidence, run.life, STATE_FAULTS)]
     return (
         (run.life.killed or (run.claimed and track.evidence.has_forgotten(run.end)))
         and run.attempt < run.job.retries
