@@ -123,6 +123,19 @@ def update_last_run(before: LastRun | None, rows: Iterable[RunRecord]) -> LastRu
     return LastRun(run, judged)
 
 
+def find_latest_result(last: LastRun, history: Iterable[RunRecord]) -> RunRecord:
+    """Return ``last.run``, unless that was interrupted and a run that started after it has ended.
+
+    An interrupted run gets its row when it is noticed, which can be long after its end.
+    """
+    run = last.run
+    if not run.interrupted or (began := run.started_at) is None:
+        return run
+    rows = (*filter(None, [last.judged]), *history)
+    later = (row for row in rows if row.started_at is not None and began < row.started_at <= run.finished_at)
+    return max(later, key=lambda row: row.order, default=run)
+
+
 def select_results(rows: Sequence[RunRecord]) -> list[RunRecord]:
     """Return the rows that decisions need: the last success, the last success or failure, and the last run.
 

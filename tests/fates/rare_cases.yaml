@@ -806,3 +806,19 @@ a retry ends while a dead node holds its lock, and its daemon stops:
     - {kind: all-down, at: 22.45, length: 1.02, cue: failed, variant: true}
     - {kind: all-down, at: 38.15, length: 8.18, cue: failing, variant: true}
     - {kind: all-down, at: 69.01, length: 0.97, cue: failed}
+
+an interrupted run is noticed after later runs have succeeded:
+  setup: single-renamed
+  seed: 522
+  machines: a
+  jobs:
+    - {name: tick, period: 2}
+    - {name: gated, period: 5, offset: 4, gated: true}
+    - {name: broken, period: 10, lasts: 3.0, fails: waves, alert: true}
+    - {name: local, period: 6, offset: 5, policy: EveryNode, fails: waves}
+    - {name: once, period: 10, offset: 6, on_missed: run-once, alert_on_missed: true}
+    - {name: plot, period: 300, offset: 15, lasts: 0.5, fails: always, retries: 1, delay: 8.0}
+  faults:
+    - {kind: kill, at: 19.54, length: 14}
+    - {kind: state-lossy, at: 15.06, length: 8.35, target: all}
+    - {kind: state-lossy, at: 29.34, length: 57.81, target: follower, variant: true}

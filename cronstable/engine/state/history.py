@@ -32,7 +32,7 @@ from cronstable.model.decoding import decode_as
 from cronstable.model.job import Job, Json
 from cronstable.model.open_run import OpenRun
 from cronstable.model.printable import format_count
-from cronstable.model.results import select_results
+from cronstable.model.results import find_latest_result, select_results
 from cronstable.model.runs import Outcome, RunRecord, merge_rows
 from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS
 from cronstable.system.wakeup import EventWakeup
@@ -203,10 +203,12 @@ class RunHistory:
             return None
         if self._state.fail_closed and (self._state.error is not None or not self._is_known(job.name)):
             return Decision(Verdict.SKIP, Reason.STORE_UNAVAILABLE, MappingProxyType({"key": "onlyIfLastSucceeded"}))
-        last = self._recent.get_last_runs().get(job.name)
-        if last is None or last.run.outcome is Outcome.SUCCESS:
+        if (last := self._recent.get_last_runs().get(job.name)) is None or last.run.outcome is Outcome.SUCCESS:
             return None
-        evidence = MappingProxyType({"run": last.run.key.run_id, "outcome": last.run.outcome.value})
+        run = find_latest_result(last, self._recent.get_history().get(job.name, ()))
+        if run.outcome is Outcome.SUCCESS:
+            return None
+        evidence = MappingProxyType({"run": run.key.run_id, "outcome": run.outcome.value})
         return Decision(Verdict.SKIP, Reason.LAST_NOT_SUCCEEDED, evidence)
 
     def _is_known(self, job: str) -> bool:

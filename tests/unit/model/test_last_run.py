@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import random
+from dataclasses import replace
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cronstable.model.results import LastRun, update_last_run
+from cronstable.model.results import LastRun, find_latest_result, update_last_run
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 
 
@@ -58,3 +60,20 @@ def test_real_outcome_wins_over_unknown() -> None:
     reported, guessed = row(10, Outcome.FAILURE, "x"), row(50, Outcome.UNKNOWN, "x")
     assert update_last_run(update_last_run(None, [reported]), [guessed]) == LastRun(reported, reported)
     assert update_last_run(update_last_run(None, [guessed]), [reported]) == LastRun(reported, reported)
+
+
+@pytest.mark.parametrize(
+    ("began", "others", "expected"),
+    [
+        (10, [(20, Outcome.SUCCESS)], Outcome.SUCCESS),
+        (10, [(5, Outcome.SUCCESS)], Outcome.UNKNOWN),
+        (None, [(20, Outcome.SUCCESS)], Outcome.UNKNOWN),
+        (10, [(20, Outcome.SUCCESS), (30, Outcome.CANCELLED)], Outcome.CANCELLED),
+        (10, [(20, Outcome.FAILURE), (30, Outcome.SUCCESS)], Outcome.SUCCESS),
+        (10, [(20, Outcome.SUCCESS), *((30 + n, Outcome.SKIPPED) for n in range(30))], Outcome.SUCCESS),
+    ],
+)
+def test_an_interruption_that_is_noticed_late_gives_way_to_the_runs_after_it(began, others, expected):
+    rows = [replace(row(at + 1, how), started_at=None if how is Outcome.SKIPPED else at) for at, how in others]
+    rows.append(replace(row(100, Outcome.UNKNOWN), started_at=began, fail_reason="interrupted"))
+    assert find_latest_result(update_last_run(None, rows), rows[-20:]).outcome is expected
