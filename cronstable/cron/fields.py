@@ -2,7 +2,8 @@
 
 croniter's ``expand`` parses numbers, names, lists, ranges and steps. This module handles or rejects the forms that
 croniter misreads: equal and reversed ranges, ranges that end in Sunday, ``R``, ``L-n``, ``nW``, ``LW``, and a plain
-weekday next to an nth weekday.
+weekday next to an nth weekday. croniter is pinned to one major version, because a new one must be checked for such
+forms.
 """
 
 from __future__ import annotations

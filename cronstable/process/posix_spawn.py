@@ -90,7 +90,10 @@ def _reset_signals_on_exec() -> Iterator[None]:
 
 
 def keep_descriptors_from_children() -> None:
-    """Make inherited descriptors above 2 close-on-exec, so that jobs do not get them. Call once at startup."""
+    """Make inherited descriptors above 2 close-on-exec, so that jobs do not get them. Call once at startup.
+
+    ``posix_spawn`` cannot close them. Python already sets the flag on all descriptors that it opens.
+    """
     try:
         descriptors = [int(name) for name in os.listdir("/dev/fd")]
     except OSError:  # /proc is not mounted.

@@ -132,7 +132,11 @@ def _read_sizes(pid: int) -> _Sizes | None:
 
 
 def _read_share(pid: int, pids: Sequence[int]) -> int:
-    """Return the bytes that a Linux process adds to the memory of the processes ``pids``, without mapped files."""
+    """Return the bytes that a Linux process adds to the memory of the processes ``pids``, without mapped files.
+
+    That is its proportional set size. If that cannot be read, it is its anonymous memory, and for a forked child only
+    the part beyond its parent's. A child of vfork adds nothing until it executes its program.
+    """
     try:
         fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
     except (FileNotFoundError, ProcessLookupError, PermissionError):

@@ -142,6 +142,7 @@ class StatusLookups:
             self._log.exception("job %s: looking up its result failed", job.name)
         finally:
             self._reading.discard(key)
+        # While the store is away, a read sends no request, so the pause need not grow.
         backs_off = key in self._next_read and not self._occurrences.is_store_unreachable
         pause = min(MAX_PAUSE, 2 * self._next_read[key][1]) if backs_off else FIRST_PAUSE
         self._next_read[key] = (self._clock.now().boot + pause, pause)

@@ -70,6 +70,7 @@ class OldStreams:
     """The importer of the open runs that versions 2.0 and 2.1 have stored.
 
     It copies each run into a run list, and closes its old record. ``RunListWatch`` then finds the run like any other.
+    After a crash between these two writes, the next daemon only closes the record.
     """
 
     _current: Current

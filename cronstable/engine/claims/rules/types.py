@@ -16,7 +16,12 @@ from cronstable.model.job import Json
 from cronstable.model.lease import Appended, Span
 
 CLAIMS_PER_APPEND: Final = 56
-"""Maximum claims per append, and so the most that a crash can lose. 1,000 jobs need at most 20 store writes."""
+"""Maximum claims per append, and so the most that a crash can lose.
+
+1,000 simultaneous jobs need at most 20 writes: 18 for the claims, one for the last starts and sometimes a trim. Runs
+that end after the last start add about four writes a second while they end. Late starts take two appends per 100, which
+is the default ``limit``.
+"""
 IDS_PER_APPEND: Final = 150
 """Maximum length of each list of skips or run ids in one append. It bounds the size of a record."""
 

@@ -3,8 +3,9 @@
 Rows sort by their finish time, because a row may reach the store late. Two facts overrule that time:
 
 - A row cannot have finished in the future. It sorts before the present, and before the rows that were stored after it.
-- A node that knows a row from its own future marks the rows that it stores. A marked row sorts after all rows that were
-  stored before it. The mark still works when the false time has passed, or if the writer's clock was behind.
+- If a node knows a row that is dated later than its own clock shows, it marks the rows that it stores. A marked row
+  sorts after all rows that were stored before it. The mark still works when the false time has passed, or if the
+  writer's clock was behind.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Fetches the peers' decisions on a job when a user requests them, with limits on time and request rate."""
+"""Fetches the peers' decisions on a job when a user requests them, with limits on time and request rate.
+
+Each request costs a TLS handshake. A query above the limits is refused, and not queued.
+"""
 
 from __future__ import annotations
 

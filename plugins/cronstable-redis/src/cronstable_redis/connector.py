@@ -1,4 +1,9 @@
-"""Creates redis-py's clients, with rotated credentials and without retries."""
+"""Creates redis-py's clients, with rotated credentials and without retries.
+
+The plugin accepts redis-py 5.2.1 to 8, so that it installs beside ``celery[redis]`` 5.5 to 5.7. redis-py's constructors
+take no TLS context, so this module and ``tls.py`` set public attributes of its objects. Run the tests on a new major
+version before you raise the bound.
+"""
 
 from __future__ import annotations
 
