@@ -127,6 +127,8 @@ def list_phases(parts: Components) -> Phases:
             parts.admissions.load,
             parts.metrics_collector.load,
             parts.reports.load,
+            parts.store_events.load,
+            parts.silent_nodes.load,
             parts.undone_list.load,
             parts.undone_watch.load,
             parts.reboot_jobs.wake,

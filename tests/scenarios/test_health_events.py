@@ -84,6 +84,26 @@ async def test_a_single_daemon_with_a_nightly_job_announces_its_failing_store_on
 
 
 @virtual
+async def test_a_store_that_a_reload_adds_is_watched_at_once():
+    async with Site(STORE_EVENTS).running() as site:
+        node = await site.start(wait=10)
+        site.state, site.fault = "local", "away"
+        await node.reload()
+        assert await site.take(20) == [("state_store_failure", "a")]
+
+
+@virtual
+async def test_the_events_that_a_reload_adds_need_no_restart():
+    async with Site(STORE_EVENTS, election="claims", state="shared").running() as site:
+        nodes = await site.start_all()
+        site.sections["notify"]["events"] = NODE_EVENTS
+        for node in nodes.values():
+            await node.reload()
+        nodes["c"].kill()
+        assert await site.take(100) == [("node_silence", "c")]
+
+
+@virtual
 async def test_one_refused_write_is_no_outage_although_nothing_else_writes():
     async with Site(EVENTS, state="local").running() as site:
         node = await site.start(wait=60)

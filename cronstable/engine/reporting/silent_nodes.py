@@ -15,13 +15,14 @@ from msgspec import Struct, to_builtins
 from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.reporting.reports import Reports
-from cronstable.engine.reporting.rules.outages import CHECK_INTERVAL, UNUSED_INTERVAL, Outage
+from cronstable.engine.reporting.rules.outages import CHECK_INTERVAL, Outage
 from cronstable.engine.state.client import StateClient, Stored, Unavailable
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.cluster_runs import Member
 from cronstable.model.decoding import decode_as
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
 from cronstable.plugin.contract.notifier import HealthChange, HealthEvent
+from cronstable.system.wakeup import EventWakeup
 
 DOCUMENT: Final = "silent-nodes"
 NODES_KEPT: Final = 1000
@@ -70,12 +71,19 @@ class SilentNodes:
         self._announced = _Announced()
         self._settled: object = None  # what this node saw when it last had nothing left to announce
         self._trusted_from: float | None = None  # None until this node has been in contact
+        self._loaded = EventWakeup()
+
+    def load(self) -> None:
+        """Begin to check, if the new configuration asks for these events."""
+        self._loaded.set()
 
     async def run(self) -> None:
         """Check until cancelled."""
         while True:
-            interval = CHECK_INTERVAL if self._is_wanted() else UNUSED_INTERVAL
-            await self._clock.sleep(time_until_next_tick(interval, self._clock.now()))
+            while not self._is_wanted():
+                self._loaded.clear()
+                await self._loaded.wait()
+            await self._clock.sleep(time_until_next_tick(CHECK_INTERVAL, self._clock.now()))
             if self._is_wanted() and self._can_judge():
                 await self._check()
 

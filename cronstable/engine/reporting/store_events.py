@@ -6,11 +6,12 @@ from attrs import define
 
 from cronstable.config.current import Current
 from cronstable.engine.reporting.reports import Reports
-from cronstable.engine.reporting.rules.outages import CHECK_INTERVAL, UNUSED_INTERVAL, Outage
+from cronstable.engine.reporting.rules.outages import CHECK_INTERVAL, Outage
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.node_records import Manifests
 from cronstable.model.clock import Clock, time_until_next_tick
 from cronstable.plugin.contract.notifier import HealthChange, HealthEvent
+from cronstable.system.wakeup import EventWakeup
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -23,12 +24,21 @@ class StoreEvents:
     _reports: Reports
     _clock: Clock
 
+    def __attrs_post_init__(self) -> None:
+        self._loaded = EventWakeup()
+
+    def load(self) -> None:
+        """Begin to check, if the new configuration has a state store."""
+        self._loaded.set()
+
     async def run(self) -> None:
         """Check until cancelled."""
         outage = Outage()
         while True:
-            interval = CHECK_INTERVAL if self._current.config.state or outage.is_open else UNUSED_INTERVAL
-            await self._clock.sleep(time_until_next_tick(interval, self._clock.now()))
+            while not (self._current.config.state or outage.is_open):
+                self._loaded.clear()
+                await self._loaded.wait()
+            await self._clock.sleep(time_until_next_tick(CHECK_INTERVAL, self._clock.now()))
             status, now = self._state.status(), self._clock.now()
             error = None if status is None else status.error or status.write_error
             if outage.check(now.boot, is_failing=error is not None):

@@ -10,8 +10,6 @@ from msgspec import Struct
 from cronstable.model.clock import Seconds
 
 CHECK_INTERVAL: Final[Seconds] = 5.0
-UNUSED_INTERVAL: Final[Seconds] = 60.0
-"""The interval of a check that the configuration does not need. It only waits for a reload."""
 FAILED_CHECKS: Final = 3
 """The failed checks that begin an outage. They need not be consecutive."""
 FORGET_AFTER: Final[Seconds] = 60.0
