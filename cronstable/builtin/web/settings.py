@@ -138,6 +138,9 @@ def parse(section: Section) -> WebSettings:
     if settings.scheduled_at_header and not _HEADER_NAME.fullmatch(settings.scheduled_at_header):
         hint = "write only the name, such as X-CloudScheduler-ScheduleTime"
         problems.append(Problem(path=("scheduledAtHeader",), message="this is not the name of a header", hint=hint))
+    if (url := section.get("publicUrl")) and not str(url).startswith(("http://", "https://")):
+        hint = "check the value of its variable"
+        problems.append(Problem(path=("publicUrl",), message="this does not begin with http:// or https://", hint=hint))
     if not all(low < high for low, high in itertools.pairwise((0, *settings.metrics.buckets, math.inf))):
         message = "the buckets must be finite, above 0 and in increasing order"
         problems.append(Problem(path=("metrics", "durationBuckets"), message=message))

@@ -249,6 +249,13 @@ def test_an_unset_variable_is_named_with_its_place(load_files: Any, errors: Erro
     assert "NOPE is not set" in result.findings[0].message
 
 
+@pytest.mark.parametrize(("value", "is_valid"), [("https://cron.example.org", True), ("", True), ("cron", False)])
+def test_the_public_url_may_be_one_variable(load_files: Any, errors: Errors, value: str, is_valid: bool) -> None:
+    text = "web:\n  listen: ['http://127.0.0.1:8080']\n  publicUrl: ${URL}\njobs:\n" + JOB.format("a")
+    found = errors(load_files(text, environ={"URL": value}))
+    assert found == ([] if is_valid else [("cronstable.yaml", 3, "web.publicUrl")])
+
+
 def test_env_file_is_relative_to_its_config_file_or_the_working_directory(
     load_files: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
