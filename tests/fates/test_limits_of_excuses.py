@@ -358,3 +358,29 @@ def test_a_silent_state_store_holds_a_retry_up_only_until_the_timeout(killed, ex
     case.fault("state-outage", 25, 60, "a")
     case.kill(killed)
     assert case.find(5) == {f"retry-untold{excuse}"}
+
+
+@pytest.mark.parametrize(
+    ("killed", "booted", "excuse"), [(8, 10, ": stopped_behind_a_dead_lock"), (None, 10, ""), (1, 2, "")]
+)
+def test_a_stop_gives_a_retry_up_only_soon_after_a_restart_that_followed_a_kill(killed, booted, excuse):
+    case = Case(RETRIED, "no-claims")
+    run = fail(case)
+    case.a.start, case.a.stopping, case.a.end = DUE + booted, DUE + 30, DUE + 34
+    if killed:
+        case.fault("kill", killed, booted, "a")
+    give_up(case, run, case.a, 34)
+    assert case.find(5) == {f"retry-dropped{excuse}"}
+
+
+@pytest.mark.parametrize(
+    ("setup", "stopped", "excuse"),
+    [("local-stores", 30, ": reporter_left_before_the_owner_returned"), ("local-stores", 32, ""), ("both", 30, "")],
+)
+def test_a_returning_leader_repeats_only_the_report_of_a_run_that_failed_during_its_stop(setup, stopped, excuse):
+    case = Case(RETRIED, setup)
+    run = fail(case)
+    case.a.stopping, case.a.end = DUE + stopped, DUE + 35
+    give_up(case, run, case.b, 33)
+    give_up(case, run, Life("a", DUE + 60), 61)
+    assert case.find(4) == {f"told-twice{excuse}"}

@@ -129,10 +129,13 @@ def retry_ended_only_locally(evidence, first, second):
 def reporter_left_before_the_owner_returned(evidence, first, second):
     """Promise 4 is "at least once". A leader gave up the retry of a node that was cut off, and then stopped leading.
 
-    Without a shared state store, only that leader could have told the node that the failure was reported.
+    Without a shared state store, only that leader could have told the node that the failure was reported. The same
+    holds for a run that failed during its node's stop, because only a leader sees its entries in the log.
     """
     owner = get_machine(first.record.node or first.life.node)
-    was_away = owner != first.life.node and bool(evidence.find_episodes(NO_LOG, first.at, first.at, owner))
+    was_stopping = any(x.node == owner and x.stopping <= first.record.finished_at <= x.end for x in evidence.lives)
+    was_cut_off = bool(evidence.find_episodes(NO_LOG, first.at, first.at, owner))
+    was_away = owner != first.life.node and (was_stopping or was_cut_off)
     has_left = first.life is not second.life and not first.life.led(first.at, second.at)
     return not evidence.has_shared_state and first.event == "onPermanentFailure" and was_away and has_left
 

@@ -1,7 +1,7 @@
 """Excuses for a retry sequence that ends in silence, or too early."""
 
 from cronstable.engine.retry.rules.decisions import TAKEOVER_GRACE
-from cronstable.engine.retry.rules.ownership import REQUEST_TIMEOUT
+from cronstable.engine.retry.rules.ownership import LOCK_TTL, REQUEST_TIMEOUT
 from tests.fates.evidence import STATE_FAULTS
 from tests.fates.excuses.reports import died_with_the_only_copy, for_lost_report, outlived_its_daemon
 from tests.fates.excuses.spells import (
@@ -49,6 +49,17 @@ def stopped_without_state(track, run, report):
     evidence, life = track.evidence, run.life
     is_away = any(start <= life.end <= end for start, end in list_spells_without_state(evidence, life))
     return life.stopping <= report.at and is_away and ended_without_state(evidence, life, max(life.stopping, run.end))
+
+
+def stopped_behind_a_dead_lock(track, run, report):
+    """A killed daemon may have held the job's lock. A new one stopped before it had seen that lock expire.
+
+    It could not offer the retry in the store without the lock, so it reported the failure.
+    """
+    evidence, life = track.evidence, run.life
+    is_new = bool(evidence.find_episodes({"kill"}, 0, life.start)) and life.end < life.start + LOCK_TTL
+    is_stopping = report.life is life and life.stopping <= run.end
+    return track.is_best_effort and evidence.has_shared_state and is_new and is_stopping
 
 
 def attempt_was_interrupted(track, run, report):
@@ -188,6 +199,7 @@ for_short_sequence = any_of(
     job_was_edited,
     handover_without_state,
     stopped_without_state,
+    stopped_behind_a_dead_lock,
     attempt_was_interrupted,
     killed_while_retry_awaited_claim,
     overtaken_before_takeover,
