@@ -822,3 +822,14 @@ an interrupted run is noticed after later runs have succeeded:
     - {kind: kill, at: 19.54, length: 14}
     - {kind: state-lossy, at: 15.06, length: 8.35, target: all}
     - {kind: state-lossy, at: 29.34, length: 57.81, target: follower, variant: true}
+
+a cancellation is refused while a retry waits for its claim:
+  setup: both
+  seed: 679
+  machines: ab
+  jobs:
+    - {name: doomed, period: 30, offset: 15, lasts: 1.0, fails: always, retries: 2, delay: 1.0}
+  faults:
+    - {kind: no-room, at: 15.91, length: 12.0}
+    - {kind: cancel, at: 20.79, length: 1.0, variant: true, job: doomed}
+    - {kind: drain, at: 24.54, length: 7.66}
