@@ -8,14 +8,16 @@ import pytest
 
 from cronstable.api import Outcome
 from tests.daemons import DUE
-from tests.fates.evidence import Life, Message
+from tests.fates.evidence import Append, Life, Message
 from tests.fates.excuses.missed import (
     added_between_two_fast_clocks,
+    added_in_a_term_without_records,
     crowded_out_by_fast_clock,
     lost_log_without_state,
     new_name_began_under_wrong_clock,
 )
-from tests.fates.excuses.rows import only_a_peer_stored_the_skip
+from tests.fates.excuses.reports import report_was_lost_with_the_log, success_died_before_its_entry
+from tests.fates.excuses.rows import only_a_peer_stored_the_skip, skip_was_the_end_of_an_early_gap
 from tests.fates.flow.excuses import permit_of_a_killed_node, skip_was_never_stored, took_over_a_full_log
 from tests.fates.flow.order import _find_lie
 from tests.fates.flow.plan import FlowJob, Pool
@@ -384,3 +386,50 @@ def test_a_returning_leader_repeats_only_the_report_of_a_run_that_failed_during_
     give_up(case, run, case.b, 33)
     give_up(case, run, Life("a", DUE + 60), 61)
     assert case.find(4) == {f"told-twice{excuse}"}
+
+
+@pytest.mark.parametrize(
+    ("setup", "killed", "away_until", "expected"),
+    [
+        ("local-stores", 30.2, 40, True),
+        ("local-stores", 30.5, 40, False),
+        ("local-stores", 30.2, 29, False),
+        ("both", 30.2, 40, False),
+    ],
+)
+def test_a_success_loses_its_row_only_to_a_kill_that_comes_before_its_entry(setup, killed, away_until, expected):
+    case = Case(RARE, setup)
+    case.fault("state-outage", 25, away_until, "a")
+    case.kill(killed)
+    assert success_died_before_its_entry(case.evidence, case.rerun(30)) is expected
+
+
+@pytest.mark.parametrize(
+    ("lost", "away_until", "expected"), [(42, 60, True), (35, 60, False), (58, 60, False), (42, -5, False)]
+)
+def test_a_lost_log_takes_only_a_report_that_no_running_daemon_has(lost, away_until, expected):
+    case = Case(RARE, "local-stores")
+    case.fault("receiver", -10, away_until)
+    case.kill(40)
+    hand_over(case, 40, 45)
+    case.fault("new-store", lost, lost)
+    assert report_was_lost_with_the_log(case.evidence, case.rerun(30, code=1)) is expected
+
+
+@pytest.mark.parametrize(("forbid", "until", "expected"), [(True, 30, True), (False, 30, False), (True, 32, False)])
+def test_an_early_gap_hides_only_a_skip_at_its_end(forbid, until, expected):
+    case = Case(replace(TICK, forbid=forbid), "single")
+    case.fault("clock", 9, 12, "a", amount=25)
+    case.skip(10, "late-resync", until, 11, made=10)
+    case.skip(30, "downtime", made=41)
+    case.evidence.rows[-1].life = restart(case, 40, "a")
+    assert skip_was_the_end_of_an_early_gap(case.evidence.tracks[0], case.evidence.rows[-1]) is expected
+
+
+@pytest.mark.parametrize(("logged", "writer", "expected"), [(20, "b", True), (26, "b", False), (20, "a", False)])
+def test_a_new_job_loses_its_first_times_only_if_its_leader_could_never_log_it(logged, writer, expected):
+    case = Case(RARE, "log")
+    case.a.configs = [(DUE, {}), (DUE + 25, {"rare": RARE})]
+    case.fault("full", 27, 50)
+    case.evidence.appends += [Append(DUE + logged, case.a, 100), Append(DUE + 50, getattr(case, writer), 100)]
+    assert added_in_a_term_without_records(case.evidence.tracks[0], DUE + 30) is expected

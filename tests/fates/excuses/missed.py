@@ -2,6 +2,7 @@
 
 import logging
 from itertools import pairwise
+from operator import attrgetter
 
 from cronstable.engine.missed.missed import WARNING_PERIOD, WARNINGS_PER_PERIOD
 from tests.fates.evidence import LOG_FAULTS, STATE_FAULTS, is_due
@@ -185,6 +186,23 @@ def no_store_heard_of_the_job(track, at):
     is_unstored = all(ended_without_state(evidence, *each) for each in firsts)
     has_state = evidence.has_shared_state if track.claimed else evidence.has_state
     return bool(had) and (track.claimed or last < at) and (is_unstored if has_state else track.claimed)
+
+
+def added_in_a_term_without_records(track, at):
+    """The leader had opened its term without the job, and the log took nothing from it after the reload.
+
+    To the next leader, it has decided those times without the job.
+    """
+    evidence, name = track.evidence, track.job.name
+    last = max(
+        (each for each in evidence.appends if not each.refused and each.at <= at), key=attrgetter("at"), default=None
+    )
+    after = next((each for each in evidence.appends if not each.refused and each.at > at), None)
+    if last is None or after is None or not track.claimed or evidence.has_shared_state:
+        return False
+    lacked = not any(is_due(jobs, name, at) for jobs in last.life.get_configs(last.at, last.at))
+    is_blocked = bool(evidence.find_episodes(LOG_FAULTS, at, at, last.life.node))
+    return lacked and is_blocked and last.life.led(at - 1, at) and after.life is not last.life
 
 
 def killed_between_skip_and_row(track, at):
@@ -387,6 +405,7 @@ _NEVER_KNOWN = (
     edit_dated_by_wrong_clock,
     added_between_two_fast_clocks,
     no_store_heard_of_the_job,
+    added_in_a_term_without_records,
     due_during_handover,
     backlog_died_with_its_node,
     name_ended_without_state,

@@ -2,6 +2,7 @@
 
 import logging
 
+from cronstable.engine.reporting.outbox import SAVE_DELAY
 from tests.fates.evidence import STATE_FAULTS, Run, get_machine
 from tests.fates.excuses.spells import (
     BRIDGED,
@@ -32,6 +33,14 @@ def claim_fell_into_a_hole(evidence, run):
     return run.life.killed and has_hole and is_rolled_back and ended_without_state(evidence, run.life, run.start)
 
 
+def success_died_before_its_entry(evidence, run):
+    """A success closes its claim without waiting for a local store. That store was away, and a kill came at once."""
+    is_local = evidence.has_state and not evidence.has_shared_state
+    is_killed = run.life.killed and run.end <= run.life.end <= run.end + SAVE_DELAY
+    is_away = bool(evidence.find_episodes(STATE_FAULTS, run.end, run.end, run.life.node))
+    return is_local and run.code == 0 and is_killed and is_away
+
+
 def result_was_never_stored(evidence, run):
     """A daemon ended before it could write the result of a run to any store."""
     is_unlogged = not run.claimed or ended_without_log(evidence, run.life, run.end)
@@ -54,6 +63,15 @@ def _ended_without_receiver(evidence, life, since, delay):
 def report_had_nowhere_to_go(evidence, run):
     """A daemon ended before it could give a report to the receiver, or to a store that knows of the run."""
     return died_with_the_only_copy(evidence, run) and _ended_without_receiver(evidence, run.life, run.end, 30)
+
+
+def report_was_lost_with_the_log(evidence, run):
+    """The claim log keeps an undelivered report. Its daemon had ended, and the log was lost before a successor led."""
+    life = run.life
+    losses = (each.end for each in evidence.find_losses(run.end) if each.end >= life.end)
+    leading = [at for other in evidence.lives for at, leads, _ in other.samples if leads and at > life.end]
+    is_unread = any(not leading or lost < min(leading) + TTL for lost in losses)
+    return is_unread and _ended_without_receiver(evidence, life, run.end, 30)
 
 
 def reporter_was_removed(evidence, run):
@@ -120,7 +138,7 @@ def retry_ended_only_locally(evidence, first, second):
 
     It had not yet inherited the copy in the claim log, so the next leader ends that one.
     """
-    is_local = evidence.has_state and not evidence.has_shared_state and first.life.node != second.life.node
+    is_local = evidence.has_state and not evidence.has_shared_state and first.life is not second.life
     is_restored = first.record.node == first.life.hostname and first.record.finished_at < first.life.start
     has_left = not first.life.led(first.at, first.at + TTL + 2)
     return is_local and first.event == "onPermanentFailure" and is_restored and has_left
@@ -177,9 +195,9 @@ def killed_between_report_and_record(evidence, first, second):
     return first.event == "onPermanentFailure" and first.life is not second.life and is_killed
 
 
-for_lost_run = any_of(died_with_the_only_copy, claim_fell_into_a_hole)
+for_lost_run = any_of(died_with_the_only_copy, claim_fell_into_a_hole, success_died_before_its_entry)
 for_lost_interruption = any_of(died_with_the_only_copy, claim_fell_into_a_hole, interrupted_job_was_removed)
-for_lost_report = any_of(report_had_nowhere_to_go, reporter_was_removed)
+for_lost_report = any_of(report_had_nowhere_to_go, report_was_lost_with_the_log, reporter_was_removed)
 for_lost_result = any_of(outlived_its_daemon, result_was_never_stored)
 for_false_failure = any_of(outlived_its_daemon, result_was_never_stored, silent_when_judged, rollback_forgot_the_result)
 for_lost_alert = any_of(alert_died_with_its_node)

@@ -142,6 +142,14 @@ def passed_by_a_fast_follower(track, row):
     )
 
 
+def skip_was_the_end_of_an_early_gap(track, row):
+    """A fast clock's gap row ended at the time, so its real skip got no row. The next daemon ignores that gap row."""
+    gaps = (each for each in track.skips if each.until == row.at != each.at and each.life is not row.life)
+    is_skipped = track.may_be_paused(row.at) or track.job.forbid or track.job.gated
+    is_hidden = any(written_by_fast_clock(track.evidence, each) for each in gaps)
+    return not track.claimed and row.reason == "downtime" and is_skipped and is_hidden
+
+
 def paused_in_the_window_of_a_new_log(track, row):
     """A new log starts the times of its window together. For a job without ``onMissed``, they wait for no pause."""
     is_new = track.claimed and bool(track.evidence.find_new_logs(row.made - 2 * TTL, row.made))
@@ -154,6 +162,7 @@ for_wrong_reason = any_of(
     late_start_was_never_stored,
     handover_found_later,
     passed_by_a_fast_follower,
+    skip_was_the_end_of_an_early_gap,
     paused_in_the_window_of_a_new_log,
 )
 for_second_fate = any_of(
