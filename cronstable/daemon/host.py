@@ -77,7 +77,7 @@ class DaemonHost:
 
     def find_exchange(self) -> PeerExchange | None:
         """Return the connection to the other nodes that a plugin has published, if any."""
-        return next((report.exchange for report in self.fleet.values()), None)
+        return next(iter(self.fleet.values())).exchange if self.fleet else None
 
     def snapshot(self) -> HostSnapshot:
         return self._daemon().snapshot()

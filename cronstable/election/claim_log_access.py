@@ -66,7 +66,10 @@ class FencedClaimLog:
     @property
     def error(self) -> str | None:
         """The error of a call that failed within the last ttl and has not succeeded since, or None."""
-        return next((text for until, text in self._errors.values() if self._host.clock.now().boot < until), None)
+        for until, text in self._errors.values():
+            if self._host.clock.now().boot < until:
+                return text
+        return None
 
     @property
     def term(self) -> HeldTerm | None:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 
 from attrs import define
 
@@ -31,37 +31,31 @@ class RunEnding:
 
     def finish(self, job: Job, record: RunRecord) -> None:
         """End a run that this daemon has started or adopted."""
-        will_retry = False
-        with self._step("store the row", job, record):
-            self._journal.add_row(record)
-        with self._step("plan the retry", job, record):
-            will_retry = self._retries.plan(job, record)
-        with self._step("report the result", job, record):
-            self._outcomes.report_result(job, record, will_retry=will_retry)
-        with self._step("close the claim", job, record):
-            # The outbox delays this until a crash would lose neither the row nor a report.
-            self._outbox.close_claim(record)
+        step = partial(self._run_step, job, record)
+        step("store the row", partial(self._journal.add_row, record))
+        will_retry = bool(step("plan the retry", partial(self._retries.plan, job, record)))
+        step("report the result", partial(self._outcomes.report_result, job, record, will_retry=will_retry))
+        # The outbox delays this until a crash would lose neither the row nor a report.
+        step("close the claim", partial(self._outbox.close_claim, record))
 
     def finish_for_lost_daemon(self, job: Job, record: RunRecord) -> None:
         """End a failed run whose daemon stored the row, and may have been lost before the other steps."""
-        will_retry = False
-        with self._step("plan the retry", job, record):
-            will_retry = self._inherited_retries.plan_for_lost_daemon(job, record)
-        with self._step("report the result", job, record):
-            self._outcomes.report_for_lost_daemon(job, record, will_retry=will_retry)
+        step = partial(self._run_step, job, record)
+        will_retry = bool(step("plan the retry", partial(self._inherited_retries.plan_for_lost_daemon, job, record)))
+        step("report the result", partial(self._outcomes.report_for_lost_daemon, job, record, will_retry=will_retry))
 
     def mark_reported(self, run_id: str) -> None:
         """Note that an adopted run was reported as interrupted, so that its unknown end is not reported again."""
         self._outcomes.take(run_id)
 
-    @contextmanager
-    def _step(self, action: str, job: Job, record: RunRecord) -> Iterator[None]:
-        """Tell the job's ``onFailure`` reporters of an error in one step. The later steps still happen."""
+    def _run_step(self, job: Job, record: RunRecord, action: str, call: Callable[[], object]) -> object:
+        """Return the result of one step. After an error, tell the job's ``onFailure`` reporters and return None."""
         try:
-            yield
+            return call()
         except Exception as error:  # noqa: BLE001 - an escaping error would cancel every other run
             self._log.exception("job %s: cannot %s of run %s", job.name, action, record.key.run_id)
             # The error's text is left out, because it may hold a secret.
             cause = f"internal error in cronstable: cannot {action} ({type(error).__name__})"
             reason = f"{cause}; the run's outcome was {record.outcome}"
             self._outcomes.report_error(job, replace(record, outcome=Outcome.UNKNOWN, fail_reason=reason))
+            return None

@@ -116,12 +116,12 @@ class Rollout(RunObserver):
 
     def review(self, job: Job, at: EpochSeconds, decision: Decision) -> Decision:
         """Return the decision that replaces the gate's ``decision`` about a due occurrence."""
-        is_run, now = decision.verdict is Verdict.RUN, self._clock.now()
+        is_run = decision.verdict is Verdict.RUN
         if not (self.is_used and (is_run or _leaves_open(decision.reason))) or is_every_node(job):
             return decision
         self._note_polls()
         key = identify_occurrence(job.name, at)
-        if key in self._own or (at <= now.wall - KEPT_FOR and key not in self.open):
+        if key in self._own or (at <= self._clock.now().wall - KEPT_FOR and key not in self.open):
             return decision
         if is_run and key not in self.open and key not in self._elsewhere and self._runs_on_both_sides(job):
             return decision

@@ -49,7 +49,7 @@ class LiveLog:
         self.notify()
 
     def measure_memory(self) -> int:
-        return sum(line.text.__sizeof__() + LINE_OVERHEAD for line in self.lines)
+        return sum(line.text.__sizeof__() + LINE_OVERHEAD for line in self.lines) if self.lines else 0
 
     def notify(self) -> None:
         waiting, self.waiting = self.waiting, []

@@ -51,9 +51,9 @@ class UnstoredRuns(RunObserver):
 
     def on_recorded(self, record: RunRecord) -> None:
         job, trigger = self._current.jobs.get(record.key.job), record.key.trigger
-        if job is None or record.outcome is Outcome.SKIPPED or record.interrupted or self._claims.uses_log_for(job):
+        if job is None or not (trigger is Trigger.RETRY or (trigger is Trigger.SCHEDULE and has_checkpoint(job))):
             return
-        if trigger is Trigger.RETRY or (trigger is Trigger.SCHEDULE and has_checkpoint(job)):
+        if not (record.outcome is Outcome.SKIPPED or record.interrupted or self._claims.uses_log_for(job)):
             self._last[job.name, trigger] = discard_output(record)
 
     def load(self) -> None:

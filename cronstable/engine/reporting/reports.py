@@ -182,7 +182,8 @@ class Reports(RunObserver):
 
     def on_report(self, report: Report) -> None:
         """Queue a report for the reporters that the job configures for its event."""
-        self.send_to(report, _get_sections(report.job, report.event))
+        if sections := _get_sections(report.job, report.event):
+            self.send_to(report, sections)
         if report.event == "onSuccess":
             self.close_incidents(report, self.pages.close(report.record))
 
@@ -562,7 +563,8 @@ class Reports(RunObserver):
 
 
 def _get_sections(job: Job, event: str) -> Mapping[str, Json]:
-    hook = job.options.raw.get(event)
+    if (hook := job.options.raw.get(event)) is None:
+        return {}
     sections = hook.get("report") if isinstance(hook, Mapping) else None
     return sections if isinstance(sections, Mapping) else {}
 

@@ -73,7 +73,7 @@ async def run_command(
         runner, request, tools.clock, tools.sink, tools.secrets, tools.log, cancel_nowait=runner.cancel_nowait
     )
     try:
-        end = await supervisor.follow(await runner.start(request.to_start_request()), timeout)
+        end = await supervisor.follow(await runner.spawn(request.variables), timeout)
     except _CancelledBeforeSpawn:
         result = RunVerdict(Outcome.CANCELLED, None, cancellation.reason)
     except StartRefused as error:
@@ -118,10 +118,14 @@ class CommandRunner(GroupRunner):
         self.started: Instant | None = None
 
     async def start(self, request: StartRequest) -> str:
+        """Spawn the command. Of the request, it needs only the variables."""
+        return await self.spawn(request.variables)
+
+    async def spawn(self, variables: Mapping[str, str]) -> str:
         """Spawn the command, and return its pid as the handle."""
         tools = self._tools
         try:
-            spec = await prepare(self._job, request.variables, environ=tools.environ, threads=tools.threads)
+            spec = await prepare(self._job, variables, environ=tools.environ, threads=tools.threads)
             spec = self._choose_pipes(spec)
             self._before_spawn()
             self.started = tools.clock.now()

@@ -37,7 +37,7 @@ async def prepare(job: Job, variables: Mapping[str, str], *, environ: Mapping[st
         identity = identity if identity.needs_switch else None
     if options.env_file is not None:
         env.update(to_os_variables((await _read_env_file(options.env_file, threads)).items()))
-    secrets = await read_secret_variables(job, threads)
+    secrets = await read_secret_variables(job, threads) if options.secret_files else {}
     env.update(to_os_variables((*options.environment, *secrets.items(), *variables.items())))
     if options.working_directory is not None and identity is None:
         # With another user, the exec helper does this check, because that user's access differs from root's.
