@@ -18,7 +18,12 @@ from tests.fates.excuses.missed import (
 )
 from tests.fates.excuses.reports import report_was_lost_with_the_log, success_died_before_its_entry
 from tests.fates.excuses.rows import only_a_peer_stored_the_skip, skip_was_the_end_of_an_early_gap
-from tests.fates.flow.excuses import permit_of_a_killed_node, skip_was_never_stored, took_over_a_full_log
+from tests.fates.flow.excuses import (
+    full_log_kept_the_wait,
+    permit_of_a_killed_node,
+    skip_was_never_stored,
+    took_over_a_full_log,
+)
 from tests.fates.flow.order import _find_lie
 from tests.fates.flow.plan import FlowJob, Pool
 from tests.fates.flow.truth import was_locked_out
@@ -433,3 +438,15 @@ def test_a_new_job_loses_its_first_times_only_if_its_leader_could_never_log_it(l
     case.fault("full", 27, 50)
     case.evidence.appends += [Append(DUE + logged, case.a, 100), Append(DUE + 50, getattr(case, writer), 100)]
     assert added_in_a_term_without_records(case.evidence.tracks[0], DUE + 30) is expected
+
+
+@pytest.mark.parametrize(
+    ("reason", "ends", "expected"),
+    [("too-many-waiting", 45, True), ("too-many-waiting", 55, False), ("paused", 45, False)],
+)
+def test_a_dropped_wait_returns_only_if_the_log_was_full_until_its_leader_ended(reason, ends, expected):
+    case = Case(RARE, "log")
+    case.fault("full", 35, 50)
+    case.skip(30, reason, made=40)
+    case.kill(ends)
+    assert full_log_kept_the_wait(case.evidence, f"{case.evidence.rows[-1]}, but also a run") is expected

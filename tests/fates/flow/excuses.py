@@ -126,10 +126,18 @@ def took_over_a_full_log(evidence, text):
     """Such a hole reaches up to the next record. A log that is still full may have taken none for long."""
     spells = [(each.start, each.end) for each in evidence.episodes if each.kind == "full"]
     for row in (row for row in _find_rows(evidence, text) if row.reason == "fate-unknown"):
-        holes = (at for at, _, line in row.life.lines if "of the claim log is missing" in line and at <= row.made)
+        lines = (each for life in evidence.lives for each in life.lines)
+        holes = (at for at, _, line in lines if "of the claim log is missing" in line and at <= row.made)
         if any(row.at <= at and is_covered(row.at, at, spells) for at in holes):
             return True
     return False
+
+
+def full_log_kept_the_wait(evidence, text):
+    """A leader dropped a wait for lack of room, and stopped before the log could take that. Its successor decides."""
+    spells = [(each.start, each.end) for each in evidence.episodes if each.kind == "full"]
+    rows = (row for row in _find_rows(evidence, text) if row.reason == "too-many-waiting")
+    return any(start <= row.made and row.life.end <= end for row in rows for start, end in spells)
 
 
 def missed_time_was_repeated(evidence, text):
@@ -171,7 +179,7 @@ _BY_KIND = {
     "wait-lost": (backlog_outlasts_the_test, skip_was_never_stored),
     "new-job-caught-up": (waited_before_the_edit,),
     "wrong-reason": (trimmed_without_a_record, took_over_a_full_log, skip_was_never_stored),
-    "two-fates": (decided_again_by_slow_clock, missed_time_was_repeated),
+    "two-fates": (decided_again_by_slow_clock, full_log_kept_the_wait, missed_time_was_repeated),
 }
 
 

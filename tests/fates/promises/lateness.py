@@ -51,8 +51,9 @@ def _has_stand_in(track, at):
     """Return True if ``run-once`` is satisfied: the next occurrence that was not missed was handled late."""
     for later in track.possible if track.job.on_missed == "run-once" else ():
         if later > at and (run := track.started.get(later)):
-            # It never goes backwards, so a run that came before the gap was found stands in too.
-            return run.start > later + 1 or run.catch_up or any(run.start <= row.made for row in track.get_skips(at))
+            # It never goes backwards, so a run that was due before the gap was found stands in too.
+            was_due = any(min(run.start, later) <= row.made for row in track.get_skips(at))
+            return run.start > later + 1 or run.catch_up or was_due
         if later > at and (track.was_attempted(later) or _is_skipped_on_purpose(track, later)):
             return True
     return False
