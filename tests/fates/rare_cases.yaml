@@ -823,7 +823,7 @@ an interrupted run is noticed after later runs have succeeded:
     - {kind: state-lossy, at: 15.06, length: 8.35, target: all}
     - {kind: state-lossy, at: 29.34, length: 57.81, target: follower, variant: true}
 
-a cancellation is refused while a retry waits for its claim:
+a cancellation comes while a retry waits for its claim:
   setup: both
   seed: 679
   machines: ab

@@ -105,7 +105,7 @@ class OwnWork:
         """
         self._active.ends.flush(name)
         ids = {run.first_run_id or run.key.run_id for run in self._active.list_runs(name)}
-        if (first := self._retries.get_first_run(name)) is not None and (ids or name in self._retries.pending):
+        if (first := self._retries.get_first_run(name)) is not None:
             ids.add(first.run_id)
         if times := [each.key.scheduled_at or 0 for each in self._admissions.list_waiting(name)]:
             ids.add(f"{WAITING_UNTIL}{max(times)}")

@@ -257,13 +257,9 @@ class Retries(RunObserver):
     # -- operators and other daemons ----------------------------------------------------------------------------------
 
     def cancel(self, name: str) -> bool:
-        """Cancel a job's retries. Return True if one was waiting.
-
-        A retry whose claim is on its way cannot be called back. Its sequence stays, as the caller is told.
-        """
-        sequence, was_waiting = self._sequences.get(name), self._is_waiting(name)
-        if sequence is None or not (was_waiting or sequence.members):
-            return False
+        """Cancel a job's retries. Return True if one was waiting: for its time, or for its claim."""
+        sequence = self._sequences.get(name)
+        was_waiting = self._is_waiting(name) or (sequence is not None and not sequence.members)
         self._sequence_ending.end(name, EndReason.CANCELLED)
         return was_waiting
 

@@ -133,6 +133,9 @@ class SequenceEnding:
     def _drop(self, job: Job, sequence: RetrySequence, stored_reason: SettleReason) -> None:
         if (pending := self._sequences.get_pending(job.name)) is not None:
             self._retry_ends.announce(job.name, pending.attempt, END_MESSAGES[stored_reason])
+        elif stored_reason is SettleReason.CANCELLED and not sequence.members:
+            # The attempt has left its wait, and has no claim yet.
+            self._retry_ends.announce(job.name, sequence.next_attempt, END_MESSAGES[stored_reason])
         self._close(job, sequence, stored_reason)
 
     def _close(self, job: Job, sequence: RetrySequence, stored_reason: SettleReason) -> None:
