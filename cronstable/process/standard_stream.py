@@ -72,13 +72,25 @@ class PosixStream:
         self._poll.register(writer.fd, select.POLLOUT)
         self._fault: str | None = None
         self._was_inherited = False
+        self._is_known_open = False  # in this iteration of the event loop
 
     def write(self, data: bytes) -> None:
         self._writer.write(data)
 
     def may_inherit(self) -> bool:
         self._was_inherited = True
-        return self._fault is None and self._find_error() is None
+        if self._fault is not None or self._writer.error is not None:
+            return False
+        # A poll releases the GIL, which delays a burst while threads work. One poll serves the starts of an iteration.
+        if not (self._is_file or self._is_known_open):
+            if self._find_error() is not None:
+                return False
+            self._is_known_open = True
+            asyncio.get_running_loop().call_soon(self._forget_poll)
+        return True
+
+    def _forget_poll(self) -> None:
+        self._is_known_open = False
 
     async def check(self, *, has_runs: bool) -> str | None:
         is_used, self._was_inherited = has_runs or self._was_inherited, False

@@ -279,7 +279,10 @@ class Outbox(RunObserver):
         batching = min(SAVE_DELAY_PER_ROW * (len(self._stored) + others), MAX_BATCHING)
         if self._stored and now >= self._stored[0].due_at + batching:
             self._release_stored()
-        for result in sorted(filter(is_due, self._recent), key=lambda result: not result.is_failure):
+        # During a burst, this rules most results out at little cost.
+        until = now - min(SAVE_DELAY_PER_ROW * others, MAX_SAVE_DELAY) + TICK
+        candidates = [result for result in self._recent if result.due_at <= until or result.is_failure]
+        for result in sorted(filter(is_due, candidates), key=lambda result: not result.is_failure):
             result.due_at = -math.inf
             self._update(result)
 

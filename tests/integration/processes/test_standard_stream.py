@@ -104,6 +104,7 @@ async def test_a_stall_its_end_and_a_closed_reader_are_found_without_a_write(lin
     link.resume()
     assert await check(link.stream) == (None, True)
     link.close_reader()
+    await anyio.lowlevel.checkpoint()
     assert not link.stream.may_inherit()
     assert await check(link.stream) == (CLOSED, False)
 
