@@ -450,3 +450,14 @@ def test_a_dropped_wait_returns_only_if_the_log_was_full_until_its_leader_ended(
     case.skip(30, reason, made=40)
     case.kill(ends)
     assert full_log_kept_the_wait(case.evidence, f"{case.evidence.rows[-1]}, but also a run") is expected
+
+
+@pytest.mark.parametrize(("stopped", "excuse"), [(30.1, ": returned_claim_met_a_pause"), (39, "")])
+def test_a_later_pause_skips_only_an_occurrence_whose_claim_was_returned(stopped, excuse):
+    case = Case(RARE)
+    case.a.stopping, case.a.end = DUE + stopped, DUE + 40
+    case.fault("pause", 35, 60, job="rare")
+    case.drop(30)
+    case.skip(30, "paused", made=45)
+    case.evidence.rows[-1].life = case.b
+    assert case.find(1) == {f"wrong-reason{excuse}"}

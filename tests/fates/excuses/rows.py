@@ -150,6 +150,13 @@ def skip_was_the_end_of_an_early_gap(track, row):
     return not track.claimed and row.reason == "downtime" and is_skipped and is_hidden
 
 
+def returned_claim_met_a_pause(track, row):
+    """A stopping leader returned the claim, and the job was paused before the next leader could start it."""
+    stops = (life.stopping for life in track.lives if life is not row.life and life.led(row.at - 1, row.at))
+    is_returned = any(row.at <= at <= row.at + TTL for at in stops)
+    return track.claimed and row.reason == "paused" and is_returned and track.may_be_paused(row.made)
+
+
 def paused_in_the_window_of_a_new_log(track, row):
     """A new log starts the times of its window together. For a job without ``onMissed``, they wait for no pause."""
     is_new = track.claimed and bool(track.evidence.find_new_logs(row.made - 2 * TTL, row.made))
@@ -163,6 +170,7 @@ for_wrong_reason = any_of(
     handover_found_later,
     passed_by_a_fast_follower,
     skip_was_the_end_of_an_early_gap,
+    returned_claim_met_a_pause,
     paused_in_the_window_of_a_new_log,
 )
 for_second_fate = any_of(
