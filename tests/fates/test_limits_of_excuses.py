@@ -362,7 +362,7 @@ def test_a_new_job_loses_its_downtime_only_after_two_daemons_have_ended_under_a_
 def test_a_silent_state_store_holds_a_retry_up_only_until_the_timeout(killed, excuse):
     case = Case(RETRIED, "single")
     fail(case).claimed = False
-    case.fault("state-outage", 25, 60, "a")
+    case.fault("state-outage", 25, 60, "a", note="silent")
     case.kill(killed)
     assert case.find(5) == {f"retry-untold{excuse}"}
 

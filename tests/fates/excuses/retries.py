@@ -123,7 +123,8 @@ def retry_died_with_its_node(track, run):
     """
     timeout = run.end + run.job.delay + REQUEST_TIMEOUT
     held_up = list_spells(track.evidence, run.life, NO_LOG if track.elected else {"freeze"})
-    held_up += [(start, min(end, timeout)) for start, end in list_spells(track.evidence, run.life, STATE_FAULTS)]
+    faults = track.evidence.find_episodes(STATE_FAULTS, run.life.start, run.life.end, run.life.node)
+    held_up += [(each.start, min(each.end, timeout)) for each in faults if each.kind != "state-outage" or each.note]
     return (
         (run.life.killed or (run.claimed and track.evidence.has_forgotten(run.end)))
         and run.attempt < run.job.retries
