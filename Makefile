@@ -79,7 +79,7 @@ REPEATS ?= 50
 # The number of simulator seeds per backend. 2,000 seeds cover half a cluster-month.
 SEEDS ?= 2000
 # The number of seeds of tests/fates for each of its set-ups, without and with pools and parents.
-# A seed takes about a second.
+# A seed takes one to two seconds, and all of them over an hour on two cores.
 FATE_SEEDS ?= 700
 FLOW_SEEDS ?= 300
 # The number of seeds of tests/fates/nights.
