@@ -17,6 +17,7 @@ from tests.fates.excuses.missed import (
     new_name_began_under_wrong_clock,
 )
 from tests.fates.excuses.reports import report_was_lost_with_the_log, success_died_before_its_entry
+from tests.fates.excuses.retries import successor_left_during_the_grace
 from tests.fates.excuses.rows import only_a_peer_stored_the_skip, skip_was_the_end_of_an_early_gap
 from tests.fates.flow.excuses import (
     full_log_kept_the_wait,
@@ -461,3 +462,15 @@ def test_a_later_pause_skips_only_an_occurrence_whose_claim_was_returned(stopped
     case.skip(30, "paused", made=45)
     case.evidence.rows[-1].life = case.b
     assert case.find(1) == {f"wrong-reason{excuse}"}
+
+
+@pytest.mark.parametrize(("code", "stopped", "expected"), [(1, 55, True), (1, 70, False), (0, 55, False)])
+def test_a_lost_launch_goes_unreported_only_if_a_newer_retry_hides_it_from_a_third_leader(code, stopped, expected):
+    case = Case(RETRIED)
+    run = fail(case)
+    case.fault("no-room", 36, 48)
+    case.kill(40)
+    hand_over(case, 40, 45)
+    case.run(50, code=code, life=case.b)
+    case.b.stopping = DUE + stopped
+    assert successor_left_during_the_grace(case.evidence.tracks[0], run) is expected

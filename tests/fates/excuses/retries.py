@@ -2,6 +2,7 @@
 
 from cronstable.engine.retry.rules.decisions import TAKEOVER_GRACE
 from cronstable.engine.retry.rules.ownership import LOCK_TTL, REQUEST_TIMEOUT
+from cronstable.engine.retry.scan.lost_launches import LAUNCH_GRACE
 from tests.fates.evidence import STATE_FAULTS
 from tests.fates.excuses.reports import died_with_the_only_copy, for_lost_report, outlived_its_daemon
 from tests.fates.excuses.spells import (
@@ -144,6 +145,18 @@ def killed_between_launch_and_spawn(track, run):
     return track.claimed and life.killed and is_launched and is_held_up
 
 
+def successor_left_during_the_grace(track, run):
+    """A launched retry died with its leader. The next one planned a newer retry, and left before it had judged that.
+
+    A daemon looks only at the last launch in the job's stream.
+    """
+    life, due = run.life, run.end + run.job.delay
+    is_held_up = due <= life.end and is_covered(due, life.end, list_spells(track.evidence, life, NO_LOG))
+    newer = next((each for each in track.runs if each.start > life.end), None)
+    has_left = newer is not None and bool(newer.code) and not newer.life.led(newer.start, newer.start + LAUNCH_GRACE)
+    return track.claimed and track.evidence.has_shared_state and life.killed and is_held_up and has_left
+
+
 def retry_died_in_a_full_pool(track, run):
     """No store had heard of a retry without a claim. It was due, and waited for its pool until the kill.
 
@@ -186,6 +199,7 @@ def for_open_sequence(track, run):
     own = any_of(
         retry_died_with_its_node,
         killed_between_launch_and_spawn,
+        successor_left_during_the_grace,
         retry_died_in_a_full_pool,
         job_was_removed,
         node_left_the_cluster,
