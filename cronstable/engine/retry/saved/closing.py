@@ -96,8 +96,8 @@ class RetryClosing:
     ) -> None:
         """Write ``record`` after a check of the store. Do without the check if it is needless or impossible.
 
-        An exclusive retry does not wait for the lock, whose holder may be dead. Until the store has the record, the
-        next daemon would report the failure again.
+        ``is_exclusive``: no other node can have the retry. The write then does not wait for a busy lock, whose holder
+        may be dead. A stop during that wait would make the next daemon report the failure again.
         """
         name = retry.job.name
         for _ in range(LOCK_TRIES):
