@@ -153,7 +153,8 @@ class PosixSpawner:
 
     def _watch(self, pid: int, ends: Mapping[Stream, int], status: int | None) -> PosixProcess:
         process = self._unreaped[pid] = PosixProcess(pid, ends, status, self._unreaped, self._scanner, self._drain)
-        process.watch(self._pidfd_open)
+        # The other starts of a burst come first. By then, a short command has exited and needs no watching.
+        asyncio.get_running_loop().call_soon(process.watch, self._pidfd_open)
         return process
 
     def _start_drain_helper(self, channel: int) -> None:
@@ -242,6 +243,8 @@ class PosixProcess:
 
     def watch(self, pidfd_open: Callable[[int], int] | None) -> None:
         """Watch for the exit with a pidfd. Without one, use a thread. If no thread can start either, poll."""
+        if self._check_exit():
+            return
         pidfd: int | None = None
         try:
             if pidfd_open is None:
@@ -256,12 +259,16 @@ class PosixProcess:
             except RuntimeError:
                 self._poll()
 
-    def _poll(self) -> None:
+    def _check_exit(self) -> bool:
+        """Note the exit and return True if the process has exited."""
         code, reaped = _peek_exit_code(self.pid, os.WNOHANG)
-        if code is None and not reaped:
-            self._loop.call_later(POLL_INTERVAL, self._poll)
-        else:
+        if has_exited := code is not None or reaped:
             self._on_exit(code, reaped)
+        return has_exited
+
+    def _poll(self) -> None:
+        if not self._check_exit():
+            self._loop.call_later(POLL_INTERVAL, self._poll)
 
     def _on_pidfd_ready(self, pidfd: int) -> None:
         self._loop.remove_reader(pidfd)

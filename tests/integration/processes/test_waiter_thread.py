@@ -17,7 +17,6 @@ from cronstable.engine.journal.request import RunRequest
 from cronstable.engine.runs.command import RunTools
 from cronstable.model.job import Job
 from cronstable.model.runs import RunKey
-from cronstable.process import spawn
 from cronstable.process.process_scan import ProcessScanner, PsutilSource
 from cronstable.process.spawn import PosixSpawner, SpawnSpec
 from tests.commands import run_command
@@ -27,6 +26,8 @@ pytestmark = pytest.mark.anyio
 KEY = RunKey("run", "job", 60)
 SLEEP_PREFIX = f"990.{os.getpid():07d}"
 """A prefix for sleep durations that identifies the processes of these tests."""
+OUTLAST_CHECK = "sleep 0.2; "
+"""Keeps a command running past the spawner's first check, so that it has to be watched."""
 
 
 def refuse(_: int) -> int:
@@ -50,7 +51,7 @@ async def test_the_exit_code_is_the_same(
     tools: RunTools, job_of: Callable[..., Job], threaded: PosixSpawner, command: str, code: int
 ) -> None:
     with anyio.fail_after(10):
-        record = await run_command(RunRequest(KEY, job_of(command)), replace(tools, spawner=threaded))
+        record = await run_command(RunRequest(KEY, job_of(OUTLAST_CHECK + command)), replace(tools, spawner=threaded))
     assert record.exit_code == code
     assert threaded.get_owned_pids() == frozenset()
 
@@ -69,7 +70,7 @@ async def test_without_waitid_the_thread_collects_the_child(
     monkeypatch: pytest.MonkeyPatch, threaded: PosixSpawner
 ) -> None:
     monkeypatch.delattr(os, "waitid")
-    process = threaded.spawn(SpawnSpec(("sh", "-c", "exit 5"), {"PATH": os.environ["PATH"]}))
+    process = threaded.spawn(SpawnSpec(("sh", "-c", OUTLAST_CHECK + "exit 5"), {"PATH": os.environ["PATH"]}))
     with anyio.fail_after(10):
         assert await process.wait() == 5
     process.release()
@@ -91,7 +92,28 @@ def steal(pid: int) -> None:
     os.waitpid(pid, 0)
 
 
-@pytest.mark.skipif(spawn.PIDFD_OPEN is None, reason="without a pidfd, the waiter thread may read the exit code first")
+def block_until_exit(pid: int) -> None:
+    """Keep the event loop from running, as the other starts of a burst do."""
+    os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT)
+
+
+@pytest.mark.skipif(not hasattr(os, "waitid"), reason="only waitid can wait for an exit without reaping")
+@pytest.mark.parametrize("is_released_first", [False, True])
+async def test_a_command_that_exits_during_a_burst_is_not_watched(scanner: ProcessScanner, is_released_first) -> None:
+    spawner = PosixSpawner(scanner, pidfd_open=(pidfd_open := Mock(side_effect=refuse)))
+    process = spawner.spawn(SpawnSpec(("sh", "-c", "exit 5"), {"PATH": os.environ["PATH"]}))
+    block_until_exit(process.pid)
+    if is_released_first:
+        process.release()
+    with anyio.fail_after(10):
+        assert await process.wait() == 5
+    process.release()
+    pidfd_open.assert_not_called()
+    assert spawner.get_owned_pids() == frozenset()
+    with pytest.raises(ChildProcessError):
+        steal(process.pid)
+
+
 async def test_exit_code_is_unknown_if_reaped_elsewhere(spawner: PosixSpawner) -> None:
     process = spawner.spawn(SpawnSpec(("sh", "-c", "exit 5"), {"PATH": os.environ["PATH"]}))
     steal(process.pid)
