@@ -118,7 +118,7 @@ class Resources:
 
 @dataclass(frozen=True, slots=True)
 class RunRecord:
-    """A finished run or a skipped occurrence. A skip sets only ``skip_reason`` and the times.
+    """A finished run or a skipped occurrence. A skip has a ``skip_reason`` and no exit code.
 
     ``stdout``, ``stderr``: the saved output (``saveLimit``) with secrets masked, None if not captured.
     ``resources``: None without ``monitorResources``. ``node``: the node that ran or skipped it, if recorded.

@@ -176,7 +176,7 @@ class HostSnapshot:
 
 
 class Host(Protocol):
-    """The interface through which plugins use the daemon. Every plugin factory receives one."""
+    """The interface through which plugins use the daemon. Most plugin factories receive one."""
 
     @property
     def clock(self) -> Clock: ...
