@@ -1,6 +1,7 @@
 """The account of a period and the list of all runs, from whole daemons on virtual time."""
 
 from contextlib import asynccontextmanager
+from datetime import UTC, datetime
 from types import MappingProxyType
 
 import anyio
@@ -425,6 +426,10 @@ async def test_the_list_of_runs_is_filtered_and_paged(setup):
 
         assert await find(outcome="failure") == [("invoice", 3), ("invoice", 1)]
         assert await find(outcome="failure,missed", to=DUE + 179) == [("invoice", 1)]
+        # An unencoded + arrives as a space.
+        for written in ("{:%FT%T}+01:00", "{:%FT%T} 01:00", "{:%F %T}+01:00", "{:%F %T} 01:00"):
+            last = written.format(datetime.fromtimestamp(DUE + 179 + 3600, UTC))
+            assert await find(outcome="failure", to=last) == [("invoice", 1)]
         assert await find(job="p*", outcome="success", since=180) == [("page", 3)]
         assert await find(run=fleet.starts[0].run_id) == [("invoice", 0)]
         assert await find(node="b") == []

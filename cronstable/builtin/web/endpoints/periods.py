@@ -141,7 +141,8 @@ def _parse_time(request: web.Request, name: str) -> int | None:
     if (text := request.query.get(name)) is None:
         return None
     try:
-        moment = None if text.isdecimal() else datetime.fromisoformat(text.upper())
+        # An unencoded + arrives as a space.
+        moment = None if text.isdecimal() else datetime.fromisoformat(text.upper().replace(" ", "+"))
         at = int(text) if moment is None else int(moment.timestamp()) if moment.tzinfo else -1
     except (ValueError, OverflowError):
         at = -1
