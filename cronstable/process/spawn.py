@@ -242,7 +242,10 @@ class PosixProcess:
         self._released = False
 
     def watch(self, pidfd_open: Callable[[int], int] | None) -> None:
-        """Watch for the exit with a pidfd. Without one, use a thread. If no thread can start either, poll."""
+        """Watch for the exit with a pidfd, unless the process has exited already.
+
+        Without a pidfd, use a thread. If no thread can start either, poll.
+        """
         if self._check_exit():
             return
         pidfd: int | None = None
@@ -260,7 +263,7 @@ class PosixProcess:
                 self._poll()
 
     def _check_exit(self) -> bool:
-        """Note the exit and return True if the process has exited."""
+        """If the process has exited, record that and return True."""
         code, reaped = _peek_exit_code(self.pid, os.WNOHANG)
         if has_exited := code is not None or reaped:
             self._on_exit(code, reaped)

@@ -119,7 +119,10 @@ class HasReceivers(Notifier, Protocol):
 
 @runtime_checkable
 class ClosesIncidents(HasReceivers, Protocol):
-    """A ``HasReceivers`` that can open incidents in a paging service. Its backend sets ``closes_incidents``."""
+    """A notifier whose messages can open incidents in a paging service.
+
+    It also implements ``HasReceivers``, and its backend sets ``closes_incidents``.
+    """
 
     async def close_incident(self, receiver: str, message: Message) -> str | None:
         """Close the incident of the message's job or node, which need not be open. Return and raise like ``send``.

@@ -94,7 +94,9 @@ class RetryClosing:
     async def _write_end(
         self, retry: SavedRetry, record: Settled, report: ReportFailure | None, *, is_exclusive: bool
     ) -> None:
-        """Write ``record`` after a check of the store. Do without the check if it is needless or impossible.
+        """Write ``record`` if the store shows the retry as open. Write it unchecked if the check cannot be made.
+
+        A retry that cannot move to another node needs no check.
 
         ``is_exclusive``: no other node can have the retry. The write then does not wait for a busy lock, whose holder
         may be dead. A stop during that wait would make the next daemon report the failure again.
