@@ -9,6 +9,7 @@ ARG EXTRAS=
 WORKDIR /usr/src/cronstable
 COPY pyproject.toml README.md ./
 COPY cronstable cronstable
+COPY cronstable_builtin cronstable_builtin
 COPY plugins plugins
 RUN set -eu; \
     known=$(ls plugins | sed 's/^cronstable-//' | xargs); \

@@ -7,7 +7,7 @@ BIN := $(VENV)/bin
 READY := $(VENV)/.ready
 PLUGINS := $(sort $(wildcard plugins/*/pyproject.toml))
 PLUGIN_DIRS := $(PLUGINS:/pyproject.toml=)
-SOURCES := $(wildcard plugins/*/src)
+SOURCES := cronstable cronstable_builtin $(wildcard plugins/*/src)
 TESTS := $(wildcard plugins/*/tests)
 CHECK_PYTHON := $(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "Python 3.11 or newer is needed: make PYTHON=...")'
 PYTEST_ARGS ?=
@@ -46,10 +46,10 @@ lint: $(READY) ## run ruff, mypy --strict, the import contracts and the limit on
 	$(BIN)/ruff format --check .
 	$(MAKE) typecheck
 	$(BIN)/lint-imports
-	$(BIN)/python tests/architecture/complexity.py cronstable $(SOURCES)
+	$(BIN)/python tests/architecture/complexity.py $(SOURCES)
 
 typecheck: $(READY) ## run mypy --strict on the sources
-	$(BIN)/mypy cronstable $(SOURCES)
+	$(BIN)/mypy $(SOURCES)
 
 format: $(READY) ## format the code and apply safe fixes
 	$(BIN)/ruff check --fix .

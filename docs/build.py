@@ -17,10 +17,10 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from cronstable.api import JobOptions, quorum_size
-from cronstable.builtin.web.documents.metric_families import JOB_FAMILIES, NODE_FAMILIES
 from cronstable.config import compose_schema
 from cronstable.cron.lengths import LENGTH_PATTERN
 from cronstable.plugin.manager import load_plugins
+from cronstable_builtin.web.documents.metric_families import JOB_FAMILIES, NODE_FAMILIES
 
 DOCS = Path(__file__).parent
 KEYS = re.compile(r"(<!-- keys: ([^>]*?) -->\n).*?(<!-- end -->)", re.DOTALL)

@@ -9,17 +9,17 @@ from types import SimpleNamespace
 from jsonschema import Draft202012Validator
 from multidict import MultiDict
 
-import cronstable.builtin.web
-from cronstable.builtin.web.endpoints.periods import PeriodEndpoints
-from cronstable.builtin.web.server.context import ApiContext
-from cronstable.builtin.web.server.routes import collect_routes
+import cronstable_builtin.web
+from cronstable_builtin.web.endpoints.periods import PeriodEndpoints
+from cronstable_builtin.web.server.context import ApiContext
+from cronstable_builtin.web.server.routes import collect_routes
 
 COUNTS = ("done", "left_out", "not_done", "open", "unknown")
 
 
 @cache
 def _make_validator(name):
-    schemas = json.loads(Path(cronstable.builtin.web.__file__).with_name("components.json").read_text())
+    schemas = json.loads(Path(cronstable_builtin.web.__file__).with_name("components.json").read_text())
     return Draft202012Validator({"$ref": f"#/components/schemas/{name}", "components": {"schemas": schemas}})
 
 

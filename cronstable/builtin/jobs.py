@@ -1,24 +1,15 @@
 """Provides the schema of jobs and of the top-level keys ``include``, ``calendars`` and ``logging``.
 
-Job keys are declared in ``model/job.py``. This module adds the schemas of ``params``, ``sla``, ``alert`` and ``http``.
+Job keys are declared in ``model/job.py``. This module adds the schemas of ``params``, ``sla`` and ``alert``.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, Final
+from typing import Final
 
-from cronstable.api import (
-    ConfigFragment,
-    JobOptions,
-    JsonSchema,
-    Problem,
-    RunnerBackend,
-    Section,
-    build_tls_schema,
-    hookimpl,
-)
-from cronstable.builtin.sections import choice, define, flag, mapping, seconds, secret, string
+from cronstable.api import ConfigFragment, JobOptions, JsonSchema, hookimpl
+from cronstable.builtin.sections import define, flag, mapping, seconds, string
 
 _ID: Final = "https://cronstable.dev/schema/jobs"
 
@@ -95,68 +86,6 @@ _FILES: Final = ConfigFragment(
         },
     },
 )
-
-_STATUS: Final[JsonSchema] = {"type": "integer", "minimum": 200, "maximum": 599}
-_TEXT_OR_SECRET: Final[JsonSchema] = {**secret("Text or a secret"), "type": ["string", "object"]}
-
-_HTTP: Final = mapping(
-    "Send an HTTP request instead of running a command.",
-    {"url": "https://app.example.org/tasks/cleanup"},
-    required=["url"],
-    url={**_TEXT_OR_SECRET, "description": "The URL, as text or as a secret."},
-    method=choice("The HTTP method.", "POST", "GET", "PUT", "PATCH", "DELETE", "HEAD", "OPTIONS"),
-    headers=define(
-        "object",
-        "Headers, each as text or as a secret.",
-        {"Accept": "text/plain"},
-        additionalProperties=_TEXT_OR_SECRET,
-    ),
-    body=string("The body, as a Jinja2 template.", '{"due": "{{ scheduled_at }}"}', contentMediaType="text/x-jinja2"),
-    contentType=string("The media type of the body.", "text/plain", default="application/json"),
-    secrets=define(
-        "object",
-        "Secrets for the body, by name.",
-        {"key": {"fromEnvVar": "KEY"}},
-        additionalProperties=secret("A secret"),
-    ),
-    tls=build_tls_schema("A private CA or a client certificate."),
-    timeout=seconds("Seconds until the answer must be complete.", 300, exclusiveMinimum=0, default=60),
-    keepAlive=flag("Reuse connections while runs wait for the same server.", False),
-    quoteIdempotencyKey=flag("Send the Idempotency-Key in quotes, as a structured header.", False),
-    expectedStatus={
-        **_STATUS,
-        **define(["integer", "array"], "The statuses that mean success. By default, any 2xx.", [200, 202]),
-        "items": _STATUS,
-        "minItems": 1,
-    },
-)
-
-
-def _parse_http(section: Section) -> object:
-    from cronstable.builtin.http.settings import parse
-
-    return parse(section)
-
-
-def _check_http(settings: Any, options: JobOptions) -> Iterable[Problem]:
-    from cronstable.builtin.http.settings import list_warnings
-
-    return list_warnings(settings, options)
-
-
-@hookimpl
-def cronstable_runners() -> Iterable[RunnerBackend]:
-    """Provide the job key ``http``."""
-    yield RunnerBackend(
-        name="http",
-        factory="cronstable.builtin.http.runner:HttpRunner",
-        schema={"$id": "https://cronstable.dev/schema/http", **_HTTP},
-        parse=_parse_http,
-        check=_check_http,
-        describe=str,
-        durable=False,
-        lifespan="cronstable.builtin.http.connections:share_connections",
-    )
 
 
 @hookimpl

@@ -24,7 +24,14 @@ from cronstable.cron.phrases import join_words
 from cronstable.model.finding import Problem
 from cronstable.model.job import Json
 from cronstable.plugin import hints, hookspecs
-from cronstable.plugin.builtins import BUILTIN_MODULES, CALENDAR_KEYS, OVERRIDABLE_KEYS
+from cronstable.plugin.builtins import (
+    BUILTIN_MODULES,
+    BUILTIN_PARTS,
+    CALENDAR_KEYS,
+    OVERRIDABLE_KEYS,
+    get_plugin_name,
+    is_installed,
+)
 from cronstable.plugin.descriptors import (
     CalendarSource,
     CliCommand,
@@ -193,7 +200,7 @@ def load_plugins(
     disabled = frozenset(filter(None, map(str.strip, environ.get(DISABLED_VARIABLE, "").split(","))))
     catalogue = _PluginManager(hookspecs.PROJECT)
     catalogue.add_hookspecs(hookspecs)
-    found = [_import_builtin(module, disabled, timer) for module in builtins]
+    found = [_import_builtin(module, disabled, timer) for module in builtins if is_installed(module)]
     loaded = [_load(catalogue, entry) for entry in found]
     # Import third-party plugins last, so that their side effects cannot disturb the built-in ones.
     third_parties = discover(disabled, timer)
@@ -253,15 +260,26 @@ class _LoadedPlugin(Struct):
 
 
 def _import_builtin(module: str, disabled: frozenset[str], timer: Callable[[], float] | None) -> DiscoveredPlugin:
-    plugin = PluginInfo(module.removeprefix("cronstable."), "cronstable", __version__, module, builtin=True)
+    plugin = PluginInfo(get_plugin_name(module), "cronstable", __version__, module, builtin=True)
     if plugin.name in disabled:
         return DiscoveredPlugin(plugin, disabled=True)
     begin = timer() if timer else 0.0
     try:
-        namespace = importlib.import_module(module)
+        namespace = _import_with_part(module)
     except Exception as error:  # noqa: BLE001  # such as a missing dependency
         return DiscoveredPlugin(plugin, error=format_error(error))
     return DiscoveredPlugin(plugin, namespace=namespace, took=timer() - begin if timer else None)
+
+
+def _import_with_part(name: str) -> ModuleType:
+    """Import a built-in plugin. If it has a part, return one module with the hooks of both."""
+    module = importlib.import_module(name)
+    part = BUILTIN_PARTS.get(name)
+    if part is None or not is_installed(part):
+        return module
+    joined = ModuleType(name)
+    vars(joined).update(vars(importlib.import_module(part)) | vars(module))
+    return joined
 
 
 def _load(catalogue: pluggy.PluginManager, found: DiscoveredPlugin) -> _LoadedPlugin:

@@ -24,8 +24,8 @@ def trees(*roots: Path) -> Iterator[tuple[Path, ast.Module]]:
 
 @pytest.fixture(scope="session")
 def host_sources(repo: Path) -> Sources:
-    """Every module of the host, by path relative to the checkout."""
-    return {path.relative_to(repo): tree for path, tree in trees(repo / "cronstable")}
+    """Every module of the host's wheel, by path relative to the checkout."""
+    return {path.relative_to(repo): tree for path, tree in trees(repo / "cronstable", repo / "cronstable_builtin")}
 
 
 @pytest.fixture(scope="session")

@@ -20,15 +20,15 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.serialization import BestAvailableEncryption, Encoding, PrivateFormat
 
 from cronstable.api import Occurrence, PluginError, StartRefused, StartRequest, StoreUnavailable, TlsFiles, TlsLoader
-from cronstable.builtin.http.connections import share_connections
-from cronstable.builtin.http.runner import HttpRunner
-from cronstable.builtin.http.settings import parse as parse_http
-from cronstable.builtin.web.server.listeners import load_tls
-from cronstable.builtin.web.settings import Tls
 from cronstable.plugin.manager import load_plugins
 from cronstable.system.clock import SystemClock
 from cronstable.system.http import HttpxClient
 from cronstable.testing.host import FakeHost
+from cronstable_builtin.http.connections import share_connections
+from cronstable_builtin.http.runner import HttpRunner
+from cronstable_builtin.http.settings import parse as parse_http
+from cronstable_builtin.web.server.listeners import load_tls
+from cronstable_builtin.web.settings import Tls
 
 pytestmark = [pytest.mark.integration, pytest.mark.anyio]
 

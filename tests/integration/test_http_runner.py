@@ -17,16 +17,16 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from cronstable.api import Occurrence, RunEnd, StartRefused, StartRequest
-from cronstable.builtin.http.connections import MAX_CONNECTIONS, SERVER_SHARES, Connections, share_connections
-from cronstable.builtin.http.runner import HttpRunner
-from cronstable.builtin.http.settings import parse
-from cronstable.builtin.jobs import cronstable_runners
 from cronstable.config import load
 from cronstable.plugin.manager import load_plugins
 from cronstable.system.http import HttpxClient
 from cronstable.testing.clock import VirtualClock, until
 from cronstable.testing.host import FakeHost
 from cronstable.testing.runner_contract import RunnerContract
+from cronstable_builtin.http import cronstable_runners
+from cronstable_builtin.http.connections import MAX_CONNECTIONS, SERVER_SHARES, Connections, share_connections
+from cronstable_builtin.http.runner import HttpRunner
+from cronstable_builtin.http.settings import parse
 
 pytestmark = [pytest.mark.anyio, pytest.mark.integration]
 

@@ -10,7 +10,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import httpx
 import pytest
 
-from cronstable.builtin.check_ins.observer import make_run_uuid
+from cronstable_builtin.check_ins.observer import make_run_uuid
 
 pytestmark = [
     pytest.mark.integration,

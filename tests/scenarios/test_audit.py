@@ -9,10 +9,10 @@ import pytest
 from msgspec import structs
 
 from cronstable.api import Done, FleetReport, Outcome, Pause, RerunOccurrence, RunKey, RunRecord, StartRun
-from cronstable.builtin.web.server.responses import ApiError
 from cronstable.engine.peers.rules import messages
 from cronstable.engine.state.rules.records import encode_run
 from cronstable.leadership import LeaseTiming
+from cronstable_builtin.web.server.responses import ApiError
 from tests.audits import ask, count, to_seconds
 from tests.daemons import DUE, Fleet, Node, virtual
 from tests.scenarios.test_crontab_edits import COPY, OTHER, PURGE, Crontabs

@@ -5,9 +5,9 @@ import pytest
 from msgspec import structs
 
 from cronstable.api import Outcome, Pause, PauseJobs, Resume
-from cronstable.builtin.web.documents.as_json import describe_job_parts
 from cronstable.config import load
 from cronstable.model.fingerprint import compute_job_set_id
+from cronstable_builtin.web.documents.as_json import describe_job_parts
 from tests.daemons import DUE, Fleet, virtual
 from tests.lost_work.world import Gossip
 

@@ -14,11 +14,6 @@ import pytest
 
 from cronstable import api
 from cronstable.api import JobEvent, LeaderChange, template_variables
-from cronstable.builtin.shell import build_environment
-from cronstable.builtin.web.server.app import Api
-from cronstable.builtin.web.server.auth import AccessControl
-from cronstable.builtin.web.server.tls_contexts import TlsContexts
-from cronstable.builtin.web.settings import WebSettings
 from cronstable.cli.main import COMMANDS
 from cronstable.config import LoadResult, compose_schema, format_findings, load
 from cronstable.cron.expression import NICKNAMES
@@ -29,6 +24,11 @@ from cronstable.plugin import hookspecs
 from cronstable.plugin.manager import Plugins, load_plugins
 from cronstable.testing.clock import VirtualClock
 from cronstable.testing.host import FakeHost
+from cronstable_builtin.shell import build_environment
+from cronstable_builtin.web.server.app import Api
+from cronstable_builtin.web.server.auth import AccessControl
+from cronstable_builtin.web.server.tls_contexts import TlsContexts
+from cronstable_builtin.web.settings import WebSettings
 
 REPO = Path(__file__).parents[2]
 DOCS = REPO / "docs"
@@ -120,7 +120,7 @@ def test_messages_in_the_failure_table_exist_in_the_code() -> None:
     section = read_page("operations/troubleshooting.md").partition("## Failures")[2].partition("\n## ")[0]
     quoted = [text for row in parse_table_rows(section) for text in re.findall(r"`([^`]* [^`]*)`", row[1])]
     assert len(quoted) > 10
-    files = [*(REPO / "cronstable").rglob("*.py"), *(REPO / "plugins").glob("*/src/**/*.py")]
+    files = [*REPO.glob("cronstable*/**/*.py"), *(REPO / "plugins").glob("*/src/**/*.py")]
     code = re.sub(r"%s|\{[^{}]*\}", "filesystem", "\n".join(file.read_text(encoding="utf-8") for file in files))
     # Split around the parts that are filled in at run time, such as paths and system errors.
     parts = [part for text in quoted for part in re.split(r": |\.\.\.|PATH|No space left|quorate: false", text)]

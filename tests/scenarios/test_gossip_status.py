@@ -2,8 +2,8 @@
 
 import json
 
-from cronstable.builtin.web.documents.health import list_problems
-from cronstable.builtin.web.documents.peer_conditions import describe_peers
+from cronstable_builtin.web.documents.health import list_problems
+from cronstable_builtin.web.documents.peer_conditions import describe_peers
 from tests.daemons import virtual
 from tests.lost_work.world import Gossip, GossipNode, every
 

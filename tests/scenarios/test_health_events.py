@@ -5,7 +5,7 @@ import pytest
 
 from cronstable.api import ClusterView, FleetReport, Pause, StoreUnavailable, template_variables
 from cronstable.builtin.notify import EVENTS
-from cronstable.builtin.web.documents.health import count_nodes
+from cronstable_builtin.web.documents.health import count_nodes
 from tests.daemons import REPORT, Fleet, Node, virtual
 
 NIGHTLY = {"name": "job", "command": "true", "schedule": "0 8 * * *"}

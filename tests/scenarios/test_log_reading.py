@@ -11,12 +11,12 @@ import pytest
 from aiohttp.test_utils import make_mocked_request
 
 from cronstable.api import FleetReport, StartRun
-from cronstable.builtin.web.endpoints.log_pages import LogPageEndpoints
-from cronstable.builtin.web.endpoints.log_streams import LogStreamEndpoints
-from cronstable.builtin.web.server.context import ApiContext
-from cronstable.builtin.web.server.responses import ApiError
-from cronstable.builtin.web.server.routes import collect_routes
-from cronstable.builtin.web.server.streams import Streams
+from cronstable_builtin.web.endpoints.log_pages import LogPageEndpoints
+from cronstable_builtin.web.endpoints.log_streams import LogStreamEndpoints
+from cronstable_builtin.web.server.context import ApiContext
+from cronstable_builtin.web.server.responses import ApiError
+from cronstable_builtin.web.server.routes import collect_routes
+from cronstable_builtin.web.server.streams import Streams
 from tests.daemons import Fleet, Node, StateStore, virtual
 from tests.log_stores import Places, add_plugin
 

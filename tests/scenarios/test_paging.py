@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from cronstable.api import DismissOccurrences, NotDelivered, RerunOccurrence
-from cronstable.builtin import mail
+from cronstable_builtin import mail
 from tests.daemons import DUE, Fleet, Node, virtual
 from tests.lost_work.world import NAMES, Gossip, GossipNode
 

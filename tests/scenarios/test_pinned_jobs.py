@@ -4,7 +4,7 @@ import anyio
 import pytest
 
 from cronstable.api import Done, Refused, RerunOccurrence, StartRun, template_variables
-from cronstable.builtin.web.documents.health import HealthJudge
+from cronstable_builtin.web.documents.health import HealthJudge
 from tests.daemons import DUE, virtual
 from tests.scenarios.test_health import ALERT, CLUSTER, Site
 from tests.unit.engine.admission.test_waiting import child, job

@@ -7,8 +7,8 @@ import anyio
 import pytest
 
 from cronstable.api import DismissOccurrences, Done, NoSuchJob, Refused, RerunOccurrence, StartRun, template_variables
-from cronstable.builtin.web.documents.as_json import describe_job
-from cronstable.builtin.web.documents.health import HealthJudge
+from cronstable_builtin.web.documents.as_json import describe_job
+from cronstable_builtin.web.documents.health import HealthJudge
 from tests.daemons import DUE, REPORT, virtual
 from tests.scenarios.test_audit import everywhere, job, running, with_stores
 

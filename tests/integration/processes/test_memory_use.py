@@ -9,8 +9,8 @@ from contextlib import contextmanager
 import psutil
 import pytest
 
-from cronstable.builtin.resources import memory_use
-from cronstable.builtin.resources.memory_use import RunProcesses, exceeds
+from cronstable_builtin.resources import memory_use
+from cronstable_builtin.resources.memory_use import RunProcesses, exceeds
 
 pytestmark = pytest.mark.integration
 

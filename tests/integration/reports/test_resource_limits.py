@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from cronstable.builtin.system_cas import load_system_cas
+from cronstable_builtin.system_cas import load_system_cas
 
 pytestmark = [pytest.mark.integration, pytest.mark.skipif(not hasattr(resource, "prlimit"), reason="needs prlimit")]
 

@@ -9,10 +9,10 @@ from typing import Any, Protocol
 
 import pytest
 
-from cronstable.builtin import sentry
 from cronstable.plugin.contract.notifier import LeaderChange
 from cronstable.system.clock import SystemClock
 from cronstable.testing.host import FakeHost
+from cronstable_builtin import sentry
 
 pytestmark = pytest.mark.integration
 

@@ -10,13 +10,13 @@ from email.message import EmailMessage
 import anyio
 import pytest
 
-from cronstable.builtin import mail as mail_reporter
-from cronstable.builtin.mail import MailSettings, make, parse
 from cronstable.model.job import Json
 from cronstable.plugin.contract.notifier import LeaderChange, Message, Report
 from cronstable.plugin.errors import InvalidSettings, NotDelivered
 from cronstable.plugin.variables import template_variables
 from cronstable.testing.host import FakeHost
+from cronstable_builtin import mail as mail_reporter
+from cronstable_builtin.mail import MailSettings, make, parse
 
 MakeReport = Callable[..., Report]
 

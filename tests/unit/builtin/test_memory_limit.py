@@ -5,12 +5,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from cronstable.builtin.resources import memory_limit
 from cronstable.cron.expression import Schedule
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import LiveRun, RunKey
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost
+from cronstable_builtin.resources import memory_limit
 
 
 @pytest.mark.parametrize(("samples", "ended_at"), [("+", []), ("++-++-+", []), ("+++", [0.04]), ("-+++", [0.24])])

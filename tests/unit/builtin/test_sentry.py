@@ -7,13 +7,13 @@ from collections.abc import Callable
 import pytest
 import urllib3
 
-from cronstable.builtin import sentry
 from cronstable.model.job import Json
 from cronstable.plugin.contract.notifier import HealthChange, LeaderChange, Report
 from cronstable.plugin.errors import InvalidSettings, NotDelivered
 from cronstable.plugin.variables import template_variables
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost
+from cronstable_builtin import sentry
 
 DSN: Json = {"value": "https://sesame@sentry.example.org/1"}
 

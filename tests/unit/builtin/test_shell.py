@@ -7,7 +7,6 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 import pytest
 from msgspec.structs import replace
 
-from cronstable.builtin.shell import build_environment, make, parse
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
 from cronstable.model.output import OUTPUT_TAIL
@@ -17,6 +16,7 @@ from cronstable.plugin.errors import InvalidSettings, NotDelivered
 from cronstable.plugin.variables import template_variables
 from cronstable.testing.clock import VirtualClock, run_virtual
 from cronstable.testing.host import FakeHost
+from cronstable_builtin.shell import build_environment, make, parse
 
 MakeReport = Callable[..., Report]
 

@@ -10,7 +10,7 @@ import pytest
 import trustme
 
 from cronstable.api import NotDelivered
-from cronstable.builtin.mail import make, parse
+from cronstable_builtin.mail import make, parse
 
 pytestmark = pytest.mark.anyio
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from cronstable.builtin.templating import Templates, check_syntax
 from cronstable.model.job import Json
 from cronstable.testing.host import FakeHost
+from cronstable_builtin.templating import Templates, check_syntax
 
 VARIABLES: dict[str, Json] = {"name": "backup", "schedule": "@daily", "stdout": "<b>&", "leader": None}
 

@@ -13,10 +13,10 @@ from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 from opentelemetry.trace import StatusCode
 
-from cronstable.builtin.tracing.observer import RunSpans, create_tracer
 from cronstable.cron.expression import Schedule
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
+from cronstable_builtin.tracing.observer import RunSpans, create_tracer
 from tests.daemons import Fleet, virtual
 
 JOB = Job("a", "true", Schedule.parse("* * * * *", job_name="a", zone=UTC), JobOptions())

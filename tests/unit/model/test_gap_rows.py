@@ -6,8 +6,8 @@ from itertools import permutations
 import pytest
 
 from cronstable.api import Outcome, RunKey, RunRecord, merge_rows
-from cronstable.builtin.web.documents.as_json import describe_run
 from cronstable.engine.state.rules.records import encode_run
+from cronstable_builtin.web.documents.as_json import describe_run
 from tests.daemons import DUE, Fleet, virtual
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+
 import pytest
 
 from cronstable.plugin.builtins import BUILTIN_MODULES
@@ -32,3 +34,23 @@ def test_every_descriptor_that_is_not_checked_at_start_is_sound_and_has_valid_ex
     for one in own:
         check(one.descriptor)
         validate_schemas(one.descriptor)
+
+
+def test_the_http_runner_is_listed_and_disabled_with_the_job_keys(plugins: Plugins) -> None:
+    assert plugins.runners["http"].plugin.name == "builtin.jobs"
+    assert "http" not in load_plugins({"CRONSTABLE_DISABLED_PLUGINS": "builtin.jobs"}).runners
+
+
+def test_without_the_package_the_host_loads_its_own_plugins_quietly(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "cronstable_builtin", None)
+    plugins = load_plugins({})
+    names = [health.plugin.name for health in plugins.health if health.plugin.builtin]
+    assert names == ["builtin.jobs", "builtin.cluster", "builtin.state", "builtin.notify"]
+    assert list(plugins.list_warnings()) == []
+    assert "http" not in plugins.runners
+
+
+def test_one_missing_module_of_the_package_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "cronstable_builtin.web", None)
+    (warning,) = load_plugins({}).list_warnings()
+    assert warning.startswith("plugin builtin.web ")

@@ -8,14 +8,14 @@ from zoneinfo import ZoneInfo
 import pytest
 from click.testing import CliRunner
 
-from cronstable.builtin.web.documents import planning
-from cronstable.builtin.web.documents.as_json import describe_key, describe_runs, format_time
 from cronstable.cli.remote import node_options, time_of_day
 from cronstable.cli.remote.client import ConnectionLost, ErrorResponse
 from cronstable.cli.remote.repair import backfill
 from cronstable.cli.remote.run import run_command
 from cronstable.cron.expression import Schedule
 from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
+from cronstable_builtin.web.documents import planning
+from cronstable_builtin.web.documents.as_json import describe_key, describe_runs, format_time
 
 HOUR = 3600
 START = int(datetime(2027, 1, 15, tzinfo=UTC).timestamp())

@@ -6,8 +6,8 @@ import math
 import anyio
 import pytest
 
-from cronstable.builtin.web.documents.admission import find_waiting
 from cronstable.engine.peers.store_feed import KEPT, STREAM
+from cronstable_builtin.web.documents.admission import find_waiting
 from tests.daemons import DUE, virtual
 from tests.unit.engine.peers.test_sharing import SOURCES, Cluster
 

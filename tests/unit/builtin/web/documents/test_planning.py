@@ -20,7 +20,7 @@ from cronstable.api import (
     Verdict,
     parse_schedule,
 )
-from cronstable.builtin.web.documents import ical, planning
+from cronstable_builtin.web.documents import ical, planning
 
 pytestmark = pytest.mark.anyio
 

@@ -26,7 +26,7 @@ from cronstable.api import (
     StateStatus,
     Verdict,
 )
-from cronstable.builtin.web.endpoints import actions
+from cronstable_builtin.web.endpoints import actions
 
 pytestmark = pytest.mark.anyio
 

@@ -11,7 +11,7 @@ from urllib.parse import urljoin
 import pytest
 
 from cronstable.api import Reason
-from cronstable.builtin.web.endpoints.dashboard import FOLDER, MEDIA_TYPES, list_assets
+from cronstable_builtin.web.endpoints.dashboard import FOLDER, MEDIA_TYPES, list_assets
 
 pytestmark = pytest.mark.anyio
 

@@ -22,7 +22,7 @@ from cronstable.api import (
     Trigger,
     Verdict,
 )
-from cronstable.builtin.web.documents import fleet_decisions
+from cronstable_builtin.web.documents import fleet_decisions
 
 pytestmark = pytest.mark.anyio
 

@@ -38,10 +38,10 @@ from cronstable.api import (
     Topology,
     parse_expiry_times,
 )
-from cronstable.builtin.web.documents import metric_families, metric_samples
-from cronstable.builtin.web.server.certificates import Certificates
-from cronstable.builtin.web.settings import Tls
 from cronstable.engine.state.rules.records import WriteKind
+from cronstable_builtin.web.documents import metric_families, metric_samples
+from cronstable_builtin.web.server.certificates import Certificates
+from cronstable_builtin.web.settings import Tls
 
 pytestmark = pytest.mark.anyio
 

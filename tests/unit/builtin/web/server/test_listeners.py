@@ -23,7 +23,7 @@ import anyio.lowlevel
 import pytest
 import trustme
 
-from cronstable.builtin.web.server import app, connection, connection_limit, listeners, streams
+from cronstable_builtin.web.server import app, connection, connection_limit, listeners, streams
 
 pytestmark = pytest.mark.anyio
 
@@ -457,6 +457,6 @@ async def test_a_connection_accepted_just_before_shutdown_is_closed(
 
 
 def test_the_hooks_import_no_aiohttp() -> None:
-    code = "import sys, cronstable.builtin.web as w; list(w.cronstable_services()); print('aiohttp' in sys.modules)"
+    code = "import sys, cronstable_builtin.web as w; list(w.cronstable_services()); print('aiohttp' in sys.modules)"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True, timeout=60)
     assert done.stdout.strip() == "False"

@@ -1,0 +1,47 @@
+"""The job key ``monitor``, which pings a service such as healthchecks when a run starts and ends."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from cronstable.api import ConfigFragment, JsonSchema, ObserverProvider, Problem, Section, hookimpl
+from cronstable.builtin.sections import choice, define, flag, mapping, secret
+
+
+def _check_in(description: str) -> JsonSchema:
+    return define(
+        ["boolean", "string"], f"{description} A string is a template for the URL.", "?run={{ run_id }}", default=True
+    )
+
+
+SCHEMA: Final[JsonSchema] = mapping(
+    "Check in with a monitoring service such as healthchecks. Only the node that runs the job checks in.",
+    {"url": {"fromEnvVar": "BACKUP_CHECK_URL"}},
+    url=secret("The URL to call after a success. Other check-ins append /start, /fail or /log"),
+    start=_check_in("Check in when a run starts."),
+    success=_check_in("Check in when a run succeeds."),
+    fail=_check_in("Check in when a run fails, with the reason and the end of the output."),
+    method=choice("The HTTP method. GET sends no body.", "POST", "GET"),
+    log=flag("Send the end of the output of every run.", False),
+)
+
+
+def _check(section: Section) -> Iterable[Problem]:
+    from cronstable_builtin.check_ins.settings import check_monitor
+
+    return check_monitor(dict(section))
+
+
+@hookimpl
+def cronstable_config_fragments() -> Iterable[ConfigFragment]:
+    """Provide the job key ``monitor``."""
+    yield ConfigFragment(id="https://cronstable.dev/schema/check-ins", schemas={"jobs[].monitor": SCHEMA})
+
+
+@hookimpl
+def cronstable_run_observers() -> Iterable[ObserverProvider]:
+    """Provide the observer."""
+    yield ObserverProvider(
+        name="check-ins", factory="cronstable_builtin.check_ins.observer:observe", key="monitor", check=_check
+    )

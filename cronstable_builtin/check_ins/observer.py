@@ -1,0 +1,133 @@
+"""Implements ``monitor``: pings a service such as healthchecks when a run starts and ends."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from urllib.parse import urlsplit, urlunsplit
+
+from cronstable.api import (
+    Deliveries,
+    Host,
+    Job,
+    LiveRun,
+    NotDelivered,
+    Observer,
+    ObserverContext,
+    Outcome,
+    RunKey,
+    RunRecord,
+    Seconds,
+)
+from cronstable_builtin.check_ins.settings import Monitor, RunVariables, join_url, parse_monitor, render_template
+
+TIMEOUT: Seconds = 5.0
+SECRET_READ_TIMEOUT: Seconds = 10.0
+FLUSH_TIMEOUT: Seconds = 5.0
+MAX_BODY_BYTES = 10_000
+"""The most bytes sent with a check-in."""
+MAX_REASON_LENGTH = 500
+
+
+def make_run_uuid(run_id: str) -> str:
+    """Derive a UUID from the run id. The service uses it to pair a start with its end."""
+    digits = hashlib.sha256(run_id.encode()).hexdigest()
+    return f"{digits[:8]}-{digits[8:12]}-4{digits[13:16]}-a{digits[17:20]}-{digits[20:32]}"
+
+
+def build_url(url: str, signal: str, run_id: str) -> str:
+    """Append the signal to the URL's path and the run's UUID to its query. An empty signal means success."""
+    parts = urlsplit(url.strip())
+    path = parts.path.rstrip("/") + (f"/{signal}" if signal else "")
+    query = "&".join(text for text in (parts.query, f"rid={make_run_uuid(run_id)}") if text)
+    return urlunsplit((parts.scheme, parts.netloc, path, query, ""))
+
+
+def build_body(record: RunRecord) -> bytes:
+    """Return a run's failure reason, followed by as much of the end of each stream as fits."""
+    reason = (record.fail_text or "")[:MAX_REASON_LENGTH].encode("utf-8", "replace")
+    room = MAX_BODY_BYTES - (len(reason) + 1 if reason else 0)
+    stdout, stderr = ((text or "")[-room:].encode("utf-8", "replace") for text in (record.stdout, record.stderr))
+    room -= bool(stdout and stderr)
+    # Each stream gets at least half of the room.
+    stderr = stderr[-max(room // 2, room - len(stdout)) :]
+    # Cutting may split a character, and a service may refuse invalid UTF-8.
+    tails = (data.decode("utf-8", "ignore").encode() for data in (stdout[len(stderr) - room :], stderr))
+    return b"\n".join(filter(None, (reason, *tails)))
+
+
+def describe_run(key: RunKey, record: RunRecord | None) -> RunVariables:
+    """Return the template variables of a run. ``record`` is None at its start."""
+    identity = (key.job, key.run_id, make_run_uuid(key.run_id), key.attempt)
+    if record is None:
+        return RunVariables(*identity)
+    # A run can fail with the exit code 0 or without one, but services read 0 as success and refuse codes below it.
+    failure_status = record.exit_code if record.exit_code in range(1, 256) else 1
+    return RunVariables(
+        *identity,
+        exit_code=record.exit_code,
+        exit_status=0 if record.outcome is Outcome.SUCCESS else failure_status,
+        duration=None if record.duration is None else round(record.duration, 3),
+        fail_reason=(record.fail_reason or "")[:MAX_REASON_LENGTH],
+        fail_text=(record.fail_text or "")[:MAX_REASON_LENGTH],
+    )
+
+
+@asynccontextmanager
+async def observe(context: ObserverContext) -> AsyncIterator[Observer]:
+    """Provide the observer, and wait briefly for queued check-ins at shutdown."""
+    queue = context.make_queue("check-in", TIMEOUT + SECRET_READ_TIMEOUT)
+    yield CheckIns(queue, context.host)
+    await queue.finish(FLUSH_TIMEOUT)
+
+
+class CheckIns(Observer):
+    """Sends the check-ins of runs. A cancelled run sends none at its end."""
+
+    def __init__(self, queue: Deliveries, host: Host) -> None:
+        self._queue = queue
+        self._host = host
+
+    def on_started(self, job: Job, run: LiveRun) -> None:
+        monitor = parse_monitor(job.options.raw)
+        if monitor is not None:
+            self._submit(monitor, "start", describe_run(run.key, None), b"")
+
+    def on_finished(self, job: Job, record: RunRecord) -> None:
+        monitor = parse_monitor(job.options.raw)
+        if monitor is None or record.outcome in (Outcome.CANCELLED, Outcome.SKIPPED):
+            return
+        run, body = describe_run(record.key, record), build_body(record)
+        self._submit(monitor, "log", run, body)
+        if record.outcome is Outcome.SUCCESS:
+            self._submit(monitor, "success", run, b"")
+        else:
+            self._submit(monitor, "fail", run, body)
+
+    def on_interrupted(self, job: Job, record: RunRecord, will_rerun: bool) -> None:
+        self.on_finished(job, record)
+
+    def _submit(self, monitor: Monitor, signal: str, run: RunVariables, body: bytes) -> None:
+        async def send() -> None:
+            url = await self._find_url(monitor, signal, run)
+            if not url:
+                return
+            headers = {"content-type": "text/plain; charset=utf-8"}
+            content = body if monitor.method == "POST" else b""
+            answer = await self._host.http.request(
+                monitor.method, url, headers=headers, content=content, timeout=TIMEOUT
+            )
+            if answer.status >= 300:
+                raise NotDelivered(f"HTTP {answer.status}")
+
+        if monitor.signals[signal]:
+            self._queue.submit(run.name, send)
+
+    async def _find_url(self, monitor: Monitor, signal: str, run: RunVariables) -> str | None:
+        """Return the address of a check-in, or None if it needs ``url`` and that is empty."""
+        base = await monitor.url.reveal_optional(self._host) if monitor.url is not None else None
+        template = monitor.signals[signal]
+        if isinstance(template, str):
+            return join_url(base, render_template(template, run))
+        return base and build_url(base, "" if signal == "success" else signal, run.run_id)

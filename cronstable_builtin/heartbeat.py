@@ -1,0 +1,137 @@
+"""The ``heartbeat`` service, which pings a dead man's switch while the daemon can start jobs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct, convert
+
+from cronstable.api import InvalidSettings, Problem, Seconds, SecretSource, Section, ServiceProvider, hookimpl
+from cronstable.builtin.sections import secret, text
+
+if TYPE_CHECKING:
+    from cronstable.api import Host, HostSnapshot, Service, Started
+
+TIMEOUT: Final[Seconds] = 10.0
+RETRY_DELAY: Final[Seconds] = 5.0
+"""The delay before the next try, after a failed ping or on a node that may not ping."""
+
+SCHEMA: Final = {
+    "$id": "https://cronstable.dev/schema/heartbeat",
+    "type": "object",
+    "description": "Ping a monitoring service while the daemon can start jobs.",
+    "properties": {
+        "url": secret("The URL to ping"),
+        "interval": {
+            "type": "number",
+            "format": "seconds",
+            "minimum": 1,
+            "default": 60,
+            "description": "Seconds between two pings.",
+        },
+        "everyNode": {
+            "type": "boolean",
+            "default": False,
+            "description": "Ping from every node that has quorum, not only from the leader.",
+        },
+        "body": text("Text to send with POST. Without it, the ping is a GET request."),
+        "contentType": {"type": "string", "default": "application/json", "description": "The media type of `body`."},
+    },
+    "required": ["url"],
+    "additionalProperties": False,
+    "examples": [{"url": {"fromEnvVar": "HEARTBEAT_URL"}, "interval": 60}],
+}
+
+
+class HeartbeatSettings(Struct, frozen=True, rename="camel"):
+    """The parsed ``heartbeat`` section."""
+
+    url: SecretSource
+    interval: Seconds
+    every_node: bool
+    content_type: str
+    body: str | None = None
+
+
+@hookimpl
+def cronstable_services() -> Iterable[ServiceProvider]:
+    """Provide the ``heartbeat`` service."""
+    yield ServiceProvider(
+        name="heartbeat", factory="cronstable_builtin.heartbeat:make", section="heartbeat", schema=SCHEMA, parse=parse
+    )
+
+
+def parse(section: Section) -> HeartbeatSettings | None:
+    """Parse the section, or return None if it has no URL. Raises ``InvalidSettings``."""
+    url = SecretSource.of(section.get("url"))
+    if url is None:
+        return None
+    if url.value and not url.value.strip().lower().startswith(("http://", "https://")):
+        raise InvalidSettings([Problem(("url", "value"), "is not a URL", hint="begin it with https:// or http://")])
+    return convert({**section, "url": url}, HeartbeatSettings)
+
+
+def make(settings: object, host: Host) -> Service:
+    """Create the service."""
+    assert isinstance(settings, HeartbeatSettings)
+    return Heartbeat(settings)
+
+
+def may_ping(snapshot: HostSnapshot, *, every_node: bool) -> bool:
+    """Return True if this node should ping. Followers stay silent, so that a cluster without a leader is noticed."""
+    if not snapshot.ready or snapshot.stopping:
+        return False
+    if not snapshot.election_configured:
+        return True
+    view = snapshot.cluster
+    if view is None or not view.quorate or view.conflict:
+        return False
+    return every_node or view.is_leader or view.node_name in view.owners
+
+
+class Heartbeat:
+    """Sends the pings. The URL is a secret and is never logged."""
+
+    def __init__(self, settings: HeartbeatSettings) -> None:
+        self._settings = settings
+
+    async def run(self, host: Host, *, task_status: Started) -> None:
+        """Ping until cancelled. A series of failures is logged once."""
+        task_status.started()
+        interval, failing = self._settings.interval, False
+        while True:
+            began, delay = host.clock.now().boot, min(interval, RETRY_DELAY)
+            if may_ping(host.snapshot(), every_node=self._settings.every_node):
+                error = await self._ping(host)
+                if error and not failing:
+                    host.log.warning("heartbeat: the ping failed: %s", error)
+                elif failing and not error:
+                    host.log.info("heartbeat: the ping works again")
+                # Only the first failure is retried early, so that a rate limit is not made worse.
+                delay = delay if error and not failing else interval
+                failing = error is not None
+            await host.clock.sleep(began + delay - host.clock.now().boot)
+
+    async def _ping(self, host: Host) -> str | None:
+        """Send one ping, unless the URL is empty. Return the error, if any."""
+        body = self._settings.body
+        try:
+            url = await self._settings.url.reveal_optional(host)
+            if url is None:
+                return None
+            answer = await host.http.request(
+                "GET" if body is None else "POST",
+                url.strip(),
+                headers={} if body is None else {"content-type": self._settings.content_type},
+                content=(body or "").encode("utf-8", "replace"),
+                timeout=TIMEOUT,
+            )
+        except InvalidSettings as error:
+            return str(error)
+        except TimeoutError:
+            return f"no answer within {TIMEOUT:g} s"
+        except (OSError, ValueError) as error:
+            # The error's text may contain the URL.
+            return type(error.__cause__ or error).__name__
+        return f"HTTP {answer.status}" if answer.status >= 300 else None

@@ -1,0 +1,136 @@
+"""Turns the body of an answer into a run's output: decoded, masked, and with overlong lines shortened."""
+
+from __future__ import annotations
+
+import codecs
+import html
+import json
+import re
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from typing import Final
+from urllib.parse import quote, quote_plus
+
+from jinja2.filters import do_forceescape
+
+from cronstable.api import HttpByteStream, HttpStream
+from cronstable_builtin.http.charsets import find_charset
+
+LONGEST_LINE: Final = 1 << 20
+"""The most characters in a line of the output. It limits the memory of each open request."""
+
+KEPT_OF_LONG_LINE: Final = 60_000
+"""The characters kept from the end of a longer line. A live log shows that many."""
+
+_OVERLONG: Final = "[.... the start of a long line is left out ...] "
+_CUT_WORD: Final = re.compile(r"^[\w+/=.~%-]{0,4096}")
+_UNDECODABLE: Final = b"[.... the rest of the answer cannot be decompressed ...]\n"
+_MIN_SECRET_LENGTH: Final = 4
+_BYTE_ORDER_MARKS: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE, codecs.BOM_UTF32_BE)
+
+
+async def copy_answer(response: HttpStream, secrets: Iterable[str], write: Callable[[bytes], Awaitable[None]]) -> None:
+    """Read the answer to its end and write it as UTF-8. Raise ``OSError`` if it breaks off."""
+    lines, head = None, b""
+    content_type = response.headers.get("content-type", "")
+    pieces = response.pieces if isinstance(response, HttpByteStream) else _restore_line_ends(response.lines)
+    try:
+        async for piece in pieces:
+            if lines is None:
+                head += piece
+                if len(head) < 4 and not head.endswith(b"\n"):  # A byte order mark may be incomplete.
+                    continue
+                lines, piece = _Lines(_choose_codec(content_type, head), secrets), head
+            if text := lines.add(piece):
+                await write(text)
+    except ValueError:
+        await write(_UNDECODABLE)
+        return
+    if lines is not None:
+        head = b""
+    elif head:
+        lines = _Lines(_choose_codec(content_type, head), secrets)
+    if lines is not None and (text := lines.add(head, final=True)):
+        await write(text)
+
+
+async def _restore_line_ends(lines: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    async for line in lines:
+        yield line + b"\n"
+
+
+def _choose_codec(content_type: str, head: bytes) -> str:
+    codec = find_charset(content_type, head) or "utf-8"
+    if codec in ("utf-16", "utf-32") and not head.startswith(_BYTE_ORDER_MARKS):
+        return f"{codec}-be" if head[0] == 0 else f"{codec}-le"
+    return codec
+
+
+class _Lines:
+    """Decodes pieces and holds back an incomplete line, because it may end within a secret."""
+
+    def __init__(self, codec: str, secrets: Iterable[str]) -> None:
+        self._decoder = codecs.getincrementaldecoder(codec)("replace")
+        forms = (form for secret in secrets for form in _list_forms(secret, codec))
+        self._hidden = {line for form in forms for line in form.splitlines() if len(line) >= _MIN_SECRET_LENGTH}
+        self._rest, self._is_cut = "", False
+
+    def add(self, piece: bytes, *, final: bool = False) -> bytes:
+        """Return the lines that ``piece`` completes."""
+        try:
+            decoded = self._decoder.decode(piece, final)
+        except UnicodeError:  # Some codecs reject invalid first bytes even with errors="replace".
+            self._decoder = codecs.getincrementaldecoder("utf-8")("replace")
+            decoded = self._decoder.decode(piece, final)
+        *whole, rest = decoded.split("\n")
+        is_first_cut = self._is_cut
+        if whole:
+            whole[0], self._rest, self._is_cut = self._rest + whole[0], "", False
+        self._rest += rest
+        if final and self._rest:
+            whole.append(self._rest)
+        elif len(self._rest) > LONGEST_LINE:
+            self._rest, self._is_cut = self._rest[-LONGEST_LINE // 2 :], True
+        text = "".join(
+            f"{self._keep_end(line) if len(line) > LONGEST_LINE or (is_first_cut and not at) else line}\n"
+            for at, line in enumerate(whole)
+        )
+        return _mask(text, self._hidden).encode("utf-8", "replace")
+
+    def _keep_end(self, line: str) -> str:
+        """Mask a line, and then shorten it. The cut word goes too, because the host knows further secrets."""
+        return _OVERLONG + _CUT_WORD.sub("", _mask(line, self._hidden)[-KEPT_OF_LONG_LINE:])
+
+
+def _list_forms(secret: str, codec: str) -> list[str]:
+    """Return the forms in which an answer may quote ``secret``. Error pages often quote the request."""
+    if secret.isascii() and secret.isalnum():
+        return [secret]
+    data, in_json = secret.encode("utf-8", "replace"), json.dumps(secret)[1:-1]
+    return [
+        secret,
+        data.decode(codec, "replace"),
+        in_json,
+        in_json.replace("/", "\\/"),
+        json.dumps(secret, ensure_ascii=False)[1:-1],
+        quote(data, safe=""),
+        quote_plus(data),
+        quote_plus(secret, encoding=codec, errors="replace"),
+        html.escape(secret),
+        str(do_forceescape(secret)),
+    ]
+
+
+def _mask(text: str, hidden: Iterable[str]) -> str:
+    """Mask every character that belongs to a secret, also where two secrets overlap."""
+    spans = []
+    for secret in hidden:
+        start = text.find(secret)
+        while start >= 0:
+            spans.append((start, start + len(secret)))
+            start = text.find(secret, start + len(secret))
+    kept, position = [], 0
+    for start, end in sorted(spans):
+        if start >= position:
+            kept += [text[position:start], "[redacted]"]
+        position = max(position, end)
+    return "".join([*kept, text[position:]])

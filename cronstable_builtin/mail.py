@@ -1,0 +1,332 @@
+"""The ``mail`` reporter, which sends reports over SMTP with optional TLS and login."""
+
+from __future__ import annotations
+
+import copy
+import os
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from datetime import UTC, datetime
+from email.utils import format_datetime, getaddresses
+from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
+
+from cronstable.api import (
+    InvalidSettings,
+    Json,
+    NotifierBackend,
+    Problem,
+    Seconds,
+    SecretSource,
+    Section,
+    Severity,
+    hookimpl,
+)
+from cronstable.builtin.sections import reporter, secret, template, text
+
+if TYPE_CHECKING:
+    from email.message import EmailMessage
+    from ssl import SSLContext
+
+    from cronstable.api import Host, Message, NotDelivered, Notifier
+    from cronstable_builtin.smtp_errors import SmtpSession
+    from cronstable_builtin.templating import Templates
+
+SMTP_TIMEOUT: Final[Seconds] = 30.0
+"""Timeout of each SMTP step (connect, greeting, login, each command), in seconds."""
+SEND_TIMEOUT: Final[Seconds] = 90.0
+_MAX_SUBJECT_LENGTH: Final = 200
+_TERMINAL_CODES: Final = re.compile(
+    r"\x1b\[[0-?]*[ -/]*[@-~]"  # colours and cursor movements
+    r"|\x1b[\]PX^_][^\x07\x1b\n]*(?:\x07|\x1b\\)"  # titles and links
+    r"|\x1b[ -/]*[0-~]"  # other escape sequences
+    r"|[\x00-\x08\x0e-\x1f\x7f-\x84\x86-\x9f]"
+)
+
+SCHEMA = reporter(
+    "mail",
+    "Report by mail. Needs `from` and `to`.",
+    [{"from": "cron@example.org", "to": "ops@example.org", "smtpHost": "localhost"}],
+    smtpHost=text("The mail server. Defaults to `localhost`."),
+    smtpPort={"type": "integer", "minimum": 1, "maximum": 65535, "default": 25, "description": "The SMTP port."},
+    tls={"type": "boolean", "default": False, "description": "Connect with TLS (port 465)."},
+    starttls={"type": "boolean", "default": False, "description": "Upgrade to TLS with STARTTLS (port 587)."},
+    validate_certs={"type": "boolean", "default": True, "description": "Check the server's certificate."},
+    html={"type": "boolean", "default": False, "description": "Treat `body` as HTML and escape the values in it."},
+    username=text("The user name for the mail server. The login follows the TLS handshake."),
+    password=secret("The password for the mail server"),
+    subject=template("The subject"),
+    body=template("The body of the mail"),
+    **{"from": text("The sender."), "to": text("The recipients, separated by commas.")},
+)
+
+
+class MailSettings(Struct, frozen=True):
+    """The parsed ``mail`` section."""
+
+    sender: str
+    receivers: tuple[str, ...]
+    server: str
+    port: int
+    tls: bool
+    starttls: bool
+    validate_certs: bool
+    html: bool
+    username: str | None
+    password: SecretSource | None
+    templates: tuple[tuple[str, str], ...]
+
+
+@hookimpl
+def cronstable_notifiers() -> Iterable[NotifierBackend]:
+    """Provide the ``mail`` reporter."""
+    yield NotifierBackend(
+        name="mail",
+        factory="cronstable_builtin.mail:make",
+        schema=SCHEMA,
+        parse=parse,
+        review_secret=review_password,
+        check=check,
+    )
+
+
+def review_password(section: Section, problem: Problem, is_empty: bool) -> Problem | None:
+    """Return the problem to report for the password. It may be empty, and it is not needed without an address."""
+    if not (section.get("from") and section.get("to")):
+        return None
+    if not is_empty:
+        return problem
+    if not section.get("username"):
+        return None
+    message = f"mail is sent without a login: {problem.message}"
+    return Problem(problem.path, message, Severity.ADVISORY, hint="fill in `password`, or remove `username`")
+
+
+def parse(section: Section) -> MailSettings | None:
+    """Parse the section, or return None if it has no sender or no recipients. Raises ``InvalidSettings``."""
+    problems: list[Problem] = []
+    sender = _parse_addresses("from", section, problems)
+    receivers = _parse_addresses("to", section, problems)
+    texts = tuple((key, str(section[key])) for key in ("subject", "body") if key in section)
+    if texts:
+        from cronstable_builtin.templating import check_syntax
+
+        problems += check_syntax(section, ("subject", "body"))
+    if section.get("tls") and section.get("starttls"):
+        hint = "use `tls` for port 465, `starttls` for port 587"
+        problems.append(Problem(("starttls",), "`tls` and `starttls` cannot be used together", hint=hint))
+    if problems:
+        raise InvalidSettings(problems)
+    if not sender or not receivers:
+        return None
+    port, username = section.get("smtpPort"), section.get("username")
+    return MailSettings(
+        sender=str(section["from"]),
+        receivers=receivers,
+        server=str(section.get("smtpHost") or "localhost"),
+        port=port if isinstance(port, int) else 25,
+        tls=section.get("tls") is True,
+        starttls=section.get("starttls") is True,
+        validate_certs=section.get("validate_certs") is not False,
+        html=section.get("html") is True,
+        username=username if isinstance(username, str) and username else None,
+        password=(SecretSource.of(section["password"]) or SecretSource("")) if "password" in section else None,
+        templates=texts,
+    )
+
+
+def check(settings: MailSettings) -> Iterator[Problem]:
+    """Yield advisories for a server or a port that cannot work, and for a password that is exposed or unused."""
+
+    def advise(key: str, message: str, hint: str) -> Problem:
+        return Problem((key,), message, Severity.ADVISORY, hint=hint)
+
+    port, is_encrypted = settings.port, settings.tls or settings.starttls
+    if re.fullmatch(r"\w+://.*|[^:]+:\d+", settings.server):
+        yield advise("smtpHost", "is not a host name", "write only the name, and put the port into `smtpPort`")
+    if port == 465 and not settings.tls:
+        hint = f"set `tls: true`{' in place of `starttls`' if settings.starttls else ''}"
+        yield advise("smtpPort", "port 465 expects TLS from the start, and `tls` is off", hint)
+    elif port in (25, 587) and settings.tls:
+        hint = "set `starttls: true` in place of `tls`, or `smtpPort: 465`"
+        yield advise("tls", f"port {port} does not begin with TLS", hint)
+    elif port == 587 and not is_encrypted:
+        yield advise("smtpPort", "port 587 expects STARTTLS, and `starttls` is off", "set `starttls: true`")
+    if settings.username is not None and settings.password is None:
+        yield advise("username", "logs in with an empty password", "add `password`, or remove `username`")
+    if settings.password in (None, SecretSource("")):
+        return
+    if settings.username is None:
+        yield advise("password", "has no effect without `username`", "add `username`")
+    elif not is_encrypted:
+        hint = "set `starttls: true`, or `tls: true` for port 465"
+        yield advise("password", "would be sent without encryption", hint)
+
+
+def _parse_addresses(key: str, section: Section, problems: list[Problem]) -> tuple[str, ...]:
+    value = section.get(key)
+    if not isinstance(value, str) or not value.strip():
+        return ()
+    addresses = tuple(address for _, address in getaddresses([value]) if address)
+    # A line break would end the header and begin another one.
+    if not addresses or re.search(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]", value):
+        problems.append(Problem((key,), "is not a mail address", hint="write name@host, or Name <name@host>"))
+    return addresses
+
+
+def make(settings: object, host: Host) -> Notifier:
+    """Create the notifier. Import its libraries now, so that the first mail does not block the event loop."""
+    import email.policy  # noqa: F401 - preloaded
+    import html  # noqa: F401 - preloaded
+
+    import cronstable_builtin.smtp_errors  # noqa: F401 - preloaded, with aiosmtplib
+    from cronstable_builtin.templating import Templates
+
+    assert isinstance(settings, MailSettings)
+    texts = dict(settings.templates)
+    return Mail(settings, host, Templates(texts), Templates(texts, html=True) if settings.html else None)
+
+
+class Mail:
+    """Sends reports by mail. Implements ``Notifier`` and ``HasSendTimeout``."""
+
+    longest_send = SEND_TIMEOUT
+
+    def __init__(self, settings: MailSettings, host: Host, plain: Templates, html: Templates | None) -> None:
+        self._settings = settings
+        self._host = host
+        self._plain = plain
+        self._html = html
+        self._tls = _create_tls_context() if settings.validate_certs and (settings.tls or settings.starttls) else None
+        # These two differ in the copy that resends a mail to its deferred recipients.
+        self._recipients = settings.receivers
+        self._refusals: tuple[str, ...] = ()
+
+    async def send(self, message: Message) -> str:
+        """Send the message as one mail, unless it reports a success with an empty body."""
+        from cronstable.api import template_variables
+
+        variables = template_variables(message, os.environ)
+        mail = self.compose(variables)
+        return "no mail is sent for a success with an empty body" if mail is None else await self._send(mail)
+
+    def compose(self, variables: Mapping[str, Json]) -> EmailMessage | None:
+        """Build the mail. Return None for a success with an empty body."""
+        from email.message import EmailMessage
+        from email.policy import SMTP
+
+        variables = {key: _strip_terminal_codes(value) for key, value in variables.items()}
+        body = self._render_body(variables)
+        if variables["event"] == "onSuccess" and not body.strip():
+            return None
+        mail = EmailMessage(policy=SMTP)
+        mail["From"] = self._settings.sender
+        mail["To"] = ", ".join(self._settings.receivers)
+        mail["Subject"] = self._render_subject(variables)
+        mail["Date"] = format_datetime(datetime.fromtimestamp(self._host.clock.now().wall, UTC))
+        mail["Message-ID"] = f"<{self._host.ids.token(16)}@{_get_domain(self._settings.sender)}>"
+        mail["Auto-Submitted"] = "auto-generated"
+        if self._html is None:
+            mail.set_content(_replace_surrogates(body))
+        else:
+            mail.set_content(_replace_surrogates(str(variables["message"] or variables["subject"])))
+            mail.add_alternative(_replace_surrogates(body), subtype="html")
+        return mail
+
+    def _render_subject(self, variables: Mapping[str, Json]) -> str:
+        subject = self._plain.render("subject", variables, self._host, str(variables["subject"]))
+        if "subject" not in dict(self._settings.templates) and not variables["schedule"]:
+            subject = f"cronstable {variables['event']}: {subject}"
+        # A line break would inject a header. That includes one inside an encoded word ("=?"), because the email package
+        # decodes such words.
+        plain = re.sub(r"[\x00-\x20\x7f-\x9f\u2028\u2029]+", " ", subject).replace("=?", "= ?")
+        return plain.strip()[:_MAX_SUBJECT_LENGTH]
+
+    def _render_body(self, variables: Mapping[str, Json]) -> str:
+        from html import escape
+
+        text = str(variables["message"])
+        if self._html is None:
+            return self._plain.render("body", variables, self._host, text)
+        plain = f"<pre>{escape(text)}</pre>\n" if text else ""
+        return self._html.render("body", variables, self._host, plain)
+
+    async def _send(self, mail: EmailMessage) -> str:
+        import aiosmtplib
+
+        from cronstable.api import NotDelivered
+        from cronstable_builtin.smtp_errors import SmtpSession
+
+        settings = self._settings
+        password = await settings.password.reveal_optional(self._host) if settings.password is not None else None
+        # An empty password switches the login off.
+        username = None if settings.password is not None and password is None else settings.username
+        login = None if username is None else (username, password or "")
+        session = SmtpSession(f"{settings.server}:{settings.port}", settings.tls, settings.starttls, login)
+        try:
+            replies, words = await aiosmtplib.send(
+                mail,
+                sender=getaddresses([settings.sender])[0][1],
+                recipients=list(self._recipients),
+                hostname=settings.server,
+                port=settings.port,
+                username=username,
+                password=password if username is not None else None,
+                use_tls=settings.tls,
+                start_tls=settings.starttls,
+                validate_certs=settings.validate_certs,
+                tls_context=self._tls,
+                timeout=SMTP_TIMEOUT,
+                # Without this, the library does a blocking DNS lookup on the event loop.
+                local_hostname=_get_domain(settings.sender),
+            )
+            refused = {address: (reply.code, reply.message) for address, reply in replies.items()}
+        except aiosmtplib.SMTPRecipientsRefused as error:
+            refused = {each.recipient: (each.code, each.message) for each in error.recipients}
+        except (aiosmtplib.SMTPException, OSError) as error:
+            is_final = isinstance(error, aiosmtplib.SMTPResponseException) and not 400 <= error.code < 500
+            raise NotDelivered(session.describe_error(error), retry=not is_final) from None
+        if refused or self._refusals:
+            raise self._describe_refusals(session, refused)
+        return f'{session.address} took the mail for {", ".join(self._recipients)}: "{session.quote(words)}"'
+
+    def _describe_refusals(self, session: SmtpSession, refused: Mapping[str, tuple[int, str]]) -> NotDelivered:
+        """Return the error for refused recipients. Only those with a temporary code are tried again."""
+        from cronstable.api import NotDelivered
+
+        texts = {address: session.describe_refusal(address, *reply, "check `to`") for address, reply in refused.items()}
+        rest = copy.copy(self)
+        rest._recipients = tuple(address for address, (code, _) in refused.items() if code < 500)
+        rest._refusals += tuple(texts[address] for address, (code, _) in refused.items() if code >= 500)
+        is_partial = len(rest._recipients) + len(rest._refusals) < len(set(self._settings.receivers))
+        reason = "; ".join([*self._refusals, *texts.values(), *["the other recipients got the mail"] * is_partial])
+        is_deferred = bool(rest._recipients)
+        return NotDelivered(reason, retry=is_deferred, partial=is_partial, rest=rest if is_deferred else None)
+
+
+def _create_tls_context() -> SSLContext:
+    """Return a context that verifies the chain and the host name. Blocks while it loads the system's CAs."""
+    import ssl
+
+    from cronstable_builtin.system_cas import load_system_cas
+
+    context = load_system_cas()
+    # Python 3.13 would refuse a private CA that has no key identifier.
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    return context
+
+
+def _strip_terminal_codes(value: Json) -> Json:
+    """Remove ANSI escapes and control characters from text. Mail servers may refuse them, and readers show garbage."""
+    return re.sub(r"\r\n?|[\v\f\x85]", "\n", _TERMINAL_CODES.sub("", value)) if isinstance(value, str) else value
+
+
+def _replace_surrogates(text: str) -> str:
+    """Replace lone surrogates, which come from environment variables that are not valid UTF-8."""
+    return text.encode("utf-8", "replace").decode()
+
+
+def _get_domain(sender: str) -> str:
+    domain = getaddresses([sender])[0][1].rpartition("@")[2]
+    return domain if re.fullmatch(r"[A-Za-z0-9.-]+", domain) else "localhost"

@@ -1,0 +1,13 @@
+"""OpenTelemetry spans for runs. The ``OTEL_*`` variables configure them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from cronstable.api import ObserverProvider, hookimpl
+
+
+@hookimpl
+def cronstable_run_observers() -> Iterable[ObserverProvider]:
+    """Provide the observer."""
+    yield ObserverProvider(name="tracing", factory="cronstable_builtin.tracing.observer:observe")

@@ -1,0 +1,145 @@
+"""Caches the bodies of GET /jobs and GET /status, which are large and often polled."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from operator import attrgetter
+from typing import Final
+
+import anyio.lowlevel
+from msgspec import Struct
+
+from cronstable.api import HostSnapshot, Job, Seconds
+from cronstable_builtin.web.documents.admission import describe_admission, describe_retry, find_retries, find_waiting
+from cronstable_builtin.web.documents.as_json import describe_job_parts, dumps
+from cronstable_builtin.web.documents.cluster_runs import describe_job_runs, get_coverage, get_job_runs, list_members
+from cronstable_builtin.web.documents.health import HealthJudge
+from cronstable_builtin.web.server.responses import CachedBody, compute_etag
+from cronstable_builtin.web.server.routes import JSON
+
+MAX_COUNTDOWN_AGE: Final[Seconds] = 0.2
+"""Seconds for which a body is reused if only its countdowns have changed."""
+ENTRIES_PER_TURN: Final = 20
+"""Number of job entries encoded in a row before the event loop runs other work."""
+
+# Tuples compare their items by identity first, so comparing the unchanged parts of two snapshots is cheap.
+_get_status_inputs = attrgetter("next_fires", "live", "waiting")
+_get_run_inputs = attrgetter(
+    "history", "last_runs", "paused", "reboot_pending", "retries", "late", "queued", "resources", "scopes", "undone"
+)
+_get_cluster_inputs = attrgetter("election_configured", "cluster", "slots", "blocked", "drained", "stopping")
+
+
+class _CachedJob(Struct, frozen=True):
+    """A job's encoded JSON before and after its countdown, and the inputs that it was built from."""
+
+    inputs: object
+    before: bytes
+    after: bytes
+
+
+class JobsDocument:
+    """The body of GET /jobs. A job's entry is encoded again only when the job changes.
+
+    The entity tag ignores the countdowns. Otherwise it would differ in every response.
+    """
+
+    def __init__(self, *, words: bool, node: str | None = None) -> None:
+        self._node = node
+        self._words = words
+        self._entries: dict[str, _CachedJob] = {}
+        self._jobs: object = None
+        self._inputs: object = None
+        self._etag = ""
+        self._cached: CachedBody | None = None
+        self._rendered_at = 0.0
+        self._lock = asyncio.Lock()
+
+    async def render(self, snapshot: HostSnapshot, wall: float) -> CachedBody:
+        """Return the job list with countdowns from the Unix time ``wall``."""
+        inputs = (
+            _get_status_inputs(snapshot),
+            _get_run_inputs(snapshot),
+            _get_cluster_inputs(snapshot),
+            _get_shared_inputs(snapshot),
+        )
+        async with self._lock:
+            # Jobs are compared by identity, because equal mappings can differ in order.
+            if snapshot.jobs is not self._jobs or inputs != self._inputs:
+                await self._update_entries(snapshot)
+                self._etag = compute_etag(self._join_entries(snapshot, wall=0))
+                self._jobs, self._inputs, self._cached = snapshot.jobs, inputs, None
+            if self._cached is None or not 0 <= wall - self._rendered_at < MAX_COUNTDOWN_AGE:
+                headers = {"Content-Type": JSON, "ETag": self._etag, "Vary": "Accept-Encoding"}
+                self._cached, self._rendered_at = CachedBody(self._join_entries(snapshot, wall), headers), wall
+            return self._cached
+
+    def _join_entries(self, snapshot: HostSnapshot, wall: float) -> bytes:
+        pieces: list[bytes] = []
+        for name, entry in self._entries.items():
+            due = snapshot.next_fires.get(name)
+            countdown = b"null" if due is None else b'%r,"next_timestamp":%d' % (round(due - wall, 6), due)
+            pieces += (b",", entry.before, countdown, entry.after)
+        return b"[%b]" % b"".join(pieces[1:])
+
+    async def _update_entries(self, snapshot: HostSnapshot) -> None:
+        entries: dict[str, _CachedJob] = {}
+        encoded, coverage, waiting = 0, get_coverage(snapshot), find_waiting(snapshot, self._node)
+        retries, judge = find_retries(snapshot, self._node), HealthJudge(snapshot, self._node)
+        for name, job in snapshot.jobs.items():
+            runs, retry = get_job_runs(snapshot, job, self._node), retries.get(name)
+            admission = snapshot.scopes.get(name, ()), waiting.get(name, ())
+            entry, health = self._entries.get(name), judge.judge_in_detail(job)
+            inputs = _collect_inputs(snapshot, job), runs, coverage, admission, retry, health
+            if entry is None or entry.inputs != inputs:
+                encoded += 1
+                if encoded % ENTRIES_PER_TURN == 0:
+                    await anyio.lowlevel.checkpoint()
+                before, after = describe_job_parts(snapshot, job, words=self._words)
+                after |= describe_job_runs(job, runs, coverage) | describe_admission(*admission) | describe_retry(retry)
+                after |= health.describe()
+                entry = _CachedJob(inputs, dumps(before)[:-1] + b',"scheduled_in":', b"," + dumps(after)[1:])
+            entries[name] = entry
+        self._entries = entries
+
+
+class StatusDocument:
+    """The body of GET /status in one format, cached until a job changes or the countdowns are too old."""
+
+    def __init__(self, encode: Callable[[HostSnapshot, float], bytes]) -> None:
+        self._encode = encode
+        self._inputs: object = None
+        self._body = b""
+        self._rendered_at = 0.0
+
+    def render(self, snapshot: HostSnapshot, wall: float) -> bytes:
+        """Return the status of all jobs with countdowns from the Unix time ``wall``."""
+        inputs = snapshot.jobs, _get_status_inputs(snapshot)
+        if inputs != self._inputs or not 0 <= wall - self._rendered_at < MAX_COUNTDOWN_AGE:
+            self._body = self._encode(snapshot, wall)
+            self._inputs, self._rendered_at = inputs, wall
+        return self._body
+
+
+def _get_shared_inputs(snapshot: HostSnapshot) -> object:
+    coverage = get_coverage(snapshot)
+    members = () if coverage.source == "local" else list_members(snapshot)
+    states = [(each.name, each.status, each.waiting, each.retries) for each in members]
+    return snapshot.cluster_runs and snapshot.cluster_runs.version, coverage, states
+
+
+def _collect_inputs(snapshot: HostSnapshot, job: Job) -> object:
+    """Return every value that a job's entry in GET /jobs depends on, except its countdown."""
+    name, view = job.name, snapshot.cluster
+    by_job = (snapshot.history, snapshot.last_runs, snapshot.paused, snapshot.late, snapshot.slots)
+    return (
+        job,
+        *[values.get(name) for values in by_job],
+        *[(run, snapshot.resources.get(run.key.run_id)) for run in snapshot.live.get(name, ())],
+        name in snapshot.reboot_pending,
+        name in snapshot.queued,
+        snapshot.next_fires.get(name, 0) is None,
+        snapshot.election_configured,
+        None if view is None else (view.distribution, view.owners, view.available_owners),
+    )

@@ -1,0 +1,178 @@
+"""The parts of the API's documents that cover the runs and members of the whole cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final
+
+from cronstable.api import Coverage, HostSnapshot, Job, JobRuns, Json, Member, RunRecord
+from cronstable_builtin.web.documents.as_json import (
+    SPREAD,
+    count_running,
+    describe_handle,
+    describe_history,
+    describe_key,
+    describe_run,
+    find_last_row,
+    format_time,
+    summarize,
+)
+from cronstable_builtin.web.documents.removed_jobs import add_removed, describe_removal
+
+SLOW_FACTOR: Final = 2
+MIN_SLOW_SECONDS: Final = 1.0
+"""A shorter run is never slow, because the time to start a process varies too much."""
+
+
+def get_coverage(snapshot: HostSnapshot) -> Coverage:
+    """Return how this node learns of other nodes' runs."""
+    return Coverage("local") if snapshot.cluster_runs is None else snapshot.cluster_runs.get_coverage()
+
+
+def get_job_runs(snapshot: HostSnapshot, job: Job, node: str | None = None) -> JobRuns:
+    """Return a job's runs on all nodes, or on ``node``."""
+    if snapshot.cluster_runs is not None:
+        return snapshot.cluster_runs.get_job(job, node)
+    running = tuple((snapshot.node_name, run) for run in snapshot.live.get(job.name, ()))
+    history = snapshot.history.get(job.name, ())
+    missed = history[-1] if history and history[-1].missed else None
+    return JobRuns(history, snapshot.last_runs.get(job.name), running, missed=missed)
+
+
+def list_members(snapshot: HostSnapshot) -> Sequence[Member]:
+    """Return the known nodes, including this one."""
+    if snapshot.cluster_runs is None:
+        return [Member(snapshot.node_name, "up", None, snapshot.version, snapshot.at)]
+    return snapshot.cluster_runs.list_members()
+
+
+def widen(snapshot: HostSnapshot, node: str | None) -> HostSnapshot:
+    """Return the snapshot with the finished runs of all nodes, or of ``node``, in place of this node's."""
+    runs = {name: get_job_runs(snapshot, job, node) for name, job in snapshot.jobs.items()}
+    return replace(
+        snapshot,
+        history={name: found.history for name, found in runs.items()},
+        last_runs={name: found.last for name, found in runs.items() if found.last is not None},
+    )
+
+
+def widen_days(snapshot: HostSnapshot, node: str | None) -> HostSnapshot:
+    """Return the snapshot with the daily counts of all nodes, or of ``node``, in place of this node's."""
+    if (runs := snapshot.cluster_runs) is None:
+        return snapshot
+    days = {name: runs.get_day(name, snapshot.days.get(name), node) for name in snapshot.jobs}
+    return replace(snapshot, days={name: day for name, day in days.items() if day is not None})
+
+
+def find_slow_jobs(snapshot: HostSnapshot, wall: float) -> set[str]:
+    """Return the jobs with a run on this node that is slower than usual."""
+    slow = set()
+    for name, live in snapshot.live.items():
+        usual = get_job_runs(snapshot, snapshot.jobs[name]).usual_duration if name in snapshot.jobs else None
+        if usual is not None and any(wall - run.started_at >= _compute_slow_after(usual) for run in live):
+            slow.add(name)
+    return slow
+
+
+def _compute_slow_after(usual: float) -> float:
+    return max(MIN_SLOW_SECONDS, SLOW_FACTOR * usual)
+
+
+def _describe_pace(runs: JobRuns) -> dict[str, Json]:
+    if not runs.running or (usual := runs.usual_duration) is None:
+        return {}
+    return {"usual_duration": round(usual, 6), "slow_after": round(_compute_slow_after(usual), 6)}
+
+
+def describe_job_runs(job: Job, runs: JobRuns, coverage: Coverage) -> dict[str, Json]:
+    """Return the fields that add the other nodes to a job's entry. A single daemon adds only the optional ones."""
+    if coverage.source == "local":
+        return _describe_progress(runs) | _describe_pace(runs) | describe_removal(job)
+    fields = _describe_state(job, runs) | _describe_pace(runs) | describe_removal(job)
+    fields["runs_source"] = coverage.source
+    if coverage.note is not None and not runs.history:
+        fields["runs_note"] = coverage.note
+    if runs.nodes:
+        fields["nodes"] = [{"node": node, **_describe_state(job, part)} for node, part in runs.nodes.items()]
+    return fields
+
+
+def find_shown_run(job: Job, runs: JobRuns) -> RunRecord | None:
+    """Return the row that stands for a job: the latest, unless that would hide a failure on another node."""
+    if runs.nodes and runs.last is not None and runs.last.failing:
+        return runs.last.run
+    return find_last_row(job, runs.history)
+
+
+def _describe_state(job: Job, runs: JobRuns) -> dict[str, Json]:
+    last = find_shown_run(job, runs)
+    return {
+        "last_run": None
+        if last is None
+        else {**describe_run(last), "run_id": last.key.run_id or None, "node": last.node},
+        "failing": job.options.enabled and runs.last is not None and runs.last.failing,
+        "history": describe_history(runs.history),
+        **_describe_progress(runs),
+    }
+
+
+def _describe_progress(runs: JobRuns) -> dict[str, Json]:
+    fields: dict[str, Json] = {}
+    if runs.running:
+        fields["running_on"] = [
+            {"node": node, **describe_key(run.key), "started_at": format_time(run.started_at)}
+            | describe_handle(run.handle)
+            for node, run in runs.running
+        ]
+    if runs.streak and runs.last is not None and (failed := runs.last.judged) is not None:
+        fields["failure_streak"] = {
+            "count": runs.streak,
+            "since": format_time(runs.failing_since),
+            "last_success": format_time(runs.last_success),
+            "run_id": failed.key.run_id,
+            "node": failed.node,
+            "fail_reason": failed.fail_reason,
+            **({"fail_text": failed.fail_text} if failed.fail_reason else {}),
+        }
+    return fields
+
+
+def summarize_cluster(snapshot: HostSnapshot, wall: float, node: str | None) -> dict[str, Json]:
+    """Return the body of GET /summary, with the failures and active runs of all nodes or of ``node``."""
+    coverage = get_coverage(snapshot)
+    if coverage.source == "local":
+        return summarize(snapshot, wall)
+    counts = (len(get_job_runs(snapshot, job, node).running) for job in add_removed(snapshot).jobs.values())
+    runs: Json = {"source": coverage.source, "note": coverage.note, **count_running(counts)}
+    return {**summarize(widen(snapshot, node), wall), "runs": runs}
+
+
+def describe_members(snapshot: HostSnapshot) -> dict[str, Json]:
+    """Return the body of GET /members."""
+    coverage = get_coverage(snapshot)
+    members: list[Json] = [
+        {
+            "node": member.name,
+            "self": member.name == snapshot.node_name,
+            "status": member.status,
+            "role": _find_role(snapshot, member),
+            "address": member.address if (member.address or "").startswith(("http://", "https://")) else None,
+            **({"drained": True} if member.drained else {}),
+            "version": member.version,
+            "last_contact": format_time(member.last_contact),
+        }
+        for member in list_members(snapshot)
+    ]
+    return {"source": coverage.source, "note": coverage.note, "members": members}
+
+
+def _find_role(snapshot: HostSnapshot, member: Member) -> str | None:
+    view = snapshot.cluster
+    if view is not None and view.elect_leader and view.leader == member.name:
+        return "leader"
+    if member.status != "up":
+        return None
+    if not snapshot.election_configured or (view is not None and view.distribution == SPREAD):
+        return "member"
+    return "follower" if view is not None and view.quorate else None

@@ -1,0 +1,266 @@
+"""Judges the health of jobs and of this node. The API, the dashboard and the metrics all show these results."""
+
+from __future__ import annotations
+
+from collections import Counter
+from functools import cached_property
+from typing import Final, Literal, TypeAlias
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from cronstable.api import (
+    ClusterPolicy,
+    ConcurrencyPolicy,
+    HostSnapshot,
+    Job,
+    JobHistory,
+    JobRuns,
+    Json,
+    Outcome,
+    PeerStatus,
+    Reason,
+    RunRecord,
+    Series,
+    Trigger,
+)
+from cronstable_builtin.web.documents.admission import find_retries, find_waiting
+from cronstable_builtin.web.documents.as_json import SPREAD, describe_run, format_time
+from cronstable_builtin.web.documents.audit import describe_undone
+from cronstable_builtin.web.documents.cluster_runs import get_coverage, get_job_runs, list_members
+from cronstable_builtin.web.documents.removed_jobs import add_removed, is_on_other_node
+from cronstable_builtin.web.documents.repairs import RepairAdvisor
+
+HealthName: TypeAlias = Literal["stuck", "retrying", "failing", "missed", "undone", "blocked", "running", "ok"]
+
+_PlacedSeries: TypeAlias = tuple[str | None, Series]
+"""A series and its node, which is None unless each node runs the job for itself."""
+
+LISTED_SERIES: Final = 10
+MIN_LATE_JOBS: Final = 20
+MAX_DELAY: Final = 3.0
+RECENT: Final = 30.0
+"""A node is behind if at least ``MIN_LATE_JOBS`` have run in these seconds, half of them ``MAX_DELAY`` late or more."""
+
+
+class JobHealth(Struct, frozen=True):
+    """A job's health. ``incident`` is the row that needs a person. ``note`` says that the job has no node.
+
+    ``undone`` is the job's field of that name.
+    """
+
+    name: HealthName
+    incident: RunRecord | None = None
+    note: str | None = None
+    undone: Json = None
+
+    def describe(self) -> dict[str, Json]:
+        """Return the fields ``health``, ``incident`` and ``undone`` of a job."""
+        fields: dict[str, Json] = {"health": self.name, **({"health_note": self.note} if self.note else {})}
+        fields |= {} if self.undone is None else {"undone": self.undone}
+        if (run := self.incident) is None:
+            return fields
+        names = {"run_id": run.key.run_id or None, "scheduled_at": format_time(run.key.nominal_time), "node": run.node}
+        return {**fields, "incident": {**describe_run(run), **names}}
+
+
+_OK: Final = JobHealth("ok")
+
+
+class HealthJudge:
+    """Judges jobs from the runs of all nodes, or of ``node``."""
+
+    def __init__(self, snapshot: HostSnapshot, node: str | None) -> None:
+        self._snapshot = snapshot
+        self._node = node
+        self._waiting = find_waiting(snapshot, node)
+        self._retries = find_retries(snapshot, node)
+        is_connected = get_coverage(snapshot).source in ("store", "peers")
+        self._nodes = [each.name for each in list_members(snapshot) if each.status == "up"] if is_connected else None
+        self._stopped = _list_stopped_policies(snapshot)
+
+    def judge(self, job: Job) -> JobHealth:
+        """Return the job's worst condition. A new run does not hide a failure until it has succeeded."""
+        runs = get_job_runs(self._snapshot, job, self._node)
+        trouble = self._find_trouble(job, runs) if job.options.enabled or is_on_other_node(job) else None
+        if job.options.on_nodes and job.options.enabled and not any(map(job.options.runs_on, self._nodes or ())):
+            note = f"no node that matches {', '.join(job.options.on_nodes)} is up"
+            trouble = trouble if self._nodes is None else replace(trouble or JobHealth("blocked"), note=note)
+        if trouble is not None:
+            return trouble
+        return JobHealth("running") if runs.running else _OK
+
+    def judge_in_detail(self, job: Job) -> JobHealth:
+        """Like ``judge``, but also list the job's undone occurrences."""
+        health, undone = self.judge(job), self._list_undone(job)
+        return (
+            replace(health, undone=_describe_series(self._snapshot, self._advisor, job, undone)) if undone else health
+        )
+
+    @cached_property
+    def _advisor(self) -> RepairAdvisor:
+        return RepairAdvisor(self._snapshot)
+
+    def _list_undone(self, job: Job) -> list[_PlacedSeries]:
+        if job.name not in self._snapshot.undone:
+            return []
+        retry = self._retries.get(job.name)
+        return _list_series(self._snapshot, job, self._node, None if retry is None else retry[1].scheduled_at)
+
+    def count(self) -> dict[str, Json]:
+        """Return the number of jobs with each health that occurs."""
+        return {**Counter(self.judge(job).name for job in add_removed(self._snapshot).jobs.values())}
+
+    def _find_trouble(self, job: Job, runs: JobRuns) -> JobHealth | None:
+        waiting = self._waiting.get(job.name, ())
+        for node, part in runs.nodes.items() or [(None, runs)] if runs.running else ():
+            waits = [each.since for place, each in waiting if each.pool is not None and node in (None, place)]
+            if (stuck := part.find_stuck(waits)) is not None:
+                return JobHealth("stuck", stuck)
+        failure = self._find_failure(job, runs)
+        if job.name in self._retries or any(run.key.trigger is Trigger.RETRY for _, run in runs.running):
+            return JobHealth("retrying", failure)
+        if failure is not None:
+            return JobHealth("failing", failure)
+        for missed in filter(None, (part.missed for part in runs.nodes.values() or (runs,))):
+            if not self._is_given_up(job, runs, missed):
+                return JobHealth("missed", missed)
+        if undone := self._list_undone(job):
+            return JobHealth("undone", undone[0][1].row)
+        is_due = job.schedule.timed and job.name not in self._snapshot.paused and not runs.running
+        if (is_due and job.options.cluster_policy in self._stopped) or self._lacks_parent(job, runs):
+            return JobHealth("blocked")
+        return None
+
+    def _lacks_parent(self, job: Job, runs: JobRuns) -> bool:
+        """Return True if the job's latest occurrence was skipped, and a parent that it needs has no success for it."""
+        if not runs.history or runs.running or (skip := runs.history[-1]).skip_reason != Reason.NOT_ADMITTED:
+            return False
+        names = (name for scope in self._snapshot.scopes.get(job.name, ()) for name in scope.required)
+        for parent in filter(None, map(self._snapshot.jobs.get, names)):
+            rows = get_job_runs(self._snapshot, parent, self._node).history
+            rows = tuple(row for row in rows if row.skip_reason != Reason.DISMISSED)
+            earlier = (row for row in rows if 0 < (row.key.scheduled_at or 0) <= (skip.key.scheduled_at or 0))
+            result = max(earlier, key=lambda row: (row.key.scheduled_at, row.order), default=None)
+            if result is None or result.outcome is not Outcome.SUCCESS:
+                return not self._is_given_up(job, runs, skip)
+        return False
+
+    def _find_failure(self, job: Job, runs: JobRuns) -> RunRecord | None:
+        """Return the last run if it was interrupted, or else the failure that makes the job fail."""
+        for last in filter(None, (part.last for part in (runs, *runs.nodes.values()))):
+            row = last.run if last.run.interrupted else last.judged if last.failing else None
+            if row is not None and not self._is_given_up(job, runs, row):
+                return row
+        return None
+
+    def _is_given_up(self, job: Job, runs: JobRuns, row: RunRecord) -> bool:
+        """Return True if an operator has dismissed a row's occurrences, or those for which they were skipped."""
+        parents: dict[str, list[JobHistory]] = {job.name: []}
+        histories = {job.name: JobHistory(job, runs.nodes.get(row.node or "", runs).history, parents=parents[job.name])}
+        for name in (queue := [job.name] if row.outcome is Outcome.SKIPPED else []):
+            required = (each for scope in self._snapshot.scopes.get(name, ()) for each in scope.required)
+            for parent in filter(None, map(self._snapshot.jobs.get, required)):
+                if parent.name not in histories:
+                    rows = get_job_runs(self._snapshot, parent, self._node).history
+                    histories[parent.name] = JobHistory(parent, rows, parents=parents.setdefault(parent.name, []))
+                    queue.append(parent.name)
+                parents[name].append(histories[parent.name])
+        return histories[job.name].is_dismissed(row)
+
+
+def _list_series(snapshot: HostSnapshot, job: Job, node: str | None, retried: int | None) -> list[_PlacedSeries]:
+    """Return a job's undone series on all nodes or on ``node``, oldest first. The time ``retried`` has not ended."""
+    by_node = (each for each in snapshot.undone.get(job.name, {}).items() if node is None or each[0] in (None, node))
+    found = [(place, each) for place, series in by_node for each in series if not each.first == each.last == retried]
+    return sorted(found, key=lambda pair: pair[1].first)
+
+
+def _describe_series(snapshot: HostSnapshot, advisor: RepairAdvisor, job: Job, undone: list[_PlacedSeries]) -> Json:
+    """Return a job's field ``undone`` for the result of ``_list_series``."""
+    items: list[Json] = []
+    for node, series in undone[:LISTED_SERIES]:
+        root = None if series.blocked_by is None else snapshot.jobs.get(series.blocked_by.job)
+        if root is not None or series.blocked_by is None:  # A reload may just have removed the ancestor.
+            history = JobHistory(job, (), node, parents=() if root is None else [JobHistory(root, (), node)])
+            items.append(describe_undone(advisor, history, series))
+    return {"count": sum(series.count for _, series in undone), "series": items}
+
+
+def _list_stopped_policies(snapshot: HostSnapshot) -> tuple[ClusterPolicy, ...]:
+    """Return the policies whose jobs no node can start, as far as this node sees."""
+    view = snapshot.cluster
+    if not snapshot.election_configured or snapshot.stopping:
+        return ()
+    if view is not None and view.distribution == SPREAD:
+        return () if view.quorate else (ClusterPolicy.LEADER,)
+    leader = None if view is None else view.leader
+    if leader is None and snapshot.drained:
+        return ClusterPolicy.LEADER, ClusterPolicy.PREFER_LEADER
+    is_blocked = snapshot.blocked is not None and leader == snapshot.node_name
+    return (ClusterPolicy.LEADER,) if leader is None or is_blocked else ()
+
+
+def add_delay(summary: dict[str, Json], snapshot: HostSnapshot, wall: float) -> dict[str, Json]:
+    """Add the condition ``behind`` to a summary if many runs have started late with nothing to wait for."""
+    delays = []
+    for job in snapshot.jobs.values():
+        if job.name in snapshot.scopes or job.options.concurrency_policy is ConcurrencyPolicy.QUEUE:
+            continue
+        run = last.run if (last := get_job_runs(snapshot, job).last) is not None else None
+        if run is None or run.key.trigger is not Trigger.SCHEDULE or run.key.scheduled_at is None:
+            continue
+        if run.started_at is not None and run.started_at > wall - RECENT:
+            delays.append(run.started_at - run.key.scheduled_at)
+    if len(delays) < MIN_LATE_JOBS or (delay := sorted(delays)[len(delays) // 2]) < MAX_DELAY:
+        return summary
+    message = (
+        f"{'the leader' if snapshot.election_configured else 'this node'} is behind: runs start {delay:.0f} s late, "
+        "because more are due than it can start; spread the schedules, or run fewer jobs"
+    )
+    others = rows if isinstance(rows := summary.get("conditions"), list) else []
+    return summary | {"conditions": [*others, {"reason": "behind", "message": message}]}
+
+
+def list_problems(snapshot: HostSnapshot) -> list[Json]:
+    """Return what keeps a ready node from doing all its work. The texts are public, so they hold no details."""
+    streams = (name for name in ("stdout", "stderr") if name in snapshot.output_faults)
+    outputs = [f"the daemon's {name} takes no output" for name in streams]
+    outputs += ["logs are not being saved"] if "log-store" in snapshot.output_faults else []
+    return [*_list_cluster_and_store_problems(snapshot), *outputs]
+
+
+def _list_cluster_and_store_problems(snapshot: HostSnapshot) -> list[Json]:
+    view, state, problems = snapshot.cluster, snapshot.state, list[Json]()
+    if view is not None and view.lease is not None and (view.store_error or not view.quorate):
+        problems.append(f"no contact with the cluster's store ({view.backend})")
+    elif view is not None and view.elect_leader and not view.quorate:
+        problems.append("no quorum")
+    elif snapshot.blocked is not None:
+        problems.append("this node cannot start jobs as the leader")
+    elif _list_stopped_policies(snapshot):
+        problems.append("no node leads")
+    if view is not None and view.elect_leader and view.conflict:
+        problems.append("the nodes conflict")
+    if view is not None and any(peer.status is PeerStatus.UNTRUSTED for peer in view.peers):
+        problems.append("a peer is untrusted")
+    if state is not None and (state.info is None or state.error):
+        problems.append(f"no contact with the state store ({state.backend})")
+    elif state is not None and state.write_error:
+        problems.append(f"the state store ({state.backend}) refuses writes")
+    return problems
+
+
+def count_nodes(snapshot: HostSnapshot) -> dict[str, Json]:
+    """Return the field ``nodes`` of GET /summary, if this node hears of others. A stopped node is not missing."""
+    members, view = [each for each in list_members(snapshot) if each.status != "stopped"], snapshot.cluster
+    if get_coverage(snapshot).source in ("local", "none") or (len(members) < 2 and not snapshot.cluster_configured):
+        return {}
+    silent = [each for each in members if each.status != "up"]
+    nodes: dict[str, Json] = {
+        "up": len(members) - len(silent),
+        "total": max(len(members), view.cluster_size if view is not None and view.lease is None else 0),
+        "silent": [{"node": each.name, "since": format_time(each.last_contact)} for each in silent],
+        "drained": [each.name for each in members if each.drained and each.status == "up"],
+    }
+    return {"nodes": nodes}

@@ -1,0 +1,50 @@
+"""GET /jobs/{name}/resources: the CPU and memory samples of active and finished runs."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from cronstable.api import HostSnapshot, Job, Json, Resources, RunRecord
+from cronstable_builtin.web.documents.as_json import describe_run, format_time, sum_resources
+
+_DEFAULT_SAMPLE_INTERVAL: Final = 1.0
+
+
+def describe_resources(snapshot: HostSnapshot, job: Job, records: Sequence[RunRecord]) -> dict[str, Json]:
+    """Return the resource samples of the job's active runs and of ``records``, newest record first."""
+    setting = job.options.raw.get("monitorResources", False)
+    detailed = setting if isinstance(setting, dict) else {}
+    monitored = job.runner is None and bool(setting) and detailed.get("enabled", True) is True
+    return {
+        "name": job.name,
+        "monitored": monitored,
+        "interval": detailed.get("interval", _DEFAULT_SAMPLE_INTERVAL) if monitored else None,
+        "live": [
+            {
+                "started_at": format_time(run.started_at),
+                "pid": run.pid,
+                "current": _describe_current(used),
+                "series": _list_samples(used),
+            }
+            for run in snapshot.live.get(job.name, ())
+            if (used := snapshot.resources.get(run.key.run_id)) is not None
+        ],
+        "runs": [_describe_sampled_run(record) for record in reversed(records) if record.resources is not None],
+    }
+
+
+def _describe_current(used: Resources) -> Json:
+    return {key: value for key, value in sum_resources([used]).items() if key != "instances"}
+
+
+def _list_samples(used: Resources) -> list[Json]:
+    return [[round(sample.at, 3), round(sample.cpu, 6), sample.rss] for sample in used.samples]
+
+
+def _describe_sampled_run(record: RunRecord) -> Json:
+    entry = describe_run(record)
+    used = entry["resources"]
+    if isinstance(used, dict) and record.resources is not None:
+        entry["resources"] = {**used, "series": _list_samples(record.resources)}
+    return entry

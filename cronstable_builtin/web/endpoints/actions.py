@@ -1,0 +1,167 @@
+"""The endpoints that start a run, repeat or dismiss an occurrence, and stop the daemon."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import anyio
+from aiohttp import web
+
+from cronstable.api import (
+    ConcurrencyPolicy,
+    Decided,
+    Done,
+    Job,
+    Json,
+    OccurrenceStatus,
+    RunFinished,
+    Series,
+    Shutdown,
+    Verdict,
+    because,
+)
+from cronstable_builtin.web.documents.as_json import format_time
+from cronstable_builtin.web.endpoints.overlap import ON_OVERLAP, check_overlap
+from cronstable_builtin.web.endpoints.start_request import (
+    FORCE,
+    KEY_HEADER,
+    ON_REPEAT,
+    parse_dismissal,
+    parse_rerun,
+    parse_start,
+)
+from cronstable_builtin.web.server.context import ApiContext
+from cronstable_builtin.web.server.event_log import EventLog
+from cronstable_builtin.web.server.responses import fail, respond_json
+from cronstable_builtin.web.server.routes import Query, post
+
+SLOT_TIMEOUT: Final = 5.0
+"""Seconds that a manual start waits to learn from the state store whether another node runs the job."""
+_KEY: Final = Query(KEY_HEADER, "Requests with the same key start one run", {"type": "string"}, location="header")
+
+
+class ActionEndpoints:
+    """Handlers that run commands on the host."""
+
+    def __init__(self, context: ApiContext, events: EventLog) -> None:
+        self._context = context
+        self._events = events
+        self._start_locks: dict[str, anyio.Lock] = {}
+
+    @post(
+        "/jobs/{name}/start",
+        "Start a job on this node now",
+        "Started",
+        400,
+        404,
+        409,
+        503,
+        body="Start",
+        query=(_KEY, ON_OVERLAP, ON_REPEAT, FORCE),
+    )
+    async def _start(self, request: web.Request) -> web.Response:
+        name = request.match_info["name"]
+        job = self._context.host.snapshot().jobs.get(name)
+        command = await parse_start(request, self._context.settings.scheduled_at_header, job)
+        warning = await check_overlap(self._context.host, request)
+        if command.idempotency_key is not None or command.scheduled_at is not None:
+            done = await self._context.run_command(request, command)
+            return respond_json(
+                {
+                    "started": name,
+                    "run_id": done.detail,
+                    "duplicate": done.duplicate,
+                    "idempotency_scope": done.idempotency_scope,
+                    **({} if done.duplicate else _add_warning(warning, done)),
+                }
+            )
+        if job is None or self._context.host.snapshot().state is None or not _needs_cluster_slot(job):
+            done = await self._context.run_command(request, command)
+            return respond_json({"started": name, "run_id": done.detail, **_add_warning(warning, done)})
+        # Start one run of a job at a time, because a refusal event has no run id.
+        async with self._start_locks.setdefault(name, anyio.Lock()):
+            last_event = self._events.last
+            done = await self._context.run_command(request, command)
+            refused = await self._wait_for_refusal(name, done.detail, last_event)
+        if refused is not None:
+            fail(409, refused)
+        return respond_json({"started": name, "run_id": done.detail, **_add_warning(warning, done)})
+
+    async def _wait_for_refusal(self, job: str, run_id: object, last_event: int) -> str | None:
+        """Return the reason why the run was refused, or None if it started or the wait timed out."""
+        with anyio.move_on_after(SLOT_TIMEOUT):
+            async for event in self._events.follow(last_event):
+                if isinstance(event, RunFinished) and event.record.key.run_id == run_id:
+                    return None
+                if not isinstance(event, Decided) or event.record.job != job:
+                    continue
+                decision = event.record.decision
+                if decision.verdict is Verdict.RUN and event.record.run_id == run_id:
+                    return None
+                if decision.verdict is Verdict.SKIP and event.record.scheduled_at is None:
+                    if holder := decision.evidence.get("holder"):
+                        return f"{holder} runs the job, and its concurrencyScope is cluster"
+                    return f"not started: {because(decision.reason.value)}"
+        return None
+
+    @post("/jobs/{name}/rerun", "Repeat an occurrence and its descendants", "Reruns", 400, 404, 409, 503, body="Rerun")
+    async def _rerun(self, request: web.Request) -> web.Response:
+        command = await parse_rerun(request)
+        done = await self._context.run_command(request, command)
+        occurrences: list[Json] = [
+            {
+                "job": each.job,
+                "scheduled_at": format_time(each.scheduled_at),
+                "attempt": each.attempt,
+                "status": each.status.value,
+                **({"detail": each.detail} if each.detail else {}),
+            }
+            for each in done.reruns
+        ]
+        texts: dict[str, Json] = {"refusal": done.message, "repeats": done.repeats, "warning": _warn_of_repeats(done)}
+        notes = {name: text for name, text in texts.items() if text}
+        return respond_json({"job": command.job, "dry_run": command.dry_run, "occurrences": occurrences, **notes})
+
+    @post("/jobs/{name}/dismiss", "Give up undone occurrences", "Dismissed", 400, 404, 409, 503, body="Dismiss")
+    async def _dismiss(self, request: web.Request) -> web.Response:
+        command = await parse_dismissal(request)
+        done = await self._context.run_command(request, command)
+        return respond_json(
+            {
+                "job": command.job,
+                "dry_run": command.dry_run,
+                "count": sum(each.count for each in done.dismissed),
+                "dismissed": [*map(_describe_dismissed, done.dismissed)],
+                "blocks": [*done.blocked],
+                **_add_warning({}, done),
+            }
+        )
+
+    @post("/shutdown", "Stop the daemon as SIGTERM does", "ShuttingDown")
+    async def _shut_down(self, request: web.Request) -> web.Response:
+        await self._context.run_command(request, Shutdown())
+        return respond_json({"shuttingDown": True})
+
+
+def _add_warning(overlap: dict[str, Json], done: Done) -> dict[str, Json]:
+    """Add the daemon's warning about a start to the fields that warn of an overlap."""
+    text = "; ".join(str(each) for each in (overlap.get("warning"), done.message) if each)
+    return overlap | {"warning": text} if text else overlap
+
+
+def _describe_dismissed(series: Series) -> Json:
+    first, last = format_time(series.first), format_time(series.last)
+    return {"first": first, "last": last, "count": series.count, "cause": str(series.cause), "text": series.text}
+
+
+def _warn_of_repeats(done: Done) -> str | None:
+    """Name the descendants that a rerun repeats although they have or may have succeeded."""
+    doubtful = (OccurrenceStatus.SUCCESS, OccurrenceStatus.UNKNOWN, OccurrenceStatus.INTERRUPTED)
+    names = [*dict.fromkeys(each.job for each in done.reruns[1:] if each.status in doubtful)]
+    return f"it also repeats work that has or may have succeeded: {', '.join(names)}" if names else None
+
+
+def _needs_cluster_slot(job: Job) -> bool:
+    """Return True if a run on another node can keep ``job`` from starting."""
+    exclusive = job.options.concurrency_policy in (ConcurrencyPolicy.FORBID, ConcurrencyPolicy.REPLACE)
+    return exclusive and job.options.raw.get("concurrencyScope") == "cluster"

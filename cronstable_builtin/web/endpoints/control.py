@@ -1,0 +1,158 @@
+"""The endpoints that pause and resume jobs, and that drain this node."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from datetime import datetime
+from typing import Final
+
+from aiohttp import web
+
+from cronstable.api import Done, Drain, Json, Pause, PauseJobs, Resume, ResumeJobs, Undrain
+from cronstable_builtin.web.documents import as_json
+from cronstable_builtin.web.server.context import ApiContext
+from cronstable_builtin.web.server.responses import fail, respond_json
+from cronstable_builtin.web.server.routes import get, post
+
+DEFAULT_PAUSE_SECONDS: Final = 3600
+MAX_PAUSE_SECONDS: Final = 2_592_000
+MAX_NOTE_LENGTH: Final = 500
+MAX_NAME_LENGTH: Final = 100
+_PAUSE_KEYS: Final = ("durationSeconds", "until", "note", "by")
+_SELECTION_KEYS: Final = ("jobs", "patterns", "all")
+
+
+class ControlEndpoints:
+    """Handlers of the commands that concern the whole cluster."""
+
+    def __init__(self, context: ApiContext) -> None:
+        self._context = context
+
+    @post("/jobs/{name}/pause", "Skip a job's scheduled runs for a while", "Paused", 400, 404, body="Pause")
+    async def _pause(self, request: web.Request) -> web.Response:
+        _, job = self._context.find_job(request)
+        pause = self._parse_pause(request, job.name, await _read_body(request, _PAUSE_KEYS))
+        done = await self._context.run_command(request, pause)
+        return respond_json({"paused": as_json.describe_pause(pause), **_describe_reach(done)})
+
+    @post("/jobs/{name}/resume", "End the pause of a job, if it has one", "Paused", 404)
+    async def _resume(self, request: web.Request) -> web.Response:
+        done = await self._context.run_command(request, Resume(request.match_info["name"]))
+        return respond_json({"paused": None, **_describe_reach(done)})
+
+    @post("/pause", "Pause several jobs, or all", "Paused", 400, 404, 409, body="PauseJobs")
+    async def _pause_jobs(self, request: web.Request) -> web.Response:
+        body = await _read_body(request, (*_SELECTION_KEYS, *_PAUSE_KEYS))
+        (jobs, patterns), pause = _parse_selection(body), self._parse_pause(request, "", body)
+        command = PauseJobs(jobs, patterns, pause.until, pause.note, pause.since, pause.by, pause.channel)
+        done = await self._context.run_command(request, command)
+        return respond_json({"paused": as_json.describe_pause(pause), "count": done.detail, **_describe_reach(done)})
+
+    @post("/resume", "Resume several jobs, or all", "Paused", 400, 404, 409, body="ResumeJobs")
+    async def _resume_jobs(self, request: web.Request) -> web.Response:
+        command = ResumeJobs(*_parse_selection(await _read_body(request, _SELECTION_KEYS)))
+        done = await self._context.run_command(request, command)
+        return respond_json({"paused": None, "count": done.detail, **_describe_reach(done)})
+
+    @get("/drain/status", "Tell whether this node is drained and idle", "Drained")
+    async def _get_drain(self, request: web.Request) -> web.Response:
+        return self._respond_drained(Done())
+
+    @post("/drain", "Hand leadership over and stop competing for it", "Drained", 400, 409, 503, body="Drain")
+    async def _drain(self, request: web.Request) -> web.Response:
+        force = _parse_flag(await _read_body(request, ("force",)), "force")
+        return self._respond_drained(await self._context.run_command(request, Drain(force)))
+
+    @post("/undrain", "Let this node compete for leadership again", "Drained")
+    async def _undrain(self, request: web.Request) -> web.Response:
+        return self._respond_drained(await self._context.run_command(request, Undrain()))
+
+    def _respond_drained(self, done: Done) -> web.Response:
+        snapshot = self._context.host.snapshot()
+        running = sum(map(len, snapshot.live.values()))
+        facts: dict[str, Json] = {"node": snapshot.node_name, "drained": snapshot.drained, "running": running}
+        is_idle = not (running or snapshot.queued or self._context.starting)
+        return respond_json({**facts, "idle": is_idle, **_describe_reach(done)})
+
+    def _parse_pause(self, request: web.Request, job: str, body: Mapping[str, Json]) -> Pause:
+        """Return the pause that a request body describes, or fail with 400."""
+        now, duration, moment = self._context.wall, body.get("durationSeconds"), body.get("until")
+        if duration is not None and moment is not None:
+            fail(400, "durationSeconds and until cannot be used together")
+        until = now + _parse_duration(duration) if moment is None else _parse_until(moment, now)
+        by = _parse_text(body, "by", MAX_NAME_LENGTH) or self._context.identify_caller(request).label
+        return Pause(job, until, _parse_text(body, "note", MAX_NOTE_LENGTH), since=now, by=by, channel="api")
+
+
+def _describe_reach(done: Done) -> dict[str, Json]:
+    facts: dict[str, Json] = {"confirmed": done.confirmed, "message": done.message}
+    return {key: value for key, value in facts.items() if value is not None}
+
+
+def _parse_selection(body: Mapping[str, Json]) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Return the names and the patterns in a request body, or fail with 400."""
+    jobs, patterns = _parse_names(body, "jobs"), _parse_names(body, "patterns")
+    if _parse_flag(body, "all") == bool(jobs or patterns):
+        fail(400, 'give either "jobs" and "patterns", or "all": true')
+    return (jobs, patterns) if jobs or patterns else ((), ("*",))
+
+
+def _parse_names(body: Mapping[str, Json], key: str) -> tuple[str, ...]:
+    value = body.get(key, [])
+    if not isinstance(value, list) or not all(isinstance(name, str) for name in value):
+        fail(400, f"{key} must be a list of texts")
+    return tuple(map(str, value))
+
+
+def _parse_flag(body: Mapping[str, Json], key: str) -> bool:
+    value = body.get(key, False)
+    if not isinstance(value, bool):
+        fail(400, f"{key} must be true or false")
+    return value
+
+
+def _parse_duration(value: Json) -> float:
+    if value is None:
+        return DEFAULT_PAUSE_SECONDS
+    if isinstance(value, bool) or not isinstance(value, int | float) or not 1 <= value <= MAX_PAUSE_SECONDS:
+        fail(400, f"durationSeconds must be a number from 1 to {MAX_PAUSE_SECONDS}")
+    return value
+
+
+def _parse_until(value: Json, now: float) -> float:
+    try:
+        moment = datetime.fromisoformat(value) if isinstance(value, str) else None
+    except ValueError:
+        moment = None
+    if moment is None or moment.tzinfo is None:
+        fail(400, "until must be a time with its offset, such as 2026-01-01T00:00:00Z")
+    until = moment.timestamp()
+    if not 1 <= until - now <= MAX_PAUSE_SECONDS:
+        fail(400, f"until must be in the future, by at most {MAX_PAUSE_SECONDS} seconds")
+    return until
+
+
+def _parse_text(body: Mapping[str, Json], key: str, max_length: int) -> str:
+    value = body.get(key)
+    if value is None:
+        return ""
+    if not isinstance(value, str) or len(value) > max_length:
+        fail(400, f"{key} must be text of at most {max_length} characters")
+    return value
+
+
+async def _read_body(request: web.Request, keys: Sequence[str]) -> dict[str, Json]:
+    """Return the request body as a JSON object with only ``keys``, or fail with 400. An empty body counts as ``{}``."""
+    raw = await request.read()
+    if not raw.strip():
+        return {}
+    try:
+        body = json.loads(raw)
+    except (ValueError, RecursionError):
+        body = None
+    if not isinstance(body, dict):
+        fail(400, "the body must be a JSON object")
+    if unknown := sorted(set(body) - set(keys)):
+        fail(400, f"unknown key {unknown[0][:80]!r}; known: {', '.join(keys)}")
+    return body

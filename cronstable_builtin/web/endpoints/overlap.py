@@ -1,0 +1,47 @@
+"""Finds the runs on other nodes that a manual start would overlap, although the job's policy excludes that."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from aiohttp import web
+
+from cronstable.api import ClusterPolicy, ConcurrencyPolicy, Host, HostSnapshot, Job, Json, Topology
+from cronstable_builtin.web.endpoints.start_request import is_refused
+from cronstable_builtin.web.server.responses import ApiError
+from cronstable_builtin.web.server.routes import Query
+
+ON_OVERLAP: Final = Query(
+    "onOverlap",
+    "What to do if another node runs a job whose concurrencyPolicy holds per node",
+    {"type": "string", "enum": ["warn", "refuse"], "default": "warn"},
+)
+
+
+async def check_overlap(host: Host, request: web.Request) -> dict[str, Json]:
+    """Return the fields that warn of an overlap, if there is one. With ``?onOverlap=refuse``, fail with 409 instead."""
+    refuses = is_refused(request, ON_OVERLAP)
+    snapshot = host.snapshot()
+    job, runs = snapshot.jobs.get(request.match_info["name"]), snapshot.cluster_runs
+    if job is None or runs is None or not _may_overlap(snapshot, job):
+        return {}
+    await runs.refresh()
+    nodes = sorted({node for node, _ in runs.get_job(job).running} - {snapshot.node_name})
+    if not nodes:
+        return {}
+    policy = job.options.concurrency_policy.value
+    warning = f"the job is already running on {', '.join(nodes)}, and its concurrencyPolicy {policy} holds per node"
+    if refuses:
+        raise ApiError(409, warning, {"overlaps": [*nodes]})
+    return {"warning": warning, "overlaps": [*nodes]}
+
+
+def _may_overlap(snapshot: HostSnapshot, job: Job) -> bool:
+    """Return True if the job is meant to run once at a time in the cluster, and only this node would check that."""
+    options, store = job.options, None if snapshot.state is None else snapshot.state.info
+    if options.concurrency_policy is ConcurrencyPolicy.ALLOW or options.cluster_policy is ClusterPolicy.EVERY_NODE:
+        return False
+    if options.cluster_scoped and store is not None and store.topology is Topology.SHARED:
+        return False
+    is_refused = options.concurrency_policy is ConcurrencyPolicy.FORBID and job.name in snapshot.live
+    return snapshot.election_configured and options.enabled and not (is_refused or snapshot.stopping)

@@ -1,0 +1,176 @@
+"""The endpoints about a period of all jobs: its account, and its runs."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Callable, Sequence
+from datetime import datetime
+from fnmatch import fnmatchcase
+from functools import partial
+from itertools import pairwise
+from typing import Final
+
+import anyio
+from aiohttp import web
+
+from cronstable.api import HostSnapshot, JobHistory
+from cronstable_builtin.web.documents.audit import AuditDocument
+from cronstable_builtin.web.documents.run_list import OUTCOMES, Position, RunFilter, RunListDocument
+from cronstable_builtin.web.server.context import MAX_RUNS, NODE, RENDER_TIMEOUT, ApiContext
+from cronstable_builtin.web.server.responses import fail, parse_limit, parse_number
+from cronstable_builtin.web.server.routes import Query, get
+
+DAY: Final = 86_400
+MAX_DAYS: Final = 366
+MAX_CUTS: Final = 200
+MAX_CELLS: Final = 200_000
+DEFAULT_LIMIT: Final = 100
+MAX_LIMIT: Final = 1000
+JOBS_PER_READ: Final = 25
+"""The rows of so many jobs are in memory at a time."""
+READ_TIMEOUT: Final = 240.0
+"""Seconds that a request may take, including its wait for others, before it fails with 504."""
+READS_AT_ONCE: Final = 2
+LAST_TIME: Final = 4_102_444_799
+"""The end of 2099."""
+
+_TEXT: Final = {"type": "string"}
+_SINCE: Final = "Begin so many seconds before now"
+_PERIOD: Final = (
+    Query("job", "A job's name or a glob pattern; may be repeated", _TEXT),
+    Query("from", "Begin at this time, in RFC 3339 or Unix seconds", _TEXT),
+    Query("to", "End with this time, in RFC 3339 or Unix seconds", _TEXT),
+)
+_OF_AUDIT: Final = (
+    Query("since", _SINCE, {"type": "integer", "minimum": 1, "maximum": MAX_DAYS * DAY}),
+    Query("without", "Leave out the job with this name", _TEXT),
+    Query("cuts", "Add cells, which begin at these comma-separated Unix seconds", _TEXT),
+)
+_FILTERS: Final = (
+    Query("since", _SINCE, {"type": "integer", "minimum": 1, "maximum": 999_999_999}),
+    Query("outcome", f"Only these, separated by commas: {', '.join(OUTCOMES)}", _TEXT),
+    Query("run", "Only the run with this ID", _TEXT),
+    Query("before", "The `next` of the previous page", _TEXT),
+    Query("limit", "Return at most N finished runs", {"type": "integer", "minimum": 1, "maximum": 999_999_999}),
+    NODE,
+)
+
+
+class PeriodEndpoints:
+    """Handlers that read the histories of many jobs, a few at a time."""
+
+    def __init__(self, context: ApiContext) -> None:
+        self._context = context
+        self._reads = anyio.Semaphore(READS_AT_ONCE)
+
+    @get("/audit", "Say which occurrences of a period are done", "Audit", 400, 404, 504, query=(*_PERIOD, *_OF_AUDIT))
+    async def _get_audit(self, request: web.Request) -> web.Response:
+        first, last = _parse_period(request, self._context.wall, DAY)
+        if last - first >= MAX_DAYS * DAY:
+            fail(400, f"an audit covers at most {MAX_DAYS} days; choose a shorter period")
+        names, cuts = _select_jobs(request, self._context.host.snapshot()), _parse_cuts(request)
+        names = [name for name in names if name != request.query.get("without")]
+        if cuts is not None and len(names) * (len(cuts) + 1) > MAX_CELLS:
+            fail(400, f"that would be more than {MAX_CELLS} cells; name fewer jobs or cuts")
+        document = AuditDocument(await self._context.refresh_runs(), first, last, cuts)
+        await self._read(names, first, MAX_RUNS, document.add)
+        return await self._context.respond_from_thread(document.describe)
+
+    @get("/runs", "List the runs and skips of all jobs", "RunList", 400, 404, 504, query=(*_PERIOD, *_FILTERS))
+    async def _get_runs(self, request: web.Request) -> web.Response:
+        first, last = _parse_period(request, self._context.wall, None)
+        wanted = RunFilter(
+            first,
+            last + 1 if "to" in request.query else math.inf,
+            _parse_outcomes(request),
+            request.query.get("node"),
+            request.query.get("run"),
+            _parse_position(request),
+        )
+        limit = min(parse_limit(request) or DEFAULT_LIMIT, MAX_LIMIT)
+        snapshot = await self._context.refresh_runs()
+        names, document = _select_jobs(request, snapshot), RunListDocument(snapshot, wanted, limit)
+        # Twice the limit leaves room for rows that are stored twice or late.
+        await self._read(names, first, MAX_RUNS if wanted.may_skip_newest else 2 * limit + 2, document.add)
+        document.add_running(self._context.host.snapshot(), names)
+        return await self._context.respond_from_thread(document.describe)
+
+    async def _read(
+        self, names: Sequence[str], since: int, limit: int, add: Callable[[Sequence[JobHistory]], None]
+    ) -> None:
+        """Pass the histories to ``add``, which runs in a thread."""
+        host = self._context.host
+        if (histories := host.snapshot().histories) is None:
+            fail(404, "this host keeps no histories")
+        with anyio.fail_after(READ_TIMEOUT):
+            for start in range(0, len(names), JOBS_PER_READ):
+                async with self._reads:
+                    found = await histories.read(names[start : start + JOBS_PER_READ], since, limit)
+                    await host.threads.run(partial(add, found), timeout=RENDER_TIMEOUT, lane="web")
+
+
+def _select_jobs(request: web.Request, snapshot: HostSnapshot) -> list[str]:
+    """Return the jobs that the request names, in the order of the configuration, or fail with 404."""
+    chosen: set[str] = set()
+    for pattern in (patterns := dict.fromkeys(request.query.getall("job", ()))):
+        found = [pattern] if pattern in snapshot.jobs else [n for n in snapshot.jobs if fnmatchcase(n, pattern)]
+        if not found:
+            fail(404, f"no job matches {pattern[:200]!r}")
+        chosen.update(found)
+    return [name for name in snapshot.jobs if name in chosen or not patterns]
+
+
+def _parse_period(request: web.Request, now: float, default_length: int | None) -> tuple[int, int]:
+    """Return the first and the last second of the period, which ends now at the latest. Fail with 400."""
+    since = parse_number(request, "since", 1, 999_999_999)
+    first, last = _parse_time(request, "from"), _parse_time(request, "to")
+    if since is not None and first is not None:
+        fail(400, "give since or from, not both")
+    last = int(now) if last is None else min(last, int(now))
+    if since is not None:
+        first = int(now) - since + 1
+    elif first is None:
+        first = 0 if default_length is None else last - default_length + 1
+    if first > last:
+        fail(400, "the period begins in the future" if first > now else "the period ends before it begins")
+    return max(0, first), last
+
+
+def _parse_time(request: web.Request, name: str) -> int | None:
+    if (text := request.query.get(name)) is None:
+        return None
+    try:
+        # An unencoded + arrives as a space.
+        moment = None if text.isdecimal() else datetime.fromisoformat(text.upper().replace(" ", "+"))
+        at = int(text) if moment is None else int(moment.timestamp()) if moment.tzinfo else -1
+    except (ValueError, OverflowError):
+        at = -1
+    if not 0 <= at <= LAST_TIME:
+        fail(400, f"{name} must be a time from 1970 to 2099 with its offset, such as 2026-01-01T00:00:00Z")
+    return at
+
+
+def _parse_cuts(request: web.Request) -> list[int] | None:
+    if (text := request.query.get("cuts")) is None:
+        return None
+    parts = text.split(",") if text else []
+    cuts = [int(part) for part in parts if part.isdecimal() and len(part) <= 10]
+    if len(cuts) != len(parts) or len(cuts) > MAX_CUTS or any(one >= other for one, other in pairwise(cuts)):
+        fail(400, f"cuts must be up to {MAX_CUTS} ascending Unix seconds, separated by commas")
+    return cuts
+
+
+def _parse_outcomes(request: web.Request) -> frozenset[str]:
+    found = frozenset(word for text in request.query.getall("outcome", ()) for word in text.split(","))
+    if unknown := sorted(found - set(OUTCOMES)):
+        fail(400, f"outcome must be one of {', '.join(OUTCOMES)}, not {unknown[0][:80]!r}")
+    return found
+
+
+def _parse_position(request: web.Request) -> Position | None:
+    if (text := request.query.get("before")) is None:
+        return None
+    if (found := re.fullmatch(r"(\d{1,12}\.\d{1,20})_(\w+)", text, re.ASCII)) is None:
+        fail(400, "before must be the `next` of an earlier answer")
+    return float(found[1]), found[2]

@@ -1,0 +1,90 @@
+"""Finds the run whose output a request asks for, and the node that ran it."""
+
+from __future__ import annotations
+
+from contextlib import aclosing
+from typing import Final
+
+from aiohttp import web
+
+from cronstable.api import Host, HostSnapshot, Job, JobRuns, Json, Line, LiveRun, RunRecord
+from cronstable_builtin.web.documents.as_json import format_time
+from cronstable_builtin.web.documents.cluster_runs import get_job_runs, list_members
+from cronstable_builtin.web.server.context import MAX_RUNS, ApiContext
+from cronstable_builtin.web.server.responses import fail
+from cronstable_builtin.web.server.routes import Query
+
+MAX_ID_LENGTH: Final = 100
+_MAX_DECISIONS: Final = 10_000
+
+RUN: Final = Query("run", "A run id (default: the active or latest run)", {"type": "string"})
+
+
+def parse_run(request: web.Request, host: Host, snapshot: HostSnapshot, job: Job) -> str | None:
+    """Return the value of ``?run=``. Fail with 400, or with 404 for a run of another job."""
+    run = request.query.get("run")
+    if run is not None and not 0 < len(run) <= MAX_ID_LENGTH:
+        fail(400, "run must be the id of a run")
+    if run is not None and is_run_of_other_job(host, snapshot, run, job.name):
+        fail(404, f"{run!r} is not a run of the job {job.name!r}")
+    return run
+
+
+def is_run_of_other_job(host: Host, snapshot: HostSnapshot, run: str, job: str) -> bool:
+    """Return True if ``run`` is known to belong to a job other than ``job``."""
+    sources = (snapshot.live, snapshot.history)
+    if any(entry.key.run_id == run for runs in sources for entry in runs.get(job, ())):
+        return False
+    return any(entry.key.run_id == run for runs in sources for rows in runs.values() for entry in rows) or any(
+        entry.run_id == run for name in snapshot.jobs if name != job for entry in host.decisions(name, _MAX_DECISIONS)
+    )
+
+
+async def find_newest_run(snapshot: HostSnapshot, job: Job, node: str | None) -> tuple[str, str | None]:
+    """Return the id of the job's newest run, which may be empty, and why a run may have been missed.
+
+    Stored logs outlast a history that is only in memory.
+    """
+    newest = _find_newest_row(get_job_runs(snapshot, job, node), snapshot)
+    if newest or node is not None or snapshot.run_logs is None:
+        return newest, None
+    async with aclosing(snapshot.run_logs.open_all(job.name, ())) as stored:
+        async for run, log in stored:
+            return run, None if run else log.problem
+    return "", None
+
+
+def _find_newest_row(runs: JobRuns, snapshot: HostSnapshot) -> str:
+    """Return the id of the newest active run, preferably this node's, or else of the last run."""
+    silent = {member.name for member in list_members(snapshot) if member.status == "silent"}
+    if active := [pair for pair in reversed(runs.running) if pair[0] not in silent]:
+        return max(active, key=lambda pair: pair[0] == snapshot.node_name)[1].key.run_id
+    last = None if runs.last is None else runs.last.run
+    if not runs.running and (last is None or not last.interrupted):
+        return "" if last is None else last.key.run_id
+    # A lost node's run is listed as active for a while, and then gets its row after those of newer runs.
+    known: list[LiveRun | RunRecord] = [*filter(None, [last]), *runs.history, *(run for _, run in runs.running)]
+    started = (run for run in known if run.key.run_id)
+    return max(started, key=lambda run: run.started_at or run.key.scheduled_at or 0).key.run_id
+
+
+async def find_origin(
+    context: ApiContext, snapshot: HostSnapshot, job: Job, run: str, wanted: str | None
+) -> tuple[str | None, float | None]:
+    """Return the node and the start of a run, if they are known. Fail with 404 if it did not run on ``wanted``."""
+    runs = get_job_runs(snapshot, job)
+    rows = [row for part in (runs, *runs.nodes.values()) for row in part.history]
+    rows += filter(None, (runs.last and (runs.last.run, runs.last.judged)) or ())
+    known: list[tuple[str | None, LiveRun | RunRecord]] = [*runs.running, *((row.node, row) for row in rows)]
+    if run and all(entry.key.run_id != run for _, entry in known):
+        known = [(row.node, row) for row in await context.list_runs(snapshot, job, wanted, MAX_RUNS)]
+    matches = ((name or snapshot.node_name, each.started_at) for name, each in known if run and each.key.run_id == run)
+    node, started_at = next(matches, (wanted, None))
+    if wanted not in (None, node):
+        fail(404, f"the run {run!r} ran on {node}, not on {wanted}")
+    return node, started_at
+
+
+def describe_line(line: Line) -> dict[str, Json]:
+    """Return a line of output as the API shows it."""
+    return {"stream": line.stream, "line": line.text, "number": line.number, "at": format_time(line.at)}

@@ -1,0 +1,120 @@
+"""Reads the idempotency key, the scheduled time and the parameters of a request to start, rerun or dismiss."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from datetime import datetime
+from typing import Final
+
+from aiohttp import web
+
+from cronstable.api import DismissOccurrences, Job, Json, RerunOccurrence, StartRun
+from cronstable_builtin.web.server.responses import fail, parse_flag
+from cronstable_builtin.web.server.routes import Query
+
+KEY_HEADER: Final = "Idempotency-Key"
+MAX_KEY_LENGTH: Final = 255
+FORCE: Final = Query("force", "Start even if an admission rule objects, as for a full pool", {"type": "boolean"})
+"""A query parameter, because a webhook's own payload could have a key of that name."""
+ON_REPEAT: Final = Query(
+    "onRepeat",
+    "What to do if the scheduled time has succeeded or is in progress",
+    {"type": "string", "enum": ["warn", "refuse"], "default": "warn"},
+)
+_PARAMS_EXAMPLE: Final = '{"REGION": "us"}'
+
+
+async def parse_start(request: web.Request, time_header: str | None, job: Job | None) -> StartRun:
+    """Return the command that a request describes, or fail with 400. The body's time wins over ``time_header``."""
+    raw = await request.read()
+    scheduled_at = _parse_time("scheduledAt", _find_in_body(raw, "scheduledAt", '"2026-01-01T00:00:00Z"'))
+    if scheduled_at is None and time_header:
+        scheduled_at = _parse_time(time_header, request.headers.get(time_header))
+    params = _find_in_body(raw, "params", _PARAMS_EXAMPLE) if job is not None and job.options.params else None
+    name, force = request.match_info["name"], parse_flag(request, FORCE.name)
+    return StartRun(
+        name, _parse_key(request), scheduled_at, _parse_params(params), force, is_refused(request, ON_REPEAT)
+    )
+
+
+def is_refused(request: web.Request, query: Query) -> bool:
+    """Return True if a query parameter asks for a refusal in place of a warning, or fail with 400."""
+    wish = request.query.get(query.name, "warn")
+    if wish not in ("warn", "refuse"):
+        fail(400, f"{query.name} must be warn or refuse, not {wish[:80]!r}")
+    return wish == "refuse"
+
+
+async def parse_rerun(request: web.Request) -> RerunOccurrence:
+    """Return the command that a request describes, or fail with 400. A misspelt key must not repeat the wrong time."""
+    body = await _read_object(request, ("scheduledAt", "force", "dryRun"))
+    force, dry_run = body.get("force", False), body.get("dryRun", False)
+    if not (isinstance(force, bool) and isinstance(dry_run, bool)):
+        fail(400, "force and dryRun must be true or false")
+    scheduled_at = _parse_time("scheduledAt", body.get("scheduledAt"))
+    return RerunOccurrence(request.match_info["name"], scheduled_at, force, dry_run)
+
+
+async def parse_dismissal(request: web.Request) -> DismissOccurrences:
+    """Return the command that a request describes, or fail with 400."""
+    body = await _read_object(request, ("scheduledAt", "from", "to", "reason", "dryRun"))
+    at, first, last = (_parse_time(key, body.get(key)) for key in ("scheduledAt", "from", "to"))
+    if at is not None and first is last is None:
+        first = last = at
+    elif at is not None or first is None or last is None:
+        fail(400, "give either scheduledAt, or from and to")
+    reason, dry_run = body.get("reason", ""), body.get("dryRun", False)
+    if not (isinstance(reason, str) and isinstance(dry_run, bool)):
+        fail(400, "reason must be text, and dryRun true or false")
+    return DismissOccurrences(request.match_info["name"], first, last, reason, dry_run)
+
+
+async def _read_object(request: web.Request, keys: Sequence[str]) -> dict[str, Json]:
+    try:
+        body: Json = json.loads(await request.read() or b"{}")
+    except (ValueError, RecursionError):
+        body = None
+    if not isinstance(body, dict) or not body.keys() <= {*keys}:
+        fail(400, f"the body must be a JSON object with no other keys than {', '.join(keys[:-1])} and {keys[-1]}")
+    return body
+
+
+def _parse_key(request: web.Request) -> str | None:
+    # The IETF draft puts the key in quotes, and most clients do not.
+    keys = {text.strip().strip('"') for text in request.headers.getall(KEY_HEADER, ())}
+    if len(keys) > 1 or not all(1 <= len(key) <= MAX_KEY_LENGTH for key in keys):
+        fail(400, f"{KEY_HEADER} must be one value of 1 to {MAX_KEY_LENGTH} characters")
+    return next(iter(keys), None)
+
+
+def _find_in_body(raw: bytes, key: str, example: str) -> Json:
+    """Return the body's value for ``key``. Other content is ignored, because webhooks send their own payloads."""
+    try:
+        body: Json = json.loads(raw)
+    except (ValueError, RecursionError):
+        if key.encode() in raw:
+            fail(400, f'a body with {key} must be JSON, such as {{"{key}": {example}}}')
+        return None
+    return body.get(key) if isinstance(body, dict) else None
+
+
+def _parse_params(value: Json) -> tuple[tuple[str, str], ...]:
+    """Return the names and values as text. A fraction is refused, because parsing may have changed its digits."""
+    if value is None:
+        return ()
+    if not isinstance(value, dict) or not all(isinstance(each, str | int) for each in value.values()):
+        fail(400, f"params must map names to text, whole numbers, true or false, such as {_PARAMS_EXAMPLE}")
+    return tuple((name, each if isinstance(each, str) else json.dumps(each)) for name, each in value.items())
+
+
+def _parse_time(name: str, value: Json) -> int | None:
+    if value is None:
+        return None
+    try:
+        moment = datetime.fromisoformat(value.strip().upper()) if isinstance(value, str) else None
+    except ValueError:
+        moment = None
+    if moment is None or moment.tzinfo is None or not 1970 <= moment.year <= 2099:
+        fail(400, f"{name} must be a time from 1970 to 2099 with its offset, such as 2026-01-01T00:00:00Z")
+    return int(moment.timestamp())

@@ -1,0 +1,195 @@
+"""The aiohttp application: its routes and the middleware for access control, errors and timeouts."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final, cast
+
+import anyio
+from aiohttp import web
+from aiohttp.typedefs import Handler
+
+from cronstable.api import Host
+from cronstable_builtin.web.documents import as_json, openapi
+from cronstable_builtin.web.documents.node_load import NodeLoad
+from cronstable_builtin.web.endpoints.actions import ActionEndpoints
+from cronstable_builtin.web.endpoints.cancel import CancelEndpoint
+from cronstable_builtin.web.endpoints.control import ControlEndpoints
+from cronstable_builtin.web.endpoints.dashboard import Dashboard
+from cronstable_builtin.web.endpoints.definitions import DefinitionEndpoints
+from cronstable_builtin.web.endpoints.leadership import LeadershipLog
+from cronstable_builtin.web.endpoints.log_pages import LogPageEndpoints
+from cronstable_builtin.web.endpoints.log_streams import LogStreamEndpoints
+from cronstable_builtin.web.endpoints.metrics import MetricsEndpoint
+from cronstable_builtin.web.endpoints.periods import PeriodEndpoints
+from cronstable_builtin.web.endpoints.planning import ScheduleEndpoints
+from cronstable_builtin.web.endpoints.queries import QueryEndpoints
+from cronstable_builtin.web.server.auth import AccessControl, is_cross_site, is_dashboard_behind_proxy
+from cronstable_builtin.web.server.certificates import Certificates
+from cronstable_builtin.web.server.connection import Connection
+from cronstable_builtin.web.server.connection_limit import compute_max_connections
+from cronstable_builtin.web.server.context import ApiContext
+from cronstable_builtin.web.server.event_log import EventLog
+from cronstable_builtin.web.server.responses import ApiError, fail, respond_error, respond_with_etag
+from cronstable_builtin.web.server.routes import Route, collect_routes, get
+from cronstable_builtin.web.server.streams import Streams
+from cronstable_builtin.web.server.tls_contexts import TlsContexts
+from cronstable_builtin.web.settings import WebSettings
+
+MAX_BODY: Final = 64 * 1024
+"""Maximum size of a request body in bytes. A larger body gets 413."""
+LARGE_RESPONSE: Final = 128 * 1024
+READ_TIMEOUT: Final = 10.0
+"""Seconds for a request body to arrive."""
+WRITE_TIMEOUT: Final = 30.0
+"""Seconds for a client to read its response before it is disconnected."""
+
+TOKEN_NEEDED: Final = frozenset({"/shutdown"})
+"""Paths that always need a token. They are refused if no token is configured."""
+
+
+class Api:
+    """The HTTP API of one host. The caller must run the background tasks of ``events`` and ``load``."""
+
+    def __init__(self, host: Host, settings: WebSettings, guard: AccessControl, tls_contexts: TlsContexts) -> None:
+        self._host = host
+        self._tls_contexts = tls_contexts
+        self._settings = settings
+        self._guard = guard
+        self._context = ApiContext(host, settings, guard)
+        self.streams = Streams(host.clock, host.log, tls_contexts, compute_max_connections())
+        self.events = EventLog(host)
+        self.leadership = LeadershipLog(host)
+        self.load = NodeLoad(host, settings.node_history)
+        self.routes = tuple(self._list_routes())
+        self.pages = tuple(Dashboard(self._context).list_routes()) if settings.ui else ()
+        self._public_paths = frozenset(route.path for route in (*self.routes, *self.pages) if route.public)
+
+    def _list_routes(self) -> Iterable[Route]:
+        yield from collect_routes(
+            QueryEndpoints(self._context, self.load),
+            PeriodEndpoints(self._context),
+            DefinitionEndpoints(self._context),
+            LogStreamEndpoints(self._context, self.streams, self.events),
+            LogPageEndpoints(self._context, self.streams),
+            ScheduleEndpoints(self._context),
+            ActionEndpoints(self._context, self.events),
+            CancelEndpoint(self._context),
+            ControlEndpoints(self._context),
+            self.leadership,
+            self,
+        )
+        yield from MetricsEndpoint(
+            self._context, self.streams, Certificates(self._host, self._settings.tls)
+        ).list_routes()
+
+    @get("/openapi.json", "Get this OpenAPI document", "OpenApi", 304)
+    async def _get_openapi(self, request: web.Request) -> web.Response:
+        version, tokens = self._host.snapshot().version, bool(self._settings.tokens)
+        return respond_with_etag(request, as_json.dumps(openapi.build_document(self.routes, version, tokens=tokens)))
+
+    def create_application(self) -> web.Application:
+        """Create the aiohttp application."""
+        app = web.Application(middlewares=[self._serve], client_max_size=MAX_BODY)
+        for route in (*self.routes, *self.pages):
+            if route.method == "GET":
+                app.router.add_get(route.pattern, route.endpoint)  # also adds HEAD
+            else:
+                app.router.add_route(route.method, route.pattern, route.endpoint)
+            app.router.add_route("OPTIONS", route.pattern, _list_allowed_methods)
+        app.on_response_prepare.append(self._add_common_headers)
+        app.on_shutdown.append(self.streams.end)
+        return app
+
+    async def _add_common_headers(self, request: web.Request, response: web.StreamResponse) -> None:
+        response.headers.setdefault("Cache-Control", "no-cache")
+        response.headers.setdefault("X-Content-Type-Options", "nosniff")
+        response.headers["Server"] = "cronstable"
+        if response.status in (200, 304, 409):
+            response.headers.update(self._settings.headers)
+
+    @web.middleware
+    async def _serve(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        """Check access, call the handler, and send its response or a JSON error."""
+        connection = cast("Connection", request.protocol)
+        connection.begin_request()
+        if self._tls_contexts.is_outdated(request.transport):
+            connection.close()  # takes effect after this response
+        try:
+            self._check_access(request)
+            if request.can_read_body:
+                await _read_body(request)
+            response = await handler(request)
+        except Exception as error:  # noqa: BLE001 - every exception becomes an error response
+            response = self._respond_to_error(request, error)
+        if not response.prepared:
+            connection.begin_response(WRITE_TIMEOUT, lambda: self._drop_slow_reader(request))
+            await self._send(request, response)
+        connection.end_request()
+        return response
+
+    async def _send(self, request: web.Request, response: web.StreamResponse) -> None:
+        try:
+            await response.prepare(request)
+            if (response.content_length or 0) >= LARGE_RESPONSE:
+                # An empty write sends the head. aiohttp would otherwise copy the whole body to join the two.
+                await response.write(b"")
+            await response.write_eof()
+        except ConnectionError:
+            self._host.log.debug("web: %s disconnected before its response", request.remote or "a client")
+
+    def _drop_slow_reader(self, request: web.Request) -> None:
+        if request.transport is not None:
+            self._host.log.warning("web: %s does not read its response and is dropped", request.remote or "a client")
+            request.transport.abort()
+
+    def _respond_to_error(self, request: web.Request, error: Exception) -> web.Response:
+        """Return the response for an exception. Unexpected exceptions are logged and hidden from the client."""
+        match error:
+            case ApiError():
+                response = respond_error(error.status, error.reason, error.fields)
+                if error.status == 401 and is_dashboard_behind_proxy(request):
+                    # After a 401, the browser would forget the proxy's password and ask for it again.
+                    response.set_status(403)
+                return response
+            case web.HTTPMethodNotAllowed():
+                allowed = ", ".join(sorted(error.allowed_methods))
+                response = respond_error(405, f"{request.method} is not allowed here; allowed: {allowed}")
+                response.headers["Allow"] = allowed
+                return response
+            case TimeoutError():
+                return respond_error(504, "the request timed out")
+            case web.HTTPNotFound():
+                return respond_error(404, f"there is no {request.path}")
+            case web.HTTPRequestEntityTooLarge():
+                return respond_error(413, f"the body is larger than {MAX_BODY} bytes")
+            case web.HTTPException():
+                return respond_error(error.status, error.reason)
+        self._host.log.error("web: %s %r failed", request.method, request.path, exc_info=error)
+        return respond_error(500, "internal error; see the log of this node")
+
+    def _check_access(self, request: web.Request) -> None:
+        headers = request.headers
+        if is_cross_site(request.method, headers.get("Origin"), headers.get("Host"), self._settings.origins):
+            fail(403, "requests from pages of other sites are refused; web.allowedOrigins lists the trusted ones")
+        if request.path in self._public_paths:
+            return
+        self._guard.authorize(
+            self._context.identify_caller(request), request.method, token_needed=request.path in TOKEN_NEEDED
+        )
+
+
+async def _read_body(request: web.Request) -> None:
+    try:
+        with anyio.fail_after(READ_TIMEOUT):
+            await request.read()
+    except web.RequestPayloadError:
+        fail(400, "the body does not match its headers")
+    except TimeoutError:
+        fail(408, f"the body did not arrive within {READ_TIMEOUT:g} s")
+
+
+async def _list_allowed_methods(request: web.Request) -> web.Response:
+    resource = request.match_info.route.resource
+    methods = sorted({route.method for route in resource}) if resource is not None else []
+    return web.Response(status=204, headers={"Allow": ", ".join(methods)})

@@ -1,0 +1,153 @@
+"""Services that all request handlers share."""
+
+from __future__ import annotations
+
+import gzip
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from typing import Final
+
+import anyio
+from aiohttp import web
+
+from cronstable.api import (
+    Actor,
+    ClusterPolicy,
+    Command,
+    Done,
+    Host,
+    HostSnapshot,
+    Job,
+    Json,
+    NoSuchJob,
+    Refused,
+    RunRecord,
+    StartRun,
+    merge_rows,
+)
+from cronstable_builtin.web.documents.as_json import dumps
+from cronstable_builtin.web.documents.cluster_runs import get_coverage, get_job_runs, list_members
+from cronstable_builtin.web.documents.removed_jobs import make_stand_in
+from cronstable_builtin.web.server.auth import AccessControl, Caller, find_token
+from cronstable_builtin.web.server.responses import ApiError, CachedBody, accepts_gzip, fail, respond_encoded
+from cronstable_builtin.web.server.routes import Query
+from cronstable_builtin.web.settings import WebSettings
+
+COMMAND_TIMEOUT: Final = 30.0
+"""Seconds that a command may take before the request fails with 504."""
+RENDER_TIMEOUT: Final = 20.0
+"""Seconds that building a response body in a thread may take before the request fails with 504."""
+MIN_GZIP_BYTES: Final = 1024
+MAX_RUNS: Final = 10_000
+NODE: Final = Query("node", "Show only the runs of this node", {"type": "string"})
+
+
+class ApiContext:
+    """Gives handlers access to the host, the settings and the caller of a request."""
+
+    def __init__(self, host: Host, settings: WebSettings, guard: AccessControl) -> None:
+        self.host = host
+        self.settings = settings
+        self.guard = guard
+        self.starting = 0
+        """The number of manual starts that the daemon has not answered yet."""
+
+    @property
+    def wall(self) -> float:
+        """The current Unix time."""
+        return self.host.clock.now().wall
+
+    async def render_in_thread(self, render: Callable[[], bytes]) -> bytes:
+        """Call ``render`` in a worker thread, so that a large body does not delay the start of jobs."""
+        return await self.host.threads.run(render, timeout=RENDER_TIMEOUT, lane="web")
+
+    async def respond_from_thread(self, build: Callable[[], Json]) -> web.Response:
+        """Build and encode a document in a worker thread, and return it as a JSON response."""
+        return respond_encoded(await self.render_in_thread(lambda: dumps(build())))
+
+    async def respond_compressed(self, request: web.Request, cached: CachedBody) -> web.Response:
+        """Return a response with a cached body, compressed if it is large and the client accepts gzip."""
+        if len(cached.body) < MIN_GZIP_BYTES or not accepts_gzip(request):
+            return web.Response(body=cached.body, headers=cached.headers)
+        if cached.gzipped is None:
+            cached.gzipped = await self.render_in_thread(lambda: gzip.compress(cached.body, compresslevel=1, mtime=0))
+        return web.Response(body=cached.gzipped, headers={**cached.headers, "Content-Encoding": "gzip"})
+
+    def identify_caller(self, request: web.Request) -> Caller:
+        """Return the sender of the request, or fail with 401."""
+        caller = self.guard.identify(find_token(request), request.remote or "a unix socket")
+        if caller is None:
+            fail(401, "a valid token is needed")
+        return caller
+
+    def find_job(self, request: web.Request) -> tuple[HostSnapshot, Job]:
+        """Return a snapshot and the job named in the request path, or fail with 404."""
+        snapshot = self.host.snapshot()
+        name = request.match_info["name"]
+        job = snapshot.jobs.get(name)
+        if job is None:
+            fail(404, f"there is no job {name!r}")
+        return snapshot, job
+
+    async def find_job_or_removed(self, request: web.Request, *, must_run: bool = False) -> tuple[HostSnapshot, Job]:
+        """Act like ``find_job``, but also accept a removed job whose run is active, or has ended since the removal."""
+        snapshot, name = self.host.snapshot(), request.match_info["name"]
+        if name not in snapshot.jobs:
+            snapshot, _ = await self.read_cluster(request)
+            runs = get_job_runs(snapshot, job := make_stand_in(name))
+            has_ended = name in snapshot.history or any(
+                row.node not in (None, snapshot.node_name) for row in runs.history
+            )
+            if runs.running or (has_ended and not must_run):
+                return snapshot, job
+        return self.find_job(request)
+
+    async def refresh_runs(self, job: Job | None = None) -> HostSnapshot:
+        """Fetch the other nodes' updates, and return a snapshot."""
+        snapshot = self.host.snapshot()
+        if snapshot.cluster_runs is None or get_coverage(snapshot).source == "local":
+            return snapshot
+        await snapshot.cluster_runs.refresh(None if job is None else job.name)
+        return self.host.snapshot()
+
+    async def read_cluster(self, request: web.Request, job: Job | None = None) -> tuple[HostSnapshot, str | None]:
+        """Fetch the other nodes' updates, and return a snapshot and the value of ``?node=``. Fail with 400 or 404."""
+        snapshot, node = await self.refresh_runs(job), request.query.get("node")
+        if node is None or node == snapshot.node_name:
+            return snapshot, node
+        if not node:
+            fail(400, "node must be the name of a node")
+        names, coverage = [member.name for member in list_members(snapshot)], get_coverage(snapshot)
+        # A node that has left the cluster is still known by its runs.
+        histories = (get_job_runs(snapshot, each, node).history for each in snapshot.jobs.values())
+        if node not in names and (coverage.source == "local" or not any(histories)):
+            note = f" ({coverage.note})" if coverage.note else ""
+            fail(404, f"there is no node {node!r}; known nodes: {', '.join(names)}{note}")
+        return replace(snapshot, live={}, retries={}, queued=frozenset()), node
+
+    async def list_runs(self, snapshot: HostSnapshot, job: Job, node: str | None, limit: int) -> Sequence[RunRecord]:
+        """Return a job's latest stored and shared runs on all nodes or on ``node``, oldest first."""
+        stored = (await self.host.runs(job.name, limit if node is None else MAX_RUNS))[::-1]
+        wanted = [row for row in stored if node in (None, row.node or snapshot.node_name)]
+        if get_coverage(snapshot).source == "local":
+            return wanted[-limit:]
+        own = snapshot.node_name if job.options.cluster_policy is ClusterPolicy.EVERY_NODE else None
+        return merge_rows(limit, wanted, get_job_runs(snapshot, job, node).history, own_node=own)
+
+    async def run_command(self, request: web.Request, command: Command) -> Done:
+        """Run a command on behalf of the caller, or fail with 400, 404, 409, 503 or 504."""
+        self.starting += isinstance(command, StartRun)
+        try:
+            with anyio.fail_after(COMMAND_TIMEOUT):
+                outcome = await self.host.do(command, Actor(self.identify_caller(request).label, "api"))
+        except TimeoutError:
+            fail(504, f"no answer within {COMMAND_TIMEOUT:g} s; it may still take effect")
+        finally:
+            self.starting -= isinstance(command, StartRun)
+        if isinstance(outcome, NoSuchJob):
+            fail(404, f"there is no job {outcome.job!r}")
+        if isinstance(outcome, Refused):
+            status = 400 if outcome.invalid else 503 if outcome.temporary else 409
+            fields: dict[str, Json] = {"admission": outcome.admission, "repeats": outcome.repeats}
+            raise ApiError(status, outcome.reason, {name: value for name, value in fields.items() if value})
+        return outcome

@@ -1,0 +1,232 @@
+"""Opens the TCP, TLS and unix socket listeners. A listener that fails is logged and retried later."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import hashlib
+import os
+import socket
+import ssl
+import stat
+from contextlib import ExitStack, closing
+from pathlib import Path
+from typing import Final
+
+import anyio
+from aiohttp import web
+from msgspec import Struct
+
+from cronstable.api import Host, load_key_pair
+from cronstable_builtin.web.server.connection import HEAD_TIMEOUT, Connection
+from cronstable_builtin.web.server.connection_limit import ConnectionLimit, LimitedSocket
+from cronstable_builtin.web.server.tls_contexts import TlsContexts
+from cronstable_builtin.web.settings import Tcp, Tls, Unix, WebSettings
+
+IO_TIMEOUT: Final = 10.0
+"""Seconds allowed for reading certificates or binding a unix socket."""
+BACKLOG: Final = 128
+OLD_CERTIFICATE_TIMEOUT: Final = 35.0
+"""Seconds for requests to finish after their certificate was replaced. Commands and streams need less."""
+
+
+class LoadedTls(Struct, frozen=True):
+    """A TLS server context and the digest of the files that it was loaded from."""
+
+    context: ssl.SSLContext
+    digest: bytes
+
+
+class _Listener(Struct, frozen=True):
+    servers: tuple[asyncio.Server, ...]
+    inode: int | None = None
+
+    def close(self) -> None:
+        for server in self.servers:
+            server.close()
+
+
+class Listeners:
+    """The listeners of the web service."""
+
+    def __init__(self, settings: WebSettings, server: web.Server, host: Host, tls_contexts: TlsContexts) -> None:
+        self._settings = settings
+        self._server = server
+        self._threads = host.threads
+        self._log = host.log
+        self._limit = ConnectionLimit(host.clock, host.log)
+        self._tls_contexts = tls_contexts
+        self._stopped = False
+        self._open: dict[Tcp | Unix, _Listener] = {}
+        self._logged_errors: dict[Tcp | Unix, str] = {}
+        self._tls: LoadedTls | None = None
+
+    async def open(self) -> None:
+        """Open every listener that is not open yet. A repeated failure is logged only once."""
+        for listen in self._settings.listen:
+            if listen in self._open:
+                continue
+            try:
+                self._open[listen] = await (
+                    self._open_tcp(listen) if isinstance(listen, Tcp) else self._open_unix(listen)
+                )
+            except (OSError, ValueError) as error:  # ValueError: the host name cannot be encoded
+                reason = str(error) or type(error).__name__
+                if self._logged_errors.get(listen) != reason:
+                    self._log.warning("web: cannot listen on %s: %s; trying again every minute", listen, reason)
+                self._logged_errors[listen] = reason
+            else:
+                self._logged_errors.pop(listen, None)
+                self._log.info("web: listening on %s", listen)
+        if not self._open:
+            self._log.error("web: no address could be opened, the API is unreachable; trying again in 60 s")
+
+    async def rotate_tls(self) -> None:
+        """Reopen the https listeners if the certificate files have changed and are valid."""
+        tls, old = self._settings.tls, self._tls
+        if tls is None or old is None:
+            return
+        try:
+            if await self._threads.run(lambda: _hash_files(tls), timeout=IO_TIMEOUT, lane="web") == old.digest:
+                return
+            await self._load_tls(tls)
+        except (OSError, ValueError) as error:
+            self._log.warning("web: the changed certificate does not load, the old one stays in use: %s", error)
+            return
+        for listen in [item for item in self._open if isinstance(item, Tcp) and item.tls]:
+            self._open.pop(listen).close()
+        await self.open()
+        await self._close_outdated()
+
+    async def _close_outdated(self) -> None:
+        """Close the connections that use a replaced certificate, after their current request.
+
+        A connection that is still in its handshake is closed by the middleware after its first response.
+        """
+        async with anyio.create_task_group() as tasks:
+            for connection in self._server.connections:
+                if self._tls_contexts.is_outdated(connection.transport):
+                    connection.close()
+                    tasks.start_soon(connection.shutdown, OLD_CERTIFICATE_TIMEOUT)
+
+    def close(self) -> None:
+        """Stop accepting connections."""
+        self._stopped = True
+        for opened in self._open.values():
+            opened.close()
+
+    def remove_sockets(self) -> None:
+        """Remove the unix socket files, except those that another process has replaced."""
+        for listen, opened in self._open.items():
+            if isinstance(listen, Unix) and opened.inode is not None:
+                try:
+                    if os.lstat(listen.path).st_ino == opened.inode:
+                        os.unlink(listen.path)
+                except OSError as error:
+                    self._log.debug("web: %s was not removed: %s", listen, error)
+        self._open.clear()
+
+    async def _open_tcp(self, listen: Tcp) -> _Listener:
+        context = None
+        if listen.tls and self._settings.tls is not None:
+            context = (self._tls or await self._load_tls(self._settings.tls)).context
+        # Let asyncio resolve the host and bind. Copies of its sockets are then served with the connection limit.
+        bound = await asyncio.get_running_loop().create_server(
+            asyncio.Protocol, listen.host, listen.port, start_serving=False
+        )
+        servers: list[asyncio.Server] = []
+        with closing(bound), ExitStack() as on_error:
+            for sock in bound.sockets:
+                servers.append(await self._serve(sock.dup(), context))
+                on_error.callback(servers[-1].close)
+            on_error.pop_all()
+        return _Listener(tuple(servers))
+
+    async def _open_unix(self, listen: Unix) -> _Listener:
+        mode = self._settings.socket_mode
+        sock, inode = await self._threads.run(lambda: bind_unix(listen.path, mode), timeout=IO_TIMEOUT, lane="web")
+        return _Listener((await self._serve(sock),), inode)
+
+    async def _serve(self, bound: socket.socket, context: ssl.SSLContext | None = None) -> asyncio.Server:
+        sock = LimitedSocket(self._limit, bound)
+        handshake = None if context is None else HEAD_TIMEOUT
+        try:
+            return await asyncio.get_running_loop().create_server(
+                self._create_connection, sock=sock, ssl=context, backlog=BACKLOG, ssl_handshake_timeout=handshake
+            )
+        except OSError:
+            sock.close()
+            raise
+
+    def _create_connection(self) -> asyncio.Protocol:
+        return Connection(self._server, self._log, lambda: self._stopped)
+
+    async def _load_tls(self, tls: Tls) -> LoadedTls:
+        self._tls = await self._threads.run(lambda: load_tls(tls), timeout=IO_TIMEOUT, lane="web")
+        self._tls_contexts.current = self._tls.context
+        return self._tls
+
+
+def load_tls(tls: Tls) -> LoadedTls:
+    """Load a TLS server context. Blocks, and raises an ``OSError`` that names the invalid file."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.minimum_version = ssl.TLSVersion.TLSv1_2
+    digest = _hash_files(tls)
+    try:
+        load_key_pair(context, tls.cert, tls.key)
+    except (ssl.SSLError, ValueError) as error:
+        raise OSError(f"tls.cert {tls.cert} and tls.key {tls.key} do not load: {error}") from error
+    if tls.client_ca is not None:
+        try:
+            context.load_verify_locations(tls.client_ca)
+        except ssl.SSLError as error:
+            raise OSError(f"tls.clientCa {tls.client_ca} does not load: {error}") from error
+        context.verify_mode = ssl.CERT_REQUIRED
+    return LoadedTls(context, digest)
+
+
+def bind_unix(path: str, mode: int | None) -> tuple[socket.socket, int]:
+    """Bind a unix socket, set its mode, and return it with its inode. Blocks.
+
+    A stale socket file is replaced. Raises ``OSError`` if the path is in use or is not a socket. The socket does not
+    listen yet, so no client can connect before the mode is set.
+    """
+    try:
+        existing = os.lstat(path)
+    except FileNotFoundError:
+        pass  # there is no stale socket to replace
+    else:
+        if not stat.S_ISSOCK(existing.st_mode):
+            raise OSError(errno.EEXIST, f"{path} exists and is not a socket")
+        if _has_listener(path):
+            raise OSError(errno.EADDRINUSE, f"another process listens on {path}")
+        os.unlink(path)
+    sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+    try:
+        sock.bind(path)
+        if mode is not None:
+            os.chmod(path, mode)
+        return sock, os.lstat(path).st_ino
+    except OSError as error:
+        sock.close()
+        raise OSError(error.errno, f"{path}: {error.strerror or error}") from error
+
+
+def _has_listener(path: str) -> bool:
+    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
+        probe.setblocking(False)
+        try:
+            probe.connect(path)
+        except (ConnectionRefusedError, FileNotFoundError):
+            return False
+        except BlockingIOError:  # a listener exists, but its backlog is full
+            return True
+        return True
+
+
+def _hash_files(tls: Tls) -> bytes:
+    digest = hashlib.sha256()
+    for path in (tls.cert, tls.key, tls.client_ca):
+        content = b"" if path is None else Path(path).read_bytes()
+        digest.update(len(content).to_bytes(8, "big") + content)
+    return digest.digest()

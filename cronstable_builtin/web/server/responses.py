@@ -1,0 +1,124 @@
+"""Builds responses and parses query parameters and request headers."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Mapping
+from typing import NoReturn
+
+from aiohttp import web
+from msgspec import Struct
+
+from cronstable.api import Json
+from cronstable_builtin.web.documents import as_json
+
+
+class CachedBody(Struct):
+    """A response body that is reused for many requests. ``gzipped`` is filled in on first use."""
+
+    body: bytes
+    headers: dict[str, str]
+    gzipped: bytes | None = None
+
+
+class ApiError(Exception):
+    """An error that the middleware turns into a JSON response. ``fields`` are added to its body."""
+
+    def __init__(self, status: int, reason: str, fields: Mapping[str, Json] | None = None) -> None:
+        super().__init__(reason)
+        self.status = status
+        self.reason = reason
+        self.fields = fields
+
+
+def fail(status: int, reason: str) -> NoReturn:
+    """End the request with this status and ``{"error": reason}``."""
+    raise ApiError(status, reason)
+
+
+def respond_json(value: Json) -> web.Response:
+    """Return a 200 response with ``value`` as JSON."""
+    return web.Response(body=as_json.dumps(value), content_type="application/json")
+
+
+def mark_truncated(response: web.Response, truncated: bool) -> web.Response:
+    """Add ``"truncated": true`` to the JSON object in ``response`` if a limit left entries out."""
+    if truncated and isinstance(response.body, bytes):
+        response.body = response.body.removesuffix(b"}") + b',"truncated":true}'
+    return response
+
+
+def respond_encoded(body: bytes) -> web.Response:
+    """Return a 200 response with already encoded JSON."""
+    return web.Response(body=body, content_type="application/json")
+
+
+def respond_error(status: int, reason: str, fields: Mapping[str, Json] | None = None) -> web.Response:
+    """Return an error response with the body ``{"error": reason}``, followed by ``fields``."""
+    headers = {"WWW-Authenticate": 'Bearer realm="cronstable"'} if status == 401 else None
+    body = as_json.dumps({"error": reason, **(fields or {})})
+    return web.Response(status=status, body=body, content_type="application/json", headers=headers)
+
+
+def parse_limit(request: web.Request) -> int | None:
+    """Return the ``limit`` query parameter, or None if it is absent. Fails with 400 if it is invalid."""
+    return parse_number(request, "limit", 1, 999_999_999)
+
+
+def parse_flag(request: web.Request, name: str) -> bool:
+    """Return a boolean query parameter, or False if it is absent. Fails with 400 if it is invalid."""
+    text = request.query.get(name, "false")
+    if text not in ("true", "false"):
+        fail(400, f"{name} must be true or false, not {text[:80]!r}")
+    return text == "true"
+
+
+def parse_number(request: web.Request, name: str, lowest: int, highest: int) -> int | None:
+    """Return an integer query parameter, or None if it is absent. Fails with 400 if it is invalid or out of range."""
+    text = request.query.get(name)
+    if text is None:
+        return None
+    if not text.isascii() or not text.isdigit() or len(text) > 9 or not lowest <= int(text) <= highest:
+        upper = "" if highest >= 999_999_999 else f" to {highest}"
+        fail(400, f"{name} must be a whole number from {lowest}{upper}, not {text[:80]!r}")
+    return int(text)
+
+
+def accepts(request: web.Request, media_type: str) -> bool:
+    """Return True if the ``Accept`` header names this media type. Wildcards do not count."""
+    return media_type in _split_header(request, "Accept")
+
+
+def accepts_gzip(request: web.Request) -> bool:
+    """Return True if the client accepts gzip-compressed responses."""
+    return not {"gzip", "*"}.isdisjoint(_split_header(request, "Accept-Encoding"))
+
+
+def has_etag(request: web.Request, etag: str) -> bool:
+    """Return True if ``If-None-Match`` contains this entity tag (weak comparison, RFC 9110 13.1.2)."""
+    tags = [tag.strip().removeprefix("W/") for tag in ",".join(request.headers.getall("If-None-Match", ())).split(",")]
+    return "*" in tags or etag.removeprefix("W/") in tags
+
+
+def compute_etag(body: bytes) -> str:
+    """Return a weak entity tag for ``body``."""
+    return f'W/"{hashlib.blake2b(body, digest_size=12).hexdigest()}"'
+
+
+def respond_with_etag(request: web.Request, body: bytes) -> web.Response:
+    """Return encoded JSON with an ``ETag`` header, or 304 if the client already has it."""
+    etag = compute_etag(body)
+    if has_etag(request, etag):
+        return web.Response(status=304, headers={"ETag": etag})
+    return web.Response(body=body, content_type="application/json", headers={"ETag": etag})
+
+
+def _split_header(request: web.Request, header: str) -> list[str]:
+    """Return the lower-case entries of a comma-separated header, except those with ``q=0``."""
+    entries: list[str] = []
+    for part in ",".join(request.headers.getall(header, ())).lower().split(","):
+        value, *parameters = (piece.strip() for piece in part.split(";"))
+        weights = [p.partition("=")[2].strip() for p in parameters if p.partition("=")[0].strip() == "q"]
+        if value and not any(w.strip("0.") == "" for w in weights):
+            entries.append(value)
+    return entries
