@@ -107,7 +107,7 @@ endurance-faults: $(READY)
 	CRONSTABLE_ENDURANCE_ROUNDS=10 $(LONG_PYTEST) -m endurance --ignore tests/live
 
 endurance-simulator: $(READY)
-	CRONSTABLE_SIM_SEEDS=$(SEEDS) $(LONG_PYTEST) -n $(WORKERS) tests/unit/testing/sim plugins/cronstable-gossip
+	CRONSTABLE_SIM_SEEDS=$(SEEDS) $(LONG_PYTEST) -n $(WORKERS) tests/unit/builtin/simulator plugins/cronstable-gossip
 
 endurance-fates: $(READY)
 	CRONSTABLE_FATE_SEEDS=$(FATE_SEEDS) CRONSTABLE_FLOW_SEEDS=$(FLOW_SEEDS) CRONSTABLE_NIGHT_SEEDS=$(NIGHT_SEEDS) $(LONG_PYTEST) -n $(WORKERS) tests/fates

@@ -41,8 +41,8 @@ from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.lease import Fenced, LeaseRecord, Span, Unknown, Won
 from cronstable.testing import planted
 from cronstable.testing.memory import MemoryLeaseStore
-from cronstable.testing.sim.faults import ALL_KINDS, Kind
-from cronstable.testing.sim.types import Setup
+from cronstable_builtin.simulator.faults import ALL_KINDS, Kind
+from cronstable_builtin.simulator.types import Setup
 
 
 class Bug(Struct, frozen=True):

@@ -17,7 +17,7 @@ from click.shell_completion import (
     split_arg_string,
 )
 
-from cronstable.cli.registry import COMMANDS, COMPLETE_VARIABLE, REPLACEABLE
+from cronstable.cli.registry import COMPLETE_VARIABLE, list_commands
 
 SHELLS: Final = ("bash", "zsh", "fish")
 
@@ -121,9 +121,10 @@ def _list_targets() -> dict[str, str]:
     from cronstable.cli.loading import load_plugins_and_warn
 
     provided = load_plugins_and_warn(lambda _: None).cli_commands
-    builtin = {name: f"cronstable.cli.{target}" for name, (_, target) in COMMANDS.items()}
-    usable = [name for name in provided if " " not in name and (name not in COMMANDS or name in REPLACEABLE)]
-    return builtin | {name: provided[name].descriptor.target for name in usable}
+    builtin = list_commands()
+    usable = [name for name in provided if " " not in name and (name not in builtin or builtin[name].replaceable)]
+    targets = {name: command.target for name, command in builtin.items()}
+    return targets | {name: provided[name].descriptor.target for name in usable}
 
 
 def _build_root() -> click.Group:

@@ -12,7 +12,7 @@ import sys
 from collections.abc import Sequence
 from typing import Final, NoReturn
 
-from cronstable.cli.registry import COMMANDS, COMPLETE_VARIABLE, DEFAULT_CONFIG, FAILED, OK, TASKS, USAGE
+from cronstable.cli.registry import COMPLETE_VARIABLE, DEFAULT_CONFIG, FAILED, OK, USAGE, Task, list_commands
 
 LOG_FORMATS: Final = ("text", "json")
 LEVELS: Final = ("debug", "info", "warning", "error", "critical")
@@ -26,15 +26,21 @@ class _Parser(argparse.ArgumentParser):
         self.exit(USAGE, f"cronstable: {message}\n")
 
 
+def _format_commands() -> str:
+    """Return the help lines of the subcommands, in one paragraph per task."""
+    commands = sorted(list_commands().items(), key=lambda item: item[1].place)
+    paragraphs = []
+    for task in Task:
+        if lines := [f"  {name:<12}{command.help}" for name, command in commands if command.task is task]:
+            paragraphs.append("\n".join([f"{task.value}:", *lines]))
+    return "\n\n".join(paragraphs)
+
+
 def _build_parser() -> _Parser:
-    lines = "\n\n".join(
-        "\n".join([f"{task}:", *(f"  {name:<12}{COMMANDS[name][0]}" for name in names)])
-        for task, names in TASKS.items()
-    )
     parser = _Parser(
         prog="cronstable",
         description="A cron daemon whose replicas agree on who runs each occurrence.",
-        epilog=f"{lines}\n\nEach command has its own --help.\n"
+        epilog=f"{_format_commands()}\n\nEach command has its own --help.\n"
         "exit codes: 0 success, 1 invalid configuration or failure, 2 wrong usage",
         formatter_class=argparse.RawDescriptionHelpFormatter,
         allow_abbrev=False,

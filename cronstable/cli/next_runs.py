@@ -1,21 +1,21 @@
-"""``cronstable next``, which lists the next occurrences of an expression or a job."""
+"""``cronstable next``, which lists the next occurrences of an expression or a job.
+
+A built-in plugin replaces this command with one that can also ask a node. Both call ``show_next``.
+"""
 
 from __future__ import annotations
 
 import json
-import os
-from datetime import UTC, datetime, tzinfo
-from http import HTTPStatus
+from collections.abc import Callable
+from datetime import UTC, tzinfo
+from functools import partial
 from itertools import islice
-from typing import Final
-from zoneinfo import ZoneInfo
+from typing import Final, TypeAlias
 
 import click
 from msgspec import Struct
 
-from cronstable.cli.registry import DEFAULT_CONFIG
-from cronstable.cli.remote.client import ErrorResponse, NodeClient, NodeError
-from cronstable.cli.remote.node_options import EPILOG, JOB, URL_VARIABLE, build_query, require_config, select_node
+from cronstable.cli.required_config import require_config
 from cronstable.cli.schedule_tools import (
     Fire,
     check_quoting,
@@ -30,17 +30,11 @@ from cronstable.cli.schedule_tools import (
     parse_zone,
     print_fires,
     read_clock,
-    read_iso,
     warn_of_unnamed_hash,
 )
-from cronstable.cron.clock_changes import UTC_NAMES
 from cronstable.cron.describe import describe
-from cronstable.cron.expression import ClockMark, Schedule, ScheduleError
+from cronstable.cron.expression import Schedule, ScheduleError
 from cronstable.cron.lint import get_zone_name
-from cronstable.model.job import Json
-
-PAGE_SIZE: Final = 1000
-"""Maximum number of occurrences per request to a node."""
 
 
 class Preview(Struct, frozen=True):
@@ -59,16 +53,28 @@ class OccurrenceQuery(Struct, frozen=True):
     display_zone: tzinfo | None
 
 
-@click.command("next", epilog=EPILOG.replace("--url, --socket and -c", "--url and --socket"))
-@click.argument("what", metavar="EXPRESSION|JOB", nargs=-1, required=True, type=JOB)
-@click.option("-n", "count", type=click.IntRange(1, 10_000), default=10, show_default=True, help="Times to list.")
-@click.option("--from", "start", metavar="T", help="Start after this time, in the schedule's zone (default: now).")
-@click.option("--tz", "zone", metavar="ZONE", help="The zone of the expression; for a job, the zone to show.")
-@click.option("-c", "--config", metavar="PATH", help="Look up JOB in this configuration instead of on a node.")
-@click.option("--url", metavar="URL", help="The node's address: http://HOST:PORT, https://HOST:PORT or unix:///PATH.")
-@click.option("--socket", metavar="PATH", help="The node's Unix socket.")
-@click.option("--token-file", metavar="FILE", help="A file that holds the API token.")
-@click.option("--json", "as_json", is_flag=True, help="Print a JSON list of RFC 3339 times in UTC.")
+JobLookup: TypeAlias = Callable[[str, OccurrenceQuery, str], Preview]
+"""Previews the job with the given name. The last argument says why that name is not a schedule."""
+
+count_option: Final = click.option(
+    "-n", "count", type=click.IntRange(1, 10_000), default=10, show_default=True, help="Times to list."
+)
+start_option: Final = click.option(
+    "--from", "start", metavar="T", help="Start after this time, in the schedule's zone (default: now)."
+)
+zone_option: Final = click.option(
+    "--tz", "zone", metavar="ZONE", help="The zone of the expression; for a job, the zone to show."
+)
+json_option: Final = click.option("--json", "as_json", is_flag=True, help="Print a JSON list of RFC 3339 times in UTC.")
+
+
+@click.command("next")
+@click.argument("what", metavar="EXPRESSION|JOB", nargs=-1, required=True)
+@count_option
+@start_option
+@zone_option
+@click.option("-c", "--config", metavar="PATH", help="Look up JOB in this configuration.")
+@json_option
 @click.pass_context
 def next_command(
     context: click.Context,
@@ -77,26 +83,29 @@ def next_command(
     start: str | None,
     zone: str | None,
     config: str | None,
-    url: str | None,
-    socket: str | None,
-    token_file: str | None,
     as_json: bool,
 ) -> None:
     """List the next times that an expression or a job is due.
 
-    An argument that is not a schedule is a job name. The job is looked up in the configuration given with -c,
-    or else on a running node.
+    An argument that is not a schedule is a job name. The job is looked up in the configuration given with -c.
 
-    \b
-    cronstable next '30 2 * * *' --tz Europe/Berlin
-    cronstable next '{every: 90m}'
-    cronstable next nightly-backup -c cronstable.yaml
-    cronstable next nightly-backup --url http://node-a:8080
-
-    Exit code: 0 even if there are no occurrences, 1 if an argument is invalid or the request fails, 2 for wrong usage.
+    Exit code: 0 even if there are no occurrences, 1 if an argument is invalid, 2 for wrong usage.
     """
-    if config is not None and (url is not None or socket is not None):
-        raise click.UsageError("-c reads a configuration, --url and --socket ask a node: give one of them")
+    look_up = None if config is None else partial(preview_from_config, context, config)
+    show_next(context, what, look_up, count=count, start=start, zone=zone, as_json=as_json)
+
+
+def show_next(
+    context: click.Context,
+    what: tuple[str, ...],
+    look_up: JobLookup | None,
+    *,
+    count: int,
+    start: str | None,
+    zone: str | None,
+    as_json: bool,
+) -> None:
+    """Print the occurrences of the schedule ``what``, or else of the job that ``look_up`` finds by that name."""
     check_quoting(what, "next")
     text = " ".join(what)
     if start is not None:
@@ -105,13 +114,9 @@ def next_command(
     try:
         schedule = parse_argument(text, "", query.display_zone or UTC)
     except ScheduleError as error:
-        if config is not None:
-            preview = _preview_from_config(context, config, text, query, format_error(error))
-        elif url or socket or os.environ.get(URL_VARIABLE) or os.path.exists(DEFAULT_CONFIG):
-            node = select_node(url=url, socket=socket, config=None, token_file=token_file)
-            preview = _preview_from_node(node, text, query, format_error(error))
-        else:
+        if look_up is None:
             raise click.ClickException(format_error(error)) from None
+        preview = look_up(text, query, format_error(error))
     else:
         warn_of_unnamed_hash(schedule, "")
         preview = _preview_schedule(context, schedule, f"{schedule.text}: {describe(schedule)}", query)
@@ -130,9 +135,10 @@ def _preview_schedule(context: click.Context, schedule: Schedule, title: str, qu
     return Preview(f"{title} ({get_zone_name(schedule)})", fires, schedule.resolved)
 
 
-def _preview_from_config(
+def preview_from_config(
     context: click.Context, path: str, name: str, query: OccurrenceQuery, parse_error: str
 ) -> Preview:
+    """Preview the job ``name`` of the configuration at ``path``."""
     config = require_config(path)
     job = next((job for job in config.jobs if job.name == name), None)
     if job is None:
@@ -141,55 +147,3 @@ def _preview_from_config(
     preview = _preview_schedule(context, job.schedule, title, query)
     waits = "".join(f", then waits for {words}" for words in describe_waits(config.rules.scopes.get(name, ())))
     return Preview(preview.title + waits, preview.fires, preview.resolved)
-
-
-def _preview_from_node(node: NodeClient, name: str, query: OccurrenceQuery, parse_error: str) -> Preview:
-    """Fetch the occurrences of a job from a node, page by page."""
-
-    def fetch(count: int, after: int | None) -> dict[str, Json]:
-        try:
-            since = None if after is None else format_rfc3339(after)
-            return node.get(f"/schedule/preview{build_query(job=name, count=count, after=since)}")
-        except ErrorResponse as refused:
-            if refused.status != HTTPStatus.NOT_FOUND:
-                raise
-            raise NodeError(f"{node.label} has no job {name!r}, and as an expression: {parse_error}") from None
-
-    after, rows = None, list[Json]()
-    if query.after is not None:
-        is_local = (moment := read_iso(query.after)) is not None and moment.tzinfo is None
-        after = parse_start(query.after, _find_zone(fetch(1, None).get("timezone")) if is_local else UTC)
-    while True:
-        count = min(PAGE_SIZE, query.count - len(rows))
-        document = fetch(count, after)
-        more = document.get("next")
-        fires = more if isinstance(more, list) else []
-        rows += fires
-        if len(fires) < count or len(rows) >= query.count:
-            break
-        after = _parse_fire(fires[-1], None).t
-    display_zone = query.display_zone or _find_zone(document.get("timezone"))
-    title = f"{name}: {document.get('expression')}: {document.get('words')} ({document.get('timezone')})"
-    return Preview(title, [_parse_fire(row, display_zone) for row in rows], str(document.get("resolved")))
-
-
-def _parse_fire(row: Json, display_zone: tzinfo | None) -> Fire:
-    """Parse an occurrence from GET /schedule/preview. Keep the node's UTC offset if ``display_zone`` is None."""
-    match row:
-        case {"at": str(at), "local": str(local), "mark": str(mark)}:
-            local_time = datetime.fromisoformat(local)
-            moment = local_time if display_zone is None else local_time.astimezone(display_zone)
-            return Fire(
-                int(datetime.fromisoformat(at).timestamp()), None if display_zone is UTC else moment, ClockMark(mark)
-            )
-    raise NodeError("unexpected response to GET /schedule/preview")
-
-
-def _find_zone(name: Json) -> tzinfo | None:
-    """Return the named time zone, which supplies abbreviations such as CET, or None if this host lacks it."""
-    if str(name) in UTC_NAMES:
-        return UTC
-    try:
-        return ZoneInfo(str(name))
-    except (KeyError, ValueError, OSError):
-        return None

@@ -14,6 +14,7 @@ from zoneinfo import ZoneInfo
 import click
 from msgspec import Struct
 
+from cronstable.cli.required_config import require_config
 from cronstable.cli.terminal import sanitize, show_json
 from cronstable.cron.calendar import DayMatch
 from cronstable.cron.clock_changes import UTC_NAMES
@@ -146,8 +147,6 @@ def describe_job_schedule(config: Config, job: Job) -> str:
 
 
 def _find_job(path: str, name: str) -> tuple[Schedule, str, Sequence[RuleScope]]:
-    from cronstable.cli.remote.node_options import require_config
-
     config = require_config(path)
     job = next((job for job in config.jobs if job.name == name), None)
     if job is None:

@@ -10,22 +10,23 @@ from collections.abc import Sequence
 
 import click
 
-from cronstable.cli.registry import COMMANDS, REPLACEABLE
+from cronstable.cli.registry import list_commands
 
 
 def invoke(name: str, arguments: Sequence[str]) -> int:
     """Run the subcommand ``name`` and return its exit code. For an unknown name, suggest a similar one."""
-    if name in COMMANDS and name not in REPLACEABLE:
-        return _run_builtin(name, arguments)
+    builtin = list_commands()
+    if name in builtin and not builtin[name].replaceable:
+        return _run(pkgutil.resolve_name(builtin[name].target), name, arguments)
     from cronstable.plugin.errors import PluginError
     from cronstable.plugin.manager import load_factory, load_plugins
 
     plugins = load_plugins(os.environ)
-    if name in COMMANDS and name not in plugins.cli_commands:
-        return _run_builtin(name, arguments)
+    if name in builtin and name not in plugins.cli_commands:
+        return _run(pkgutil.resolve_name(builtin[name].target), name, arguments)
     if name not in plugins.cli_commands:
         missing = plugins.explain_missing("command", name)
-        near = difflib.get_close_matches(name, [*COMMANDS, *plugins.cli_commands], n=1)
+        near = difflib.get_close_matches(name, [*builtin, *plugins.cli_commands], n=1)
         hint = f"; did you mean {near[0]!r}?" if near else "; 'cronstable --help' lists the commands"
         print(f"cronstable: there is no command {name!r}{hint if missing is None else f'; {missing}'}", file=sys.stderr)
         return 2
@@ -36,10 +37,6 @@ def invoke(name: str, arguments: Sequence[str]) -> int:
         print(f"cronstable: {error}", file=sys.stderr)
         return 1
     return _run(command, name, arguments)
-
-
-def _run_builtin(name: str, arguments: Sequence[str]) -> int:
-    return _run(pkgutil.resolve_name(f"cronstable.cli.{COMMANDS[name][1]}"), name, arguments)
 
 
 def _run(command: object, name: str, arguments: Sequence[str]) -> int:

@@ -1,13 +1,12 @@
 """The list of built-in plugins. They use the same hooks and checks as third-party plugins.
 
 The host needs those in ``cronstable.builtin``. It runs with all of those in ``cronstable_builtin``, or with none.
+Each call of ``cronstable`` reads this module, so it imports nothing of the host.
 """
 
 from __future__ import annotations
 
 from importlib.util import find_spec
-
-from cronstable.model.job import JOB_KEYS
 
 BUILTIN_MODULES: tuple[str, ...] = (
     "cronstable.builtin.jobs",
@@ -24,18 +23,13 @@ BUILTIN_MODULES: tuple[str, ...] = (
     "cronstable_builtin.heartbeat",
     "cronstable_builtin.web",
 )
-"""Module names in loading order. A built-in plugin wins a name conflict, except for ``OVERRIDABLE_KEYS``."""
+"""Module names in loading order. A built-in plugin wins a name conflict, except for ``hints.OVERRIDABLE_KEYS``."""
 
 BUILTIN_PARTS = {"cronstable.builtin.jobs": "cronstable_builtin.http"}
 """The module that adds further hooks to a plugin. Both are listed and disabled as one plugin."""
 
-CALENDAR_KEYS = ("calendars", "jobs[].except")
-"""A third-party plugin also keeps one of these if it provides only keys below it."""
-
-OVERRIDABLE_KEYS = frozenset(
-    {"heartbeat", "calendars", "jobs[].http", *(f"jobs[].{key.name}" for key in JOB_KEYS.values() if key.overridable)}
-)
-"""Built-in configuration keys that were free in version 2.0. A third-party plugin that provides one keeps it."""
+BUILTIN_COMMANDS = ("cronstable_builtin.remote", "cronstable_builtin.simulator")
+"""The plugins that add subcommands, each in a table ``COMMANDS``. They have no hooks, and cannot be disabled."""
 
 
 def is_installed(module: str) -> bool:

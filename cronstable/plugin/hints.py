@@ -9,6 +9,8 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Final
 
+from cronstable.model.job import JOB_KEYS
+
 ELECTION_BACKEND: Final = "election backend"
 STATE_STORE: Final = "state store"
 NOTIFIER: Final = "notifier"
@@ -65,6 +67,14 @@ YIELDING_NAMES: Final = frozenset(
 
 YIELDING_KEYS: Final = ("pools", "jobs[].pool", "jobs[].after", "jobs[].docker", "logs")
 """The entries of ``PATHS`` that were free in an earlier release. A third-party plugin that provides one keeps it."""
+
+OVERRIDABLE_KEYS: Final = frozenset(
+    {"heartbeat", "calendars", "jobs[].http", *(f"jobs[].{key.name}" for key in JOB_KEYS.values() if key.overridable)}
+)
+"""Built-in configuration keys that were free in version 2.0. A third-party plugin that provides one keeps it."""
+
+CALENDAR_KEYS: Final = ("calendars", "jobs[].except")
+"""A third-party plugin also keeps one of these if it provides only keys below it."""
 
 SCHEDULE_KEY: Final = "after"
 """The job key that takes the place of ``schedule``, once its plugin is installed."""

@@ -24,14 +24,7 @@ from cronstable.cron.phrases import join_words
 from cronstable.model.finding import Problem
 from cronstable.model.job import Json
 from cronstable.plugin import hints, hookspecs
-from cronstable.plugin.builtins import (
-    BUILTIN_MODULES,
-    BUILTIN_PARTS,
-    CALENDAR_KEYS,
-    OVERRIDABLE_KEYS,
-    get_plugin_name,
-    is_installed,
-)
+from cronstable.plugin.builtins import BUILTIN_MODULES, BUILTIN_PARTS, get_plugin_name, is_installed
 from cronstable.plugin.descriptors import (
     CalendarSource,
     CliCommand,
@@ -375,12 +368,12 @@ def _withdraw_overridden(loaded: list[_LoadedPlugin]) -> frozenset[str]:
     others = [item for entry in loaded if entry.usable and not entry.plugin.builtin for item in entry.descriptors]
     names = set(map(_identify, others))
     paths = [path for item in others for path in list_key_paths(item)]
-    taken = OVERRIDABLE_KEYS.intersection(paths)
-    taken |= {key for key in CALENDAR_KEYS for path in paths if path.startswith((f"{key}.", f"{key}[]"))}
+    taken = hints.OVERRIDABLE_KEYS.intersection(paths)
+    taken |= {key for key in hints.CALENDAR_KEYS for path in paths if path.startswith((f"{key}.", f"{key}[]"))}
     for entry in filter(lambda entry: entry.plugin.builtin, loaded):
         kept: list[Descriptor] = []
         for item in entry.descriptors:
-            keys = OVERRIDABLE_KEYS.intersection(list_key_paths(item))
+            keys = hints.OVERRIDABLE_KEYS.intersection(list_key_paths(item))
             if isinstance(item, ConfigFragment):
                 kept.append(_omit_keys(item, taken))
             elif not keys or not (keys & taken or _identify(item) in names):

@@ -13,9 +13,9 @@ from typing import Final
 
 from cronstable.api import Admission, AdmissionRequest, OccurrenceStatus, RuleScope, Trigger, Verdict, is_printable
 from cronstable.model.admission import MAX_REASON_LENGTH
+from cronstable.system.seeded_rng import SimRng
 from cronstable.testing.admission import NOW, FakeView, LoadedRule, load_rule
 from cronstable.testing.kit import AsyncContractKit
-from cronstable.testing.sim.rng import SimRng
 
 _VIEWS_PER_TRIGGER: Final = 40
 _MAX_RUNS: Final = 1000

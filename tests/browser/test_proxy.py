@@ -8,7 +8,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 from playwright.sync_api import expect
 
-from cronstable.cli.remote.client import NodeError, create_client
+from cronstable_builtin.remote.client import NodeError, create_client
 from tests.browser.conftest import confirm
 
 

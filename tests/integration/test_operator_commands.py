@@ -20,7 +20,7 @@ import pytest
 import yaml
 
 from cronstable.cli.main import run
-from cronstable.cli.remote import logs
+from cronstable_builtin.remote import logs
 
 pytestmark = pytest.mark.integration
 

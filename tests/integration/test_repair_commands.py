@@ -8,7 +8,7 @@ import pytest
 import yaml
 
 from cronstable.cli.main import run
-from cronstable.cli.remote import overlap
+from cronstable_builtin.remote import overlap
 
 pytestmark = pytest.mark.integration
 

@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 
 from click.testing import CliRunner
 
-from cronstable.cli.registry import COMMANDS
+from cronstable.cli.registry import list_commands
 
 TOKEN = "open-sesame"
 NEEDS_STORE = "shared `state` store"
@@ -148,7 +148,7 @@ class Operator:
 
     def invoke(self, node, name, *arguments, code=0):
         """Run a command in this process, and check its exit code."""
-        command = pkgutil.resolve_name(f"cronstable.cli.{COMMANDS[name][1]}")
+        command = pkgutil.resolve_name(list_commands()[name].target)
         result = CliRunner().invoke(command, [*arguments, *self.address(node)], standalone_mode=False)
         error = result.exception
         returned = getattr(error, "exit_code", repr(error)) if error else result.return_value or 0

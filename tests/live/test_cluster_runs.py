@@ -8,8 +8,8 @@ import pytest
 import trustme
 from click.testing import CliRunner
 
-from cronstable.cli.remote.list_status import list_command, status_command
-from cronstable.cli.remote.logs import logs_command
+from cronstable_builtin.remote.list_status import list_command, status_command
+from cronstable_builtin.remote.logs import logs_command
 
 pytestmark = [
     pytest.mark.integration,

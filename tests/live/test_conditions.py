@@ -5,8 +5,8 @@ import signal
 import pytest
 from click.testing import CliRunner
 
-from cronstable.cli.remote.list_status import status_command
-from cronstable.cli.remote.why import why_command
+from cronstable_builtin.remote.list_status import status_command
+from cronstable_builtin.remote.why import why_command
 
 pytestmark = pytest.mark.integration
 

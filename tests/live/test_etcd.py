@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from cronstable.cli.remote.list_status import status_command
+from cronstable_builtin.remote.list_status import status_command
 
 pytestmark = pytest.mark.integration
 

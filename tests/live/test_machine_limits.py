@@ -9,7 +9,7 @@ from collections import Counter
 import psutil
 import pytest
 
-from cronstable.cli.remote.list_status import status_command
+from cronstable_builtin.remote.list_status import status_command
 from tests.live.conftest import PER_SECOND, STAMP
 from tests.live.test_cluster_runs import call, invoke
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from cronstable.cli.simulate import simulate_command
+from cronstable_builtin.simulator.command import simulate_command
 
 YEAR = Path(__file__).parent.parent / "cases" / "simulator" / "year.yaml"
 FAULT_OPTIONS = ("--faults", "all", "--fault-every", "9000", "--fault-spell", "3", "--failing", "0.05")

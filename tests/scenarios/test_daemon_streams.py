@@ -6,8 +6,8 @@ import anyio
 import pytest
 
 from cronstable.api import template_variables
-from cronstable.cli.remote.list_status import _format_summary
 from cronstable.process.standard_stream import CLOSED, STALL_TIMEOUT, STALLED
+from cronstable_builtin.remote.list_status import _format_summary
 from cronstable_builtin.web.documents.cluster_runs import summarize_cluster
 from cronstable_builtin.web.documents.health import list_problems
 from tests.daemons import DUE, REPORT, Fleet, Node, virtual

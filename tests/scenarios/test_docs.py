@@ -14,7 +14,7 @@ import pytest
 
 from cronstable import api
 from cronstable.api import JobEvent, LeaderChange, template_variables
-from cronstable.cli.main import COMMANDS
+from cronstable.cli.registry import list_commands
 from cronstable.config import LoadResult, compose_schema, format_findings, load
 from cronstable.cron.expression import NICKNAMES
 from cronstable.engine.occurrences.ids import build_occurrence_env
@@ -165,7 +165,7 @@ def test_every_endpoint_is_documented_and_no_other() -> None:
 
 def test_every_command_is_documented() -> None:
     text = read_page("operations/command-line.md")
-    assert [name for name in COMMANDS if f"`cronstable {name}" not in text] == []
+    assert [name for name in list_commands() if f"`cronstable {name}" not in text] == []
 
 
 def test_every_schedule_nickname_is_documented() -> None:

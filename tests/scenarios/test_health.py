@@ -6,7 +6,7 @@ import anyio
 import pytest
 
 from cronstable.api import CancelRun, Drain, QuorumLoss, Report, RerunOccurrence, StartRun, template_variables
-from cronstable.cli.remote.list_status import _format_nodes
+from cronstable_builtin.remote.list_status import _format_nodes
 from cronstable_builtin.web.documents.health import HealthJudge, count_nodes, list_problems
 from tests.daemons import DUE, REPORT, virtual
 from tests.unit.engine.admission.test_waiting import Flow, child, job

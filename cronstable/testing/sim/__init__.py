@@ -5,32 +5,16 @@
     result = simulate(Setup(jobs=jobs, backend="etcd", nodes=5, seconds=86_400, seed="7", kinds=(Kind.KILL,)))
     assert not result.violations, result.violations
 
-The nodes use the daemon's own rules. Time, the network and the store are simulated. The same version, setup and seed
-give the same log, byte for byte. Only the names exported here are public. See docs/design/simulator.md.
+The same version, setup and seed give the same log, byte for byte. See docs/design/simulator.md.
+The simulator is a built-in plugin. This module only forwards the names of its ``public.py``, so start there.
 """
 
-from __future__ import annotations
+from importlib import import_module
 
-from cronstable.testing.sim.faults import ALL_KINDS, Fault, FaultType, Kind, Moment
-from cronstable.testing.sim.flavour import FLAVOURS
-from cronstable.testing.sim.shrink import shrink
-from cronstable.testing.sim.simulation import simulate
-from cronstable.testing.sim.types import Counts, Result, Setup, Violation
 
-How = FaultType  # earlier public name
-
-__all__ = [
-    "ALL_KINDS",
-    "FLAVOURS",
-    "Counts",
-    "Fault",
-    "FaultType",
-    "How",
-    "Kind",
-    "Moment",
-    "Result",
-    "Setup",
-    "Violation",
-    "shrink",
-    "simulate",
-]
+def __getattr__(name: str) -> object:
+    """Import a public name on use (PEP 562)."""
+    public = import_module("cronstable_builtin.simulator.public")
+    if name not in ("__all__", *public.__all__):
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    return getattr(public, name)

@@ -5,7 +5,8 @@ import sys
 
 import pytest
 
-from cronstable.cli.main import COMMANDS, run
+from cronstable.cli.main import run
+from cronstable.cli.registry import list_commands
 
 PLUGIN = """
 import click
@@ -42,7 +43,7 @@ for command in sys.argv[1:]:
 
 def test_every_command_has_short_help():
     # This needs a new process. click caches a command's help option, and other tests invoke commands without -h.
-    commands = [*COMMANDS, "state gc", "state migrate", "import crontab"]
+    commands = [*list_commands(), "state gc", "state migrate", "import crontab"]
     output = subprocess.check_output([sys.executable, "-c", PRINT_HELP, *commands], text=True, timeout=100)
     for command, text in zip(commands, output.split("\0")[:-1], strict=True):
         assert text.startswith(f"Usage: cronstable {command}")

@@ -20,10 +20,10 @@ from cronstable.api import (
     StoreInfo,
     Topology,
 )
-from cronstable.cli.remote import overlap
-from cronstable.cli.remote.cancel import cancel_command
-from cronstable.cli.remote.list_status import status_command
-from cronstable.cli.remote.run import run_command
+from cronstable_builtin.remote import overlap
+from cronstable_builtin.remote.cancel import cancel_command
+from cronstable_builtin.remote.list_status import status_command
+from cronstable_builtin.remote.run import run_command
 
 pytestmark = pytest.mark.anyio
 

@@ -20,10 +20,10 @@ from cronstable.api import (
     RunRecord,
     WaitingAttempt,
 )
-from cronstable.cli.remote.history.runs import runs_command
-from cronstable.cli.remote.list_status import status_command
-from cronstable.cli.remote.why import why_command
 from cronstable.model.decision import REASON_KINDS, ReasonKind
+from cronstable_builtin.remote.history.runs import runs_command
+from cronstable_builtin.remote.list_status import status_command
+from cronstable_builtin.remote.why import why_command
 
 pytestmark = pytest.mark.anyio
 

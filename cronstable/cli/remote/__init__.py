@@ -1,1 +1,0 @@
-"""The commands that use the HTTP API of a running node, and their client."""

@@ -1,0 +1,106 @@
+"""The commands that use the HTTP API of a running node. Start at ``node_options.py``, and then ``cancel.py``.
+
+Each call of ``cronstable`` reads the table below, so this module imports no command.
+"""
+
+from typing import Final
+
+from cronstable.cli.registry import Subcommand, Task
+
+COMMANDS: Final = {
+    "status": Subcommand(
+        Task.SEE, 1, "show the status of a node's jobs", "cronstable_builtin.remote.list_status:status_command"
+    ),
+    "audit": Subcommand(
+        Task.SEE,
+        2,
+        "say which work of a period is not done, and how to repair it",
+        "cronstable_builtin.remote.history.audit:audit_command",
+        replaceable=True,
+    ),
+    "runs": Subcommand(
+        Task.SEE, 3, "list the recent runs of a job, or of all", "cronstable_builtin.remote.history.runs:runs_command"
+    ),
+    "logs": Subcommand(
+        Task.SEE, 4, "show the output of a job's run, live with -f", "cronstable_builtin.remote.logs:logs_command"
+    ),
+    "why": Subcommand(
+        Task.SEE, 5, "ask a running node why a job ran, or did not", "cronstable_builtin.remote.why:why_command"
+    ),
+    "list": Subcommand(
+        Task.SEE, 6, "list the jobs of a running node", "cronstable_builtin.remote.list_status:list_command"
+    ),
+    "next": Subcommand(
+        Task.SEE,
+        7,
+        "list the next times an expression or a job is due",
+        "cronstable_builtin.remote.next_runs:next_command",
+    ),
+    "run": Subcommand(
+        Task.WORK, 1, "start a job now, or run a past occurrence again", "cronstable_builtin.remote.run:run_command"
+    ),
+    "rerun": Subcommand(
+        Task.WORK,
+        2,
+        "repeat a failed occurrence and the jobs that follow it",
+        "cronstable_builtin.remote.repair.rerun:rerun_command",
+        replaceable=True,
+    ),
+    "backfill": Subcommand(
+        Task.WORK,
+        3,
+        "run the occurrences of a range that have not succeeded",
+        "cronstable_builtin.remote.repair.backfill:backfill_command",
+        replaceable=True,
+    ),
+    "dismiss": Subcommand(
+        Task.WORK,
+        4,
+        "give up occurrences that are not done",
+        "cronstable_builtin.remote.repair.dismiss:dismiss_command",
+        replaceable=True,
+    ),
+    "cancel": Subcommand(
+        Task.WORK, 5, "cancel the active runs of a job", "cronstable_builtin.remote.cancel:cancel_command"
+    ),
+    "pause": Subcommand(
+        Task.WORK, 6, "pause the schedules of jobs for a while", "cronstable_builtin.remote.control:pause_command"
+    ),
+    "resume": Subcommand(Task.WORK, 7, "resume paused jobs", "cronstable_builtin.remote.control:resume_command"),
+    "diff": Subcommand(
+        Task.WRITE, 4, "compare a node's jobs with a configuration", "cronstable_builtin.remote.diff:diff_command"
+    ),
+    "health": Subcommand(
+        Task.OPERATE,
+        1,
+        "check that a node is ready, for probes and scripts",
+        "cronstable_builtin.remote.health:health_command",
+        replaceable=True,
+    ),
+    "drain": Subcommand(
+        Task.OPERATE,
+        2,
+        "make a node hand over and stop leading",
+        "cronstable_builtin.remote.control:drain_command",
+        replaceable=True,
+    ),
+    "undrain": Subcommand(
+        Task.OPERATE,
+        3,
+        "let a drained node lead again",
+        "cronstable_builtin.remote.control:undrain_command",
+        replaceable=True,
+    ),
+    "calendar": Subcommand(
+        Task.PLAN, 1, "export a node's upcoming runs as a calendar", "cronstable_builtin.remote.plan:calendar_command"
+    ),
+    "pressure": Subcommand(
+        Task.PLAN, 2, "show the minutes in which most jobs start", "cronstable_builtin.remote.plan:pressure_command"
+    ),
+    "suggest": Subcommand(
+        Task.PLAN, 3, "suggest quiet times for a new job", "cronstable_builtin.remote.plan:suggest_command"
+    ),
+    "duplicates": Subcommand(
+        Task.PLAN, 4, "list jobs that run the same command", "cronstable_builtin.remote.plan:duplicates_command"
+    ),
+}

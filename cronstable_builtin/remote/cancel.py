@@ -1,0 +1,50 @@
+"""``cronstable cancel``, which ends a job's runs on whichever node has them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import click
+
+from cronstable.cli.terminal import sanitize, show_json
+from cronstable.model.job import Json
+from cronstable.model.printable import format_count
+from cronstable_builtin.remote.client import NodeClient, build_job_path, to_rows
+from cronstable_builtin.remote.node_options import EPILOG, JOB, node_options
+
+
+@click.command("cancel", epilog=EPILOG)
+@click.argument("job", type=JOB)
+@node_options
+@click.option("--all-nodes", is_flag=True, help="Cancel an EveryNode job on all nodes, not only on the given one.")
+@click.option("--json", "as_json", is_flag=True, help="Print the response as JSON.")
+def cancel_command(job: str, node: NodeClient, all_nodes: bool, as_json: bool) -> None:
+    """Cancel the active runs, the waiting retry and the waiting attempts of JOB, on whichever node has them.
+
+    A command gets SIGTERM, and SIGKILL after killTimeout. A runner is asked to end its run. Cancelled runs are neither
+    reported nor retried. An attempt that waits for a pool or a parent is skipped.
+
+    \b
+    cronstable cancel charge-cards --url http://node-a:8080
+    cronstable cancel rotate-logs --all-nodes
+
+    Exit code: 0 on success, 1 if the job is not running, a node with a run does not confirm or the request fails, 2 for
+    wrong usage.
+    """
+    response = node.post(build_job_path(job, "/cancel?allNodes=true" if all_nodes else "/cancel"))
+    if as_json:
+        show_json(response)
+    else:
+        click.echo(f"cancelled {job}: {', '.join(map(_describe, to_rows(response.get('nodes')) or [response]))}")
+    if note := response.get("note"):
+        click.echo(f"cronstable: {sanitize(note)}", err=True)
+    if response.get("unconfirmed"):
+        click.get_current_context().exit(1)
+
+
+def _describe(part: Mapping[str, Json]) -> str:
+    count, retry = part.get("instances"), "the waiting retry" if part.get("retry") else ""
+    waiting = format_count(part["waiting"], "waiting attempt") if part.get("waiting") else ""
+    runs = format_count(count, "run") if count or not (retry or waiting) else ""
+    where = f" on {sanitize(part['node'])}" if "node" in part else ""
+    return " and ".join(filter(None, (runs, retry, waiting))) + where

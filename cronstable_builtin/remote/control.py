@@ -1,0 +1,246 @@
+"""The commands ``pause``, ``resume``, ``drain`` and ``undrain``."""
+
+from __future__ import annotations
+
+import re
+import threading
+from collections.abc import Sequence
+from datetime import UTC, datetime, tzinfo
+from http import HTTPStatus
+from typing import Final
+
+import click
+
+from cronstable.cli.schedule_tools import read_clock, read_iso
+from cronstable.cli.terminal import format_time, sanitize, show_json
+from cronstable.cron.lengths import parse_length
+from cronstable.model.clock import Seconds
+from cronstable.model.job import Json
+from cronstable.model.printable import format_count
+from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path
+from cronstable_builtin.remote.node_options import EPILOG, JOB, node_options
+from cronstable_builtin.remote.time_of_day import find_next, get_job_zone, parse_time_of_day
+
+POLL_INTERVAL: Final[Seconds] = 0.5
+MAX_OTHER_ANSWERS: Final = 60
+"""How often in a row another node may answer while ``--wait`` looks for the drained one behind a load balancer."""
+_SINGLE_UNIT: Final = re.compile(r"(\d+(?:\.\d+)?)\s*(min|[smhdw]?)", re.IGNORECASE)
+"""The spellings that only ``--for`` accepts: no unit, ``min``, a space before the unit, and upper case."""
+
+_jobs_argument = click.argument("jobs", metavar="[JOB]...", nargs=-1, type=JOB)
+_all_option = click.option("--all", "is_all", is_flag=True, help="Select every job.")
+_strict_option = click.option("--strict", is_flag=True, help="Exit with 1 if the cluster's leader has not confirmed.")
+_json_option = click.option("--json", "as_json", is_flag=True, help="Print the response as JSON.")
+
+
+@click.command("pause", epilog=EPILOG)
+@_jobs_argument
+@node_options
+@_all_option
+@click.option("--for", "length", metavar="LENGTH", help="The length of the pause, such as 90s, 1h30m or 2d.")
+@click.option("--until", metavar="T", help="The end of the pause: a time of day, or a date and time.")
+@click.option("--note", metavar="TEXT", help="A reason to show with the pause.")
+@_strict_option
+@_json_option
+def pause_command(
+    jobs: tuple[str, ...],
+    node: NodeClient,
+    is_all: bool,
+    length: str | None,
+    until: str | None,
+    note: str | None,
+    strict: bool,
+    as_json: bool,
+) -> int:
+    """Skip the scheduled runs of each JOB for a while, in the whole cluster.
+
+    JOB is a name, or a pattern with * and ?. A paused job can still be started manually. In a cluster, the command
+    waits for the leader's confirmation, and says so if there is none.
+
+    A pause lasts one hour by default and at most 30 days. T is in the job's time zone, and 23:00 means the next 23:00.
+    For several jobs, give T an offset, as in 23:00Z.
+
+    \b
+    cronstable pause sync --for 2h --note 'maintenance' --url http://node-a:8080
+    cronstable pause sync --until 23:00
+    cronstable pause 'backup-*' sync --until 2026-12-01T06:00:00Z
+    cronstable pause --all --strict && ./migrate
+
+    Exit code: 0 on success, 1 if the request fails or a job is unknown, 2 for wrong usage.
+    """
+    if length is not None and until is not None:
+        raise click.UsageError("--for and --until cannot be used together")
+    body: dict[str, Json] = {} if note is None else {"note": note}
+    if length is not None:
+        body["durationSeconds"] = _parse_for(length)
+    selection, local = _select(node, jobs, is_all), ""
+    if until is not None:
+        moment, is_local = _parse_until(node, None if selection else jobs[0], until)
+        body["until"] = moment.astimezone(UTC).isoformat()
+        local = f" ({moment.astimezone(moment.tzinfo):%a %H:%M %Z})" if is_local else ""
+    response = node.post("/pause" if selection else build_job_path(jobs[0], "/pause"), selection | body)
+    paused = response.get("paused")
+    end = format_time(paused.get("until")) if isinstance(paused, dict) else ""
+    _print(response, as_json, f"paused {_name_jobs(jobs, response)}{f' until {end}{local}' if end else ''}")
+    if not (selection or as_json) and (children := _list_descendants(node, jobs[0])):
+        click.echo(f"cronstable: the pause also affects the jobs that come after it: {', '.join(children)}", err=True)
+    return int(strict and response.get("confirmed") is False)
+
+
+@click.command("resume", epilog=EPILOG)
+@_jobs_argument
+@node_options
+@_all_option
+@_strict_option
+@_json_option
+def resume_command(jobs: tuple[str, ...], node: NodeClient, is_all: bool, strict: bool, as_json: bool) -> int:
+    """Resume each JOB, in the whole cluster. JOB is a name, or a pattern with * and ?.
+
+    \b
+    cronstable resume sync --url http://node-a:8080
+    cronstable resume --all
+
+    Exit code: 0 even if a job was not paused, 1 if the request fails or a job is unknown, 2 for wrong usage.
+    """
+    selection = _select(node, jobs, is_all)
+    response = node.post("/resume", selection) if selection else node.post(build_job_path(jobs[0], "/resume"))
+    _print(response, as_json, f"resumed {_name_jobs(jobs, response)}")
+    return int(strict and response.get("confirmed") is False)
+
+
+def _select(node: NodeClient, jobs: Sequence[str], is_all: bool) -> dict[str, Json]:
+    """Return the keys that select the jobs in a request, or nothing for a single job."""
+    if is_all == bool(jobs):
+        raise click.UsageError("give either JOB or --all" if is_all else "Missing argument 'JOB', or --all.")
+    if is_all:
+        return {"all": True}
+    patterns = [job for job in jobs if _is_pattern(node, job)]
+    if len(jobs) == 1 and not patterns:
+        return {}
+    return {"jobs": [job for job in jobs if job not in patterns], "patterns": [*patterns]}
+
+
+def _list_descendants(node: NodeClient, job: str) -> list[str]:
+    """Return the jobs that come after ``job``, or nothing if the token may not view them."""
+    try:
+        entries = node.get_rows("/jobs")
+    except NodeError:
+        return []
+    children: dict[str, list[str]] = {}
+    for row in entries:
+        for parent in parents if isinstance(parents := row.get("parents"), list) else ():
+            children.setdefault(str(parent), []).append(str(row.get("name")))
+    found = [job]
+    for name in found:
+        found += children.pop(name, [])
+    return [sanitize(name) for name in dict.fromkeys(found[1:])]
+
+
+def _is_pattern(node: NodeClient, text: str) -> bool:
+    """Return True if ``text`` has a wildcard, and no job has exactly that name."""
+    if set(text).isdisjoint("*?["):
+        return False
+    try:
+        node.get(build_job_path(text))
+    except ErrorResponse as error:
+        # A token may be allowed to pause jobs, but not to view them.
+        return error.status == HTTPStatus.NOT_FOUND or "*" in text
+    return False
+
+
+def _name_jobs(jobs: Sequence[str], response: dict[str, Json]) -> str:
+    count = response.get("count")
+    return jobs[0] if count is None else format_count(count, "job")
+
+
+@click.command("drain", epilog=EPILOG)
+@node_options
+@click.option("--wait", is_flag=True, help="Return only when the node has no active run.")
+@click.option("--force", is_flag=True, help="Drain the node even if no other node can lead.")
+@_json_option
+def drain_command(node: NodeClient, wait: bool, force: bool, as_json: bool) -> None:
+    """Make the given node hand leadership over and stop competing for it.
+
+    Its runs finish, and its API stays up. It still starts EveryNode jobs and manual runs. The drain lasts until
+    undrain or a restart.
+
+    \b
+    cronstable drain --wait --url http://node-a:8080
+
+    Exit code: 0 on success, 1 if the node is the last candidate, its backend cannot drain or the request fails, 2 for
+    wrong usage.
+    """
+    response = node.post("/drain", {"force": force})
+    name = sanitize(response.get("node"))
+    if wait and not response.get("idle"):
+        click.echo(f"drained {name}; waiting for {_count_runs(response)}", err=True)
+        response = response | _wait_until_idle(node, response.get("node"))
+    activity = "idle" if response.get("idle") else f"still has {_count_runs(response)}"
+    _print(response, as_json, f"drained {name}, which {'is ' if response.get('idle') else ''}{activity}")
+
+
+def _wait_until_idle(node: NodeClient, name: Json) -> dict[str, Json]:
+    others = 0
+    while others < MAX_OTHER_ANSWERS:
+        threading.Event().wait(POLL_INTERVAL)
+        answer = node.get("/drain/status")
+        others = 0 if answer.get("node") == name else others + 1
+        if not others and not answer.get("drained"):
+            raise NodeError(f"{sanitize(name)} was undrained or restarted before it was idle")
+        if not others and answer.get("idle"):
+            return answer
+    raise NodeError(f"{node.label} does not lead to {sanitize(name)} any more; use that node's own address")
+
+
+def _count_runs(response: dict[str, Json]) -> str:
+    return format_count(response.get("running"), "run")
+
+
+@click.command("undrain", epilog=EPILOG)
+@node_options
+@_json_option
+def undrain_command(node: NodeClient, as_json: bool) -> None:
+    """Let the given node compete for leadership again.
+
+    \b
+    cronstable undrain --url http://node-a:8080
+
+    Exit code: 0 even if the node was not drained, 1 if the request fails, 2 for wrong usage.
+    """
+    response = node.post("/undrain")
+    _print(response, as_json, f"undrained {sanitize(response.get('node'))}")
+
+
+def _print(response: dict[str, Json], as_json: bool, text: str) -> None:
+    if as_json:
+        show_json(response)
+    else:
+        click.echo(f"{text}; {sanitize(message)}" if (message := response.get("message")) else text)
+
+
+def _parse_for(text: str) -> float:
+    """Convert the value of ``--for`` to seconds, or raise ``click.UsageError``."""
+    found = _SINGLE_UNIT.fullmatch(text.strip())
+    seconds = parse_length(text if found is None else found[1] + (found[2][:1].lower() or "s"))
+    if seconds is None:
+        raise click.UsageError(f"--for: {text!r} is not a length (hint: 90s, 30m, 1h30m, 2d)")
+    if text.strip().endswith("M"):
+        click.echo(f"cronstable: warning: {text!r} means minutes; for a month, write 30d", err=True)
+    return seconds
+
+
+def _parse_until(node: NodeClient, job: str | None, text: str) -> tuple[datetime, bool]:
+    """Return the end of a pause, and whether it depended on the zone or the day. ``job`` is None for several jobs."""
+    wanted = parse_time_of_day(text) or read_iso(text)
+    if wanted is None:
+        raise click.UsageError(f"--until: {text!r} is not a time (hint: 23:00 or 2026-01-01T06:00)")
+    if wanted.tzinfo is not None:
+        zone: tzinfo | None = wanted.tzinfo
+    elif job is not None:
+        zone = get_job_zone(node.get(build_job_path(job)))
+    else:
+        hint = wanted.isoformat("T", "seconds") if isinstance(wanted, datetime) else text
+        raise click.UsageError(f"--until: several jobs may have several time zones (hint: {hint}Z is UTC)")
+    if isinstance(wanted, datetime):
+        return wanted.replace(tzinfo=zone), wanted.tzinfo is None
+    return find_next(wanted, read_clock(click.get_current_context()), zone), True

@@ -1,0 +1,291 @@
+"""``cronstable diff``, which compares the jobs of a running node with a configuration."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Final
+
+import click
+from msgspec import Struct
+
+from cronstable.cli.required_config import require_config
+from cronstable.cli.terminal import is_terminal, sanitize, show_json
+from cronstable.cron.exclusions import NamedCalendar
+from cronstable.model.definition import Definition, define_calendars, definitions, get_default, seal, sealing_key
+from cronstable.model.fingerprint import REDACTED
+from cronstable.model.job import JOB_KEYS, InId, Job, Json
+from cronstable_builtin.remote.client import NodeClient, to_rows
+from cronstable_builtin.remote.node_options import EPILOG, node_options
+
+if TYPE_CHECKING:
+    from cronstable_builtin.remote.source_locations import KeyLocator
+
+DIFFERENT: Final = 3
+"""The exit code for a difference."""
+MAX_DATES_SHOWN: Final = 10
+
+
+_Path = tuple[str, ...]
+
+
+class KeyChange(Struct, frozen=True):
+    """A changed key with its old and new value. If ``hidden`` is set, both values are masked."""
+
+    path: _Path
+    old: Json
+    new: Json
+    hidden: bool = False
+
+
+class CalendarChange(Struct, frozen=True):
+    """The dates that a calendar gains and loses. ``sign`` is + for a new calendar, - for a removed one, or ~."""
+
+    sign: str
+    added: list[str]
+    removed: list[str]
+
+
+class Difference(Struct, frozen=True):
+    """The added, removed and changed jobs.
+
+    ``not_compared`` lists each job's masked keys that could not be compared. ``other`` is set if only the job-set IDs
+    differ. ``calendars`` holds those that are added, removed or have other dates.
+    """
+
+    added: tuple[Job, ...]
+    removed: tuple[str, ...]
+    changed: tuple[tuple[Job, tuple[KeyChange, ...]], ...]
+    not_compared: Mapping[str, tuple[str, ...]]
+    other: bool
+    calendars: Mapping[str, CalendarChange]
+
+    def __bool__(self) -> bool:
+        return bool(self.added or self.removed or self.changed or self.other or self.calendars)
+
+
+@click.command("diff", epilog=EPILOG)
+@click.argument("path", metavar="CONFIG")
+@node_options
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
+def diff_command(path: str, node: NodeClient, as_json: bool) -> int:
+    """Show how the jobs of a running node would change if it loaded CONFIG.
+
+    + marks an added job, - a removed job and ~ a changed job. Each changed key is shown with its old value, new value
+    and position in CONFIG. Values of variables and secrets are never shown. They are compared only if the token has
+    the scope `control`. Otherwise the output counts the jobs that could not be fully compared. A calendar
+    is shown with the dates that it gains and loses. A warning names each pending retry that the edit would end,
+    each history that it would hide, and each new job that lacks the alerts of the others.
+
+    \b
+    cronstable diff ./cronstable.yaml --url http://node-a:8080
+
+    Exit code: 0 if no difference was found, 3 if there is one, 1 if the request fails or CONFIG is invalid, 2 for
+    wrong usage.
+    """
+    from cronstable_builtin.remote.source_locations import KeyLocator
+
+    config = require_config(path)
+    running, configured = node.get("/definitions"), config.job_set_id
+    difference = compare(running, config.jobs, configured, node.token, config.calendars)
+    locator = KeyLocator(config.section_files)
+    losses = [*_list_losses(difference, node.get_rows("/jobs"))] if difference.removed or difference.changed else []
+    losses += _list_unreported(difference.added, config.jobs)
+    if as_json:
+        ids = {"running": running.get("job_set_id"), "configured": configured}
+        show_json({**ids, **_to_json(difference, locator), **({"warnings": [*losses]} if losses else {})})
+    else:
+        _show(difference, locator)
+        for text in losses:
+            click.echo(f"cronstable: warning: {sanitize(text)}", err=True)
+    return DIFFERENT if difference else 0
+
+
+def _list_losses(difference: Difference, entries: Iterable[Mapping[str, Json]]) -> Iterator[str]:
+    """Yield the pending retries that the edit would end, and the histories that it would hide."""
+    changed = {job.name for job, changes in difference.changed if any(_ends_retry(job, each) for each in changes)}
+    for entry in entries:
+        name = entry.get("name")
+        if isinstance(retry := entry.get("retry"), dict) and (name in changed or name in difference.removed):
+            yield f"{name}: the edit ends its pending retry {retry.get('attempt')}, so the failure becomes permanent"
+        if name in difference.removed and entry.get("last_run"):
+            yield f"{name}: the edit hides its history; under a new name, no occurrence counts as done"
+
+
+def _list_unreported(added: Sequence[Job], jobs: Sequence[Job]) -> Iterator[str]:
+    """Yield a warning for each added job without a reporter for failures, if most other jobs have one."""
+    new = {job.name for job in added}
+    others = [_is_reported(job) for job in jobs if job.name not in new]
+    if sum(others) > len(others) / 2:
+        for name in (job.name for job in added if not _is_reported(job)):
+            yield f"{name}: it has no alert, unlike most other jobs; `include` the file that has their `defaults`"
+
+
+def _is_reported(job: Job) -> bool:
+    hooks = to_rows([job.options.raw.get(key) for key in ("alert", "onFailure", "onPermanentFailure")])
+    return any(hook.get("report") for hook in hooks)
+
+
+def _ends_retry(job: Job, change: KeyChange) -> bool:
+    """Return True if the key is part of the job's digest, which a pending retry must match."""
+    key = JOB_KEYS.get(change.path[0])
+    return not change.hidden and (change.path[0] == job.runner or (key is not None and key.in_id is not InId.NEVER))
+
+
+def compare(
+    running: Mapping[str, Json],
+    wanted: tuple[Job, ...],
+    job_set_id: str,
+    token: str | None,
+    defined: Iterable[NamedCalendar] = (),
+) -> Difference:
+    """Compare ``running``, the response to GET /definitions with ``token``, with these jobs and calendars."""
+    nonce, rows = running.get("nonce"), running.get("jobs")
+    key = sealing_key(token.encode(), nonce) if token is not None and isinstance(nonce, str) else None
+    before = {str(row.get("name")): row for row in to_rows(rows)}
+    changed: list[tuple[Job, tuple[KeyChange, ...]]] = []
+    not_compared: dict[str, tuple[str, ...]] = {}
+    for job, definition in definitions(job for job in wanted if job.name in before):
+        changes, unknown = _compare_job(before[job.name], job, definition, key)
+        if changes:
+            changed.append((job, tuple(changes)))
+        if unknown:
+            not_compared[job.name] = tuple(unknown)
+    names = {job.name for job in wanted}
+    added = tuple(job for job in wanted if job.name not in before)
+    removed = tuple(name for name in before if name not in names)
+    other = running.get("job_set_id") != job_set_id and not (added or removed or changed)
+    calendars = dict(_compare_calendars(_to_mapping(running.get("calendars")), define_calendars(defined)))
+    return Difference(added, removed, tuple(changed), not_compared, other, calendars)
+
+
+def _compare_job(
+    running: Mapping[str, Json], job: Job, definition: Definition, key: bytes | None
+) -> tuple[list[KeyChange], list[str]]:
+    """Return the job's changed keys, and the masked keys that cannot be compared. ``key`` seals masked values."""
+    old, seals = _to_mapping(running.get("keys")), _to_mapping(running.get("hidden"))
+    old_source = str(running.get("source"))
+    changes = [one for one in _find_changes(old, definition.keys) if not _is_copied(one, old_source, job.source)]
+    unknown = []
+    for name in [name for name in definition.hidden if name in seals]:
+        previous = seals[name]
+        if previous is None or key is None or _find_masked(old, name) != _find_masked(definition.keys, name):
+            unknown.append(name)
+        elif previous != seal(key, job.name, name, definition.hidden[name]):
+            changes.append(KeyChange((name,), REDACTED, REDACTED, hidden=True))
+    return changes, unknown
+
+
+def _compare_calendars(old: Mapping[str, Json], new: Mapping[str, Json]) -> Iterator[tuple[str, CalendarChange]]:
+    """Yield the calendars that differ. Dates from the earlier horizon on are ignored: only one side has them."""
+    for name in sorted(old.keys() | new.keys()):
+        sides = _to_mapping(old.get(name)), _to_mapping(new.get(name))
+        end = min((str(side["horizon"]) for side in sides if side.get("horizon")), default="9999-99")
+        before, after = (
+            {str(each) for each in dates if str(each) < end} if isinstance(dates := side.get("dates"), list) else set()
+            for side in sides
+        )
+        sign = "+" if name not in old else "-" if name not in new else "~"
+        if before != after or sign != "~":
+            yield name, CalendarChange(sign, sorted(after - before), sorted(before - after))
+
+
+def _find_changes(old: Mapping[str, Json], new: Mapping[str, Json]) -> Iterator[KeyChange]:
+    """Yield the values that differ, in the key order of ``new`` and then of ``old``."""
+    previous, current = dict(_flatten(old)), dict(_flatten(new))
+    for path in dict.fromkeys([*current, *previous]):
+        before, after = previous.get(path, get_default(path)), current.get(path, get_default(path))
+        if before != after:
+            yield KeyChange(path, before, after)
+
+
+def _is_copied(change: KeyChange, old_source: str, new_source: str) -> bool:
+    """Return True if a relative path differs only because the job's file is in another directory."""
+    if change.path[-1] not in ("fromFile", "env_file"):
+        return False
+    old, new = (os.path.join(os.path.dirname(source), "") for source in (old_source, new_source))
+    return str(change.old).startswith(old) and change.new == new + str(change.old).removeprefix(old)
+
+
+def _flatten(value: Json | Mapping[str, Json], path: _Path = ()) -> Iterator[tuple[_Path, Json]]:
+    if isinstance(value, Mapping):
+        for key, below in value.items():
+            yield from _flatten(below, (*path, key))
+    else:
+        yield path, value
+
+
+def _find_masked(keys: Mapping[str, Json], name: str) -> set[_Path]:
+    return {path for path, value in _flatten(keys.get(name)) if value == REDACTED}
+
+
+def _to_mapping(value: Json) -> Mapping[str, Json]:
+    return value if isinstance(value, dict) else {}
+
+
+def _to_json(difference: Difference, locator: KeyLocator) -> dict[str, Json]:
+    changed: dict[str, Json] = {}
+    for job, changes in difference.changed:
+        rows: dict[str, Json] = {}
+        for change in changes:
+            file, line = locator.locate(job, change.path)
+            rows[".".join(change.path)] = {"old": change.old, "new": change.new, "file": file, "line": line}
+        changed[job.name] = rows
+    calendars: dict[str, Json] = {
+        name: {"added": [*each.added], "removed": [*each.removed]} for name, each in difference.calendars.items()
+    }
+    return {
+        "added": [job.name for job in difference.added],
+        "removed": list(difference.removed),
+        "changed": changed,
+        "untold": {name: list(keys) for name, keys in difference.not_compared.items()},
+        "other": difference.other,
+        **({"calendars": calendars} if calendars else {}),
+    }
+
+
+def _show(difference: Difference, locator: KeyLocator) -> None:
+    colours = is_terminal()
+
+    def print_line(text: str, colour: str) -> None:
+        click.secho(text, fg=colour) if colours else click.echo(text)
+
+    for name in difference.removed:
+        print_line(f"- {sanitize(name)}", "red")
+    for job in difference.added:
+        print_line(f"+ {sanitize(job.name)}  [{sanitize(job.source)}]", "green")
+    for job, changes in difference.changed:
+        print_line(f"~ {sanitize(job.name)}", "yellow")
+        for change in changes:
+            file, line = locator.locate(job, change.path)
+            detail = (
+                "a hidden value changes"
+                if change.hidden
+                else f"{_format_value(change.old)} -> {_format_value(change.new)}"
+            )
+            click.echo(f"    {sanitize('.'.join(change.path))}: {detail}  [{sanitize(file)}:{line}]")
+    for name, calendar in difference.calendars.items():
+        print_line(
+            f"{calendar.sign} calendar {sanitize(name)}", {"+": "green", "-": "red"}.get(calendar.sign, "yellow")
+        )
+        for sign, dates in (("-", calendar.removed), ("+", calendar.added)) if calendar.sign == "~" else ():
+            for text in dates[:MAX_DATES_SHOWN]:
+                click.echo(f"    {sign} {sanitize(text)}")
+            if len(dates) > MAX_DATES_SHOWN:
+                click.echo(f"    {sign} and {len(dates) - MAX_DATES_SHOWN} more; --json shows all")
+    if difference.other and difference.not_compared:
+        click.echo("the job-set IDs differ: a hidden value such as a URL changes, or the names in an env_file do")
+    elif difference.other:
+        click.echo("the job-set IDs differ: something outside the job definitions changes, such as env_file names")
+    elif not difference:
+        click.echo("no job would change; other sections, such as `web` and `cluster`, are not compared")
+    if difference.not_compared:
+        keys = ", ".join(sorted({key for names in difference.not_compared.values() for key in names}))
+        click.echo(f"not compared: hidden values of {len(difference.not_compared)} job(s) under {sanitize(keys)}")
+
+
+def _format_value(value: Json) -> str:
+    if value is None:
+        return "(none)"
+    return sanitize(value) if isinstance(value, str) else sanitize(json.dumps(value, ensure_ascii=False))

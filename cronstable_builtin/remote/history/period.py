@@ -1,0 +1,96 @@
+"""Parses the options that select a period, and asks a node for its audit or its runs."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
+from datetime import tzinfo
+from fnmatch import fnmatchcase
+from http import HTTPStatus
+from typing import Final, TypeAlias, TypeVar
+from urllib.parse import urlencode
+
+import click
+
+from cronstable.cron.lengths import parse_seconds
+from cronstable.model.clock import Seconds
+from cronstable.model.job import Json
+from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError
+from cronstable_builtin.remote.start_options import read_node_time
+from cronstable_builtin.remote.time_of_day import TimeArgument, get_job_zone, parse_moment
+
+DAY: Final = 86_400
+MAX_LENGTH: Final = 999_999_999
+TIMEOUT: Final[Seconds] = 250.0
+"""The node itself gives up after 240 s."""
+
+Bound: TypeAlias = int | TimeArgument
+"""An end of a period: the seconds before now, or a time."""
+Query: TypeAlias = list[tuple[str, str | int]]
+
+_Command = TypeVar("_Command", bound=Callable[..., object])
+
+
+def _parse_bound(context: click.Context, option: click.Parameter, text: str | None) -> Bound | None:
+    if text is None:
+        return None
+    if (seconds := parse_seconds(text)) is None:
+        try:
+            return parse_moment(text)
+        except click.UsageError as error:
+            raise click.BadParameter(f"{error.message}; a length is written like 12h or 7d") from None
+    if not 0 < seconds <= MAX_LENGTH:
+        raise click.BadParameter(f"{text!r} is not a length from a second to 30 years")
+    return math.ceil(seconds)
+
+
+def period_options(command: _Command) -> _Command:
+    """Add the options ``first`` and ``last`` to a click command."""
+    for names, text in (
+        (("--until", "--to", "last"), "End so long ago, or with this time. The default is now."),
+        (("--since", "--from", "first"), "Begin so long ago, such as 7d, or at this time."),
+    ):
+        command = click.option(*names, metavar="LENGTH|T", callback=_parse_bound, help=text)(command)
+    return command
+
+
+def build_period_query(node: NodeClient, patterns: Sequence[str], first: Bound | None, last: Bound | None) -> Query:
+    """Return the parameters for these jobs and this period. A time without an offset is in the zone of most jobs."""
+    query: Query = [("job", pattern) for pattern in patterns]
+    if isinstance(first, int):
+        query.append(("since", first))
+    if last is None and not isinstance(first, TimeArgument):
+        return query
+    is_local = any(isinstance(each, TimeArgument) and each.instant is None for each in (first, last))
+    entries = [each for each in node.get_rows("/jobs") if _is_selected(each, patterns)] if is_local else []
+    now, zone = read_node_time(node), find_common_zone(entries)
+    if isinstance(first, TimeArgument):
+        start = first.get_spans(now, zone)[0][0]
+        # In the morning, 22:00 means last night.
+        query.append(("from", max(0, start if start <= now else first.get_spans(now - DAY, zone)[0][0])))
+    if last is not None:
+        end = int(now) - last if isinstance(last, int) else last.get_spans(now, zone)[-1][1] - 1
+        query.append(("to", max(0, min(end, int(now)))))
+    return query
+
+
+def _is_selected(entry: Mapping[str, Json], patterns: Sequence[str]) -> bool:
+    name = str(entry.get("name"))
+    return not patterns or name in patterns or any(fnmatchcase(name, pattern) for pattern in patterns)
+
+
+def find_common_zone(entries: Sequence[Mapping[str, Json]]) -> tzinfo | None:
+    """Return the time zone that most of the jobs have, or None for local time."""
+    names = Counter(name if isinstance(name := entry.get("timezone"), str) else None for entry in entries)
+    return get_job_zone({"timezone": max(names, key=names.__getitem__, default="UTC")})
+
+
+def fetch_period(node: NodeClient, path: str, query: Query, feature: str) -> dict[str, Json]:
+    """Fetch a document that nodes up to version 2.3 lack. ``feature`` names it in the error."""
+    try:
+        return node.get(f"{path}?{urlencode(query, errors='replace')}", TIMEOUT)
+    except ErrorResponse as error:
+        if error.status == HTTPStatus.NOT_FOUND and error.document.get("error") == f"there is no {path}":
+            raise NodeError(f"{node.label} is too old for {feature}; ask a node that is newer than 2.3") from None
+        raise

@@ -1,0 +1,447 @@
+"""The commands ``list`` and ``status``, which show the jobs of a running node."""
+
+from __future__ import annotations
+
+import math
+import threading
+from collections.abc import Iterator, Mapping, Sequence
+from fnmatch import fnmatchcase
+from itertools import accumulate
+from typing import Final
+
+import click
+
+from cronstable.cli.schedule_tools import Length, read_clock
+from cronstable.cli.terminal import (
+    BAD,
+    BUSY,
+    DIM,
+    GOOD,
+    WARNING,
+    Cell,
+    format_age,
+    format_duration,
+    format_span,
+    format_time,
+    insert_column,
+    is_terminal,
+    parse_time,
+    render_table,
+    sanitize,
+    show_json,
+    show_table,
+)
+from cronstable.model.decision import is_missed
+from cronstable.model.job import Json
+from cronstable.model.printable import format_count
+from cronstable_builtin.remote.client import NodeClient, to_rows
+from cronstable_builtin.remote.node_options import EPILOG, JOB, build_query, node_options, ran_on_option
+from cronstable_builtin.remote.time_of_day import choose_shown_zone
+from cronstable_builtin.remote.waiting import (
+    explain_end,
+    explain_reason,
+    explain_skip,
+    format_pools,
+    format_retry,
+    format_waiting,
+)
+
+Row = Mapping[str, Json]
+
+_STATES: Final = {
+    "stuck": BAD, "failed": BAD, "interrupted": BAD, "missed": BAD, "undone": BAD, "retrying": BAD, "blocked": BAD,
+    "running": BUSY, "waiting": BUSY, "ok": GOOD, "cancelled": WARNING, "unknown": WARNING, "paused": WARNING,
+    "skipped": DIM, "not known here": DIM, "no run yet": DIM, "disabled": DIM,
+}  # fmt: skip
+"""The colour of each job state, in the order in which ``status`` lists them."""
+_OUTCOME_STATES: Final = {"success": "ok", "failure": "failed"}
+_TROUBLE: Final = ("stuck", "failing", "missed", "undone", "retrying", "blocked")
+"""The values of a job's health that need a person."""
+_STATUS_STACK: Final = ("NOTE", "TOOK", "EXIT")
+"""The columns of ``status`` that move below their row first on a narrow terminal."""
+_STATUS_OPTIONAL: Final = ("TOOK", "EXIT")
+"""Those of them that are left out instead."""
+
+
+@click.command("list", epilog=EPILOG)
+@click.argument("patterns", metavar="[PATTERN]...", nargs=-1, type=JOB)
+@node_options
+@ran_on_option
+@click.option("--json", "as_json", is_flag=True, help="Print the entries of GET /jobs as JSON.")
+def list_command(patterns: tuple[str, ...], node: NodeClient, ran_on: str | None, as_json: bool) -> None:
+    """List the jobs of a running node with their schedules and next runs.
+
+    Each PATTERN selects jobs by name and may contain * and ?.
+
+    \b
+    cronstable list --url http://node-a:8080
+    cronstable list 'backup-*' --json
+
+    Exit code: 0 on success, 1 if the request fails, 2 for wrong usage.
+    """
+    entries = _fetch_jobs(node, ran_on, patterns)
+    if as_json:
+        show_json(entries)
+        return
+    if is_terminal():
+        entries = _order_chains(entries)
+    headings = ["JOB", "SCHEDULE", "WHEN", "NEXT", "COMMAND"]
+    rows = [[*_format_job(entry), _format_next(entry), Cell(sanitize(entry.get("command")), DIM)] for entry in entries]
+    for heading, key in (("AFTER", "parents"), ("POOL", "pools")) if is_terminal() else ():
+        if any(entry.get(key) for entry in entries):
+            insert_column(headings, rows, heading, [Cell(sanitize(", ".join(_list(each, key)))) for each in entries])
+    if _is_cluster(entries):
+        insert_column(headings, rows, "LAST", [_format_last(entry) for entry in entries])
+    if any("runner" in entry for entry in entries):
+        insert_column(headings, rows, "RUNNER", [Cell(sanitize(entry.get("runner", "command"))) for entry in entries])
+    optional = ("COMMAND", "RUNNER", "SCHEDULE", "LAST")
+    show_table(headings, rows, stack=(*optional, "WHEN", "AFTER", "POOL"), optional=optional)
+    if note := next((entry["runs_note"] for entry in entries if entry.get("runs_note")), None):
+        click.echo(f"cronstable: {sanitize(note)}", err=True)
+
+
+@click.command("status", epilog=EPILOG)
+@click.argument("patterns", metavar="[PATTERN]...", nargs=-1, type=JOB)
+@node_options
+@ran_on_option
+@click.option("--watch", is_flag=True, help="Refresh the status until Ctrl-C.")
+@click.option(
+    "--interval",
+    type=Length(0.5, 3600),
+    default=2.0,
+    show_default=True,
+    help="Time between refreshes.",
+)
+@click.option("--json", "as_json", is_flag=True, help="Print GET /summary and GET /jobs as one JSON object.")
+@click.pass_context
+def status_command(
+    context: click.Context,
+    patterns: tuple[str, ...],
+    node: NodeClient,
+    ran_on: str | None,
+    watch: bool,
+    interval: float,
+    as_json: bool,
+) -> None:
+    """Show the status of the jobs of a running node, failing jobs first.
+
+    \b
+    cronstable status --url http://node-a:8080
+    cronstable status --watch 'backup-*'
+
+    Exit code: 0 even if jobs fail or are blocked, 1 if the request fails, 2 for wrong usage, 130 after Ctrl-C.
+    """
+    if watch and not as_json and is_terminal():
+        _watch(context, node, ran_on, patterns, interval)
+        return
+    while True:
+        summary, entries = node.get(f"/summary{build_query(node=ran_on)}"), _fetch_jobs(node, ran_on, patterns)
+        if as_json:
+            show_json({"summary": summary, "jobs": entries})
+        else:
+            for cell in _format_summary(summary):
+                click.echo(cell.text)
+            show_table(*_build_status_table(entries, read_clock(context)), _STATUS_STACK, optional=_STATUS_OPTIONAL)
+        if not watch:
+            return
+        threading.Event().wait(interval)
+
+
+def _watch(
+    context: click.Context, node: NodeClient, ran_on: str | None, patterns: Sequence[str], interval: float
+) -> None:
+    """Refresh a full-screen status display that shows as many jobs as fit."""
+    from rich.console import Console, Group
+    from rich.live import Live
+    from rich.text import Text
+
+    console = Console(highlight=False)
+    with Live(console=console, auto_refresh=False, screen=True) as live:
+        while True:
+            try:
+                summary, entries = node.get(f"/summary{build_query(node=ran_on)}"), _fetch_jobs(node, ran_on, patterns)
+                lines = [Text(cell.text, style=cell.style) for cell in _format_summary(summary)]
+                headings, rows = _build_status_table(entries, read_clock(context))
+                header, *jobs = render_table(
+                    console, headings, rows[: console.height], _STATUS_STACK, optional=_STATUS_OPTIONAL
+                )
+                lines += [Text(), header]
+                room = console.height - 1 - sum(len(line.wrap(console, console.width)) for line in lines)
+                heights = accumulate(len(job.wrap(console, console.width)) for job in jobs)
+                count = sum(height <= room for height in heights)
+                more = [Text(f"and {len(rows) - count} more", style=DIM)] if len(rows) > count else []
+                live.update(Group(*lines, *jobs[:count], *more), refresh=True)
+            except click.ClickException as error:
+                live.update(Text(error.format_message(), style=BAD), refresh=True)
+            threading.Event().wait(interval)
+
+
+def _list(entry: Row, key: str) -> list[str]:
+    return [str(each) for each in names] if isinstance(names := entry.get(key), list) else []
+
+
+def _order_chains(entries: Sequence[dict[str, Json]]) -> list[dict[str, Json]]:
+    """Return the jobs with each child right below the last of its parents."""
+    by_name = {str(entry.get("name")): entry for entry in entries}
+    missing = {name: {*_list(entry, "parents")} & by_name.keys() for name, entry in by_name.items()}
+    children: dict[str, list[str]] = {}
+    for name in reversed(by_name):
+        for parent in missing[name]:
+            children.setdefault(parent, []).append(name)
+    ordered, ready = dict[str, None](), [name for name in reversed(by_name) if not missing[name]]
+    while ready:
+        ordered[name := ready.pop()] = None
+        for child in children.get(name, ()):
+            missing[child].discard(name)
+            ready += [] if missing[child] else [child]
+    # A third party's rule may have a cycle.
+    return [by_name[name] for name in {**ordered, **dict.fromkeys(by_name)}]
+
+
+def _is_cluster(entries: Sequence[Row]) -> bool:
+    return any("runs_source" in entry for entry in entries)
+
+
+def _split_by_node(entry: Row) -> list[Row]:
+    """Return one entry per node for a job that runs on every node, or else the entry itself."""
+    nodes = to_rows(entry.get("nodes"))
+    if len(nodes) < 2:
+        return [entry]
+    per_node = ("running", "running_on", "failure_streak", "retry", "queued", "health", "incident", "undone")
+    shared, waiting = {key: entry[key] for key in entry if key not in per_node}, to_rows(entry.get("waiting", []))
+    retries = {str(retry.get("node")): {"retry": retry} for retry in to_rows([entry.get("retry")])}
+    trouble = {
+        str(run.get("node")): {"incident": run, "health": entry.get("health")}
+        for run in to_rows([entry.get("incident")])
+    }
+    return [
+        shared
+        | part
+        | trouble.get(str(part.get("node")), {})
+        | {"waiting": [row for row in waiting if row.get("node") == part.get("node")]}
+        | retries.get(str(part.get("node")), {})
+        for part in nodes
+    ]
+
+
+def _name_nodes(entry: Row) -> str:
+    """Return the nodes on which a job is running or waiting, or else the node of its last run."""
+    runs = to_rows(entry.get("running_on") or entry.get("waiting") or [entry.get("last_run") or dict(entry)])
+    return sanitize(", ".join(sorted({str(run.get("node") or "") for run in runs})))
+
+
+def _format_last(entry: Row) -> Cell:
+    parts = [(_get_state(part), _name_nodes(part)) for part in _split_by_node(entry)]
+    text = ", ".join(f"{state} on {nodes}" if nodes else state for state, nodes in parts)
+    return Cell(text, _STATES.get(_get_state(entry), ""))
+
+
+def _get_state(entry: Row) -> str:
+    """Return the label for the STATE column of a job."""
+    last = entry.get("last_run")
+    if (health := entry.get("health")) in _TROUBLE:
+        is_failure = _get_shown_run(entry).get("outcome") == "failure"
+        return str(health) if health != "failing" else "failed" if is_failure else "interrupted"
+    if entry.get("running") or entry.get("running_on"):
+        return "running"
+    if entry.get("enabled") is False:
+        return "disabled"
+    if entry.get("paused"):
+        return "paused"
+    if entry.get("waiting"):
+        return "waiting"
+    if entry.get("retry"):
+        return "retrying"
+    if entry.get("queued") or entry.get("rebootPending"):
+        return "waiting"
+    if not isinstance(last, dict):
+        return "not known here" if entry.get("runs_note") else "no run yet"
+    # A later success may have been for other parameters or an older time.
+    outcome = "failure" if entry.get("failing") and last.get("outcome") == "success" else str(last.get("outcome"))
+    if outcome == "unknown" and str(last.get("fail_reason")).startswith("interrupted"):
+        return "interrupted"
+    if is_missed(str(last.get("skip_reason"))):
+        return "skipped" if health else "missed"
+    return _OUTCOME_STATES.get(outcome, outcome)
+
+
+def _get_shown_run(entry: Row) -> Row:
+    """Return the row that explains a job's state. A job that is ``undone`` runs again, and shows its last run."""
+    keys = ("last_run", "incident") if entry.get("health") == "undone" else ("incident", "last_run")
+    return next((run for key in keys if isinstance(run := entry.get(key), dict)), {})
+
+
+def _fetch_jobs(node: NodeClient, ran_on: str | None, patterns: Sequence[str]) -> list[dict[str, Json]]:
+    entries = node.get_rows(f"/jobs{build_query(words='true', node=ran_on)}")
+    if not patterns:
+        return entries
+    matches = [e for e in entries if any(fnmatchcase(str(e.get("name")), pattern) for pattern in patterns)]
+    if not matches:
+        raise click.ClickException(f"no job is called {' or '.join(map(repr, patterns))}")
+    return matches
+
+
+def _format_job(entry: Row) -> list[Cell]:
+    zone, words = entry.get("timezone"), str(entry.get("schedule_words") or "")
+    # Scripts read the piped text, which leaves out UTC and local time.
+    if zone not in (None, "UTC") or (is_terminal() and entry.get("schedule") not in ("@reboot", "@manual")):
+        words += f", {zone or 'local time of the node'}"
+    return [Cell(sanitize(entry.get("name")), "bold"), Cell(sanitize(entry.get("schedule"))), Cell(sanitize(words))]
+
+
+def _format_next(entry: Row) -> Cell:
+    left = entry.get("scheduled_in")
+    if entry.get("enabled") is False:
+        return Cell("removed" if entry.get("removed") else "disabled", DIM)
+    if entry.get("never_fires"):
+        return Cell("never", WARNING)
+    if not isinstance(left, int | float):
+        items = str(entry.get("schedule")).lower()
+        return Cell("by hand" if items == "@manual" else "at startup" if "@reboot" in items else "never", DIM)
+    return Cell("now" if left <= 0 else f"in {format_span(left + 0.999)}")
+
+
+def _format_next_start(entry: Row, now: float) -> Cell:
+    """Return when the job will really start next. A pause can make that later than its schedule, and a retry sooner."""
+    left = due if isinstance(due := entry.get("scheduled_in"), int | float) else math.inf
+    for pause in to_rows([entry.get("paused")]):
+        if (until := parse_time(pause.get("until"))) is not None and now + left < until.timestamp():
+            return Cell("after the pause", DIM)
+    for retry in to_rows([entry.get("retry")]):
+        if (at := parse_time(retry.get("nextRetryAt"))) is not None and at.timestamp() - now < left:
+            return _format_next({**entry, "scheduled_in": at.timestamp() - now, "never_fires": False})
+    return _format_next(entry)
+
+
+def _build_status_table(entries: Sequence[Row], now: float) -> tuple[list[str], list[list[Cell]]]:
+    ranks = {state: rank for rank, state in enumerate(_STATES)}
+    unknown_rank = ranks["ok"] - 0.5  # A state from a newer node sorts just before "ok".
+    parts = [part for entry in entries for part in _split_by_node(entry)]
+    ordered = sorted(parts, key=lambda entry: (ranks.get(_get_state(entry), unknown_rank), str(entry.get("name"))))
+    headings = ["STATE", "JOB", "LAST", "EXIT", "TOOK", "NEXT", "NOTE"]
+    rows = [_format_status(entry, now) for entry in ordered]
+    if _is_cluster(entries):
+        insert_column(headings, rows, "NODE", [Cell(_name_nodes(entry)) for entry in ordered])
+    return headings, rows
+
+
+def _format_status(entry: Row, now: float) -> list[Cell]:
+    state, run = _get_state(entry), _get_shown_run(entry)
+    code = run.get("exit_code")
+    return [
+        Cell(state, _STATES.get(state, "")),
+        Cell(sanitize(entry.get("name")), "bold"),
+        Cell(format_age(run.get("started_at" if state == "stuck" else "finished_at"), now)),
+        Cell("" if code is None else str(code), BAD if run.get("outcome") == "failure" else ""),
+        Cell(format_duration(run.get("duration"))),
+        _format_next_start(entry, now),
+        Cell(sanitize(_format_note(entry, run, now)), WARNING),
+    ]
+
+
+def _describe_active(entry: Row, now: float) -> Iterator[str]:
+    """Yield the age of the oldest active run, and the names of the runs in their engine."""
+    if not (runs := to_rows(entry.get("running_on"))):
+        return
+    yield from (f"running as {run['handle']}" for run in runs if "handle" in run)
+    started, usual = parse_time(runs[0].get("started_at")), format_duration(entry.get("usual_duration"))
+    again = " again" if entry.get("health") in _TROUBLE[1:] else ""
+    age = "" if started is None else f" for {format_span(now - started.timestamp())}"
+    yield f"running{again}{age}{usual and f', usually {usual}'}{f', and {len(runs) - 1} more' if runs[1:] else ''}"
+
+
+def _describe_undone(entry: Row) -> Iterator[str]:
+    for undone in to_rows([entry.get("undone")]):
+        first = next(iter(to_rows(undone.get("series"))), {}).get("first")
+        since = format_time(first, choose_shown_zone(entry))
+        yield f"{undone.get('count')} not done, see `cronstable audit --since {since}`"
+
+
+def _format_note(entry: Row, run: Row, now: float) -> str:
+    paused, sla = entry.get("paused"), entry.get("sla")
+    notes = [*_describe_active(entry, now), *_describe_undone(entry)]
+    if entry.get("health_note"):
+        notes.append(str(entry["health_note"]))
+    if entry.get("removed"):
+        notes.append("not in this node's configuration")
+    if isinstance(paused, dict):
+        until, note = format_time(paused.get("until"), choose_shown_zone(entry)), paused.get("note")
+        text = f"until {until}{f': {note}' if note else ''}" if until else str(note or "")
+        notes.append(f"paused {text}" if entry.get("health") in _TROUBLE else text)
+    if isinstance(sla, dict) and sla.get("state") == "late":
+        notes.append("late")
+    if retry := format_retry(entry, now):
+        notes.append(retry)
+    if (waiting := to_rows(entry.get("waiting", []))) and entry.get("health") != "stuck":
+        notes.append(format_waiting(waiting, now))
+    elif run.get("skip_detail"):
+        notes.append(explain_reason(run.get("skip_reason"), run["skip_detail"]))
+    elif run.get("skip_reason"):
+        count = run.get("skipped_count")
+        several = f"{count} occurrences: " if isinstance(count, int) and count > 1 else ""
+        notes.append(several + explain_skip(run["skip_reason"], None))
+    elif run.get("outcome") == "failure" and run.get("fail_reason"):
+        notes.append(explain_end(run))
+    return "; ".join(notes)
+
+
+def _format_summary(summary: Row) -> list[Cell]:
+    jobs, cluster, reload = summary.get("jobs"), summary.get("cluster"), summary.get("reload")
+    counts = jobs if isinstance(jobs, dict) else {}
+    if isinstance(runs := summary.get("runs"), dict):
+        counts = {**counts, "running": runs.get("running"), "active_runs": runs.get("active_runs")}
+    if isinstance(health := summary.get("health"), dict):
+        counts = {**counts, **{key: health.get(key) for key in _TROUBLE}}
+    keys = ("running", "waiting", *_TROUBLE, "paused", "disabled")
+    notes = {"running": f" ({counts['active_runs']} runs)"} if counts.get("active_runs") else {}
+    words = ", ".join(f"{counts[key]} {key}{notes.get(key, '')}" for key in keys if counts.get(key))
+    total = format_count(counts.get("total", 0), "job")
+    lines = [_format_nodes(nodes, summary) for nodes in to_rows([summary.get("nodes")])]
+    lines += [Cell(f"{summary.get('node_name')}: {total}{f', {words}' if words else ''}", "bold")]
+    conditions = {str(row.get("reason")): row.get("message") for row in to_rows(summary.get("conditions", []))}
+    if isinstance(cluster, dict) and cluster.get("enabled") and "stopping" not in conditions:
+        lines.append(_format_cluster(cluster, conditions))
+    lines += [Cell(sanitize(text)) for text in format_pools(to_rows(summary.get("pools", [])))]
+    for reason, text in _join_store_errors(conditions).items():
+        lines.append(
+            Cell(sanitize(text), WARNING if reason in ("stopping", "drained") or reason.endswith("-warning") else BAD)
+        )
+    if isinstance(runs, dict) and runs.get("note"):
+        lines.append(Cell(sanitize(runs["note"]), WARNING))
+    if isinstance(reload, dict) and reload.get("ok") is False:
+        lines.append(Cell(f"the configuration could not be reloaded: {reload.get('error')}", BAD))
+    return lines
+
+
+def _join_store_errors(conditions: Row) -> Row:
+    """Return the conditions with one error for both stores, if they are one server."""
+    cluster, state = (str(conditions.get(key, "")).partition(": ")[2] for key in ("cluster-store", "state-store"))
+    if not cluster or cluster != state:
+        return conditions
+    joined = {**conditions, "cluster-store": f"the cluster's store fails, and so does the state store: {cluster}"}
+    return {reason: text for reason, text in joined.items() if reason != "state-store"}
+
+
+def _format_nodes(nodes: Row, summary: Row) -> Cell:
+    parts = [f"{nodes.get('up')} of {format_count(nodes.get('total', 0), 'node')} up"]
+    for row in to_rows(nodes.get("silent")):
+        since, now = parse_time(row.get("since")), parse_time(summary.get("generated_at"))
+        day = "" if since and now and since.date() == now.date() else "%Y-%m-%d "
+        parts.append(f"{row.get('node')} silent{f' since {since:{day}%H:%M} UTC' if since else ''}")
+    parts += [f"{name} drained" for name in drained] if isinstance(drained := nodes.get("drained"), list) else []
+    return Cell(sanitize("; ".join(parts)), GOOD if nodes.get("up") == nodes.get("total") else BAD)
+
+
+def _format_cluster(cluster: Row, conditions: Row) -> Cell:
+    is_blocked = "blocked" in conditions or "conflict" in conditions
+    if cluster.get("elect_leader") is False:
+        return Cell("no election: every node runs every job", WARNING)
+    if not cluster.get("quorate"):
+        cause = "no contact with the cluster's store" if "cluster-store" in conditions else "no quorum"
+        return Cell(f"{cause}: Leader jobs do not run on this node", BAD)
+    if cluster.get("distribution") == "spread":
+        return Cell("quorate; jobs are spread over the nodes", BAD if is_blocked else GOOD)
+    if cluster.get("is_leader"):
+        return Cell("this node leads, but is blocked", BAD) if is_blocked else Cell("this node leads", GOOD)
+    leader = cluster.get("leader")
+    return Cell(f"{sanitize(leader)} leads", GOOD) if leader else Cell("nobody leads", BAD)

@@ -1,0 +1,129 @@
+"""``cronstable logs --grep``, which searches the output of a job's runs on the node."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping
+from datetime import tzinfo
+from http import HTTPStatus
+from typing import Final
+
+from msgspec import Struct, field
+
+from cronstable.cli.terminal import format_time, sanitize, sanitize_output
+from cronstable.model.job import Json
+from cronstable.model.printable import format_count
+from cronstable_builtin.remote.client import (
+    ACTION_TIMEOUT,
+    ErrorResponse,
+    NodeClient,
+    NodeError,
+    build_job_path,
+    to_rows,
+)
+from cronstable_builtin.remote.log_writer import LineWriter
+from cronstable_builtin.remote.node_options import build_query
+from cronstable_builtin.remote.run_ids import require_run
+
+FOUND: Final = 0
+NOT_FOUND: Final = 1
+TROUBLE: Final = 2
+"""The exit codes, which are those of grep."""
+MATCHES_PER_REQUEST: Final = 1_000
+NAMED_RUNS: Final = 5
+
+
+class NodeTooOld(NodeError):
+    """The node has no routes for the pages of a log, as up to version 2.3."""
+
+
+def fetch_log_document(node: NodeClient, job: str, route: str, /, **query: str | int | None) -> dict[str, Json]:
+    """Fetch a page of a log or of a search, or raise ``NodeError``."""
+    try:
+        return node.get(build_job_path(job, f"/logs/{route}{build_query(**query)}"), ACTION_TIMEOUT)
+    except ErrorResponse as error:
+        if error.status == HTTPStatus.NOT_FOUND and str(error.document.get("error")).startswith("there is no /"):
+            raise NodeTooOld(
+                f"{node.label} is too old to page, save or search logs; ask a node that is newer than 2.3"
+            ) from None
+        raise
+
+
+class _SearchSummary(Struct):
+    """What the pages of a search say besides their matches. ``left_out`` has the ids of runs by the reason."""
+
+    searched: int = 0
+    left_out: dict[str, list[Json]] = field(default_factory=dict)
+    has_failed: bool = False
+    hint: str = ""
+
+    def add(self, page: Mapping[str, Json]) -> None:
+        self.searched += count if isinstance(count := page.get("searched"), int) else 0
+        self.hint = str(page.get("hint") or self.hint)
+        for run in to_rows(page.get("unsearched")):
+            self.left_out.setdefault(str(run.get("detail")), []).append(run.get("run_id"))
+            self.has_failed |= bool(run.get("failed"))
+
+
+class LogSearch(Struct, kw_only=True):
+    """One search. The fields are the command's arguments. ``zone`` is the time zone to print."""
+
+    node: NodeClient
+    job: str
+    text: str
+    ignore_case: bool
+    run_id: str | None
+    ran_on: str | None
+    limit: int | None
+    times: bool
+    as_json: bool
+    zone: tzinfo | None
+
+    def print_matches(self, writer: LineWriter) -> int:
+        """Print the matches, newest run first, and then the runs that were left out. Return the exit code."""
+        found, summary = 0, _SearchSummary()
+        for page in self._fetch_pages():
+            matches = to_rows(page.get("matches"))[: self.limit and self.limit - found]
+            for match in matches:
+                writer.add(json.dumps(match) if self.as_json else self._format_match(match))
+            writer.flush()
+            summary.add(page)
+            if (found := found + len(matches)) == self.limit:
+                break
+        if self.run_id and not (found or summary.searched or summary.has_failed):
+            require_run(self.node, self.job, self.run_id)
+        writer.finish()
+        for detail, runs in summary.left_out.items():
+            writer.notify(f"{_name_runs(runs)} not searched in full: {detail}")
+        if found:
+            return FOUND
+        writer.notify(f"no match in {format_count(summary.searched, 'run')}{summary.hint and f'; {summary.hint}'}")
+        return TROUBLE if summary.has_failed else NOT_FOUND
+
+    def _fetch_pages(self) -> Iterator[dict[str, Json]]:
+        query: dict[str, str | int | None] = {
+            "text": self.text,
+            "ignore_case": "true" if self.ignore_case else None,
+            "run": self.run_id,
+            "node": self.ran_on,
+            "limit": min(self.limit or MATCHES_PER_REQUEST, MATCHES_PER_REQUEST),
+        }
+        while True:
+            yield (page := fetch_log_document(self.node, self.job, "search", **query))
+            if not page.get("next"):
+                return
+            query["cursor"] = str(page["next"])
+
+    def _format_match(self, match: Mapping[str, Json]) -> str:
+        when = format_time(match.get("at" if self.times else "started_at") or match.get("at"), self.zone)
+        place = sanitize(f"{match.get('run_id')}  {when}  {match.get('number')}")
+        return f"{place}: {sanitize_output(str(match.get('line', '')))}"
+
+
+def _name_runs(runs: list[Json]) -> str:
+    """Name the runs, up to the verb. None stands for runs whose ids are unknown."""
+    known = [str(run) for run in runs if run]
+    if not known:
+        return "some runs were"
+    more = f" and {len(known) - NAMED_RUNS} more" if len(known) > NAMED_RUNS else ""
+    return f"run {known[0]} was" if len(known) == 1 else f"runs {', '.join(known[:NAMED_RUNS])}{more} were"

@@ -1,0 +1,486 @@
+"""``cronstable logs``, which prints, follows, saves or searches the output of runs."""
+
+from __future__ import annotations
+
+import json
+import threading
+from collections import deque
+from collections.abc import Collection, Generator, Iterable, Mapping, Sequence
+from contextlib import closing
+from datetime import UTC, datetime, tzinfo
+from http import HTTPStatus
+from typing import Any, Final, TextIO
+
+import click
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from cronstable.cli.registry import FAILED
+from cronstable.cli.terminal import convert_times, format_time, is_terminal, parse_time, sanitize_output
+from cronstable.model.clock import Seconds
+from cronstable.model.job import Json
+from cronstable_builtin.remote.client import (
+    MAX_RECONNECTS,
+    RECONNECT_INTERVAL,
+    ConnectionLost,
+    ErrorResponse,
+    Message,
+    NodeClient,
+    NodeError,
+    build_job_path,
+    to_rows,
+)
+from cronstable_builtin.remote.log_search import TROUBLE, LogSearch, NodeTooOld, fetch_log_document
+from cronstable_builtin.remote.log_writer import LineWriter
+from cronstable_builtin.remote.node_options import EPILOG, JOB, build_query, node_options, ran_on_option
+from cronstable_builtin.remote.run_ids import expand_run_id, require_run
+from cronstable_builtin.remote.time_of_day import find_zone
+from cronstable_builtin.remote.waiting import name_outcome
+
+IDLE_TIMEOUT: Final[Seconds] = 1.0
+"""Seconds without a new line after which ``logs`` without ``-f`` stops reading an active run."""
+FETCH_TIMEOUT: Final[Seconds] = 4.0
+"""The same for the first line in a cluster, where the node may have to fetch it from another."""
+SAVED_LINE: Final = ":kept-"
+"""Part of the id of a line that comes from a run's record or from the archive."""
+STREAMED_LINES: Final = 2_000
+"""Lines of one connection after which the command catches up in pages."""
+PAGE_LINES: Final = 10_000
+_EXCLUSIVE: Final = (
+    ("--grep", "--follow"),
+    ("--grep", "--tail"),
+    ("--grep", "--from-line"),
+    ("--tail", "--from-line"),
+    ("--limit", "--follow"),
+)
+
+
+class _JobRemoved(Exception):
+    """The followed job is not in the node's configuration, and its last run has ended."""
+
+
+class _LogOptions(Struct, frozen=True, kw_only=True):
+    """The command's arguments."""
+
+    node: NodeClient
+    job: str
+    ran_on: str | None
+    follow: bool
+    run_id: str | None
+    tail: int | None
+    from_line: int | None
+    limit: int | None
+    output: TextIO | None
+    grep: str | None
+    ignore_case: bool
+    times: bool
+    as_json: bool
+
+    def check(self) -> None:
+        """Raise ``UsageError`` for options that exclude each other."""
+        given = {
+            "--grep": self.grep is not None,
+            "--follow": self.follow,
+            "--tail": self.tail is not None,
+            "--from-line": self.from_line is not None,
+            "--limit": self.limit is not None,
+        }
+        for first, second in _EXCLUSIVE:
+            if given[first] and given[second]:
+                raise click.UsageError(f"{first} cannot be combined with {second}")
+        if self.grep == "" or (self.ignore_case and self.grep is None):
+            raise click.UsageError("give the text to search for, as in --grep ERROR")
+
+
+class _RunPrinter(Struct, kw_only=True):
+    """Prints the messages of one run's log stream."""
+
+    options: _LogOptions
+    writer: LineWriter
+    summary: Mapping[str, Json]  # the node's, or empty with ``follow``
+    is_first: bool  # False for the later runs that ``follow`` shows
+    zone: tzinfo | None  # for ``times``
+    shown: str = ""  # the id of the run, once the stream has named it
+    in_cluster: bool = False
+    _cutoff: datetime | None = None
+    _checked_time: Json = None  # many lines in a row have the same time
+    _hint: str = ""  # what the job does not keep
+    _told: set[str] = field(default_factory=set)  # the sentences of hints that were printed
+
+    def print_all(self, messages: Iterable[Message]) -> None:
+        """Print the messages. Without ``follow``, stop at the first line that is newer than the command."""
+        # The node's clock gives the time. Without this limit, a run that keeps writing would never let us exit.
+        self._cutoff = parse_time(self.summary.get("generated_at"))
+        printed = 0
+        for message in messages:
+            if message.event == "line":
+                if self._is_newer(message):
+                    break
+                self._show(message)
+                if (printed := printed + 1) == self.options.limit:
+                    break
+            elif message.event == "run":
+                self._begin(message.data)
+            elif message.event == "gap":
+                gap = f"lines {message.data.get('from')} to {message.data.get('to')} are not kept any more"
+                self.writer.add_gap(self._add_hints(gap, message.data.get("hint")))
+            elif message.event == "end":
+                self._end(message.data)
+            if not message.has_next:
+                self.writer.flush()
+        self.writer.flush()
+        self._explain("", self._hint)
+
+    def _is_newer(self, line: Message) -> bool:
+        at = line.data.get("at")
+        if self._cutoff is None or at == self._checked_time:
+            return False
+        self._checked_time, written = at, parse_time(at)
+        return written is not None and written > self._cutoff
+
+    def _show(self, message: Message) -> None:
+        line = message.data
+        if self.options.as_json:
+            self.writer.add(json.dumps(line))
+            return
+        # A saved line has only the time at which its run ended.
+        has_time = self.options.times and SAVED_LINE not in message.id
+        when = f"{format_time(line.get('at'), self.zone)}  " if has_time else ""
+        self.writer.add(when + sanitize_output(str(line.get("line", ""))), is_stderr=line.get("stream") == "stderr")
+
+    def _begin(self, run: dict[str, Json]) -> None:
+        node, job, follow = self.options.node, self.options.job, self.options.follow
+        self.shown, self.in_cluster = str(run.get("run_id") or ""), "node" in run
+        if (note := run.get("note")) and self.is_first and not self.options.run_id:
+            self.writer.notify(str(note))
+        other = None if run.get("node") == self.summary.get("node_name") else run.get("node")
+        if self.shown:
+            self._print_heading(other)
+        # The other node's clock may be ahead, which must not cut off a finished run.
+        if other is not None and self._cutoff is not None and _is_over(node, job, self.shown):
+            self._cutoff = None
+        self._hint = str(run.get("hint") or "") if self.is_first else ""
+        if follow:
+            self._explain("", self._hint)
+
+    def _print_heading(self, other: Json) -> None:
+        node, job = self.options.node, self.options.job
+        history = [] if self.options.follow else node.get_runs(job, build_query(node=self.options.ran_on))
+        if heading := _format_heading(history, self.shown, other):
+            in_zone = bool(history) and is_terminal()
+            self.writer.notify(convert_times(heading, _fetch_zone(node, job)) if in_zone else heading)
+
+    def _add_hints(self, text: str, *hints: Json) -> str:
+        """Return ``text`` with those sentences of the node's hints that were not printed yet."""
+        sentences = dict.fromkeys(sentence for hint in hints if hint for sentence in str(hint).split(". "))
+        new = [sentence for sentence in sentences if sentence not in self._told]
+        self._told.update(new)
+        return "; ".join(filter(None, (text, *new)))
+
+    def _explain(self, text: str, *hints: Json) -> None:
+        if notice := self._add_hints(text, *hints):
+            self.writer.notify(notice)
+
+    def _end(self, end: dict[str, Json]) -> None:
+        options = self.options
+        if options.run_id and end.get("reason") == "no-output":
+            require_run(options.node, options.job, options.run_id)
+        self._explain(_explain_end(end, self.shown), end.get("hint"), self._hint)
+        if self.shown and end.get("detail") and not options.follow:
+            raise click.exceptions.Exit(FAILED)
+
+
+@click.command("logs", epilog=EPILOG)
+@click.argument("job", type=JOB)
+@node_options
+@ran_on_option
+@click.option("-f", "--follow", is_flag=True, help="Print new lines as they arrive.")
+@click.option("--run", "run_id", metavar="ID", help="Show this run instead of the newest. A unique prefix is enough.")
+@click.option("-n", "--tail", type=click.IntRange(0), metavar="N", help="Begin with the last N lines.")
+@click.option("--from-line", type=click.IntRange(1), metavar="N", help="Begin with line N.")
+@click.option("--limit", type=click.IntRange(1), metavar="N", help="Stop after N lines or matches.")
+@click.option("-o", "--output", type=click.File("w", "utf-8", lazy=True), metavar="FILE", help="Save both streams.")
+@click.option("--grep", metavar="TEXT", help="Search all runs, or the one of --run, for this plain text.")
+@click.option("-i", "--ignore-case", is_flag=True, help="With --grep, ignore upper and lower case.")
+@click.option("-t", "--times", is_flag=True, help="Prefix each line with its time, if that is still known.")
+@click.option("--json", "as_json", is_flag=True, help="Print a JSON object for each line of output.")
+def logs_command(**arguments: Any) -> None:
+    """Show the output of the active or most recent run of JOB, on whichever node it ran.
+
+    Only captured output (captureStdout, captureStderr) is available, and a section `logs` keeps all of it. The job's
+    stderr goes to stderr, unless you give -o FILE or -o -. With -f, the command reconnects if needed and continues
+    with later runs until Ctrl-C. Times are in the job's time zone on a terminal, and otherwise in UTC.
+
+    --grep prints each match with its run, the run's start and the line's number, newest run first.
+
+    \b
+    cronstable logs nightly-backup --tail 50 --url http://node-a:8080
+    cronstable logs nightly-backup --grep ERROR
+    cronstable logs nightly-backup --run 9cc2b32 --from-line 99990 --limit 20
+    cronstable logs nightly-backup -o backup.log
+
+    Exit code: 0 on success, 1 if the request fails, the job or run is unknown or the run's output cannot be fetched,
+    2 for wrong usage, 130 after Ctrl-C. With --grep: 0 if a line matches, 1 if none does, 2 if the search fails, or
+    finds nothing while a node or store does not answer.
+    """
+    options = _LogOptions(**arguments)
+    options.check()
+    node, job = options.node, options.job
+    try:
+        options = replace(options, run_id=options.run_id and expand_run_id(node, job, options.run_id))
+        shows_times = options.times or options.grep is not None
+        zone = _fetch_zone(node, job) if shows_times and is_terminal() else UTC
+        if options.grep is None:
+            _print_runs(options, zone)
+        else:
+            raise click.exceptions.Exit(_search(options, options.grep, zone))
+    except click.ClickException as error:
+        if options.grep is None:
+            raise
+        error.show()
+        raise click.exceptions.Exit(TROUBLE) from None
+
+
+def _search(options: _LogOptions, text: str, zone: tzinfo | None) -> int:
+    search = LogSearch(
+        node=options.node,
+        job=options.job,
+        text=text,
+        ignore_case=options.ignore_case,
+        run_id=options.run_id,
+        ran_on=options.ran_on,
+        limit=options.limit,
+        times=options.times,
+        as_json=options.as_json,
+        zone=zone,
+    )
+    return search.print_matches(LineWriter(options.output))
+
+
+def _print_runs(options: _LogOptions, zone: tzinfo | None) -> None:
+    """Print the log of one run, and with ``follow`` those of the later runs."""
+    node, job, writer = options.node, options.job, LineWriter(options.output)
+    summary = {} if options.follow else node.get("/summary")
+    earlier = deque[str](maxlen=100)
+    stream = _open_first_log(options, writer)
+    while True:
+        printer = _RunPrinter(options=options, writer=writer, zone=zone, summary=summary, is_first=not earlier)
+        with closing(stream) as messages:
+            printer.print_all(messages)
+        if not options.follow or options.run_id is not None:
+            writer.finish()
+            return
+        earlier.append(printer.shown)
+        try:
+            newest = _wait_for_next(node, job, earlier, options.ran_on, printer.in_cluster)
+        except _JobRemoved:
+            writer.notify(f"the job {job} was removed")
+            return
+        # In a cluster, the default may be an older run that failed on another node.
+        stream = _stream_log(options, newest if printer.in_cluster else None)
+
+
+def _open_first_log(options: _LogOptions, writer: LineWriter) -> Generator[Message, None, None]:
+    """Yield the events of the first run's log, from the line that the options name."""
+    if (options.tail, options.from_line, options.limit, options.output) == (None,) * 4:
+        yield from _stream_log(options, options.run_id)
+        return
+    end = fetch_log_document(options.node, options.job, "page", run=options.run_id, node=options.ran_on, last=1)
+    run_id, total = str(end.get("run_id") or ""), _get_number(end, "total")
+    after = (options.from_line or 1) - 1 if options.tail is None else total - options.tail
+    if after <= 0 or not total:
+        yield from _stream_log(options, run_id or options.run_id)
+        return
+    # A stream that begins after a line has no "run" event.
+    yield Message("run", {key: end[key] for key in ("run_id", "node", "hint") if end.get(key)}, "")
+    if after >= total and options.from_line and not options.follow:
+        writer.notify(f"run {run_id}: the log ends at line {total}")
+    else:
+        position = f"{run_id}{SAVED_LINE if end.get('saved') else ':'}{min(after, total)}"
+        yield from _stream_log(options, run_id, position)
+
+
+def _get_number(document: Mapping[str, Json], key: str) -> int:
+    return number if isinstance(number := document.get(key), int) else 0
+
+
+def _fetch_zone(node: NodeClient, job: str) -> tzinfo | None:
+    return find_zone(node.get(build_job_path(job, "?removed=true")))
+
+
+def _format_heading(history: Sequence[Mapping[str, Json]], run_id: str, other: Json) -> str:
+    """Say which run is shown, unless it is this node's and nothing has happened to the job since."""
+    at = next((i for i, row in enumerate(history) if row.get("run_id") == run_id), None)
+    if other is None and not at:
+        return ""
+    text = f"run {run_id}{'' if other is None else f' on {other}'}"
+    if at is not None:
+        text += f", started {format_time(history[at].get('started_at'))}: {name_outcome(history[at])}"
+    if at and history[0].get("skip_reason"):
+        text += f"; the job was skipped later, at {format_time(history[0].get('finished_at'))}"
+    return text
+
+
+def _explain_end(end: dict[str, Json], shown: str) -> str:
+    """Return why the output is missing or incomplete, or "" if it is not."""
+    reason = end.get("reason")
+    if detail := end.get("detail"):
+        return f"run {shown}: output is missing: {detail}" if shown else f"no run is known: {detail}"
+    if reason == "no-output":
+        return f"run {shown}: no output was kept" if shown else "no run yet"
+    return f"run {shown}: the rest of the output is no longer kept" if reason == "forgotten" else ""
+
+
+def _stream_log(options: _LogOptions, run_id: str | None, last: str = "") -> Generator[Message, None, None]:
+    """Yield the events of a run's log after the event ``last``.
+
+    Close the generator explicitly. A close by the garbage collector would swallow a Ctrl-C.
+    """
+    return _LogStream(options, run_id, last, None if options.follow else IDLE_TIMEOUT).read()
+
+
+class _LogStream(Struct):
+    """Reads a run's log over as many connections as it takes. Without ``follow``, it stops at an active run's end.
+
+    The node limits the rate of a stream, so the bulk of a long log is read in pages.
+    """
+
+    options: _LogOptions
+    run_id: str | None
+    last: str  # the id of the last line
+    idle_timeout: Seconds | None
+    _has_pages: bool = True  # False once the node has turned out to be too old
+    _in_cluster: bool = False
+    _received: bool = False
+    _failures: int = 0
+
+    def read(self) -> Generator[Message, None, None]:
+        """Yield the events."""
+        while True:
+            before = self.last
+            try:
+                if (yield from self._read_connection()):
+                    return
+            except TimeoutError:
+                if not self.options.follow and not self._expects_more():
+                    # The stream of an active run may also be silent because the log store is slow.
+                    yield from self._read_pages()
+                    return
+            except ConnectionLost:
+                self._failures += 1
+                # The node drops a client that reads nothing for a while, as behind a pager.
+                may_retry = bool(self.last or self._failures > 1) if self.options.follow else self.last != before
+                if not may_retry or self._failures > MAX_RECONNECTS:
+                    raise
+            threading.Event().wait(RECONNECT_INTERVAL)
+
+    def _read_connection(self) -> Generator[Message, None, bool]:
+        """Yield events until the log ends, which returns True, or the connection does."""
+        options = self.options
+        while True:
+            path = build_job_path(options.job, f"/logs{build_query(run=self.run_id, node=options.ran_on)}")
+            with closing(options.node.stream(path, self.last, self.idle_timeout)) as stream:
+                for count, message in enumerate(stream):
+                    if self._accept(message):
+                        yield message
+                    if message.event == "end":
+                        return True
+                    if count >= STREAMED_LINES and message.event == "line" and message.has_next and self._has_pages:
+                        break
+                else:
+                    return False
+            yield from self._read_pages()
+
+    def _accept(self, message: Message) -> bool:
+        """Note the position of an event. Return False if a reconnect has repeated it."""
+        self._failures, self._received, self.last = 0, True, message.id or self.last
+        if message.event == "run" and not self.options.follow:
+            if self._in_cluster:
+                return False
+            self._in_cluster = "node" in message.data
+            self.run_id = str(message.data.get("run_id") or "") or self.run_id
+        return True
+
+    def _read_pages(self) -> Generator[Message, None, None]:
+        """Yield the lines that the node has now after the last one, and the gaps between them."""
+        options, is_saved = self.options, SAVED_LINE in self.last
+        run_id, _, position = self.last.rpartition(SAVED_LINE if is_saved else ":")
+        run_id, after, end = run_id or self.run_id or "", int(position or 0), None
+        prefix = f"{run_id}{SAVED_LINE if is_saved else ':'}"
+        query: dict[str, str | int | None] = {"run": run_id, "node": options.ran_on, "saved": str(is_saved).lower()}
+        while run_id and self._has_pages and (end is None or after < end):
+            try:
+                page = fetch_log_document(options.node, options.job, "page", **query, after=after, limit=PAGE_LINES)
+            except NodeTooOld:
+                self._has_pages = False
+                return
+            lines = to_rows(page.get("lines"))
+            end = (end or _get_number(page, "total")) if lines else after
+            for line in lines:
+                if (number := _get_number(line, "number")) > after + 1:
+                    yield Message("gap", {"from": after + 1, "to": number - 1, "hint": page.get("hint")}, self.last)
+                after, self.last = number, f"{prefix}{number}"
+                yield Message("line", line, self.last, has_next=line is not lines[-1])
+
+    def _expects_more(self) -> bool:
+        """Return True if the stream was silent only because the node is slow."""
+        node = self.options.node
+        if self.idle_timeout is None or not (self._received or self.last):
+            raise NodeError(f"{node.label} stopped responding before the end of the log")
+        if _is_over(node, self.options.job, self.run_id):
+            self.idle_timeout = None
+        elif self._in_cluster and not self.last and self.idle_timeout < FETCH_TIMEOUT:
+            self.idle_timeout = FETCH_TIMEOUT
+        else:
+            return False
+        return True
+
+
+def _is_over(node: NodeClient, job: str, run_id: str | None) -> bool:
+    """Return True if the run is in the history, or if its job is neither running nor queued."""
+    if any(row.get("run_id") == run_id for row in node.get_runs(job)):
+        return True
+    try:
+        entry = _fetch_job(node, job, None)
+    except _JobRemoved:
+        return True
+    return not any(entry.get(key) for key in ("running", "running_on", "queued"))
+
+
+def _fetch_job(node: NodeClient, job: str, ran_on: str | None) -> dict[str, Json]:
+    try:
+        return node.get(build_job_path(job, build_query(node=ran_on, removed="true")))
+    except ErrorResponse as error:
+        if error.status == HTTPStatus.NOT_FOUND and str(error.document.get("error")).startswith("there is no job"):
+            raise _JobRemoved from None
+        raise
+
+
+def _wait_for_next(node: NodeClient, job: str, shown: Collection[str], ran_on: str | None, in_cluster: bool) -> str:
+    """Wait until a run that is not in ``shown`` has begun, and return its id."""
+    failures, kinds = 0, "started,remote" if in_cluster else "started"
+    while True:
+        try:
+            with closing(node.stream(f"/events?kinds={kinds}")) as stream:
+                for message in stream:
+                    failures, concerns_job = 0, message.data.get("job") == job
+                    # The next run may have started before the stream opened.
+                    if message.event in ("hello", "reset") or (in_cluster and concerns_job):
+                        newest = _fetch_newest_run_id(node, job, ran_on, in_cluster)
+                    else:
+                        newest = str(message.data.get("run_id")) if concerns_job else ""
+                    if newest and newest not in shown:
+                        return newest
+        except (ConnectionLost, TimeoutError) as error:
+            failures += 1
+            if failures > MAX_RECONNECTS:
+                raise NodeError(str(error)) from None
+        threading.Event().wait(RECONNECT_INTERVAL)
+
+
+def _fetch_newest_run_id(node: NodeClient, job: str, ran_on: str | None, in_cluster: bool) -> str:
+    entry = _fetch_job(node, job, ran_on)
+    rows = to_rows(entry.get("running_on") if in_cluster else None)[-1:] or node.get_runs(
+        job, build_query(limit=5, node=ran_on)
+    )
+    return next((str(row["run_id"]) for row in rows if row.get("run_id")), "")

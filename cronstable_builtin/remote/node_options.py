@@ -1,0 +1,126 @@
+"""The options that select a node, and the completion of job names."""
+
+from __future__ import annotations
+
+import functools
+import os
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any, Final, TypeVar
+from urllib.parse import urlencode
+
+import click
+from click.shell_completion import CompletionItem
+
+from cronstable.cli.registry import DEFAULT_CONFIG
+from cronstable.cli.required_config import require_config
+from cronstable_builtin.remote.client import (
+    NodeClient,
+    NodeError,
+    create_client,
+    create_socket_client,
+    read_token,
+    to_rows,
+)
+
+URL_VARIABLE: Final = "CRONSTABLE_URL"
+TOKEN_VARIABLE: Final = "CRONSTABLE_TOKEN"
+TOKEN_FILE_VARIABLE: Final = "CRONSTABLE_TOKEN_FILE"
+
+_Command = TypeVar("_Command", bound=Callable[..., object])
+
+_OPTIONS: Final = (
+    click.option(
+        "--url", metavar="URL", help="The node's address: http://HOST:PORT, https://HOST:PORT or unix:///PATH."
+    ),
+    click.option("--socket", metavar="PATH", help="The node's Unix socket."),
+    click.option("-c", "--config", metavar="PATH", help="Use the first web.listen address of this configuration."),
+    click.option("--token-file", metavar="FILE", help="A file that holds the API token."),
+)
+
+ran_on_option: Final = click.option("--node", "ran_on", metavar="NAME", help="Show only the runs of this node.")
+
+EPILOG: Final = (
+    f"Without --url, --socket and -c the address comes from {URL_VARIABLE} or else {DEFAULT_CONFIG}. The token comes "
+    f"from --token-file, {TOKEN_FILE_VARIABLE}, {TOKEN_VARIABLE} or a token file that the configuration names."
+)
+"""The last paragraph in the help of commands that contact a node."""
+
+
+def node_options(command: _Command) -> _Command:
+    """Add the options that select a node to a click command, and pass it the resulting client as ``node``."""
+
+    @functools.wraps(command)
+    def with_node(*args: Any, **options: Any) -> object:
+        named = {name: options.pop(name) for name in ("url", "socket", "config")}
+        return command(*args, node=select_node(**named, token_file=options.pop("token_file")), **options)
+
+    wrapped: Any = with_node
+    for option in reversed(_OPTIONS):
+        wrapped = option(wrapped)
+    decorated: _Command = wrapped
+    return decorated
+
+
+def build_query(**values: str | int | None) -> str:
+    """Return a URL query, with its question mark, from the values that are not None."""
+    query = urlencode({key: value for key, value in values.items() if value is not None}, errors="replace")
+    return query and f"?{query}"
+
+
+def select_node(*, url: str | None, socket: str | None, config: str | None, token_file: str | None) -> NodeClient:
+    """Create a client from the options or the environment. Raises ``click.ClickException``."""
+    if sum(given is not None for given in (url, socket, config)) > 1:
+        raise click.UsageError("--url, --socket and -c each name the node: give one of them")
+    if url is None and socket is None and config is None:
+        url = os.environ.get(URL_VARIABLE) or None
+        if url is None and not os.path.exists(DEFAULT_CONFIG):
+            raise click.UsageError(f"which node? --url http://HOST:PORT, --socket PATH, -c CONFIG, or {URL_VARIABLE}")
+    source = token_file or os.environ.get(TOKEN_FILE_VARIABLE) or ""
+    token = read_token(source) if source else os.environ.get(TOKEN_VARIABLE) or None
+    if socket is None and url is None:
+        url, configured = _read_web_section(config or DEFAULT_CONFIG)
+        if token is None and configured is not None:
+            token, source = read_token(configured), configured
+    try:
+        client = create_client(url, token) if url is not None else create_socket_client(str(socket), token)
+    except ValueError as error:
+        raise click.UsageError(str(error)) from None
+    return replace(client, token_source=source or TOKEN_VARIABLE)
+
+
+def _read_web_section(path: str) -> tuple[str, str | None]:
+    """Return a configuration's first address, and the file of its first token that has the scope ``control``."""
+    web = require_config(path).sections.get("web", {})
+    listen = web.get("listen")
+    first = listen[0] if isinstance(listen, list) and listen else listen
+    if not isinstance(first, str):
+        raise NodeError(f"{path} has no web.listen, so its daemon cannot be reached")
+    labelled = (row for row in to_rows(web.get("authTokens")) if "control" in str(row.get("scopes")))
+    files = (row.get("fromFile") for row in (*to_rows([web.get("authToken")]), *labelled) if not row.get("value"))
+    return first, next((file for file in files if isinstance(file, str) and file), None)
+
+
+class JobName(click.types.StringParamType):
+    """A job name argument. Completions come from the selected node, or else from the configuration."""
+
+    name = "job"
+
+    def shell_complete(self, ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
+        """Return the job names that start with ``incomplete``. Errors give an empty list."""
+        given = {key: ctx.params.get(key) for key in ("url", "socket", "config", "token_file")}
+        try:
+            names = [str(row.get("name")) for row in select_node(**given).get_rows("/jobs")]
+        except (click.ClickException, OSError, ValueError):
+            names = _load_job_names(given["config"])
+        return [CompletionItem(name) for name in names if name.startswith(incomplete)]
+
+
+JOB: Final = JobName()
+
+
+def _load_job_names(path: str | None) -> list[str]:
+    from cronstable.cli.loading import create_loader, load_plugins_and_warn
+
+    result = create_loader(path or DEFAULT_CONFIG, load_plugins_and_warn(lambda _: None))()
+    return [] if result.config is None else [job.name for job in result.config.jobs]

@@ -1,0 +1,47 @@
+"""Starts a job, and asks or warns if another node already runs it or its time has succeeded."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from typing import Final
+
+import click
+
+from cronstable.cli.terminal import sanitize
+from cronstable.model.job import Json
+from cronstable_builtin.remote.client import ErrorResponse
+
+_QUERIES: Final = {"overlaps": "onOverlap", "repeats": "onRepeat"}
+"""The query parameter that causes each kind of refusal, by the field that marks it."""
+
+
+def start_with_consent(post: Callable[[dict[str, str]], dict[str, Json]], *, yes: bool) -> dict[str, Json]:
+    """Return the response to a start. ``post`` sends the request with the given query.
+
+    A user at a terminal is asked before an overlap or a repeat, unless ``yes`` is set. Anyone else gets a warning.
+    """
+    query = dict.fromkeys(_QUERIES.values(), "refuse") if not yes and can_ask() else {}
+    answered: list[str] = []
+    while True:
+        try:
+            response = post(query)
+        except ErrorResponse as error:
+            if not (names := [name for field, name in _QUERIES.items() if error.document.get(field) and name in query]):
+                raise
+            answered.append(str(error.document.get("error")))
+            if not click.confirm(f"{sanitize(answered[-1])}. Start another run?", err=True):
+                raise click.ClickException("not started") from None
+            del query[names[0]]
+            continue
+        warning = str(response.get("warning") or "")
+        for text in answered:
+            warning = warning.replace(text, "").strip("; ")
+        if warning:
+            click.echo(f"cronstable: warning: {sanitize(warning)}", err=True)
+        return response
+
+
+def can_ask() -> bool:
+    """Return True if a user can see a question and answer it."""
+    return all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stdout, sys.stderr))

@@ -1,0 +1,290 @@
+"""``cronstable backfill``, which runs the occurrences of a range that have not succeeded."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from datetime import tzinfo
+from typing import Final
+
+import click
+from msgspec import Struct
+
+from cronstable.cli.registry import FAILED, OK
+from cronstable.cli.schedule_tools import format_rfc3339
+from cronstable.cli.terminal import BAD, DIM, GOOD, convert_times, is_terminal, sanitize
+from cronstable.engine.retry.rules.policy import read_retry_policy
+from cronstable.model.clock import EpochSeconds, Seconds
+from cronstable.model.printable import format_count
+from cronstable.system.clock import SystemClock
+from cronstable_builtin.remote.client import NodeClient, NodeError, build_job_path
+from cronstable_builtin.remote.node_options import EPILOG, JOB, node_options
+from cronstable_builtin.remote.param_options import check_params, param_options, read_params
+from cronstable_builtin.remote.repair.backfill_driver import Backfill, BackfillPlan, Event, Step
+from cronstable_builtin.remote.repair.backfill_plan import MAX_OCCURRENCES, Left, PastRuns, Planner
+from cronstable_builtin.remote.repair.backfill_rules import Row, SeenRuns, find_beginning, find_horizon
+from cronstable_builtin.remote.start_options import list_occurrences, read_node_time
+from cronstable_builtin.remote.time_of_day import choose_shown_zone, get_job_zone, parse_moment
+
+MAX_PARALLEL: Final = 100
+INTERRUPTED: Final = 130
+STOPPED: Final = -1
+"""The result for a job whose backfill has ended early. No later job is begun."""
+
+_STYLES: Final = {Step.SUCCEEDED: GOOD, Step.FAILED: BAD}
+_ENDS: Final = (Step.SUCCEEDED, Step.FAILED, Step.FORGOTTEN)
+
+
+class _Options(Struct, frozen=True):
+    parallel: int
+    dry_run: bool
+    keep_going: bool
+    force: bool
+
+
+class NodeTimer:
+    """Continues the node's time with this machine's monotonic clock."""
+
+    def __init__(self, node: NodeClient) -> None:
+        self._clock = SystemClock()
+        self._offset = read_node_time(node) - self._clock.now().boot
+
+    def now(self) -> float:
+        return self._offset + self._clock.now().boot
+
+    def sleep(self, seconds: Seconds) -> None:
+        threading.Event().wait(seconds)
+
+
+@click.command("backfill", epilog=EPILOG)
+@click.argument("job", type=JOB)
+@node_options
+@click.option("--from", "first", metavar="T", required=True, help="The start of the range.")
+@click.option("--to", "last", metavar="T", required=True, help="The end of the range, which is included.")
+@param_options
+@click.option("--parallel", metavar="N", type=click.IntRange(1, MAX_PARALLEL), default=1, help="Run N at a time.")
+@click.option("--dry-run", is_flag=True, help="List the occurrences, and start nothing.")
+@click.option("--keep-going", is_flag=True, help="Do not stop at a failure.")
+@click.option("--with-children", is_flag=True, help="Then backfill the jobs that come after JOB, in order.")
+@click.option("--force", is_flag=True, help="Also run times that may have succeeded, or whose parent has not.")
+def backfill_command(
+    job: str,
+    node: NodeClient,
+    first: str,
+    last: str,
+    params: dict[str, str],
+    sources: dict[str, str],
+    parallel: int,
+    dry_run: bool,
+    keep_going: bool,
+    with_children: bool,
+    force: bool,
+) -> int:
+    """Run the occurrences of JOB in a range that have not succeeded, oldest first.
+
+    T is a time such as 2026-11-30T02:30:00Z, a date, or 02:30 for today. The last two are in the job's time zone. The
+    range may hold 5,000 occurrences. The same command continues after a failure or Ctrl-C. It needs a state store.
+
+    Without --force, it leaves out a time whose parent has not succeeded, one that is interrupted or fate-unknown,
+    and one that has succeeded under an earlier schedule. It starts no run on a drained node.
+
+    \b
+    cronstable backfill export --from 2026-11-01 --to 2026-11-30 --dry-run
+    cronstable backfill export --from 2026-11-01 --to 2026-11-30 --parallel 4
+
+    Exit code: 0 if nothing is left to run, 1 if a run or a request fails, 2 for wrong usage, 130 after Ctrl-C.
+    """
+    entry, timer = node.get(build_job_path(job)), NodeTimer(node)
+    params = read_params(node, entry, params, sources)
+    has_own_params = bool(check_params(node, entry, params))
+    if with_children and has_own_params:
+        raise click.UsageError("no job follows a run with parameters of its own; leave out -p or --with-children")
+    times = _list_times(node, job, entry, (first, last), timer.now())
+    planner, options = Planner(node, timer.now(), force=force), _Options(parallel, dry_run, keep_going, force)
+    history = planner.read(job, tuple(sorted(params.items())))
+    codes = [_fill(node, planner, history, times, options, timer, checks_parents=not force)]
+    for child, due in planner.list_descendants(job, times) if times and not has_own_params else ():
+        if INTERRUPTED in codes or (with_children and STOPPED in codes):
+            break
+        if with_children and len(due) <= MAX_OCCURRENCES:
+            codes.append(_fill(node, planner, planner.read(child), due, options, timer, checks_parents=True))
+            continue
+        left = planner.find_left(planner.read(child), due, checks_parents=True)
+        if left.count:
+            remedy = "backfill it in shorter ranges" if with_children else "--with-children runs them"
+            _note(f"{child} comes after {job}, and has {_count(left.count)} left; {remedy}")
+            codes += [FAILED] if with_children else []
+    return INTERRUPTED if INTERRUPTED in codes else OK if set(codes) == {OK} else FAILED
+
+
+def _fill(
+    node: NodeClient,
+    planner: Planner,
+    history: PastRuns,
+    times: Sequence[EpochSeconds],
+    options: _Options,
+    timer: NodeTimer,
+    *,
+    checks_parents: bool,
+) -> int:
+    """Run the ``times`` of one job that are left. Return an exit code or ``STOPPED``."""
+    job, rows, kept, evidence = history.name, history.rows, history.kept, history.evidence
+    left, zone = planner.find_left(history, times, checks_parents=checks_parents), choose_shown_zone(history.entry)
+    todo, horizon, beginning = left.todo, find_horizon(rows, kept), find_beginning(rows)
+    if not options.force and (unknown := [at for at in todo if at <= horizon or at < beginning]):
+        raise click.ClickException(_explain_too_old(unknown, kept if unknown[0] <= horizon else None, zone))
+    succeeded = sum(evidence.get_success(at) is not None for at in times)
+    _note(f"{job}: {_count(len(times))} in the range, {succeeded} succeeded, {left.count} left")
+    _explain_left_out(left, zone, can_force=not options.force)
+    code = FAILED if left.count > len(todo) and not options.dry_run else OK
+    if not todo:
+        return code
+    if times[0] <= find_horizon(rows, kept, len(todo)):
+        _warn(
+            f"the history keeps {kept} rows, and will not cover this range; continuing after a stop then needs "
+            "--force, which may repeat a scheduled run that has succeeded"
+        )
+    parallel, policy = options.parallel, history.keys.get("concurrencyPolicy", "Allow")
+    if parallel > 1 and policy != "Allow":
+        _warn(f"the job's concurrencyPolicy is {policy}, so it runs one occurrence at a time")
+        parallel = 1
+    if parallel > 1 and read_retry_policy(history.keys).allows(1):
+        _warn("a job has one retry sequence at a time, so a run that fails beside another may get no retry")
+    if options.dry_run:
+        planner.planned[job] = {*todo}
+        for at in todo:
+            click.echo(f"{_format_time(at, zone)}  {_describe_state(evidence, at, timer.now())}")
+        return code
+    if history.entry.get("enabled") is False:
+        raise NodeError(f"{node.label}: the job is disabled")
+    forced = frozenset(filter(evidence.is_interrupted, todo) if options.force else ())
+    can_drain = "clusterPolicy" in history.entry
+    plan = BackfillPlan(job, parallel, policy != "Allow", options.keep_going, horizon, can_drain, forced)
+    return _execute(job, Backfill(node, plan, evidence, timer), todo, zone) or code
+
+
+def _explain_left_out(left: Left, zone: tzinfo | None, *, can_force: bool) -> None:
+    if left.covered:
+        _warn(
+            f"{_name_times(left.covered, zone)} left out, because the job has succeeded at other times in the same "
+            "periods, as under an earlier schedule or zone; --force runs them"
+        )
+    if left.interrupted:
+        _warn(
+            f"{_name_times(left.interrupted, zone)} left out, because an interrupted run may have succeeded, "
+            "as may a time that is fate-unknown; check its work, and use --force if it is not done"
+        )
+    for why in dict.fromkeys(left.blocked.values()):
+        times = [at for at, each in left.blocked.items() if each == why]
+        remedy = "backfill the parent with --with-children" + (", or use --force" if can_force else "")
+        _warn(f"{_name_times(times, zone)} left out, because {convert_times(sanitize(why), zone)}; {remedy}")
+
+
+def _format_time(at: EpochSeconds, zone: tzinfo | None) -> str:
+    return convert_times(format_rfc3339(at), zone)
+
+
+def _name_times(times: Sequence[EpochSeconds], zone: tzinfo | None) -> str:
+    first, last = _format_time(times[0], zone), _format_time(times[-1], zone)
+    return f"{first} is" if len(times) == 1 else f"{_count(len(times))} from {first} to {last} are"
+
+
+def _list_times(node: NodeClient, job: str, entry: Row, bounds: tuple[str, str], now: float) -> list[EpochSeconds]:
+    """Return the past occurrences of the range."""
+    zone, shown = get_job_zone(entry), choose_shown_zone(entry)
+    first, last = _parse_span(bounds[0], now, zone)[0], _parse_span(bounds[1], now, zone)[1] - 1
+    if last < first:
+        raise click.UsageError("--to is before --from")
+    if first > now:
+        raise click.ClickException(f"{_format_time(first, shown)} is in the future; only past occurrences can be run")
+    times = list_occurrences(node, job, first, min(last, int(now)), MAX_OCCURRENCES + 1)
+    if len(times) > MAX_OCCURRENCES:
+        end = _format_time(times[MAX_OCCURRENCES - 1], shown)
+        raise click.ClickException(f"the range has more than {MAX_OCCURRENCES:,} occurrences; begin with --to {end}")
+    return times
+
+
+def _parse_span(text: str, now: float, zone: tzinfo | None) -> tuple[int, int]:
+    """Return the first second that an argument covers, and the first after it."""
+    spans = parse_moment(text).get_spans(now, zone)
+    return spans[0][0], spans[-1][1]
+
+
+def _explain_too_old(unknown: Sequence[EpochSeconds], kept: int | None, zone: tzinfo | None) -> str:
+    limit = "" if kept is None else f" (it keeps {kept} rows)"
+    return (
+        f"{_count(len(unknown))} from {_format_time(unknown[0], zone)} to {_format_time(unknown[-1], zone)} may have "
+        f"succeeded, but the history does not reach back that far{limit}; "
+        "choose a later --from, or --force to run them"
+    )
+
+
+def _describe_state(evidence: SeenRuns, at: EpochSeconds, now: float) -> str:
+    if evidence.get_running(at) is not None or evidence.expects_retry(at, now):
+        return "would wait: already in progress"
+    latest = evidence.get_latest(at)
+    return f"would run: {'no run yet' if latest is None else sanitize(latest.row.get('outcome'))}"
+
+
+def _execute(job: str, backfill: Backfill, todo: Sequence[EpochSeconds], zone: tzinfo | None) -> int:
+    """Run the backfill, and show its steps and its result."""
+    ends: dict[EpochSeconds, Step] = {}
+    try:
+        with _show_progress(job, len(todo), zone) as show:
+            for event in backfill.run(todo):
+                if event.step in _ENDS:
+                    ends[event.at] = event.step
+                show(event, len(ends))
+    except KeyboardInterrupt:
+        _note("interrupted; runs that have started go on")
+        return INTERRUPTED
+    finally:
+        steps = list(ends.values())
+        counts = [f"{steps.count(Step.SUCCEEDED)} succeeded", f"{steps.count(Step.FAILED)} failed"]
+        counts += [f"{steps.count(Step.FORGOTTEN)} not repeated"] if Step.FORGOTTEN in steps else []
+        _note(f"{job}: {', '.join(counts)}, {len(todo) - len(ends)} left")
+        if rest := [at for at in todo if ends.get(at, Step.FAILED) is Step.FAILED]:
+            _note(f"the same command continues at {_format_time(rest[0], zone)}")
+    return STOPPED if backfill.is_stopped else FAILED if rest else OK
+
+
+@contextmanager
+def _show_progress(job: str, total: int, zone: tzinfo | None) -> Iterator[Callable[[Event, int], None]]:
+    """Yield a function that shows an event and the number of ended occurrences."""
+    if not is_terminal():
+        yield lambda event, done: click.echo(f"[{done}/{total}] {_format_event(event)}")
+        return
+    from rich.console import Console
+    from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
+    from rich.text import Text
+
+    columns = TextColumn("{task.description}", markup=False), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn()
+    with Progress(*columns, console=Console(highlight=False)) as progress:
+        task = progress.add_task(sanitize(job), total=total)
+
+        def show(event: Event, done: int) -> None:
+            if event.step is Step.STARTED:
+                progress.update(task, description=f"{sanitize(job)} {_format_time(event.at, zone)}")
+            else:
+                line = convert_times(_format_event(event), zone)
+                progress.console.print(Text(line, _STYLES.get(event.step, DIM)), soft_wrap=True)
+                progress.update(task, completed=done)
+
+        yield show
+
+
+def _format_event(event: Event) -> str:
+    return f"{format_rfc3339(event.at)}  {sanitize(event.text)}"
+
+
+def _count(number: int) -> str:
+    return format_count(number, "occurrence")
+
+
+def _note(text: str) -> None:
+    click.echo(text, err=True)
+
+
+def _warn(text: str) -> None:
+    _note(f"cronstable: warning: {text}")

@@ -1,0 +1,254 @@
+"""Starts the runs of a backfill through the API, and follows them to their ends."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
+from enum import Enum, auto
+from functools import partial
+from http import HTTPStatus
+from typing import Final, Protocol, TypeVar
+
+from msgspec import Struct
+
+from cronstable.cli.schedule_tools import format_rfc3339
+from cronstable.cli.terminal import format_duration
+from cronstable.model.clock import EpochSeconds, Seconds
+from cronstable.model.job import Json
+from cronstable.model.runs import explain_failure
+from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_rows
+from cronstable_builtin.remote.repair.backfill_rules import SETTLE_TIME, Row, Run, SeenRuns
+
+T = TypeVar("T")
+
+MAX_ROWS: Final = 10_000
+"""The most rows of a history that the API returns."""
+PAGE_ROWS: Final = 50
+MIN_POLL: Final[Seconds] = 0.05
+MAX_POLL: Final[Seconds] = 1.0
+OUTAGE_TIME: Final[Seconds] = 60.0
+"""How long a request is repeated while the node or its store does not answer."""
+REFUSAL_TIME: Final[Seconds] = 10.0
+"""How long a refused start is repeated. The cause may pass, such as a run that has only just started."""
+HELD_POLL: Final[Seconds] = 2.0
+"""The delay before a start is retried that an admission rule refused, as for a full pool. There is no retry limit."""
+LOST_TIME: Final[Seconds] = 120.0
+"""How long a run may be neither active nor in the history. The row of a lost node's run arrives within this time."""
+
+
+class BackfillClock(Protocol):
+    """The node's time, and a way to wait."""
+
+    def now(self) -> float: ...
+
+    def sleep(self, seconds: Seconds) -> None: ...
+
+
+class Step(Enum):
+    """What has happened to an occurrence."""
+
+    STARTED = auto()
+    WAITING = auto()
+    SUCCEEDED = auto()
+    FAILED = auto()
+    FORGOTTEN = auto()
+    """An earlier backfill has run it, and the history has dropped the result."""
+    STOPPED = auto()
+    """It is not started, and neither is any other."""
+
+
+class Event(Struct, frozen=True):
+    """A step of the occurrence ``at``, with a text for the user."""
+
+    at: EpochSeconds
+    step: Step
+    text: str
+
+
+class BackfillPlan(Struct, frozen=True):
+    """How to run ``job``. ``exclusive``: start only while it is idle. ``horizon``: see ``find_horizon``.
+
+    ``forced``: the times that are started although their run was interrupted.
+    """
+
+    job: str
+    parallel: int
+    exclusive: bool
+    keep_going: bool
+    horizon: float
+    can_drain: bool
+    forced: frozenset[EpochSeconds]
+
+
+class _Flight(Struct):
+    """An occurrence in progress. Its run ``run_id`` counts as lost if nothing shows it until ``deadline``."""
+
+    run_id: str
+    deadline: float
+    is_own: bool
+    may_be_forgotten: bool = False
+
+
+def fetch_rows(node: NodeClient, job: str, limit: int) -> tuple[list[dict[str, Json]], bool]:
+    """Return the newest rows of a job's history, and whether it has more."""
+    document = node.get(build_job_path(job, f"/runs?limit={limit}"))
+    return to_rows(document.get("runs")), bool(document.get("truncated"))
+
+
+class Backfill:
+    """Runs one backfill. It saves no state, because a later backfill continues from the job's history."""
+
+    def __init__(self, node: NodeClient, plan: BackfillPlan, evidence: SeenRuns, timer: BackfillClock) -> None:
+        self._node = node
+        self._plan = plan
+        self._evidence = evidence
+        self._timer = timer
+        self._waiting: deque[EpochSeconds] = deque()
+        self._flights: dict[EpochSeconds, _Flight] = {}
+        self._newest: Row | None = None
+        self._refused_since: float | None = None
+        self._began = self._held_until = timer.now()
+        self.is_stopped = False
+
+    def run(self, times: Iterable[EpochSeconds]) -> Iterator[Event]:
+        """Run the occurrences in order. After a failure, start no more, but wait for those in progress."""
+        self._waiting.extend(times)
+        pause, last = MIN_POLL, dict[EpochSeconds, Event]()
+        while self._flights or (self._waiting and not self.is_stopped):
+            self._insist(self._refresh)
+            for event in self._advance():
+                self.is_stopped |= event.step is Step.STOPPED or (
+                    event.step is Step.FAILED and not self._plan.keep_going
+                )
+                if event != last.get(event.at):
+                    pause, last[event.at] = MIN_POLL, event
+                    yield event
+            self._timer.sleep(pause)
+            pause = min(MAX_POLL, pause * 1.5)
+
+    def _refresh(self) -> None:
+        entry = self._node.get(build_job_path(self._plan.job))
+        rows, has_more = fetch_rows(self._node, self._plan.job, PAGE_ROWS + self._plan.parallel)
+        if has_more and self._newest is not None and self._newest not in rows:
+            rows, _ = fetch_rows(self._node, self._plan.job, MAX_ROWS)
+        self._newest = rows[0] if rows else None
+        self._evidence.add(entry, rows, self._timer.now())
+
+    def _advance(self) -> Iterator[Event]:
+        for at, flight in tuple(self._flights.items()):
+            if (event := self._follow(at, flight)) is not None:
+                yield event
+        while self._waiting and not self.is_stopped and len(self._flights) < self._plan.parallel:
+            at = self._waiting[0]
+            if (event := self._begin(at)) is not None:
+                yield event
+            if at not in self._flights and (event is None or event.step is Step.WAITING):
+                return
+            self._waiting.popleft()
+
+    def _begin(self, at: EpochSeconds) -> Event | None:
+        """Start an occurrence, or join the run that it already has."""
+        evidence, now = self._evidence, self._timer.now()
+        if (success := evidence.get_success(at)) is not None:
+            return Event(at, Step.SUCCEEDED, _describe(success))
+        latest = evidence.get_latest(at) if evidence.expects_retry(at, now) else None
+        if run_id := evidence.get_running(at) or (latest and latest.id):
+            self._flights[at] = _Flight(run_id, now + LOST_TIME, is_own=False)
+            return Event(at, Step.WAITING, f"already in progress (run {run_id})")
+        if (wait := evidence.find_wait(at)) is not None:
+            self._refused_since = None
+            return Event(at, Step.WAITING, f"already in progress: {wait}")
+        if now < at + SETTLE_TIME:
+            # The schedule may be starting it.
+            return None
+        if self._plan.exclusive and evidence.is_busy:
+            self._refused_since = None
+            return Event(at, Step.WAITING, "waiting for another run of the job to end")
+        return None if now < self._held_until else self._start(at, now)
+
+    def _start(self, at: EpochSeconds, now: float) -> Event | None:
+        if self._plan.can_drain and (node := self._insist(self._find_drained)[0]) is not None:
+            return Event(at, Step.STOPPED, f"not started, because {node} is drained; continue on another node")
+        body: dict[str, Json] = {"scheduledAt": format_rfc3339(at), "params": dict(self._evidence.values)}
+        force = "&force=true" if at in self._plan.forced else ""
+        path = build_job_path(self._plan.job, f"/start?onOverlap=refuse&onRepeat=refuse{force}")
+        try:
+            answer, is_repeated = self._insist(partial(self._node.post, path, body, self._evidence.make_key(at)))
+        except ErrorResponse as error:
+            if error.status != HTTPStatus.CONFLICT:
+                raise
+            if error.document.get("admission") == "wait":
+                self._refused_since, self._held_until = None, self._timer.now() + HELD_POLL
+                return Event(at, Step.WAITING, str(error.document.get("error")).rpartition("; ")[0])
+            self._refused_since = self._refused_since or now
+            if now < self._refused_since + REFUSAL_TIME:
+                return None
+            raise
+        self._refused_since, run_id = None, str(answer.get("run_id"))
+        is_old = bool(answer.get("duplicate")) and not is_repeated
+        if is_old and at <= self._plan.horizon:
+            self._flights[at] = _Flight(run_id, self._began + SETTLE_TIME, is_own=True, may_be_forgotten=True)
+            return None
+        self._flights[at] = _Flight(run_id, self._timer.now() + LOST_TIME, is_own=True)
+        return Event(at, Step.STARTED, f"{'already ' if is_old else ''}started (run {run_id})")
+
+    def _find_drained(self) -> str | None:
+        """Return the name of the node if it is drained."""
+        try:
+            status = self._node.get("/drain/status")
+        except ErrorResponse as error:
+            if error.status != HTTPStatus.NOT_FOUND:
+                raise
+            return None  # Version 2.1 has no drains.
+        return str(status.get("node")) if status.get("drained") else None
+
+    def _follow(self, at: EpochSeconds, flight: _Flight) -> Event | None:
+        evidence, now = self._evidence, self._timer.now()
+        if (success := evidence.get_success(at)) is not None:
+            return self._end(Event(at, Step.SUCCEEDED, _describe(success)))
+        if (run_id := evidence.get_running(at)) is not None:
+            flight.run_id, flight.deadline, flight.may_be_forgotten = run_id, now + LOST_TIME, False
+            return None
+        if (run := evidence.get_finished(flight.run_id)) is None:
+            if evidence.is_queued:
+                flight.deadline = max(flight.deadline, now + SETTLE_TIME)
+            if now < flight.deadline:
+                return None
+            if flight.may_be_forgotten:
+                text = f"not repeated: a backfill started run {flight.run_id}, and the history has dropped its result"
+                return self._end(Event(at, Step.FORGOTTEN, text))
+            text = f"no node knows the result of run {flight.run_id}; `cronstable rerun --scheduled-at` repeats it"
+            return self._end(Event(at, Step.FAILED, text))
+        run = evidence.get_latest(at) or run
+        if evidence.expects_retry(at, now):
+            return Event(at, Step.WAITING, f"{_describe(run)}; waiting for a retry")
+        if flight.is_own:
+            note = "; the job is paused, which holds back retries" if evidence.is_paused else ""
+            return self._end(Event(at, Step.FAILED, _describe(run) + note))
+        del self._flights[at]
+        self._waiting = deque(sorted((at, *self._waiting)))
+        return None
+
+    def _end(self, event: Event) -> Event:
+        del self._flights[event.at]
+        return event
+
+    def _insist(self, request: Callable[[], T]) -> tuple[T, bool]:
+        """Repeat a request during an outage. Return its answer, and whether it was sent more than once."""
+        deadline, is_repeated = self._timer.now() + OUTAGE_TIME, False
+        while True:
+            try:
+                return request(), is_repeated
+            except NodeError as error:
+                is_final = isinstance(error, ErrorResponse) and error.status < HTTPStatus.INTERNAL_SERVER_ERROR
+                if is_final or self._timer.now() >= deadline:
+                    raise
+            is_repeated = True
+            self._timer.sleep(MAX_POLL)
+
+
+def _describe(run: Run) -> str:
+    outcome, reason = run.row.get("outcome"), run.row.get("fail_reason")
+    took = f" in {duration}" if (duration := format_duration(run.row.get("duration"))) else ""
+    detail = f": {explain_failure(str(reason))}" if reason and reason != outcome else ""
+    return f"{outcome}{took}{detail} (run {run.id}{f', retry {run.attempt}' if run.attempt else ''})"

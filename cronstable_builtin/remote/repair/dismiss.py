@@ -1,0 +1,103 @@
+"""``cronstable dismiss``, which gives up occurrences that are not done."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import UTC, datetime, tzinfo
+
+import click
+
+from cronstable.cli.schedule_tools import format_rfc3339
+from cronstable.cli.terminal import sanitize, show_json
+from cronstable.model.job import Json
+from cronstable.model.printable import format_count
+from cronstable_builtin.remote.client import NodeClient, build_job_path, to_rows
+from cronstable_builtin.remote.node_options import EPILOG, JOB, node_options
+from cronstable_builtin.remote.overlap import can_ask
+from cronstable_builtin.remote.start_options import read_node_time, read_time, resolve_moment
+from cronstable_builtin.remote.time_of_day import get_job_zone, parse_moment
+
+
+@click.command("dismiss", epilog=EPILOG)
+@click.argument("job", type=JOB)
+@node_options
+@click.option("--scheduled-at", "when", metavar="T", help="Dismiss the occurrence of this time.")
+@click.option("--from", "first", metavar="T", help="The start of a range.")
+@click.option("--to", "last", metavar="T", help="The end of the range, which is included.")
+@click.option("--reason", metavar="TEXT", default="", help="Why the work is given up. The history keeps it.")
+@click.option("--dry-run", is_flag=True, help="List the occurrences, and dismiss nothing.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask first.")
+@click.option("--json", "as_json", is_flag=True, help="Print the response as JSON.")
+def dismiss_command(
+    job: str,
+    node: NodeClient,
+    when: str | None,
+    first: str | None,
+    last: str | None,
+    reason: str,
+    dry_run: bool,
+    yes: bool,
+    as_json: bool,
+) -> None:
+    """Give up occurrences of JOB that are not done, so that they are no incident any more.
+
+    The history records who did so and why. Children that were skipped for these occurrences are given up too. Nothing
+    is started, and `cronstable rerun` can still repeat them. A terminal lists the occurrences and asks first.
+
+    T is a time such as 2026-11-30T02:30:00Z, a date, or 02:30 for today. The last two are in the job's time zone.
+
+    \b
+    cronstable dismiss invoice --scheduled-at 2026-11-27 --reason "billed by hand"
+    cronstable dismiss export --from 2026-11-01 --to 2026-11-30 --reason lost
+
+    Exit code: 0 on success, 1 if the request fails or nothing is undone at that time, 2 for wrong usage.
+    """
+    if (when is None) == (first is None) or (first is None) != (last is None):
+        raise click.UsageError("give either --scheduled-at, or --from and --to")
+    if not (reason.strip() or dry_run):
+        raise click.UsageError("say with --reason why the work is given up")
+    entry, now, path = node.get(build_job_path(job)), read_node_time(node), build_job_path(job, "/dismiss")
+    zone = get_job_zone(entry)
+    if when is not None:
+        begin = end = resolve_moment(node, job, entry, parse_moment(when), now)[0]
+    else:
+        begin, end = _parse_range(first or "", last or "", now, zone)
+    body: dict[str, Json] = {"from": format_rfc3339(begin), "to": format_rfc3339(end), "reason": reason}
+    if not (dry_run or yes) and can_ask():
+        plan = node.post(path, body | {"dryRun": True})
+        click.echo(_format(plan, zone), err=True)
+        if not click.confirm("Dismiss?", err=True):
+            raise click.ClickException("nothing was dismissed")
+        # A newer occurrence may have failed during the question.
+        body["to"] = to_rows(plan.get("dismissed"))[-1].get("last")
+    response = node.post(path, body | {"dryRun": dry_run})
+    if as_json:
+        show_json(response)
+    else:
+        click.echo(_format(response, zone))
+    if warning := response.get("warning"):
+        click.echo(f"cronstable: warning: {sanitize(warning)}", err=True)
+
+
+def _parse_range(first: str, last: str, now: float, zone: tzinfo | None) -> tuple[int, int]:
+    """Return the first and the last second that the arguments cover."""
+    begin, end = parse_moment(first).get_spans(now, zone)[0][0], parse_moment(last).get_spans(now, zone)[-1][1] - 1
+    if end < begin:
+        raise click.UsageError("--to is before --from")
+    return begin, end
+
+
+def _format(document: Mapping[str, Json], zone: tzinfo | None) -> str:
+    count, is_plan = document.get("count"), document.get("dry_run")
+    total = format_count(count if isinstance(count, int) else 0, "occurrence")
+    lines = [f"{'would dismiss' if is_plan else 'dismissed'} {total} of {document.get('job')}:"]
+    for row in to_rows(document.get("dismissed")):
+        first, last = (_format_time(row.get(key), zone) for key in ("first", "last"))
+        lines.append(f"  {first if first == last else f'{first} to {last}'} ({row.get('text')})")
+    if isinstance(blocks := document.get("blocks"), list) and blocks:
+        lines.append(f"descendants that were skipped for that time are given up too: {', '.join(map(str, blocks))}")
+    return "\n".join(map(sanitize, lines))
+
+
+def _format_time(text: Json, zone: tzinfo | None) -> str:
+    return datetime.fromtimestamp(read_time(text) or 0, UTC).astimezone(zone).isoformat()

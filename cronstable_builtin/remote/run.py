@@ -1,0 +1,197 @@
+"""``cronstable run``, which starts a job on a running node. See docs/jobs/manual-runs.md."""
+
+from __future__ import annotations
+
+import threading
+from contextlib import closing
+from functools import partial
+
+import click
+
+from cronstable.cli.schedule_tools import format_rfc3339
+from cronstable.cli.terminal import convert_times, format_duration, format_time, sanitize, show_json
+from cronstable.model.job import Json
+from cronstable.model.runs import explain_failure
+from cronstable.system.clock import SystemIds
+from cronstable_builtin.remote.client import (
+    MAX_RECONNECTS,
+    RECONNECT_INTERVAL,
+    ConnectionLost,
+    ErrorResponse,
+    NodeClient,
+    NodeError,
+    build_job_path,
+    to_rows,
+)
+from cronstable_builtin.remote.node_options import EPILOG, JOB, build_query, node_options
+from cronstable_builtin.remote.overlap import can_ask, start_with_consent
+from cronstable_builtin.remote.param_options import check_params, param_options, read_params
+from cronstable_builtin.remote.start_options import read_node_time, resolve_moment
+from cronstable_builtin.remote.time_of_day import TimeArgument, choose_shown_zone, parse_moment
+from cronstable_builtin.remote.why_not_due import fetch_not_due_reason, format_not_due
+
+
+@click.command("run", epilog=EPILOG)
+@click.argument("job", type=JOB)
+@node_options
+@param_options
+@click.option("--scheduled-at", "when", metavar="T", help="Run the job for this scheduled time.")
+@click.option("--force", is_flag=True, help="Start even into a full pool or beside a retry, and accept any T.")
+@click.option("--wait", is_flag=True, help="Wait for the run to finish and print its outcome.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask before the start.")
+@click.option("--json", "as_json", is_flag=True, help="Print the response as JSON, or with --wait the run's record.")
+def run_command(
+    job: str,
+    node: NodeClient,
+    params: dict[str, str],
+    sources: dict[str, str],
+    when: str | None,
+    force: bool,
+    wait: bool,
+    yes: bool,
+    as_json: bool,
+) -> int:
+    """Start JOB now on the given node, even if that node is not the leader.
+
+    The job's concurrencyPolicy applies on that node. If another node runs the job, a terminal asks first, and a script
+    gets a warning. A start into a full pool is refused. If the job has a pending retry, the run takes its place. To
+    repair a failed occurrence together with its children, use `cronstable rerun`.
+
+    T is a time such as 2026-11-30T02:30, or 02:30 for today. Without an offset it is in the job's time zone. The job
+    gets it in CRONSTABLE_SCHEDULED_AT. A future T is refused, and so is one whose run was interrupted. If T has
+    succeeded or the job was not due then, a terminal asks first, and a script gets a warning.
+
+    \b
+    cronstable run nightly-backup --url http://node-a:8080
+    cronstable run nightly-backup --wait && echo fine
+    cronstable run export --scheduled-at 02:30 -p REGION=us
+    cronstable run unlock --param-from PASSPHRASE=prompt
+
+    Exit code: 0 if the job started, 1 if the request fails, 2 for wrong usage. With --wait, it is also 1 if the run
+    does not succeed or the node loses track of it.
+    """
+    moment = None if when is None else parse_moment(when)
+    ask = not yes and can_ask()
+    entry = node.get(build_job_path(job)) if params or sources or moment is not None or ask else {}
+    params = read_params(node, entry, params, sources)
+    if ask and moment is None and not params:
+        _offer_repair(entry)
+    body: dict[str, Json] = {}
+    if params:
+        check_params(node, entry, params)
+        body["params"] = {**params}
+    post, started = partial(node.post, body=body or None), f"started {job}"
+    if moment is not None:
+        at = format_rfc3339(_choose_time(node, job, entry, moment, force=force, ask=ask))
+        # Without a key of its own, a second start for the same time would count as a repeated delivery.
+        post = partial(node.post, body=body | {"scheduledAt": at}, key=SystemIds().token(16))
+        started += f" for {format_time(at, choose_shown_zone(entry))}"
+
+    def start(query: dict[str, str]) -> dict[str, Json]:
+        forced = build_query(**query, force="true" if force else None)
+        try:
+            return post(build_job_path(job, f"/start{forced}"))
+        except ErrorResponse as error:
+            if error.document.get("admission"):
+                raise NodeError(f"{sanitize(error.message)} (--force)") from None
+            raise
+
+    response = start_with_consent(start, yes=yes)
+    run_id = response.get("run_id")
+    if not wait:
+        _print_result(response, as_json, f"{started}{f', run {run_id}' if run_id else ''}")
+        return 0
+    if not isinstance(run_id, str):
+        raise NodeError(f"{node.label} started {job!r} but returned no run ID")
+    if not as_json:
+        click.echo(f"{started}, run {run_id}; waiting for it to finish", err=True)
+    run = _wait_for_run(node, job, run_id)
+    outcome, reason = run.get("outcome"), run.get("fail_reason")
+    detail = f": {explain_failure(str(reason))}" if reason and reason != outcome else ""
+    took = f" in {duration}" if (duration := format_duration(run.get("duration"))) else ""
+    _print_result(run, as_json, f"{job}: {outcome}{took}{detail}")
+    return 0 if outcome == "success" else 1
+
+
+def _offer_repair(entry: dict[str, Json]) -> None:
+    """Ask before a run without a time if the job has undone work, which that run does not repair."""
+    series = (each for undone in to_rows([entry.get("undone")]) for each in to_rows(undone.get("series")))
+    if (repair := next((found for each in series for found in to_rows([each.get("repair")])), None)) is not None:
+        click.echo(f"The job has work that is not done. To repair it: {sanitize(repair.get('command'))}", err=True)
+        if not click.confirm("Start a new run instead?", err=True):
+            raise click.ClickException("not started")
+
+
+def _choose_time(
+    node: NodeClient, job: str, entry: dict[str, Json], moment: TimeArgument, *, force: bool, ask: bool
+) -> int:
+    """Return the Unix time that ``moment`` stands for, and warn or refuse if the job was not due then."""
+    now = read_node_time(node)
+    at, is_due = resolve_moment(node, job, entry, moment, now)
+    if force:
+        return at
+    zone = choose_shown_zone(entry)
+    shown = format_time(format_rfc3339(at), zone)
+    if at > now:
+        today = f"{moment.text} means today, and " if (moment.instant or moment.on or moment.day) is None else ""
+        raise click.ClickException(
+            f"{today}{shown} is in the future; give a past time, or --force to run it ahead of time"
+        )
+    if not is_due and (reason := fetch_not_due_reason(node, job, at, at + 1)) is not None:
+        first, *details = map(sanitize, format_not_due(job, shown, reason, in_gap=False))
+        click.echo(convert_times("\n".join([f"cronstable: warning: {first}", *details]), zone), err=True)
+        if ask and not click.confirm("Run it for that time?", err=True):
+            raise click.ClickException("not started")
+    return at
+
+
+def _wait_for_run(node: NodeClient, job: str, run_id: str) -> dict[str, Json]:
+    """Wait for a run to finish and return its record. Raise ``NodeError`` if a restart of the node lost it."""
+    failures, has_started, instance, restarted = 0, False, "", False
+    while True:
+        try:
+            # Check the history at each "hello", because the run may have finished before the stream opened.
+            with closing(node.stream("/events?kinds=finished")) as stream:
+                for message in stream:
+                    failures = 0
+                    before, instance = instance, message.id.partition(":")[0]
+                    restarted = restarted or (has_started and instance != before)
+                    relevant = message.data.get("run_id") == run_id or (restarted and message.data.get("job") == job)
+                    if relevant or message.event in ("hello", "reset"):
+                        found = _find_run(node, job, run_id)
+                        if found is None and restarted:
+                            found = _find_after_restart(node, job, run_id)
+                        if found is not None:
+                            return found
+                    has_started = True
+        except (ConnectionLost, TimeoutError) as error:
+            has_started = True
+            failures += 1
+            if failures > MAX_RECONNECTS:
+                raise NodeError(str(error)) from None
+        threading.Event().wait(RECONNECT_INTERVAL)
+
+
+def _find_after_restart(node: NodeClient, job: str, run_id: str) -> dict[str, Json] | None:
+    """Return a run's record after a restart of the node, or None while the job is still active.
+
+    Raises ``NodeError`` if the run is lost, which happens when the node has no state store.
+    """
+    entry = node.get(build_job_path(job))
+    if entry.get("running") or entry.get("queued") or entry.get("retry"):
+        return None
+    found = _find_run(node, job, run_id)  # It may have finished since the last check.
+    if found is None:
+        raise NodeError(f"{node.label} restarted, and the node forgot the run {run_id} of {job!r}")
+    return found
+
+
+def _find_run(node: NodeClient, job: str, run_id: str) -> dict[str, Json] | None:
+    return next((row for row in node.get_runs(job) if row.get("run_id") == run_id), None)
+
+
+def _print_result(response: dict[str, Json], as_json: bool, text: str) -> None:
+    if as_json:
+        show_json(response)
+    else:
+        click.echo(text)

@@ -1,0 +1,98 @@
+"""Puts the ends of runs, waiting attempts, retries, pools and the skips of admission rules into words."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final, TypeAlias
+
+from cronstable.cli.terminal import format_span, format_time, is_terminal, parse_time, sanitize
+from cronstable.model.decision import because
+from cronstable.model.job import Json
+from cronstable.model.runs import explain_failure, is_interruption
+from cronstable_builtin.remote.client import to_rows
+from cronstable_builtin.remote.time_of_day import choose_shown_zone
+
+MAX_POOLS_SHOWN: Final = 10
+MAX_NAMES_SHOWN: Final = 5
+
+Row: TypeAlias = Mapping[str, Json]
+
+
+def explain_reason(reason: Json, detail: Json) -> str:
+    """Return the clause for a reason code and an admission rule's explanation, as the API sends them."""
+    return because(str(reason), detail if isinstance(detail, str) else None)
+
+
+def explain_skip(reason: Json, detail: Json) -> str:
+    """Return ``explain_reason``'s words. Piped output also has the code, because scripts look for it."""
+    return explain_reason(reason, detail) + ("" if is_terminal() else f" ({reason})")
+
+
+def explain_end(run: Row) -> str:
+    """Return why a run failed. The kernel ends a process that exhausts the memory with SIGKILL."""
+    text = explain_failure(str(run.get("fail_reason") or ""))
+    if not text.endswith("(SIGKILL)"):
+        return text
+    peak = next((used.get("max_rss_bytes") for used in to_rows([run.get("resources")])), None)
+    return f"{text}, perhaps out of memory{f'; its peak was {peak / 2**20:,.0f} MiB' if isinstance(peak, int) else ''}"
+
+
+def name_outcome(run: Row) -> str:
+    """Return a run's outcome in the word that ``status`` has for it too."""
+    is_interrupted = run.get("outcome") == "unknown" and is_interruption(str(run.get("fail_reason")))
+    return "interrupted" if is_interrupted else str(run.get("outcome"))
+
+
+def name_attempt(run: Row) -> str:
+    """Return ``retry 2`` or ``rerun`` for a later attempt of an occurrence, and "" for the first."""
+    if not (number := run.get("attempt")):
+        return ""
+    return "rerun" if run.get("trigger") in ("catchup", "manual") else f"retry {number}"
+
+
+def name_run(run: Row) -> str:
+    """Like ``name_attempt``, but return ``repeat`` for a run that ``onUnfinishedClaim`` has started.
+
+    Such a run has no ``started_by``. A waiting attempt never has that field, so it cannot be told in this way.
+    """
+    is_repeat = run.get("attempt") and run.get("trigger") == "catchup" and not run.get("started_by")
+    return "repeat" if is_repeat else name_attempt(run)
+
+
+def format_waiting(waiting: Sequence[Row], now: float) -> str:
+    """Describe the oldest of a job's waiting attempts, such as ``waits for orders (for 3m, missed in 27m)``."""
+    first = waiting[0]
+    since, deadline = parse_time(first.get("since")), parse_time(first.get("deadline"))
+    facts = [
+        name_attempt(first),
+        "" if since is None else f"for {format_span(max(0, now - since.timestamp()))}",
+        "" if deadline is None else f"missed in {format_span(max(0, deadline.timestamp() - now))}",
+        f"{len(waiting) - 1} more waiting" if len(waiting) > 1 else "",
+    ]
+    return f"{first.get('detail')} ({', '.join(filter(None, facts))})"
+
+
+def format_retry(entry: Row, now: float) -> str:
+    """Describe a job's pending retry, such as ``retry 1 of 3 in 9m, at 2026-11-30T02:40:00Z on node-a``, or nothing."""
+    if not isinstance(retry := entry.get("retry"), dict) or (due := parse_time(retry.get("nextRetryAt"))) is None:
+        return ""
+    limit = "" if retry.get("maxAttempts") is None else f" of {retry['maxAttempts']}"
+    left, at = due.timestamp() - now, format_time(retry.get("nextRetryAt"), choose_shown_zone(entry))
+    when = f"in {format_span(left + 0.999)}, at {at}" if left > 0 else f"due since {at}"
+    where = f" on {retry['node']}" if "node" in retry and "runs_source" in entry else ""
+    return sanitize(f"retry {retry.get('attempt')}{limit} {when}{where}")
+
+
+def format_pools(pools: Sequence[Row]) -> Iterator[str]:
+    """Yield a line for each pool of GET /summary. Those with a queue come first, and then those in use."""
+    ordered = sorted(pools, key=lambda pool: (not pool.get("waiting"), not pool.get("active")))
+    names = [pool.get("name") for pool in pools]
+    for pool in ordered[:MAX_POOLS_SHOWN]:
+        active = [str(job) for job in jobs] if isinstance(jobs := pool.get("active"), list) else []
+        node = f" on {pool.get('node')}" if names.count(pool.get("name")) > 1 else ""
+        limit = "" if pool.get("limit") is None else f" of {pool['limit']}"
+        shown = ", ".join([*active[:MAX_NAMES_SHOWN], *(["..."] if len(active) > MAX_NAMES_SHOWN else [])])
+        queue = f", {pool['waiting']} waiting" if pool.get("waiting") else ""
+        yield f"pool {pool.get('name')}{node}: {len(active)}{limit} in use{f' ({shown})' if shown else ''}{queue}"
+    if len(pools) > MAX_POOLS_SHOWN:
+        yield f"and {len(pools) - MAX_POOLS_SHOWN} more; --json shows all pools"

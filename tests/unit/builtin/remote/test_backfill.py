@@ -1,0 +1,324 @@
+"""``backfill`` and ``run --scheduled-at`` against a node that lives on virtual time."""
+
+from datetime import UTC, datetime
+from types import SimpleNamespace
+from urllib.parse import parse_qsl, urlsplit
+from zoneinfo import ZoneInfo
+
+import pytest
+from click.testing import CliRunner
+
+from cronstable.cron.expression import Schedule
+from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
+from cronstable_builtin.remote import node_options, time_of_day
+from cronstable_builtin.remote.client import ConnectionLost, ErrorResponse
+from cronstable_builtin.remote.repair import backfill
+from cronstable_builtin.remote.run import run_command
+from cronstable_builtin.web.documents import planning
+from cronstable_builtin.web.documents.as_json import describe_key, describe_runs, format_time
+
+HOUR = 3600
+START = int(datetime(2027, 1, 15, tzinfo=UTC).timestamp())
+RETRY = {"onFailure": {"retry": {"maximumRetries": 1, "initialDelay": 60}}}
+
+
+class FakeNode:
+    """A node with one hourly job. Times in ``starts`` and ``failing`` are hours from ``START``."""
+
+    label = "node"
+
+    def __init__(self):
+        self.time, self.schedule = START + 10.5 * HOUR, Schedule.parse("0 * * * *", job_name="a", zone=UTC)
+        self.entry = {"enabled": True, "timezone": "UTC", "params": [{"name": "R", "default": "eu"}]}
+        self.state, self.keys = {"open": True, "topology": "shared", "max_runs_per_job": 1000}, {}
+        self.forced = []
+        self.rows, self.runs, self.by_key, self.starts, self.drained_at = [], [], {}, [], None
+        self.failing, self.retries, self.lost_answers, self.most_at_once, self.interrupt_at = set(), False, 0, 0, None
+
+    def now(self):
+        return self.time
+
+    def sleep(self, seconds):
+        self.time += seconds
+        if self.interrupt_at == len(self.starts):
+            self.interrupt_at = None
+            raise KeyboardInterrupt
+        for begins, key in [run for run in self.runs if run[0] + 10 <= self.time]:
+            self.runs.remove((begins, key))
+            fails = (key.nominal_time - START) // HOUR in self.failing and not key.attempt
+            self.rows.append(RunRecord(key, Outcome.FAILURE if fails else Outcome.SUCCESS, 0, begins, self.time, 10))
+            if fails and self.retries:
+                self.runs.append((self.time + 60, RunKey(f"{key.run_id}r", "a", key.nominal_time, 1, Trigger.RETRY)))
+
+    def add_row(self, hour, outcome="success", trigger=Trigger.SCHEDULE, params=(), **fields):
+        at = int(START + hour * HOUR)
+        key = RunKey("" if outcome == "skipped" else f"old{len(self.rows)}", "a", at, 0, trigger, None, params)
+        self.rows.append(RunRecord(key, Outcome(outcome), 0, at, at + 1, 1, **fields))
+
+    def get(self, path):
+        url = urlsplit(path)
+        query = dict(parse_qsl(url.query))
+        at = int(datetime.fromisoformat(query.get("after", query.get("at", "2000-01-01T00:00Z"))).timestamp())
+        match url.path:
+            case "/summary":
+                return {"generated_at": format_time(self.time)}
+            case "/state" if self.state is not None:
+                return self.state
+            case "/schedule/preview":
+                return planning.preview(self.schedule, at, int(query["count"]))
+            case "/schedule/why":
+                return planning.explain_time(SimpleNamespace(name="a", schedule=self.schedule), at)
+            case "/drain/status":
+                return {"node": "n", "drained": len(self.starts) == self.drained_at}
+            case "/jobs/a":
+                return self.entry | {"running_on": [describe_key(key) for at, key in self.runs if at <= self.time]}
+            case "/jobs/a/definition":
+                return {"jobs": [{"keys": self.keys}]}
+            case "/jobs/a/runs":
+                kept, limit = self.rows[-self.state.get("max_runs_per_job", 20) :], int(query["limit"])
+                return describe_runs("a", kept[-limit:], "n") | {"truncated": len(kept) > limit}
+        raise ErrorResponse("not found", 404, {})
+
+    def get_rows(self, path):
+        return [{"name": "a", **self.entry}]
+
+    def post(self, path, body=None, key=None):
+        self.forced += [body["scheduledAt"]] * ("force=true" in path)
+        duplicate = key in self.by_key
+        if not duplicate:
+            at, run_id = int(datetime.fromisoformat(body["scheduledAt"]).timestamp()), f"new{len(self.starts)}"
+            params = tuple(each for each in body.get("params", {}).items() if each != ("R", "eu"))
+            self.runs.append((self.time, RunKey(run_id, "a", None, 0, Trigger.MANUAL, at, params)))
+            self.starts.append((at - START) / HOUR)
+            self.by_key[key], self.most_at_once = run_id, max(self.most_at_once, len(self.runs))
+        if self.lost_answers:
+            self.lost_answers -= 1
+            self.sleep(15)
+            raise ConnectionLost("no answer")
+        return {"run_id": self.by_key[key], "duplicate": duplicate}
+
+
+@pytest.fixture
+def node(monkeypatch):
+    fake = FakeNode()
+    monkeypatch.setattr(node_options, "select_node", lambda **_: fake)
+    monkeypatch.setattr(backfill, "NodeTimer", lambda _: fake)
+    return fake
+
+
+def fill(*options, first="00:00", last="05:00"):
+    arguments = ["a", "--from", first, "--to", last, *options]
+    return CliRunner().invoke(backfill.backfill_command, arguments, standalone_mode=False)
+
+
+@pytest.mark.parametrize(
+    ("is_terminal", "time"), [(True, "2027-01-15T03:00:00+01:00"), (False, "2027-01-15T02:00:00Z")]
+)
+def test_a_terminal_gets_times_in_the_zone_of_the_job(node, monkeypatch, is_terminal, time):
+    for module in (time_of_day, backfill):
+        monkeypatch.setattr(module, "is_terminal", lambda: is_terminal)
+    node.entry["timezone"], node.failing = "Europe/Berlin", {2}
+    node.add_row(0)
+    assert fill("--dry-run", first="03:00").stdout.startswith(f"{time}  would run")
+    result = fill(first="03:00")
+    assert f"{time}  failure" in result.stdout
+    assert f"the same command continues at {time}" in result.stderr
+    assert f"started a for {time}," in CliRunner().invoke(run_command, ["a", "--scheduled-at", "03:00"]).stdout
+
+
+def test_only_occurrences_without_a_success_run_oldest_first_and_one_at_a_time(node):
+    node.add_row(0)
+    node.add_row(1, "skipped", skipped_until=START + 2 * HOUR, skipped_count=2)
+    node.add_row(3, "failure")
+    node.add_row(4, "failure")
+    node.add_row(4, trigger=Trigger.RETRY)
+    node.add_row(5, trigger=Trigger.MANUAL, params=(("R", "us"),))
+    assert (fill("--dry-run").stdout.count("would run"), node.starts) == (4, [])
+    assert (fill().return_value, node.starts, node.most_at_once) == (0, [1, 2, 3, 5], 1)
+    assert (fill("-p", "R=eu").return_value, len(node.starts)) == (0, 4)
+    assert (fill("-p", "R=us").return_value, node.starts[4:]) == (0, [0, 1, 2, 3, 4])
+
+
+@pytest.mark.parametrize("is_safe", [False, True])
+def test_an_interrupted_time_needs_force_unless_the_job_is_safe_to_repeat(node, is_safe):
+    node.keys = {"onUnfinishedClaim": "rerun"} if is_safe else {}
+    node.add_row(0, "failure")
+    node.add_row(1, "unknown", fail_reason="interrupted")
+    result = fill(last="01:00")
+    assert (result.return_value, node.starts) == ((0, [0, 1]) if is_safe else (1, [0]))
+    assert ("an interrupted run may have succeeded" in result.stderr) != is_safe
+    assert (fill("--force", last="01:00").return_value, node.starts) == (0, [0, 1])
+    assert node.forced == ([] if is_safe else ["2027-01-15T01:00:00Z"])
+
+
+@pytest.mark.parametrize("is_safe", [False, True])
+def test_an_unknown_fate_needs_force_until_a_run_has_settled_it(node, is_safe):
+    node.keys = {"onUnfinishedClaim": "rerun"} if is_safe else {}
+    node.add_row(0, "failure")
+    node.add_row(1, "skipped", skip_reason="fate-unknown", skipped_until=START + 3 * HOUR, skipped_count=3)
+    node.add_row(2, "failure", trigger=Trigger.MANUAL)
+    result = fill(last="04:00")
+    assert (result.return_value, node.starts) == ((0, [0, 1, 2, 3, 4]) if is_safe else (1, [0, 2, 4]))
+    assert ("fate-unknown" in result.stderr) != is_safe
+    assert (fill("--force", last="04:00").return_value, sorted(node.starts), node.forced) == (0, [0, 1, 2, 3, 4], [])
+
+
+@pytest.mark.parametrize(("options", "first"), [((), [0, 1, 2]), (("--keep-going",), [0, 1, 2, 3, 4, 5])])
+def test_a_failure_stops_it_and_the_same_command_continues(node, options, first):
+    node.failing = {2}
+    assert (fill(*options).return_value, node.starts) == (1, first)
+    node.failing = set()
+    assert (fill(*options).return_value, sorted(node.starts)) == (0, [0, 1, 2, 2, 3, 4, 5])
+
+
+def test_after_ctrl_c_it_waits_for_the_run_that_goes_on(node):
+    node.interrupt_at = 2
+    assert fill().return_value == 130
+    assert (fill().return_value, node.starts, node.most_at_once) == (0, [0, 1, 2, 3, 4, 5], 1)
+
+
+def test_it_waits_for_a_full_pool_without_end(node):
+    post, full_until = node.post, node.time + 600
+
+    def post_if_room(*arguments):
+        if node.time < full_until:
+            raise ErrorResponse("refused", 409, {"error": "pool db is full: b; force it", "admission": "wait"})
+        return post(*arguments)
+
+    node.post = post_if_room
+    result = fill(last="01:00")
+    assert (result.return_value, node.starts, result.stdout.count("pool db is full: b\n")) == (0, [0, 1], 1)
+
+
+def test_lost_answers_do_not_start_a_time_twice(node):
+    node.lost_answers, node.failing = 2, {0}
+    assert (fill().return_value, node.starts) == (1, [0])
+
+
+@pytest.mark.parametrize(("policy", "at_once"), [("Allow", 3), ("Forbid", 1), ("Replace", 1), ("Queue", 1)])
+def test_only_a_job_that_allows_overlaps_runs_beside_another_run(node, policy, at_once):
+    node.keys = {"concurrencyPolicy": policy}
+    if policy != "Allow":
+        node.runs.append((node.time, RunKey("scheduled", "a", START + 10 * HOUR)))
+    assert (fill("--parallel", "3").return_value, len(node.starts), node.most_at_once) == (0, 6, at_once)
+
+
+@pytest.mark.parametrize(("is_retried", "code", "starts"), [(True, 0, [0, 1]), (False, 1, [0])])
+def test_it_waits_for_a_retry_on_another_node_until_that_is_overdue(node, is_retried, code, starts):
+    node.keys, node.failing, node.retries, node.entry["runs_source"] = RETRY, {0}, is_retried, "store"
+    assert (fill(last="01:00").return_value, node.starts, node.most_at_once) == (code, starts, 1)
+
+
+def test_a_run_without_a_result_is_a_failure_and_is_not_repeated(node):
+    node.interrupt_at = 1
+    fill()
+    node.runs.clear()
+    result = fill()
+    assert (result.return_value, node.starts, "no node knows the result" in result.stdout) == (1, [0], True)
+
+
+@pytest.mark.parametrize("kept", [3, 1000])
+def test_times_before_the_history_need_force(node, kept):
+    node.state["max_runs_per_job"] = kept
+    for hour in (3, 4, 5):
+        node.add_row(hour)
+    assert "3 occurrences from 2027-01-15T00:00:00Z to 2027-01-15T02:00:00Z may have" in fill().exception.message
+    assert (fill("--force").return_value, node.starts) == (0, [0, 1, 2])
+
+
+def test_rows_that_its_own_runs_push_out_are_not_run_again(node):
+    node.state["max_runs_per_job"] = 2
+    node.add_row(5, trigger=Trigger.MANUAL)
+    result = fill()
+    assert (result.return_value, node.starts, "keeps 2 rows" in result.stderr) == (0, [0, 1, 2, 3, 4], True)
+    assert "does not reach back" in fill().exception.message
+    assert (fill("--force", last="04:00").stdout.count("not repeated"), len(node.starts)) == (3, 5)
+
+
+def test_dates_are_whole_days_in_the_zone_of_the_job(node):
+    node.schedule = Schedule.parse("30 0,23 * * *", job_name="a", zone=ZoneInfo("Asia/Tokyo"))
+    node.entry["timezone"] = "Asia/Tokyo"
+    assert (fill(first="2027-01-14", last="2027-01-14").return_value, node.starts) == (0, [-32.5, -9.5])
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "zone", "starts"),
+    [
+        (2.5, "45 2 * * *", "UTC", [-69.25]),
+        (2.5, "15 2 * * *", "UTC", [-69.75]),
+        (2.5, "30 2 * * *", "Europe/Berlin", [-70.5]),
+        (2.5, "30 2 * * *", "America/New_York", []),
+        (2.5, "0 23 * * *", "UTC", []),
+    ],
+)
+@pytest.mark.parametrize("hole", ["failure", "skipped", None])
+def test_only_the_hole_is_filled_after_the_job_was_moved(node, old, new, zone, starts, hole):
+    node.schedule, node.entry["timezone"] = Schedule.parse(new, job_name="a", zone=ZoneInfo(zone)), zone
+    for day in range(-7, 1):
+        if day != -3 or hole:
+            node.add_row(day * 24 + old, hole if day == -3 else "success")
+    result = fill(first="2027-01-10", last="2027-01-14")
+    assert (result.return_value, node.starts, "earlier schedule" in result.stderr) == (0, starts, True)
+    assert (fill("--force", first="2027-01-10", last="2027-01-14").return_value, len(node.starts)) == (0, 5)
+
+
+def test_a_new_default_neither_repeats_the_past_nor_counts_for_it(node):
+    node.add_row(0, param_values=(("R", "us"),))
+    assert [fill(*given, last="00:00").return_value for given in ((), ("-p", "R=us"))] == [0, 0]
+    assert node.starts == []
+    assert (fill("-p", "R=eu", last="00:00").return_value, node.starts) == (0, [0])
+
+
+def test_it_stops_when_its_node_is_drained(node):
+    node.entry["clusterPolicy"], node.drained_at = "Leader", 2
+    result = fill("--keep-going", "--force")
+    assert (result.return_value, node.starts, "n is drained" in result.stdout) == (1, [0, 1], True)
+
+
+def test_a_range_ends_at_the_present(node):
+    assert (fill(first="09:00", last="2027-02-01").return_value, node.starts) == (0, [9, 10])
+
+
+@pytest.mark.parametrize(
+    ("state", "options", "message"),
+    [
+        (None, (), "has no state store"),
+        ({"open": False, "error": "disk gone"}, ("--force",), "cannot read its state store: disk gone"),
+        ({"open": True, "topology": "single-node"}, (), "does not share its state store"),
+        ({}, ("--from", "2020-01-01"), "more than 5,000 occurrences; begin with --to 2020-07-27T07:00:00Z"),
+        ({}, ("--from", "06:00"), "--to is before --from"),
+        ({}, ("--from", "11:00", "--to", "12:00"), "in the future"),
+        ({}, ("--from", "2027-02-30"), "is not a date"),
+        ({}, ("--from", "0001-01-02"), "after 1970"),
+        ({}, ("-p", "X=1"), "unknown parameter 'X'; allowed: R"),
+    ],
+)
+def test_what_it_cannot_do_is_refused_before_any_start(node, state, options, message):
+    node.state, node.entry["runs_source"] = state, "peers"
+    assert (message in fill(*options).exception.message, node.starts) == (True, [])
+
+
+@pytest.mark.parametrize(
+    ("options", "starts", "message"),
+    [
+        (["02:00"], [2, 2], "started a for 2027-01-15T02:00:00Z"),
+        (["2027-01-15T03:00:00+01:00"], [2, 2], "started a for 2027-01-15T02:00:00Z"),
+        (["02:30"], [2.5, 2.5], "due before: 2027-01-15T02:00:00Z"),
+        (["11:00"], [], "2027-01-15T11:00:00Z is in the future"),
+        (["11:00", "--force"], [11, 11], "started"),
+        (["2027-01-15 2:00"], [2, 2], "started a for 2027-01-15T02:00:00Z"),
+        (["2027-01-15"], [], "is due more than once on 2027-01-15"),
+        (["02:00", "-p", "R"], [], "is not NAME=VALUE"),
+        (["02:00", "-p", "X=1"], [], "unknown parameter"),
+    ],
+)
+def test_run_starts_a_past_time_as_often_as_it_is_asked(node, options, starts, message):
+    results = [CliRunner().invoke(run_command, ["a", "--scheduled-at", *options]) for _ in range(2)]
+    assert (node.starts, message in results[0].output) == (starts, True)
+
+
+def test_a_terminal_is_pointed_to_the_repair_before_a_run_without_a_time(node, monkeypatch):
+    monkeypatch.setattr("cronstable_builtin.remote.run.can_ask", lambda: True)
+    node.entry["undone"] = {"count": 1, "series": [{"repair": {"command": "cronstable rerun a"}}]}
+    result = CliRunner().invoke(run_command, ["a"], input="n\n")
+    assert (result.exit_code, node.starts, "To repair it: cronstable rerun a" in result.stderr) == (1, [], True)

@@ -1,0 +1,99 @@
+"""The rows of `status` and `runs` say what will really happen, and what did, in words."""
+
+from datetime import UTC
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from cronstable_builtin.remote.history.runs import format_run
+from cronstable_builtin.remote.list_status import _format_status, _join_store_errors
+
+SOON, LATER = "1970-01-01T00:01:00+00:00", "1970-01-01T02:00:00+00:00"
+
+
+@pytest.mark.parametrize(
+    ("keys", "text"),
+    [
+        ({}, "in 10 min"),
+        ({"paused": {"until": SOON}}, "in 10 min"),
+        ({"paused": {"until": LATER}}, "after the pause"),
+        ({"retry": {"attempt": 1, "nextRetryAt": SOON}}, "in 1 min"),
+        ({"retry": {"attempt": 1, "nextRetryAt": LATER}}, "in 10 min"),
+        ({"retry": {"attempt": 1, "nextRetryAt": SOON}, "scheduled_in": None, "schedule": "@manual"}, "in 1 min"),
+        ({"paused": {"until": LATER}, "scheduled_in": None, "schedule": "@manual"}, "by hand"),
+    ],
+)
+def test_next_is_the_next_real_start(keys, text):
+    assert _format_status({"name": "a", "scheduled_in": 600, **keys}, 0)[5].text == text
+
+
+@pytest.mark.parametrize(
+    ("keys", "by"),
+    [
+        ({"trigger": "catchup"}, "catchup"),
+        ({"trigger": "retry", "attempt": 2}, "retry 2"),
+        ({"trigger": "catchup", "attempt": 1, "started_by": "ops"}, "rerun (ops)"),
+        ({"trigger": "catchup", "attempt": 1, "started_by": "anonymous"}, "rerun"),
+        ({"trigger": "catchup", "attempt": 1}, "repeat"),
+    ],
+)
+def test_a_later_attempt_is_called_a_retry_a_rerun_or_a_repeat(keys, by):
+    assert format_run({"outcome": "success", **keys}, UTC)[4].text == by
+
+
+def test_a_pipe_keeps_the_released_word_for_a_repeat():
+    row = {"outcome": "success", "trigger": "catchup", "attempt": 1}
+    assert format_run(row, UTC, keeps_unknown=True)[4].text == "rerun"
+
+
+@pytest.mark.parametrize(
+    ("code", "words"),
+    [
+        (137, "exit 137, killed by signal 9 (SIGKILL), perhaps out of memory; its peak was 2,048 MiB"),
+        (-11, "killed by signal 11 (SIGSEGV)"),
+        (3, "exit 3"),
+    ],
+)
+def test_a_signal_is_named(code, words):
+    row = {
+        "outcome": "failure",
+        "fail_reason": f"failsWhen=nonzeroReturn and retcode={code}",
+        "resources": {"max_rss_bytes": 2**31},
+    }
+    assert format_run(row, UTC)[-1].text == words
+
+
+def test_an_interrupted_run_has_one_word_and_the_time_of_its_job():
+    row = {"outcome": "unknown", "fail_reason": "interrupted: may have started", "finished_at": LATER}
+    texts = [cell.text for cell in format_run(row, ZoneInfo("Europe/Berlin"))]
+    assert (texts[0], texts[1], texts[-1]) == ("1970-01-01T03:00:00+01:00", "interrupted", "may have started")
+
+
+@pytest.mark.parametrize(
+    ("keys", "note"),
+    [
+        ({"running_on": [{"started_at": SOON}], "usual_duration": 12}, "running for 1 min 30 s, usually 12.0 s"),
+        ({"running_on": [{"started_at": SOON}] * 2, "health": "failing"}, "running again for 1 min 30 s, and 1 more"),
+        (
+            {"health": "undone", "undone": {"count": 2, "series": [{"first": SOON}]}},
+            "2 not done, see `cronstable audit --since 1970-01-01T00:01:00Z`",
+        ),
+    ],
+)
+def test_the_note_has_active_and_undone_work(keys, note):
+    assert _format_status({"name": "a", **keys}, 150)[-1].text == note
+
+
+@pytest.mark.parametrize(("health", "code"), [("undone", "0"), ("failing", "3")])
+def test_a_job_that_runs_again_shows_its_last_run(health, code):
+    entry = {"name": "a", "health": health, "incident": {"exit_code": 3}, "last_run": {"exit_code": 0}}
+    assert _format_status(entry, 0)[3].text == code
+
+
+@pytest.mark.parametrize(("error", "lines"), [("refused", 1), ("read-only", 2)])
+def test_an_error_of_both_stores_is_named_once(error, lines):
+    conditions = {
+        "cluster-store": "the cluster's store fails: refused",
+        "state-store": f"the state store fails: {error}",
+    }
+    assert len(_join_store_errors(conditions)) == lines

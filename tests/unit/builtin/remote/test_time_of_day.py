@@ -1,0 +1,29 @@
+"""The meaning of ``pause --until 23:00``."""
+
+from datetime import datetime
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from cronstable_builtin.remote.time_of_day import find_next, parse_time_of_day
+
+
+@pytest.mark.parametrize(
+    ("text", "now", "expected"),
+    [
+        ("23:00", "2026-01-05T22:59+01:00", "2026-01-05T23:00:00+01:00"),
+        ("23:00", "2026-01-05T23:00+01:00", "2026-01-06T23:00:00+01:00"),
+        ("6:00:30", "2026-03-28T12:00+01:00", "2026-03-29T06:00:30+02:00"),
+        ("02:30", "2026-03-29T01:00+01:00", "2026-03-29T03:30:00+02:00"),
+        ("02:30", "2026-10-25T02:00+02:00", "2026-10-25T02:30:00+02:00"),
+        ("02:30", "2026-10-25T02:45+02:00", "2026-10-25T02:30:00+01:00"),
+    ],
+)
+def test_the_next_such_time_is_chosen(text, now, expected):
+    found = find_next(parse_time_of_day(text), datetime.fromisoformat(now).timestamp(), ZoneInfo("Europe/Berlin"))
+    assert found.isoformat() == expected
+
+
+@pytest.mark.parametrize("text", ["", "23", "25:00", "23:60", "2026-01-01T06:00:00Z"])
+def test_other_text_is_no_time_of_day(text):
+    assert parse_time_of_day(text) is None
