@@ -1,7 +1,5 @@
 """What a gossip cluster tells, starts late and holds back, case by case."""
 
-import json
-
 import anyio
 import pytest
 
@@ -26,31 +24,24 @@ def get_status(node, other):
     return next(member.status for member in node.snapshot().cluster_runs.list_members() if member.name == other)
 
 
-class OlderNode(GossipNode):
-    """Speaks like version 2.3 while its name is in ``Fleet.older``: it sends no lifetime, and takes no questions."""
+class MuteNode(GossipNode):
+    """While ``is_mute`` is set, it acts as if its plugin were from before 2.2, and had no exchange."""
 
-    def __init__(self, fleet, name, clock):
-        super().__init__(fleet, name, clock)
-        self.is_older, self.shares_runs = name in fleet.older, True
+    is_mute = False
 
     def filter_sent(self, body):
-        message = json.loads(body)
-        if not self.shares_runs:
+        if self.is_mute:
             raise OSError("this plugin sends nothing")
-        if self.is_older and isinstance(message, dict):
-            if message.get("type") not in (None, "runs", "changed", "bulletin"):
-                raise OSError("version 2.3 does not send this")
-            (message.get("sender") or {}).pop("lifetime", None)
-        return json.dumps(message, separators=(",", ":")).encode()
+        return body
 
     async def answer(self, body):
-        if not self.shares_runs or (self.is_older and json.loads(body)["type"] not in ("runs", "changed", "bulletin")):
+        if self.is_mute:
             raise ValueError("the message is malformed")
-        return self.filter_sent(await super().answer(body))
+        return await super().answer(body)
 
 
 class Mixed(Gossip):
-    node_class, older = OlderNode, NAMES
+    node_class = MuteNode
 
 
 # -- occurrences ------------------------------------------------------------------------------------------------------
@@ -200,56 +191,39 @@ async def test_a_skip_for_lack_of_quorum_does_not_hide_the_failure_before_a_runn
         assert [row.outcome for row in c.get_runs("job").history] == [Outcome.FAILURE]
 
 
-@pytest.mark.slow
-@virtual
-async def test_a_rolling_upgrade_tells_nothing_that_an_older_leader_ran():
-    async with Mixed(every("often", "* * * * * * *"), once("job", 38), lasts=4).running() as world:
-        await world.start_all()
-        world.older = ""
-        for second, name in ((0, "c"), (20, "b"), (40.001, "a")):
-            await world.wait_until(second)
-            await world.up[name].stop()
-            await world.start(name)
-        await world.wait_until(100)
-        started = {at for _, at in world.list_starts("often")}
-        assert [each for each in world.list_missed("often") if started & {*range(each[0], each[1] + 1)}] == []
-        assert [each for each in world.list_told() if each.record.interrupted] == []
-
-
-@pytest.mark.parametrize("shares_runs", [True, False], ids=["version 2.3", "a plugin without an exchange"])
 @pytest.mark.parametrize("returns", [True, False])
 @virtual
-async def test_an_older_daemon_ends_the_absence_of_its_node(shares_runs, returns):
+async def test_a_daemon_that_sends_no_messages_ends_the_absence_of_its_node(returns):
     async with Mixed(once("job", 4, onMissed="run-once"), interval=1, timeout=4).running() as world:
-        world.older = ""
         a, _, _ = await world.start_all()
         await world.wait_until(0)
         await a.stop()
         await anyio.sleep(1)
-        world.older = "a"
         a = await world.start("a", wait=0)
-        a.shares_runs = shares_runs
+        a.is_mute = True
         await world.wait_until(4.003)
         await a.stop()
         if returns:
-            world.older = ""
             await world.start("a")
         await world.wait_until(70)
-        # The peers had no time to fetch the run, and only a daemon that shares its runs is expected to show it.
-        assert (world.list_starts("job"), list_alerts(world)) == ([("a", 4)], ["fate-unknown"] * shares_runs)
+        # Only a daemon that shares its runs is expected to show this one.
+        assert (world.list_starts("job"), list_alerts(world)) == ([("a", 4)], [])
 
 
 @virtual
-async def test_an_older_peer_does_not_know_so_nothing_starts_late():
+async def test_nothing_starts_late_while_a_peer_does_not_answer():
     async with Mixed(once("job", 0, onMissed="run-once"), interval=120).running() as world:
-        world.older = "c"
-        a, _, _ = await world.start_all()
+        a, _, c = await world.start_all()
         await world.wait_until(-1)
+        c.is_mute = True
         a.freeze()
         await world.wait_until(14)
         a.heal()
         await world.wait_until(60)
-        assert (world.starts, list_alerts(world)) == ([], ["fate-unknown"])
+        assert world.starts == []
+        c.is_mute = False
+        await world.wait_until(90)
+        assert [at for _, at in world.list_starts("job")] == [0]
 
 
 @each_store

@@ -6,10 +6,8 @@ from types import MappingProxyType
 
 import anyio
 import pytest
-from msgspec import structs
 
 from cronstable.api import Done, FleetReport, Outcome, Pause, RerunOccurrence, RunKey, RunRecord, StartRun
-from cronstable.engine.peers.rules import messages
 from cronstable.engine.state.rules.records import encode_run
 from cronstable.leadership import LeaseTiming
 from cronstable_builtin.web.server.responses import ApiError
@@ -30,9 +28,9 @@ with_stores = pytest.mark.parametrize("setup", ["alone", "shared store", "peers"
 
 
 class Peer(Node):
-    """A daemon that is its own ``PeerExchange`` in a scripted election. An old one refuses questions about rows."""
+    """A daemon that is its own ``PeerExchange`` in a scripted election. It may refuse questions about rows."""
 
-    is_old = False
+    refuses = False
 
     async def run(self):
         if self.fleet.election == "scripted":
@@ -45,13 +43,10 @@ class Peer(Node):
     async def ask(self, name, request):
         await anyio.sleep(0.01)
         node = [node for node in self.fleet.nodes if node.name == name][-1]
-        if not node.is_running or (node.is_old and b'"history"' in request):
+        if not node.is_running or (node.refuses and b'"history"' in request):
             raise OSError("refused")
         answer = await node.snapshot().cluster_runs.answer(request)
         assert len(answer) <= 256 * 1024
-        if node.is_old and b'"lifetime"' in answer:
-            update = messages.decode(answer, messages.Update)
-            return messages.encode(structs.replace(update, sender=structs.replace(update.sender, lifetime=None)))
         return answer
 
 
@@ -262,12 +257,12 @@ async def test_a_store_that_does_not_answer_is_a_problem(setup):
         assert (await ask(node, "/runs"))["problems"] == account["problems"]
 
 
-@pytest.mark.parametrize(("how", "why"), [("dead", "it is not in contact"), ("old", "its version is too old")])
+@pytest.mark.parametrize(("how", "why"), [("dead", "it is not in contact"), ("refusing", "refused")])
 @virtual
 async def test_a_peer_that_cannot_be_asked_is_a_problem(how, why):
     async with running("peers", job("a", "*/5 * * * * * *")) as (fleet, node):
         await fleet.wait_until(297)
-        fleet.nodes[0].kill() if how == "dead" else setattr(fleet.nodes[0], "is_old", True)
+        fleet.nodes[0].kill() if how == "dead" else setattr(fleet.nodes[0], "refuses", True)
         await anyio.sleep(2)
         account = await audit(node)
         assert account["problems"] == [f"a cannot be asked for its runs: {why}"]

@@ -32,9 +32,7 @@ class PagedStore(StateStore):
 
 
 class Member(Node):
-    """A daemon with a web API, which is its own ``PeerExchange``. With ``is_old``, it answers like version 2.3."""
-
-    is_old = False
+    """A daemon with a web API, which is its own ``PeerExchange``."""
 
     async def run(self):
         if self.fleet.has_peers:
@@ -51,9 +49,6 @@ class Member(Node):
             raise OSError("refused")
         answer = await node.snapshot().cluster_runs.answer(request)
         assert len(answer) <= 256 * 1024
-        if node.is_old and json.loads(request).get("type") == "output":
-            page = json.loads(answer)
-            return json.dumps({key: page[key] for key in ("lines", "saved", "done", "problem")}).encode()
         return answer
 
     def make_store(self, config, host):
@@ -344,12 +339,10 @@ async def test_a_search_finds_each_match_once_across_its_requests():
 # -- without a log store
 
 
-@pytest.mark.parametrize("is_old", [False, True])
 @virtual
-async def test_the_record_is_shown_if_it_has_more_than_the_live_log(is_old):
+async def test_the_record_is_shown_if_it_has_more_than_the_live_log():
     async with Cluster("peers", None, captureStdout=True).running() as fleet:
         a, b = await fleet.start("a", wait=1), await fleet.start("b", wait=1)
-        a.is_old = is_old
         fleet.print(LONG[:4000])
         run_id = await a.start()
         for node in (a, b):

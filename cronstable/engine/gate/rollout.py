@@ -298,7 +298,7 @@ class Rollout(RunObserver):
         return True
 
     def _note_polls(self) -> None:
-        """Notice a process of an older release on a node that has stopped. It sends no messages, but starts runs."""
+        """Notice a new process on a node that has stopped. With an old plugin, it starts runs but sends no messages."""
         view = self._cluster.view() if self._closed_at else None
         for peer in () if view is None else view.peers:
             if (name := peer.node_name) and (seen := peer.last_seen) and seen > self._closed_at.get(name, math.inf):

@@ -160,10 +160,8 @@ class ClusterHistories:
                 parts = await _fetch(exchange, node, request)
                 found = [await _parse_part(job, node, part) for job, part in zip(jobs, parts, strict=True)]
             except (OSError, ValueError) as error:
-                last = self._replica.get_update(node)
-                is_old = node in reached and last is not None and last.sender.lifetime is None
-                why = "its version is too old" if is_old else describe_error(error)
-                found = [ReachedRows(problem=f"{node} cannot be asked for its runs: {why}")] * len(jobs)
+                problem = f"{node} cannot be asked for its runs: {describe_error(error)}"
+                found = [ReachedRows(problem=problem)] * len(jobs)
             for job, each in zip(jobs, found, strict=True):
                 reading.found[job.name][node] = each
 

@@ -159,8 +159,7 @@ class LostWork:
 
     async def _ask(self, exchange: PeerExchange, question: AskFates) -> list[Fates] | None:
         """Ask all peers, and close the work that one of them knows. Return the answers, or None if one is missing."""
-        updates = {name: self._replica.get_last_update(name) for name in exchange.list_peers()}
-        names = [name for name, update in updates.items() if update is None or update.sender.lifetime is not None]
+        names = exchange.list_peers()
         answers: list[Fates] = []
         message = encode(question)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from itertools import islice
 from typing import Final
 
@@ -125,12 +125,12 @@ class OpenWorkList(RunObserver):
     def _shares_runs(self, node: str) -> bool:
         """Return True if ``node`` sends updates.
 
-        A daemon or a plugin from before 2.2 does not, so what is left to it would never become known.
+        A node with a plugin from before 2.2 does not, so what is left to it would never become known.
         """
         last = self._replica.get_last_update(node)
-        return last is not None and not (last.sender.is_stopping and self._has_older_daemon(node))
+        return last is not None and not (last.sender.is_stopping and self._has_unannounced_daemon(node))
 
-    def _has_older_daemon(self, node: str) -> bool:
+    def _has_unannounced_daemon(self, node: str) -> bool:
         """Return True if a daemon that sends no messages has appeared on a node since its last orderly stop."""
         absence = self._departures.absences.get(node)
         return absence is not None and self._gate.rollout.unannounced.get(node, 0) >= absence.after
@@ -179,15 +179,9 @@ class OpenWorkList(RunObserver):
         recent = (row for row in rows if (row.skipped_until or row.key.scheduled_at or 0) > oldest)
         seen = list_known(recent, (*running, *(each.key for each in orphans)))
         over = [each for each in orphans if name not in self._jobs or self._is_over(each, rows, running)]
-        self.close(name, intersect(times, (*seen, *self._list_before_older_nodes(name))), over)
-        after = max(departures.unjudged_until, (departures.formed_at or 0) + SETTLING_TIME)
+        self.close(name, intersect(times, seen), over)
+        after = (departures.formed_at or 0) + SETTLING_TIME
         self._set_open(name, clip(self._open.get(name, ()), after))
-
-    def _list_before_older_nodes(self, name: str) -> Iterator[TimeRange]:
-        """Yield the times up to the last run of each node that cannot be asked. The table has only its latest rows."""
-        for node in self._replica.members:
-            if (update := self._replica.get_last_update(node)) is not None and update.sender.lifetime is None:
-                yield from (TimeRange(0, each.until) for each in list_known(self._replica.table.get_rows(name, node)))
 
     def _is_over(self, orphan: OrphanedRun, rows: Sequence[RunRecord], running: Sequence[RunKey]) -> bool:
         """Return True if an orphan needs no report: its daemon has spoken since, or its result or retry is known."""
@@ -259,7 +253,8 @@ class OpenWorkList(RunObserver):
             found = add_times((), intersect(work.times, known))
             jobs[work.job] = JobFates(tuple(found), over, is_held or bool(is_owner))
         watched = TimeRange(self._due.since, self._due.through or 0)
-        absences = {node: each for node, each in self._departures.absences.items() if not self._has_older_daemon(node)}
+        absent = self._departures.absences.items()
+        absences = {node: each for node, each in absent if not self._has_unannounced_daemon(node)}
         return Fates(self._replica.node, watched, absences, jobs)
 
     def _is_in_contact(self, orphan: OrphanedRun) -> bool:

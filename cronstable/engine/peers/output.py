@@ -14,8 +14,8 @@ from attrs import define
 from msgspec import structs
 
 from cronstable.engine.journal.log_stores import LogStores
-from cronstable.engine.journal.recent_output import LINES_PER_RUN, truncate_line
-from cronstable.engine.peers.log_copies import NO_LOG, NearCopies, is_known, join, pick, wrap_lines, wrap_saved
+from cronstable.engine.journal.recent_output import truncate_line
+from cronstable.engine.peers.log_copies import NO_LOG, NearCopies, is_known, join, pick, wrap_saved
 from cronstable.engine.peers.messenger import Messenger, describe_error
 from cronstable.engine.peers.own_work import OwnWork
 from cronstable.engine.peers.replica import Replica
@@ -256,26 +256,14 @@ class RunOutput:
         if first.problem is not None or (first.saved and saved is False):
             is_absent = first.problem is None or first.problem.endswith(_NOT_IN_MEMORY)
             return pick(stored, replace(NO_LOG, problem=None if is_absent else first.problem))
-        if first.total is None:
-            log = await self._load_all(node, ask, first)
-        else:
-            read = partial(self._read_remote, node, ask, first)
-            log = RunLog(read, first.total, first.kept, first.saved, first.active, first.is_complete)
+        read = partial(self._read_remote, node, ask, first)
+        log = RunLog(read, first.total or 0, first.kept, first.saved, first.active, first.is_complete)
         if log.saved:
             return pick(stored, log)
         # The node's own store has every line up to its death, and no end.
         lacks_end = self._stores.section is not None and log.kept == log.total and not (log.is_complete or log.active)
         joined = join(stored, log)
         return replace(joined, is_complete=False) if lacks_end else joined
-
-    async def _load_all(self, node: str, ask: AskOutput, page: OutputPage) -> RunLog:
-        """Fetch the copy of a node of version 2.3, which does not tell its size and has no log store."""
-        lines = list(page.lines)
-        while page.lines and not page.done and (page.saved or len(lines) < LINES_PER_RUN):
-            page = await self._fetch_or_wake(node, ask := _continue_after(ask, page))
-            lines += page.lines
-        log = wrap_lines(lines, saved=page.saved or ask.saved, active=not page.done)
-        return log if page.problem is None else replace(log, is_complete=False, problem=page.problem)
 
     async def _read_remote(
         self, node: str, probe: AskOutput, first: OutputPage, after: int, containing: str

@@ -89,7 +89,7 @@ class StopNotices:
 
     async def _send(self, exchange: PeerExchange, name: str, is_last: bool) -> None:
         has_more = True
-        with suppress(OSError, ValueError):  # The peer is gone, or runs an older version.
+        with suppress(OSError, ValueError):  # The peer is gone, or its plugin carries no messages.
             while has_more:
                 request = self._requests.get(name) or AskRuns(Cursor(), self._feed.list_unwanted(exchange.list_peers()))
                 update = self._feed.answer(request)

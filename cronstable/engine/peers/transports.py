@@ -103,7 +103,7 @@ class PeerTransport:
                         tasks.start_soon(self._send, exchange, name, encode_for_peer(status))
 
     async def _send(self, exchange: PeerExchange, name: str, message: bytes) -> None:
-        with suppress(OSError, ValueError):  # The peer is gone, or does not support node statuses.
+        with suppress(OSError, ValueError):  # The peer is gone, or its plugin carries no messages.
             self.receive(await exchange.ask(name, message))
 
     def receive(self, message: bytes) -> None:

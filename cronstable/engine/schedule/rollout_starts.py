@@ -194,7 +194,7 @@ class RolloutStarts:
                     answer = msgspec.json.decode(await exchange.ask(node, msgspec.json.encode(question)), type=Answer)
                 self._rollout.learn(answer.sender, answer.decided)
                 answers.append(answer)
-            except (OSError, ValueError) as error:  # The peer is gone, or runs an older release.
+            except (OSError, ValueError) as error:  # The peer is gone, or its plugin carries no messages.
                 self._log.debug("cluster: %s does not say which occurrences it has started: %s", node, error)
             except Exception:  # noqa: BLE001 - a plugin's exchange must not stop the daemon
                 self._log.exception("cluster: the exchange with %s failed", node)

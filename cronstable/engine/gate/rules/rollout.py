@@ -90,7 +90,7 @@ def _covers(at: EpochSeconds, uptimes: Sequence[Uptime], present: Collection[Upt
         if each.until is None and each not in present:
             return False
         if next_start is not None and (each.until is None or next_start - each.until > KEPT_FOR):
-            # A process of an older release may have run in a long gap.
+            # A process that sends no messages may have run in a long gap.
             return False
         if each.since < at:
             return True

@@ -11,8 +11,6 @@ from cronstable.model.clock import EpochSeconds
 from cronstable.model.runs import Outcome, RunRecord
 
 FOR_EVER: Final[EpochSeconds] = 2**53
-UNSHARED_SECONDS: Final = 2
-"""How long after its last update a busy daemon may have started runs that no update lists."""
 
 
 class Departures:
@@ -25,8 +23,6 @@ class Departures:
         """By node, the times after its last orderly stop and before its next start."""
         self.orphans: dict[str, dict[OrphanedRun, float]] = {}
         """By job, each with the boot time at which it was found."""
-        self.unjudged_until: EpochSeconds = 0
-        """Up to this time, a daemon of version 2.3 or earlier may have run occurrences and stopped without a word."""
 
     def note_quorum(self, at: EpochSeconds) -> None:
         """Note a time at which the cluster had a quorum."""
@@ -36,7 +32,6 @@ class Departures:
         """Note that a daemon is alive."""
         lifetime, absence = sender.lifetime, self.absences.get(sender.name)
         if lifetime is None:
-            self.absences.pop(sender.name, None)
             return
         if lifetime.formed_at is not None:
             self.note_quorum(lifetime.formed_at)
@@ -58,10 +53,6 @@ class Departures:
         ``retried`` has its rows of each job for which it listed a retry.
         """
         node, instance = last.sender.name, last.sender.instance
-        if last.sender.lifetime is None:
-            # Such a daemon also falls silent when it stops in order, and then finishes its runs.
-            self.unjudged_until = max(self.unjudged_until, int(last.at) + UNSHARED_SECONDS)
-            return
         for run in last.running:
             self.add(OrphanedRun(run.key, node, instance, last.at, run.started_at), boot)
         for rows in retried:

@@ -43,7 +43,7 @@ class Lifetime(Struct, frozen=True):
 class Sender(Struct, frozen=True):
     """The node that wrote an update. ``instance`` changes when it restarts. ``term``: its fence while it leads.
 
-    Versions up to 2.3 send no ``lifetime``. They understand neither ``Stopping`` nor ``AskFates``.
+    An update that a version before 2.4 has left in the store has no ``lifetime``.
     """
 
     name: str
@@ -64,7 +64,7 @@ class Sender(Struct, frozen=True):
 class SharedWait(Struct, frozen=True, array_like=True, tag="w"):
     """A waiting attempt. Its ``reason`` is None if it equals that of its ``Pool``.
 
-    If ``retry`` is set, the entry describes the job's pending retry. Version 2.2 shows it as a waiting attempt.
+    If ``retry`` is set, the entry describes the job's pending retry.
     """
 
     job: str
@@ -170,7 +170,7 @@ class AskOutput(Struct, frozen=True, tag="output"):
     """A request for the page of a run's output that follows line ``after``.
 
     With ``after`` 0, the node chooses its most complete copy. It may skip the lines that lack ``containing``.
-    ``is_probe``: the node should not wait for new lines. Versions up to 2.3 ignore these two fields.
+    ``is_probe``: the node should not wait for new lines.
     """
 
     job: str
@@ -263,7 +263,7 @@ class Fates(Struct, frozen=True):
 
 
 class AskHistory(Struct, frozen=True, tag="history"):
-    """A request for a ``HistoryPage`` with the rows of ``jobs`` back to ``since``. Versions up to 2.3 refuse it.
+    """A request for a ``HistoryPage`` with the rows of ``jobs`` back to ``since``.
 
     ``limit``: the most stored rows to read per job. ``skip``: the rows of the first job that the caller already has.
     """

@@ -62,7 +62,7 @@ def test_a_long_list_of_times_is_bounded_and_loses_none():
         pytest.param([Lifetime(30), Lifetime(50)], TimeRange(20, 30), id="killed and back again"),
         pytest.param([Lifetime(30), Lifetime(10, 20)], TimeRange(20, 30), id="the old daemon still stops"),
         pytest.param([Lifetime(30, 40)], TimeRange(40, FOR_EVER), id="stopped again"),
-        pytest.param([None], None, id="back with an older version"),
+        pytest.param([None], TimeRange(20, FOR_EVER), id="an update that 2.3 has stored"),
     ],
 )
 def test_an_absence_lasts_from_an_orderly_stop_to_the_next_start(later, absence):
