@@ -121,6 +121,7 @@ class ClusterManager:
         self.edited_at = -math.inf
         """The boot time at which this node last saw a job set appear or change, among peers that elect."""
         self._edited = EventWakeup()
+        self._has_peers = False
         self.leader_transitions = 0
         self.quorum_transitions = 0
 
@@ -155,7 +156,8 @@ class ClusterManager:
 
     def _read_view(self, running: _RunningElection) -> ClusterView:
         view = running.election.view()
-        if view is not running.last_view and view.peers and view.lease is None and running.config.elect_leader:
+        self._has_peers = bool(view.peers) and view.lease is None and running.config.elect_leader
+        if self._has_peers and view is not running.last_view:
             job_sets = (view.job_set_id, *(peer.job_set_id for peer in view.peers))
             if job_sets != running.job_sets:
                 self.edited_at = self._clock.now().boot
@@ -166,8 +168,8 @@ class ClusterManager:
 
     @property
     def has_peers(self) -> bool:
-        """True if the running election has no lease, and decides among peers."""
-        return self._running is not None and bool(self._running.job_sets)
+        """True if the nodes elect among themselves, without a lease. It stays True after that election has stopped."""
+        return self._has_peers
 
     @property
     def has_other_job_set(self) -> bool:
@@ -264,6 +266,7 @@ class ClusterManager:
             await self.stop("the cluster section changed" if config is not None else "the cluster section was removed")
         self._current.cluster = config
         self._error = self._postponed = None
+        self._has_peers &= self.elects
         if config is None:
             self.set_drained(False)
             return

@@ -87,7 +87,7 @@ def build_replica(parts: Components) -> None:
         is_busy=parts.own_work.is_busy,
         on_silent=parts.run_lists.request_scan,
         on_row=parts.undone_list.on_recorded,
-        has_peers=parts.own_work.has_peers,
+        cluster=parts.cluster_manager,
         own_waits=WaitLog(parts.self_description.read_waits),
         departures=parts.departures,
     )
@@ -99,12 +99,15 @@ def build_replica(parts: Components) -> None:
         share_call=partial(SharedCall, tasks=parts.tasks, clock=parts.clock, log=parts.log),
     )
     parts.stop_notices = StopNotices(tasks=parts.tasks, feed=parts.peer_feed, own=parts.own_work)
-    parts.former_owners = FormerOwners(own=parts.own_work, replica=parts.replica, feed=parts.peer_feed)
+    parts.former_owners = FormerOwners(
+        cluster=parts.cluster_manager, own=parts.own_work, replica=parts.replica, feed=parts.peer_feed
+    )
 
 
 def build_sharing(parts: Components) -> None:
     """Build what answers the other nodes, and what takes over a lost node's work without a claim log."""
     parts.open_work_list = OpenWorkList(
+        cluster=parts.cluster_manager,
         state=parts.state_client,
         scopes=parts.job_scopes,
         gate=parts.gate,
@@ -129,6 +132,7 @@ def build_sharing(parts: Components) -> None:
         clock=parts.clock,
     )
     parts.run_sharing = RunSharing(
+        cluster=parts.cluster_manager,
         tasks=parts.tasks,
         current=parts.current,
         host=parts.daemon_host,
@@ -175,6 +179,7 @@ def build_sharing(parts: Components) -> None:
         log=parts.log,
     )
     parts.lost_work = LostWork(
+        cluster=parts.cluster_manager,
         state=parts.state_client,
         gate=parts.gate,
         own=parts.own_work,

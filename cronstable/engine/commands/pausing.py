@@ -73,11 +73,11 @@ class Pausing:
         """Return whether the leader has confirmed the change, and a message for the operator."""
         # An election that has not started yet may turn out to have a claim log.
         has_log = self._cluster.claims is not None or not self._cluster.is_running
-        has_peers = not has_log and self._status_exchange.find_transport() is self._status_exchange.peers
+        uses_exchange = not has_log and self._status_exchange.find_transport() is self._status_exchange.peers
         for _ in range(2):
             change = self._pauses.stamp(change, self._ids.token(6))
-            if not self._pauses.add(change, share=has_log or has_peers):
-                return False, self._describe_unshared(is_full=has_log or has_peers)
+            if not self._pauses.add(change, share=has_log or uses_exchange):
+                return False, self._describe_unshared(is_full=has_log or uses_exchange)
             is_answered = await (self._wait_for_leader(change) if has_log else self._wait_for_peers(change))
             # A change from a node with a fast clock may sort after this one. If so, try again with a higher order.
             if not is_overtaken(self._pauses.pause_set, change) or (has_log and not is_answered):

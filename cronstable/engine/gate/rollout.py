@@ -89,7 +89,7 @@ class Rollout(RunObserver):
         self._peer_started_at = self._peer_stopped_at = -math.inf
 
     @property
-    def is_used(self) -> bool:
+    def can_ask_peers(self) -> bool:
         """True if this node elects among peers that it can ask, or did so until it stopped."""
         return self._until is not None or (self._cluster.has_peers and self.exchange() is not None)
 
@@ -117,7 +117,7 @@ class Rollout(RunObserver):
     def review(self, job: Job, at: EpochSeconds, decision: Decision) -> Decision:
         """Return the decision that replaces the gate's ``decision`` about a due occurrence."""
         is_run = decision.verdict is Verdict.RUN
-        if not (self.is_used and (is_run or _leaves_open(decision.reason))) or is_every_node(job):
+        if not (self.can_ask_peers and (is_run or _leaves_open(decision.reason))) or is_every_node(job):
             return decision
         self._note_polls()
         key = identify_occurrence(job.name, at)
@@ -201,7 +201,7 @@ class Rollout(RunObserver):
         at, decision = record.scheduled_at, record.decision
         if at is None or _leaves_open(decision.reason) or (record.provisional and decision.verdict is Verdict.SKIP):
             return
-        if not self.is_used:
+        if not self.can_ask_peers:
             self._horizon = max(self._horizon, at)
             return
         self._prune()

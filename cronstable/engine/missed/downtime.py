@@ -422,10 +422,9 @@ class Downtime:
 
         Nodes that elect among themselves can ask each other, so their gaps come to ``decide_lost`` instead.
         """
-        with suppress(Exception):  # The view comes from a plugin. The gate logs its failure.
-            if (view := self._cluster.view()) is not None and view.peers:
-                self._finish_job(job.name)
-                return
+        if self._cluster.has_peers:
+            self._finish_job(job.name)
+            return
         if job.name in (self._down or ()) and has_checkpoint(job) and job.options.enabled:
             text = "job %s: onMissed has no effect: the nodes elect, but share neither a claim log nor the state store"
             self._log.warning(text, job.name)

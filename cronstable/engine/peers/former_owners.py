@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from attrs import define
 
+from cronstable.election.manager import ClusterManager
 from cronstable.engine.peers.own_work import OwnWork
 from cronstable.engine.peers.peer_feed import PeerFeed
 from cronstable.engine.peers.replica import Replica
@@ -18,6 +19,7 @@ class FormerOwners:
     It implements ``PeerRuns`` in ``engine/recovery/overlap.py``, which documents ``may_run`` and ``fetch``.
     """
 
+    _cluster: ClusterManager
     _own: OwnWork
     _replica: Replica
     _feed: PeerFeed
@@ -53,7 +55,7 @@ class FormerOwners:
     def _applies(self, job: Job) -> bool:
         """Return True if the peers elect the job's owner, and its ``concurrencyPolicy`` forbids an overlap."""
         is_exclusive = job.options.concurrency_policy is not ConcurrencyPolicy.ALLOW
-        return is_exclusive and self._own.has_peers() and not self._own.is_per_node(job.name)
+        return is_exclusive and self._cluster.has_peers and not self._own.is_per_node(job.name)
 
     def _find(self, job: Job) -> OpenRun | None:
         """Return a run of a stopping peer, or a scheduled run of a peer in contact. A dead node's run is ignored."""

@@ -13,6 +13,7 @@ from typing import Final
 import anyio
 from attrs import define
 
+from cronstable.election.manager import ClusterManager
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.missed.downtime import Downtime
@@ -61,6 +62,7 @@ class LostWork:
 
     _state: StateClient
     _gate: Gate
+    _cluster: ClusterManager
     _own: OwnWork
     _exchange: Callable[[], PeerExchange | None]
     _sharing: RunSharing
@@ -90,7 +92,7 @@ class LostWork:
 
         Call this before the run lists of a local store are resolved.
         """
-        if self._own.has_peers() and not self._state.shared:
+        if self._cluster.has_peers and not self._state.shared:
             await self._sharing.refresh()
             table, node = self._replica.table, self._replica.node
             rows = (row for job in self._gate.jobs for row in table.get_rows(job, node))
@@ -105,7 +107,7 @@ class LostWork:
             except Exception:  # noqa: BLE001 - a bug delays the news of a loss, but must not stop the daemon
                 self._log.exception("cluster: the check for lost work failed")
             delay = time_until_next_tick(CHECK_INTERVAL, self._clock.now())
-            await self._woken.wait(delay if self._own.has_peers() else None)
+            await self._woken.wait(delay if self._cluster.has_peers else None)
 
     async def finish(self) -> None:
         """At the stop, pass the open work on to the peers."""
@@ -115,7 +117,7 @@ class LostWork:
                     await self._ask(exchange, question)
 
     async def _check(self) -> None:
-        if not self._own.has_peers():
+        if not self._cluster.has_peers:
             return
         await self._former_owners.prepare()
         await self._other_owners.follow()

@@ -10,6 +10,7 @@ from typing import Final
 from attrs import define
 from msgspec.structs import replace
 
+from cronstable.election.manager import ClusterManager
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.missed.catch_up import CatchUp
@@ -54,6 +55,7 @@ class OpenWorkList(RunObserver):
     _due: DueQueue
     _catch_up: CatchUp
     _overlap: ListedOverlap
+    _cluster: ClusterManager
     _own: OwnWork
     _replica: Replica
     _feed: PeerFeed
@@ -112,7 +114,7 @@ class OpenWorkList(RunObserver):
         if name in self._deferred:
             self._deferred[name].pop(at, None)
         is_late = decision.reason is Reason.LATE_RESYNC and record.provisional
-        if not (is_late or decision.reason in ELECTION_SKIPS) or not self._own.has_peers():
+        if not (is_late or decision.reason in ELECTION_SKIPS) or not self._cluster.has_peers:
             return
         if decision.verdict is Verdict.DEFER:
             self._deferred.setdefault(name, {})[at] = self._clock.now().boot + LONGEST_DEFERRAL
@@ -136,20 +138,20 @@ class OpenWorkList(RunObserver):
         return absence is not None and self._gate.rollout.unannounced.get(node, 0) >= absence.after
 
     def on_recorded(self, record: RunRecord) -> None:
-        if self._own.has_peers():
+        if self._cluster.has_peers:
             self.close(record.key.job, list_known([record]))
 
     def on_left(self, job: Job, key: RunKey) -> None:
-        if self._own.has_peers():
+        if self._cluster.has_peers:
             self.close(job.name, list_known((), [key]))
 
     # -- the open work ------------------------------------------------------------------------------------------------
 
     def list_jobs(self) -> list[str]:
         """Return the jobs that have open work. With a shared store, the run lists and retry records cover orphans."""
-        if self._state.shared or not self._own.has_peers():
+        if self._state.shared or not self._cluster.has_peers:
             self._departures.orphans.clear()
-        if not self._own.has_peers():
+        if not self._cluster.has_peers:
             self._open.clear()
         return [*dict.fromkeys((*self._open, *self._departures.orphans))]
 
@@ -230,7 +232,7 @@ class OpenWorkList(RunObserver):
         return self.tell(question, is_own=False)
 
     def _add(self, work: OpenWork) -> None:
-        if (job := self._jobs.get(work.job)) is not None and self._own.has_peers():
+        if (job := self._jobs.get(work.job)) is not None and self._cluster.has_peers:
             times = work.times if work.schedule == identify_schedule(job) else keep_single_times(work.times)
             self._set_open(job.name, add_times(self._open.get(job.name, ()), times))
             for orphan in work.orphans:

@@ -41,18 +41,6 @@ class OwnWork:
     _retries: Retries
     _admissions: Admissions
 
-    def __attrs_post_init__(self) -> None:
-        self._had_peers = False
-
-    def has_peers(self) -> bool:
-        """Return True if the nodes elect among themselves, as with gossip. It stays True after the election stops."""
-        if not self._cluster.elects or self._cluster.claims is not None:
-            self._had_peers = False
-            return False
-        if (view := self.get_view()) is not None:
-            self._had_peers = bool(view.peers)
-        return self._had_peers
-
     def get_view(self) -> ClusterView | None:
         """Return the election's view, or None if there is none."""
         with suppress(Exception):  # The view comes from a plugin. The gate logs its failure.

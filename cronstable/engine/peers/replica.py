@@ -10,6 +10,7 @@ from attrs import define
 from msgspec import structs
 
 from cronstable.config.current import Current
+from cronstable.election.manager import ClusterManager
 from cronstable.engine.journal.rules.row_order import order_stored
 from cronstable.engine.peers.rules.departures import Departures
 from cronstable.engine.peers.rules.messages import Cursor, Sender, Update, take_page
@@ -43,7 +44,7 @@ class Replica:
     _is_busy: Callable[[], bool]
     _on_silent: Callable[[], None]
     _on_row: Callable[[RunRecord], None]  # for each new row of another node
-    _has_peers: Callable[[], bool]
+    _cluster: ClusterManager
     own_waits: WaitLog
     departures: Departures
 
@@ -182,10 +183,10 @@ class Replica:
         """Return True if a later update of the same daemon has already come over the peer exchange."""
         latest = self._updates.get(update.sender.name)
         is_same = latest is not None and latest.sender.instance == update.sender.instance
-        return latest is not None and is_same and 0 < latest.at - update.at < MAX_OVERTAKING and self._has_peers()
+        return latest is not None and is_same and 0 < latest.at - update.at < MAX_OVERTAKING and self._cluster.has_peers
 
     def _note_loss(self, last: Update) -> None:
-        if self._has_peers():
+        if self._cluster.has_peers:
             node = last.sender.name
             retried = [self.table.get_rows(job, node) for job in self._waits[node].get_view()[2]]
             self.departures.note_loss(last, retried, self._clock.now().boot)

@@ -12,6 +12,7 @@ from anyio.abc import TaskGroup
 from attrs import define
 
 from cronstable.config.current import Current
+from cronstable.election.manager import ClusterManager
 from cronstable.engine.gate.rollout import Rollout
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.log_stores import LogStores
@@ -85,6 +86,7 @@ class RunSharing(RunObserver):
     _state: StateClient
     _scopes: JobScopes
     _active: ActiveRuns
+    _cluster: ClusterManager
     _own: OwnWork
     _leader: LeaderCalls
     _exchange: Callable[[], PeerExchange | None]
@@ -144,7 +146,7 @@ class RunSharing(RunObserver):
         )
 
     @property
-    def _uses_peers(self) -> bool:
+    def _uses_exchange(self) -> bool:
         """True if updates go over the peer exchange, because no shared store is open."""
         return self._peer_feed.carries_rows and self._exchange() is not None
 
@@ -155,7 +157,7 @@ class RunSharing(RunObserver):
         A cluster without peers also tries a local store, because its nodes may share a machine.
         """
         is_local = self._state.info is not None and self._state.info.topology is Topology.SINGLE_NODE
-        return self._state.shared or (is_local and self._current.config.cluster is not None and not self._uses_peers)
+        return self._state.shared or (is_local and self._current.config.cluster is not None and not self._uses_exchange)
 
     def _takes_requests(self) -> bool:
         """Return True if another node could send a request through the store."""
@@ -188,7 +190,7 @@ class RunSharing(RunObserver):
 
     def on_recorded(self, record: RunRecord) -> None:
         self._replica.add_rows(record.key.job, [record], share=True)
-        if record.node not in (None, self._current.node) and self._own.has_peers():
+        if record.node not in (None, self._current.node) and self._cluster.has_peers:
             self._replica.recorded_for_others.add((record.key.job, record.node or ""))
         self._announce(record.key.job)
 
@@ -200,10 +202,10 @@ class RunSharing(RunObserver):
 
     async def _check_waits(self) -> None:
         """Notify the other nodes if the waiting attempts or the pools have changed since the last update."""
-        self._statuses.share_retries({} if self._uses_peers or self._state.shared else self._own.retries)
+        self._statuses.share_retries({} if self._uses_exchange or self._state.shared else self._own.retries)
         if self._uses_store and self._replica.own_waits.refresh():
             self._store.announce_waits()
-        elif self._uses_peers and self._replica.own_waits.refresh():
+        elif self._uses_exchange and self._replica.own_waits.refresh():
             self._peer_feed.announce()
 
     def on_restored(self, job: str, rows: Sequence[RunRecord]) -> None:
@@ -215,7 +217,7 @@ class RunSharing(RunObserver):
     def _announce(self, job: str) -> None:
         if self._uses_store or (self._state.configured and self._state.info is None):
             self._store.announce(job)
-        if self._uses_peers:
+        if self._uses_exchange:
             self._peer_feed.announce()
         self._notices.wake()
 
@@ -232,7 +234,7 @@ class RunSharing(RunObserver):
             self._description.term = term
             if self._uses_store:
                 self._store.announce_term()
-            if self._uses_peers:
+            if self._uses_exchange:
                 self._peer_feed.announce()
 
     async def run(self) -> None:
@@ -244,7 +246,7 @@ class RunSharing(RunObserver):
             if self._uses_store:
                 self._store.tick(has_retries=bool(self._own.retries))
                 self._listening.wake()  # The store may have opened, or a member joined, during a run.
-            if self._uses_peers:
+            if self._uses_exchange:
                 self._peer_feed.tick()
             await self._check_waits()  # Not every change comes with a decision.
             if not (self._uses_store and self._store.readable):
@@ -267,7 +269,7 @@ class RunSharing(RunObserver):
         Call this before its election ends.
         """
         self._description.stopped_at = int(self._host.clock.now().wall)
-        if (self._own.has_peers() or self._uses_peers) and (exchange := self._exchange()) is not None:
+        if (self._cluster.has_peers or self._uses_exchange) and (exchange := self._exchange()) is not None:
             await self._notices.begin(exchange)
 
     async def finish(self) -> None:
@@ -285,7 +287,7 @@ class RunSharing(RunObserver):
         return self._replica.table.version
 
     async def refresh(self, job: str | None = None) -> None:
-        if self._uses_peers:
+        if self._uses_exchange:
             await self._peer_feed.refresh()
         elif self._uses_store:
             await self._store.reader.refresh()
@@ -311,7 +313,7 @@ class RunSharing(RunObserver):
         return self._replica.get_day(job, own, node)
 
     def get_coverage(self) -> Coverage:
-        if self._uses_peers:
+        if self._uses_exchange:
             missing = [f"{name} has not shared its runs" for name in self._list_unknown_nodes()]
             return Coverage("peers", "; ".join(self._peer_feed.list_problems() or missing) or None)
         if self._current.config.cluster is None and not self._state.shared:

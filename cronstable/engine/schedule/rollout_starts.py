@@ -80,7 +80,7 @@ class RolloutStarts:
     async def announce_stop(self) -> None:
         """Tell the peers which occurrences this node has decided, so that they can start the others."""
         exchange = self._rollout.exchange()
-        if self._rollout.is_used and exchange is not None and exchange.list_peers():
+        if self._rollout.can_ask_peers and exchange is not None and exchange.list_peers():
             with anyio.move_on_after(STOP_NOTICE_TIMEOUT):
                 await self._send(self._rollout.make_stop_notices())
 
@@ -199,7 +199,7 @@ class RolloutStarts:
             except Exception:  # noqa: BLE001 - a plugin's exchange must not stop the daemon
                 self._log.exception("cluster: the exchange with %s failed", node)
 
-        if self._rollout.is_used and (exchange := self._rollout.exchange()) is not None:
+        if self._rollout.can_ask_peers and (exchange := self._rollout.exchange()) is not None:
             async with anyio.create_task_group() as tasks:
                 for node in exchange.list_peers():
                     tasks.start_soon(ask, exchange, node)
