@@ -19,6 +19,7 @@ from tests.wheels import build_wheel
 RELEASES = {"2.0.0": "e49558c", "2.1.0": "408771c", "2.2.0": "bef17a9", "2.3.0": "88031acc"}
 """The commit of each release, oldest first."""
 WHOLE_DAEMONS = ("tests/scenarios/", "tests/lost_work/", "tests/unit/engine/")
+WHOLE_DAEMONS += tuple(f"tests/unit/builtin/{name}/" for name in ("cluster_view", "control", "monitors"))
 """The folders whose tests on virtual time run whole daemons. One case costs about a quarter of a CPU second."""
 
 

@@ -19,6 +19,7 @@ from cronstable.config.format import format_advisories
 from cronstable.config.model import StateConfig
 from cronstable.daemon.assembly import assemble
 from cronstable.daemon.dependencies import Dependencies, Supervisor
+from cronstable.daemon.features import import_features
 from cronstable.daemon.host import Seams
 from cronstable.daemon.json_log import JsonFormatter, format_json_lines
 from cronstable.engine.journal.capture import LineBatch
@@ -103,6 +104,7 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console, errors:
             make_node_lock=partial(NodeLockFile, os.environ.get("TMPDIR") or "/tmp"),
         ),
         plugins=plugins,
+        features=import_features(),
         make_election=_PluginFactories(plugins).election,
         make_service=_PluginFactories(plugins).service,
         make_notifier=_PluginFactories(plugins).notifier,

@@ -6,23 +6,20 @@ released before the runs have ended, so a long job does not delay the next leade
 
 from __future__ import annotations
 
-import math
 import signal
-from collections.abc import Callable, Coroutine, Sequence
-from typing import TypeAlias
+from collections.abc import Sequence
 
 import anyio
 from anyio.abc import TaskGroup
-from msgspec import Struct
+from msgspec.structs import asdict
 
 from cronstable import __version__
 from cronstable.config import Config, LoadResult
 from cronstable.config.format import format_advisories
 from cronstable.daemon.components.components import Components
 from cronstable.daemon.dependencies import Dependencies, Phase
-from cronstable.daemon.reload import Reloader
-from cronstable.daemon.services import Services
-from cronstable.engine.gate.rules.rollout import ROLLOUT_WAIT
+from cronstable.daemon.features import Features, SnapshotFields
+from cronstable.daemon.phases import Phases, Step
 from cronstable.model.clock import Seconds
 from cronstable.model.events import LeaderChanged, QuorumChanged, Reloaded
 from cronstable.model.printable import format_count
@@ -30,45 +27,22 @@ from cronstable.plugin.contract.host import HostSnapshot
 
 RESTORE_TIMEOUT: Seconds = 5.0
 """How long the first decisions wait for the state store. A run that is delayed this long still counts as on time."""
-EDIT_CHECK_INTERVAL: Seconds = 0.5
 DRAIN_LOG_INTERVAL: Seconds = 30.0
 FORCED_DRAIN_TIMEOUT: Seconds = 10.0
 """How long the daemon waits for the runs that it has ended."""
 
 
-Step: TypeAlias = Callable[[], Coroutine[object, object, object]]
-
-
-class Phases(Struct, frozen=True, kw_only=True):
-    """The methods of components that the daemon calls. Each list is in the order of the calls."""
-
-    service_loops: Sequence[Step]
-    """Loops that run for the whole life of the daemon."""
-    on_load: Sequence[Callable[[], None]]
-    """Calls that put a configuration's jobs into force, at the start and after each reload."""
-    restore_steps: Sequence[Step]
-    """Waits for the stored state that the first scheduling decisions depend on."""
-    scheduling_loops: Sequence[Step]
-    """Loops that may start runs. They are cancelled as soon as a shutdown begins."""
-    on_leadership_change: Sequence[Callable[[], None]]
-    on_stop: Sequence[Callable[[], None]]
-    """Calls at the beginning of a shutdown."""
-    flush_steps: Sequence[Step]
-    """Steps after the last run has ended. Each has its own timeout."""
-
-
 class Daemon:
     """Starts, reloads and stops the components that ``assemble`` has connected."""
 
-    def __init__(
-        self, deps: Dependencies, parts: Components, phases: Phases, services: Services, reloader: Reloader
-    ) -> None:
+    def __init__(self, deps: Dependencies, parts: Components, features: Features, phases: Phases) -> None:
         self.host = parts.daemon_host
         self._deps = deps
         self._parts = parts
         self._phases = phases
-        self._services = services
-        self._reloader = reloader
+        self._features = features
+        self._services = parts.services
+        self._reloader = parts.reloader
         self._current = parts.current
         self._cluster = parts.cluster_manager
         self._state = parts.state_client
@@ -106,9 +80,9 @@ class Daemon:
                             self._cluster.bind(election)
                             await self._schedule(election)
                             drain.start_soon(self._drain, runs.cancel_scope)
-                            await self._parts.run_sharing.announce_stop()
+                            await _run_steps(self._phases.stop_steps)
                             await self._prepare_release()
-                            await self._parts.rollout_starts.announce_stop()
+                            await _run_steps(self._phases.leave_steps)
                             await self._cluster.stop("the daemon is stopping")
                             election.cancel_scope.cancel()
                         handover.start_soon(self._claims_driver.drain)
@@ -138,7 +112,7 @@ class Daemon:
             self._parts.reboot_jobs.boot()
             election.start_soon(self._follow_cluster)
             election.start_soon(self._parts.lease_guard.run)
-            for loop in (*self._phases.scheduling_loops, self._reload, self._follow_edits):
+            for loop in (*self._phases.scheduling_loops, self._reload):
                 tasks.start_soon(loop)
             await self._parts.scheduler.run()
             tasks.cancel_scope.cancel()
@@ -155,8 +129,7 @@ class Daemon:
     async def _wait_for_state(self) -> None:
         with anyio.move_on_after(RESTORE_TIMEOUT):
             if await self._state.wait_first_open(RESTORE_TIMEOUT):
-                for wait in self._phases.restore_steps:
-                    await wait()
+                await _run_steps(self._phases.restore_steps)
 
     async def _cancel_when_stopped(self, scope: anyio.CancelScope) -> None:
         await self._stop.wait()
@@ -219,8 +192,7 @@ class Daemon:
         """Deliver the remaining reports and store the remaining records. The next leader inherits unfinished ones."""
         async with anyio.create_task_group() as handover:
             handover.start_soon(self._claims_driver.drain)
-            for flush in self._phases.flush_steps:
-                await flush()
+            await _run_steps(self._phases.flush_steps)
             handover.cancel_scope.cancel()
         await self._claims_driver.leave()
 
@@ -251,15 +223,6 @@ class Daemon:
             if not self._reloader.health.ok:
                 self._emit_reloaded()
             await self._retry_failed_starts()
-
-    async def _follow_edits(self) -> None:
-        """Watch the files for a moment when a peer has another job set. Its edit may be on its way to this node."""
-        cluster, edited_at = self._cluster, -math.inf
-        while True:
-            edited_at = await cluster.wait_for_edit(edited_at)
-            while cluster.has_other_job_set and self._clock.now().boot < cluster.edited_at + ROLLOUT_WAIT:
-                await self._reloader.check_early_if_changed()
-                await self._clock.sleep(EDIT_CHECK_INTERVAL)
 
     async def _apply(self, result: LoadResult, config: Config) -> None:
         """Apply a new configuration. The cluster section comes before the jobs, so none runs without its election."""
@@ -343,6 +306,7 @@ class Daemon:
         # A stopping node has left its waiting attempts and its pools to the next leader.
         has_left = self._current.stopping and self._current.config.cluster is not None
         waiting, pools = ({}, {}) if has_left else parts.admissions.describe()
+        added = self._features.fill_snapshot(SnapshotFields(next_fires=parts.scheduler.next_fires()))
         return HostSnapshot(
             version=__version__,
             node_name=self._current.node,
@@ -350,7 +314,6 @@ class Daemon:
             started_at=self._started_at,
             jobs=parts.gate.configured,
             live=self._active.get_live_runs(),
-            next_fires=parts.pinned_jobs.add_next_times(parts.scheduler.next_fires()),
             history=recent.get_history(),
             last_runs=recent.get_last_runs(),
             days=recent.get_daily_counts(),
@@ -366,7 +329,6 @@ class Daemon:
             reboot_ran=parts.reboot_jobs.ran,
             paused=parts.pauses.in_force,
             retries=parts.retries.pending,
-            late=parts.lateness_watch.late,
             resources=self._active.get_usage(),
             queued=self._active.queued | (frozenset() if has_left else parts.admissions.queued),
             ready=self._ready,
@@ -374,18 +336,18 @@ class Daemon:
             state=self._state.status(),
             slots=parts.slots.view(),
             tally=parts.metrics_collector.view(transitions, parts.reports.counts),
-            cluster_runs=parts.run_sharing,
-            histories=parts.cluster_histories,
-            undone=parts.undone_list.view,
             blocked=parts.local_claims.blocked,
             clock_ahead=parts.local_claims.clock_ahead,
             drained=self._cluster.is_drained,
-            different_jobs=parts.differences.lasting,
             certificates=self.host.expiries,
             undelivered=parts.reports.undelivered,
             scopes=parts.admissions.queue.rules.scopes,
             waiting=waiting,
             pools=pools,
-            output_faults={**parts.stream_watch.describe(), **parts.run_sharing.output.describe_faults()},
-            run_logs=parts.run_sharing.output,
+            **asdict(added),
         )
+
+
+async def _run_steps(steps: Sequence[Step]) -> None:
+    for step in steps:
+        await step()

@@ -45,6 +45,7 @@ class DaemonAccess(Struct, frozen=True):
     runs: Callable[[str, int], Awaitable[Sequence[RunRecord]]]
     stored: Callable[[Literal["streams", "documents"], str], Awaitable[Sequence[str] | None]]
     catch_up_window: Callable[[str], Seconds]
+    request_stop: Callable[[], None]
 
 
 class DaemonHost:
@@ -78,6 +79,10 @@ class DaemonHost:
     def find_exchange(self) -> PeerExchange | None:
         """Return the connection to the other nodes that a plugin has published, if any."""
         return next(iter(self.fleet.values())).exchange if self.fleet else None
+
+    def request_stop(self) -> None:
+        """Stop the daemon, as SIGTERM does."""
+        self._daemon().request_stop()
 
     def snapshot(self) -> HostSnapshot:
         return self._daemon().snapshot()

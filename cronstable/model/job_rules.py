@@ -35,6 +35,15 @@ class JobRules:
             seen.update(new)
         return tuple(found[1:])
 
+    def list_required(self, jobs: Iterable[str]) -> list[str]:
+        """Return the ancestors that must succeed for one of the ``jobs`` to run."""
+        found: dict[str, None] = {}
+        for name in (queue := list(jobs)):
+            new = {each: None for scope in self.scopes.get(name, ()) for each in scope.required if each not in found}
+            found |= new
+            queue += new
+        return list(found)
+
     def list_pools(self, job: str) -> tuple[str, ...]:
         """Return the pools in which the job's runs are counted."""
         return tuple(scope.pool for scope in self.scopes.get(job, ()) if scope.pool is not None)

@@ -31,6 +31,16 @@ BUILTIN_PARTS = {"cronstable.builtin.jobs": "cronstable_builtin.http"}
 BUILTIN_COMMANDS = ("cronstable_builtin.remote", "cronstable_builtin.simulator")
 """The plugins that add subcommands, each in a table ``COMMANDS``. They have no hooks, and cannot be disabled."""
 
+FEATURES: tuple[str, ...] = (
+    "cronstable_builtin.cluster_view.feature:ClusterViewFeature",
+    "cronstable_builtin.leaseless.feature:LeaselessFeature",
+    "cronstable_builtin.monitors.feature:MonitorsFeature",
+    "cronstable_builtin.audit.feature:AuditFeature",
+    "cronstable_builtin.repairs.feature:RepairsFeature",
+    "cronstable_builtin.control.feature:ControlFeature",
+)
+"""The plugins that only the daemon loads, each after those that it needs. ``daemon/features.py`` has their hooks."""
+
 
 def is_installed(module: str) -> bool:
     """Return False for a module of ``cronstable_builtin`` if that whole package is absent."""

@@ -10,6 +10,8 @@ import tomllib
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
+from tests.daemons import FEATURE_FOLDERS
+
 Sources = Mapping[Path, ast.Module]
 
 OPEN_TO_PLUGINS = ("cronstable.api", "cronstable.leadership", "cronstable.testing")
@@ -38,8 +40,11 @@ def test_the_contracts_of_import_linter_hold(repo: Path) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def test_only_the_manager_and_the_hookspecs_import_pluggy(host_sources: Sources, plugin_sources: Sources) -> None:
+def test_only_the_modules_that_define_or_call_hooks_import_pluggy(
+    host_sources: Sources, plugin_sources: Sources
+) -> None:
     assert importers({**host_sources, **plugin_sources}, "pluggy") == {
+        "cronstable/daemon/features.py",
         "cronstable/plugin/hookspecs.py",
         "cronstable/plugin/manager.py",
     }
@@ -112,7 +117,7 @@ def test_only_the_claims_package_and_the_simulator_reach_into_the_claim_log(host
     found = [
         f"{path}:{node.lineno}"
         for path, tree in host_sources.items()
-        if path.parts[1] in ("engine", "daemon") and path.parts[2] != "claims"
+        if path.parts[1] in ("engine", "daemon", *FEATURE_FOLDERS) and path.parts[2] != "claims"
         for node in ast.walk(tree)
         if isinstance(node, ast.Attribute) and private.search(ast.unparse(node))
     ]

@@ -6,6 +6,8 @@ from itertools import pairwise
 
 import pytest
 
+from tests.daemons import FEATURE_FOLDERS
+
 
 @pytest.fixture(scope="module")
 def tour(repo):
@@ -24,10 +26,10 @@ def chains(tour):
 
 @pytest.fixture(scope="module")
 def functions(host_sources):
-    """The functions of the engine and the daemon, as ``Class.method`` or ``module.function``."""
+    """The functions of the engine, the daemon and its features, as ``Class.method`` or ``module.function``."""
     found = {}
     for path, tree in host_sources.items():
-        if path.parts[1] in ("engine", "daemon"):
+        if path.parts[1] in ("engine", "daemon", *FEATURE_FOLDERS):
             classes = [(node.name, node) for node in tree.body if isinstance(node, ast.ClassDef)]
             for owner, scope in [(path.stem, tree), *classes]:
                 for node in scope.body:

@@ -9,9 +9,9 @@ import pytest
 from msgspec import to_builtins
 
 from cronstable.api import Series, Standing
-from cronstable.engine.commands.rules.dismissals import make_row
 from cronstable.engine.reporting.rules.alerts import Incident
 from cronstable.engine.state.rules.records import encode_run
+from cronstable_builtin.audit.rules.dismissals import make_row
 
 READER = """
 import json, sys

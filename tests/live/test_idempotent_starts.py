@@ -61,7 +61,7 @@ def start_without_election(fleet, waiting):
 
 @pytest.mark.release(
     "tests/live/test_kubernetes.py::test_concurrent_deliveries_start_one_run_per_key",
-    "tests/unit/engine/commands/test_idempotent_starts.py",
+    "tests/unit/builtin/control/test_idempotent_starts.py",
 )
 def test_a_claim_log_alone_gives_one_run_also_across_a_failover(make_fleet, fresh_store, deliver, waiting):
     fleet = make_fleet(backend_of=fresh_store.section, jobs=JOBS)

@@ -22,8 +22,8 @@ def job(name, **keys):
 
 
 def reorder_observers(monkeypatch, reorder, original=assembly.list_observers):
-    def list_observers(parts):
-        reorder(observers := original(parts))
+    def list_observers(*parts):
+        reorder(observers := original(*parts))
         return observers
 
     monkeypatch.setattr(assembly, "list_observers", list_observers)

@@ -143,7 +143,7 @@ async def test_a_token_of_a_plugin_is_masked_and_plain_settings_are_not(monkeypa
             process.stderr = b"hvs.4711 3600 1000 false /srv name 123456\n"
 
     observers = assembly.list_observers
-    monkeypatch.setattr(assembly, "list_observers", lambda parts: [*observers(parts), Vault()])
+    monkeypatch.setattr(assembly, "list_observers", lambda *parts: [*observers(*parts), Vault()])
     variables = {"MAX_TOKENS": "1000", "TOKENIZERS_PARALLELISM": "false", "OLDPWD": "/srv", "DB_PASSWORD": "123456"}
     environment = [{"key": key, "value": value} for key, value in variables.items()]
     job = {"name": "job", "command": "true", "schedule": "@manual", "environment": environment}

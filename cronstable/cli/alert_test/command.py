@@ -138,4 +138,7 @@ def _bind_idle_daemon(host: DaemonHost, config: Config, samples: Samples) -> Non
     async def list_nothing(*_: object) -> tuple[()]:
         return ()
 
-    host.bind(DaemonAccess(lambda: snapshot, refuse, DecisionRing(), list_nothing, list_nothing, lambda _: 0.0))
+    access = DaemonAccess(
+        lambda: snapshot, refuse, DecisionRing(), list_nothing, list_nothing, lambda _: 0.0, lambda: None
+    )
+    host.bind(access)

@@ -10,6 +10,7 @@ from cronstable.daemon.components.components import Components
 from cronstable.daemon.dependencies import Dependencies
 from cronstable.daemon.host import DaemonHost
 from cronstable.election.manager import ClusterManager
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.claims.open_gaps import OpenGaps
 from cronstable.engine.claims.outbox_store import OutboxStore
@@ -65,6 +66,7 @@ def build_base(parts: Components, config: Config, deps: Dependencies) -> None:
         log=parts.log,
     )
     parts.job_scopes = JobScopes(parts.cluster_manager, parts.state_client)
+    parts.advisers = Advisers()
     parts.observers = Observers(parts.log)
     parts.deferred_ends = DeferredEnds(parts.clock)
     parts.active_runs = ActiveRuns(parts.observers, parts.deferred_ends)
@@ -85,7 +87,7 @@ def build_base(parts: Components, config: Config, deps: Dependencies) -> None:
     parts.run_claims = RunClaims(parts.local_claims, parts.clock)
 
 
-def build_storage(parts: Components, deps: Dependencies) -> None:
+def build_history(parts: Components, deps: Dependencies) -> None:
     """Build what keeps the records of jobs and runs in the state store."""
     parts.line_records = LineRecords(current=parts.current, state=parts.state_client, clock=parts.clock)
     parts.run_history = RunHistory(
@@ -135,6 +137,10 @@ def build_storage(parts: Components, deps: Dependencies) -> None:
         clock=parts.clock,
         log=parts.log,
     )
+
+
+def build_storage(parts: Components, deps: Dependencies) -> None:
+    """Build what keeps markers, slots and counters in the state store, and removes old records."""
     parts.boot_markers = BootMarkers(
         current=parts.current,
         state=parts.state_client,

@@ -1,17 +1,18 @@
-"""Builds all components of a daemon."""
+"""Builds all components of the core."""
 
 from __future__ import annotations
 
-from cronstable.config import Config
-from cronstable.daemon.components import attempts, base, operators, peers, retries, runs
+from cronstable.config import Config, LoadResult
+from cronstable.daemon.components import attempts, base, missed, retries, runs, services
 from cronstable.daemon.components.components import Components
 from cronstable.daemon.dependencies import Dependencies
 
 
-def build_components(config: Config, deps: Dependencies) -> Components:
+def build_components(first: LoadResult, config: Config, deps: Dependencies) -> Components:
     """Build each component from those before it. docs/design/overview.md lists the calls that go the other way."""
     parts = Components()
     base.build_base(parts, config, deps)
+    base.build_history(parts, deps)
     base.build_storage(parts, deps)
     runs.build_admission(parts)
     runs.build_reporting(parts, deps)
@@ -20,15 +21,13 @@ def build_components(config: Config, deps: Dependencies) -> Components:
     retries.build_scan(parts)
     runs.build_launcher(parts, deps)
     runs.build_recovery(parts, deps)
-    peers.build_status_exchange(parts)
-    peers.build_replica(parts)
     attempts.build_claims_driver(parts)
     attempts.build_dispatcher(parts)
-    attempts.build_missed(parts)
+    missed.build_catch_up(parts)
+    missed.build_downtime(parts)
+    missed.build_log_gaps(parts)
     attempts.build_schedule(parts)
     attempts.build_lookups(parts)
-    peers.build_sharing(parts)
-    operators.build_monitoring(parts, deps)
-    operators.build_commands(parts)
     retries.build_timer(parts)
+    services.build_services(parts, first, deps)
     return parts

@@ -1,4 +1,4 @@
-"""Lists the components of a daemon."""
+"""Lists the components of the core."""
 
 from __future__ import annotations
 
@@ -9,12 +9,15 @@ from anyio.abc import TaskGroup
 from cronstable.config.current import Current
 from cronstable.daemon.host import DaemonHost
 from cronstable.daemon.plugin_observers import DaemonContext, PluginObservers
+from cronstable.daemon.reload import Reloader
 from cronstable.daemon.runners import Runners
+from cronstable.daemon.services import Services
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.admission.context import DaemonAdmissionContext
 from cronstable.engine.admission.lookups import StatusLookups
 from cronstable.engine.admission.stored import StoredWaits
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.claims.abandoned import AbandonedClaims
 from cronstable.engine.claims.driver import ClaimsDriver
 from cronstable.engine.claims.local import LocalClaims
@@ -22,18 +25,10 @@ from cronstable.engine.claims.open_gaps import OpenGaps
 from cronstable.engine.claims.outbox_store import OutboxStore
 from cronstable.engine.claims.run_claims import RunClaims
 from cronstable.engine.claims.skips import LoggedSkips
-from cronstable.engine.commands.dismissing import Dismissing
-from cronstable.engine.commands.draining import Draining
-from cronstable.engine.commands.late_successes import LateSuccesses
-from cronstable.engine.commands.pausing import Pausing
-from cronstable.engine.commands.pool_permits import PoolPermits
-from cronstable.engine.commands.repairs import Repairs
-from cronstable.engine.commands.rerunning import Rerunning
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.ending import RunEnding
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.gate.pauses import Pauses
-from cronstable.engine.gate.rollout import Rollout
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.deferred_ends import DeferredEnds
 from cronstable.engine.journal.events import RunEvents
@@ -56,22 +51,6 @@ from cronstable.engine.missed.saved_waits import SavedWaits
 from cronstable.engine.missed.term_checkpoints import TermCheckpoints
 from cronstable.engine.missed.unstored_runs import UnstoredRuns
 from cronstable.engine.occurrences.due import DueQueue
-from cronstable.engine.peers.differences import Differences
-from cronstable.engine.peers.former_owners import FormerOwners
-from cronstable.engine.peers.histories import ClusterHistories
-from cronstable.engine.peers.leader_calls import LeaderCalls
-from cronstable.engine.peers.lost_work import LostWork
-from cronstable.engine.peers.open_work import OpenWorkList
-from cronstable.engine.peers.own_history import OwnHistory
-from cronstable.engine.peers.own_work import OwnWork
-from cronstable.engine.peers.peer_feed import PeerFeed
-from cronstable.engine.peers.replica import Replica
-from cronstable.engine.peers.rules.departures import Departures
-from cronstable.engine.peers.self_description import SelfDescription
-from cronstable.engine.peers.sharing import RunSharing
-from cronstable.engine.peers.status_exchange import StatusExchange
-from cronstable.engine.peers.stop_notices import StopNotices
-from cronstable.engine.peers.undone_watch import UndoneWatch
 from cronstable.engine.recovery.claimed_runs import ClaimedRuns
 from cronstable.engine.recovery.durable_runs import DurableRuns
 from cronstable.engine.recovery.interruptions import Interruptions
@@ -83,17 +62,10 @@ from cronstable.engine.recovery.run_list_watch import RunListWatch
 from cronstable.engine.recovery.survivors import Survivors
 from cronstable.engine.reporting.alerts import Alerts
 from cronstable.engine.reporting.cluster_events import ClusterEvents
-from cronstable.engine.reporting.lateness import LatenessWatch
 from cronstable.engine.reporting.metrics import MetricsCollector
 from cronstable.engine.reporting.outbox import Outbox
 from cronstable.engine.reporting.outcomes import Outcomes
-from cronstable.engine.reporting.pinned_jobs import PinnedJobs
 from cronstable.engine.reporting.reports import Reports
-from cronstable.engine.reporting.silent_nodes import SilentNodes
-from cronstable.engine.reporting.store_events import StoreEvents
-from cronstable.engine.reporting.stream_watch import StreamWatch
-from cronstable.engine.reporting.stuck_runs import StuckRuns
-from cronstable.engine.reporting.undone import UndoneList
 from cronstable.engine.retry.earlier_starts import EarlierStarts
 from cronstable.engine.retry.ends import RetryEnds
 from cronstable.engine.retry.job_checks import JobChecks
@@ -128,7 +100,6 @@ from cronstable.engine.runs.runner_factories import RunnerFactories
 from cronstable.engine.schedule.boot_markers import BootMarkers
 from cronstable.engine.schedule.early import EarlyStarts
 from cronstable.engine.schedule.reboot import RebootJobs
-from cronstable.engine.schedule.rollout_starts import RolloutStarts
 from cronstable.engine.schedule.scheduler import Scheduler
 from cronstable.engine.schedule.warm_up import WarmUp
 from cronstable.engine.scope import JobScopes
@@ -149,7 +120,7 @@ from cronstable.system.event_bus import EventBus
 
 
 class Components:
-    """The components of one daemon, in the order in which they are built. Each has the name of its class.
+    """The core's components in one daemon, in the order in which they are built. Each has the name of its class.
 
     No attribute has a default, so a builder that reads one too early fails at every start.
     """
@@ -168,6 +139,7 @@ class Components:
     state_client: StateClient
     cluster_manager: ClusterManager
     job_scopes: JobScopes
+    advisers: Advisers
     observers: Observers
     deferred_ends: DeferredEnds
     active_runs: ActiveRuns
@@ -178,7 +150,7 @@ class Components:
     open_gaps: OpenGaps
     run_claims: RunClaims
 
-    # base.build_storage
+    # base.build_history
     line_records: LineRecords
     run_history: RunHistory
     pauses: Pauses
@@ -188,6 +160,8 @@ class Components:
     outbox_store: OutboxStore
     outbox: Outbox
     journal: Journal
+
+    # base.build_storage
     boot_markers: BootMarkers
     once_per_cluster: OncePerCluster
     slots: Slots
@@ -196,17 +170,14 @@ class Components:
     garbage_collector: GarbageCollector
 
     # runs.build_admission
-    rollout: Rollout
     gate: Gate
     daemon_admission_context: DaemonAdmissionContext
     stored_waits: StoredWaits
     admissions: Admissions
 
     # runs.build_reporting
-    undone_list: UndoneList
     reports: Reports
     cluster_events: ClusterEvents
-    store_events: StoreEvents
     alerts: Alerts
     outcomes: Outcomes
 
@@ -259,20 +230,6 @@ class Components:
     claimed_runs: ClaimedRuns
     listed_runs: ListedRuns
 
-    # peers.build_status_exchange
-    differences: Differences
-    status_exchange: StatusExchange
-    leader_calls: LeaderCalls
-
-    # peers.build_replica
-    own_work: OwnWork
-    departures: Departures
-    self_description: SelfDescription
-    replica: Replica
-    peer_feed: PeerFeed
-    stop_notices: StopNotices
-    former_owners: FormerOwners
-
     # attempts.build_claims_driver
     logged_skips: LoggedSkips
     abandoned_claims: AbandonedClaims
@@ -285,7 +242,7 @@ class Components:
     run_list_watch: RunListWatch
     old_streams: OldStreams
 
-    # attempts.build_missed
+    # missed.build_catch_up
     due_queue: DueQueue
     job_set_snapshots: JobSetSnapshots
     checkpoints: Checkpoints
@@ -294,8 +251,12 @@ class Components:
     early_starts: EarlyStarts
     catch_up: CatchUp
     missed_runs: MissedRuns
+
+    # missed.build_downtime
     saved_waits: SavedWaits
     downtime: Downtime
+
+    # missed.build_log_gaps
     term_checkpoints: TermCheckpoints
     job_gaps: JobGaps
     log_gaps: LogGaps
@@ -303,7 +264,6 @@ class Components:
 
     # attempts.build_schedule
     scheduler: Scheduler
-    rollout_starts: RolloutStarts
     reboot_jobs: RebootJobs
     warm_up: WarmUp
 
@@ -311,32 +271,12 @@ class Components:
     occurrence_lookup: OccurrenceLookup
     status_lookups: StatusLookups
 
-    # peers.build_sharing
-    open_work_list: OpenWorkList
-    own_history: OwnHistory
-    run_sharing: RunSharing
-    cluster_histories: ClusterHistories
-    undone_watch: UndoneWatch
-    lost_work: LostWork
-
-    # operators.build_monitoring
-    run_events: RunEvents
-    lateness_watch: LatenessWatch
-    silent_nodes: SilentNodes
-    stuck_runs: StuckRuns
-    stream_watch: StreamWatch
-    pinned_jobs: PinnedJobs
-    daemon_context: DaemonContext
-    plugin_observers: PluginObservers
-
-    # operators.build_commands
-    pausing: Pausing
-    draining: Draining
-    pool_permits: PoolPermits
-    repairs: Repairs
-    rerunning: Rerunning
-    dismissing: Dismissing
-    late_successes: LateSuccesses
-
     # retries.build_timer
     retry_timer: RetryTimer
+
+    # services.build_services
+    run_events: RunEvents
+    daemon_context: DaemonContext
+    plugin_observers: PluginObservers
+    services: Services
+    reloader: Reloader

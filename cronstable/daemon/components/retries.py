@@ -211,7 +211,7 @@ def build_timer(parts: Components) -> None:
         reservations=parts.reservations,
         launching=parts.retry_launching,
         dispatcher=parts.dispatcher,
-        is_held=parts.repairs.holds_retry,
+        advisers=parts.advisers,
         active=parts.active_runs,
         state=parts.state_client,
         clock=parts.clock,

@@ -12,7 +12,6 @@ from cronstable.engine.admission.context import DaemonAdmissionContext
 from cronstable.engine.admission.stored import StoredWaits
 from cronstable.engine.ending import RunEnding
 from cronstable.engine.gate.gate import Gate
-from cronstable.engine.gate.rollout import Rollout
 from cronstable.engine.recovery.claimed_runs import ClaimedRuns
 from cronstable.engine.recovery.durable_runs import DurableRuns
 from cronstable.engine.recovery.interruptions import Interruptions
@@ -22,8 +21,6 @@ from cronstable.engine.reporting.alerts import Alerts
 from cronstable.engine.reporting.cluster_events import ClusterEvents
 from cronstable.engine.reporting.outcomes import Outcomes
 from cronstable.engine.reporting.reports import Reports
-from cronstable.engine.reporting.store_events import StoreEvents
-from cronstable.engine.reporting.undone import UndoneList
 from cronstable.engine.runs.command import RunTools
 from cronstable.engine.runs.launcher import Launcher
 from cronstable.engine.runs.lease_guard import LeaseGuard
@@ -37,16 +34,10 @@ from cronstable.system.wakeup import EventWakeup
 
 def build_admission(parts: Components) -> None:
     """Build the gate and the admission rules, which decide whether an attempt may start."""
-    parts.rollout = Rollout(
-        current=parts.current,
-        cluster=parts.cluster_manager,
-        exchange=parts.daemon_host.find_exchange,
-        clock=parts.clock,
-    )
     parts.gate = Gate(
         current=parts.current,
         cluster=parts.cluster_manager,
-        rollout=parts.rollout,
+        advisers=parts.advisers,
         pauses=parts.pauses,
         history=parts.run_history,
         clock=parts.clock,
@@ -74,9 +65,8 @@ def build_admission(parts: Components) -> None:
 
 def build_reporting(parts: Components, deps: Dependencies) -> None:
     """Build what turns the results of runs into reports and alerts."""
-    parts.undone_list = UndoneList(current=parts.current, gate=parts.gate, history=parts.run_history)
     parts.reports = Reports(
-        undone=parts.undone_list,
+        advisers=parts.advisers,
         tasks=parts.tasks,
         current=parts.current,
         notifiers=deps.plugins.notifiers,
@@ -86,13 +76,6 @@ def build_reporting(parts: Components, deps: Dependencies) -> None:
     )
     parts.cluster_events = ClusterEvents(
         current=parts.current, cluster=parts.cluster_manager, reports=parts.reports, host=parts.daemon_host
-    )
-    parts.store_events = StoreEvents(
-        current=parts.current,
-        state=parts.state_client,
-        manifests=parts.manifests,
-        reports=parts.reports,
-        clock=parts.clock,
     )
     parts.alerts = Alerts(
         tasks=parts.tasks,
@@ -104,7 +87,7 @@ def build_reporting(parts: Components, deps: Dependencies) -> None:
         gate=parts.gate,
         scopes=parts.job_scopes,
         reports=parts.reports,
-        undone=parts.undone_list,
+        advisers=parts.advisers,
     )
     parts.outcomes = Outcomes(
         tasks=parts.tasks,

@@ -15,8 +15,8 @@ from msgspec import Struct
 from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
 from cronstable.election.rules.gate import NO_ELECTION, decide, has_job_moved
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.gate.pauses import Pauses
-from cronstable.engine.gate.rollout import Rollout
 from cronstable.engine.state.history import RunHistory
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds
@@ -58,7 +58,7 @@ class Gate:
     _current: Current
     _cluster: ClusterManager
     _pauses: Pauses
-    rollout: Rollout
+    _advisers: Advisers
     _history: RunHistory
     _clock: Clock
     _log: logging.Logger
@@ -110,7 +110,7 @@ class Gate:
         """Let a rollout defer a due occurrence, or leave it to a peer."""
         if attempt.cause is not Cause.DUE or attempt.scheduled_at is None:
             return decision
-        return self.rollout.review(attempt.job, attempt.scheduled_at, decision)
+        return self._advisers.occurrences.review(attempt.job, attempt.scheduled_at, decision)
 
     def check_conditions(self, attempt: Attempt) -> Decision | None:
         """Return a skip decision if a key of the job prevents this attempt, or else None.

@@ -14,6 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from cronstable.election.manager import ClusterManager
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.gate.pauses import Pauses
@@ -66,6 +67,7 @@ class Downtime:
     _scopes: JobScopes
     _claims: LocalClaims
     _gate: Gate
+    _advisers: Advisers
     _pauses: Pauses
     _due: DueQueue
     _snapshots: JobSetSnapshots
@@ -143,7 +145,8 @@ class Downtime:
         needs_checkpoint = has_checkpoint(job) and not self._checkpoints.is_held(job.name)
         if not self.is_decided(job.name) or (needs_checkpoint and self._scopes.is_cluster_wide(job)):
             return False
-        if not self._gate.rollout.release(job.name, max((gap.until for gap in (*unstarted, *unknown)), default=0)):
+        until = max((gap.until for gap in (*unstarted, *unknown)), default=0)
+        if not self._advisers.occurrences.release(job.name, until):
             return False
         if needs_checkpoint:
             # A local store's backlog is not continued, because another node may have taken it over.
@@ -297,7 +300,7 @@ class Downtime:
         """Read the job's checkpoint and history, and then decide its gaps. Return False to be called again soon."""
         name = job.name
         was_down = name in (self._down or ()) and self._snapshots.is_first_store
-        if was_down and not self._gate.rollout.release(name, self._due.since):
+        if was_down and not self._advisers.occurrences.release(name, self._due.since):
             return False
         await self._missed.wait_for_capacity()
         if (checkpoint := await self._checkpoints.read(job)) is None:
@@ -422,7 +425,7 @@ class Downtime:
 
         Nodes that elect among themselves can ask each other, so their gaps come to ``decide_lost`` instead.
         """
-        if self._cluster.has_peers:
+        if self._advisers.occurrences.asks_about_gaps():
             self._finish_job(job.name)
             return
         if job.name in (self._down or ()) and has_checkpoint(job) and job.options.enabled:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from types import MappingProxyType
-from typing import Final, Protocol
+from typing import Final
 
 import anyio
 from anyio.abc import TaskGroup
@@ -12,6 +12,7 @@ from attrs import define
 from msgspec import Struct
 
 from cronstable.config.current import Current
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.recovery.claimed_runs import HOLD_SECONDS
@@ -49,22 +50,12 @@ class _Listing(Struct, frozen=True):
     version: str
 
 
-class PeerRuns(Protocol):
-    """The active runs of the peers, where the nodes elect among themselves."""
-
-    def may_run(self, job: Job) -> bool:
-        """Return True if a peer may have a run that the job must not overlap."""
-
-    async def fetch(self, job: Job) -> OpenRun | None:
-        """Ask the peers, and return such a run. For a ``Replace`` job, also ask its node to end it."""
-
-
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class ListedOverlap:
     """The check before a scheduled start for whether another node still has a run of the job.
 
-    The run lists show durable runs, and ``PeerRuns`` shows the runs of gossip peers. The occurrence then waits or is
-    skipped, as ``concurrencyPolicy`` says. This implements the dispatcher's ``RemoteOverlap``.
+    The run lists show durable runs, and ``OverlapAdviser`` shows the runs of gossip peers. The occurrence then waits or
+    is skipped, as ``concurrencyPolicy`` says. This implements the dispatcher's ``RemoteOverlap``.
     """
 
     _tasks: TaskGroup
@@ -73,7 +64,7 @@ class ListedOverlap:
     _scopes: JobScopes
     _lists: RunLists
     _listed: ListedRuns
-    _peers: PeerRuns
+    _advisers: Advisers
     _runners: RunnerFactories
     _active: ActiveRuns
     _journal: Journal
@@ -91,7 +82,7 @@ class ListedOverlap:
         job, at = attempt.job, attempt.scheduled_at
         if at is None or attempt.cause is not Cause.DUE:
             return False
-        if not (self._may_be_listed(job) or self._peers.may_run(job)):
+        if not (self._may_be_listed(job) or self._advisers.overlap.may_run(job)):
             return False
         self._tasks.start_soon(self._start_or_skip, job, at, launch)
         return True
@@ -159,7 +150,7 @@ class ListedOverlap:
     async def _wait_for_peers(self, job: Job, at: EpochSeconds) -> Decision | None:
         """Wait until no peer has a run of the job. Return None to start, or else the decision to skip."""
         policy, end = job.options.concurrency_policy, self._clock.now().boot + job.options.kill_timeout + DEAD_AFTER
-        while not self._current.stopping and (run := await self._peers.fetch(job)):
+        while not self._current.stopping and (run := await self._advisers.overlap.fetch(job)):
             is_overdue = policy is ConcurrencyPolicy.REPLACE and self._clock.now().boot >= end
             if is_overdue or policy is ConcurrencyPolicy.FORBID:
                 return _forbid(run)

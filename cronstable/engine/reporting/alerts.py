@@ -16,6 +16,7 @@ from anyio.abc import TaskGroup
 from attrs import define
 
 from cronstable.config.current import Current
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.observer import RunObserver
@@ -36,8 +37,6 @@ from cronstable.engine.reporting.rules.alerts import (
     parse_policy,
     send_if_due,
 )
-from cronstable.engine.reporting.rules.undone import list_required
-from cronstable.engine.reporting.undone import UndoneList
 from cronstable.engine.scope import JobScopes, is_every_node
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.rules.records import decode_run, encode_run, make_stream_name
@@ -77,7 +76,7 @@ class Alerts(RunObserver):
     _gate: Gate
     _scopes: JobScopes
     _reports: Reports
-    _undone: UndoneList
+    _advisers: Advisers
 
     def __attrs_post_init__(self) -> None:
         self._queue = DeliveryQueue(
@@ -146,17 +145,18 @@ class Alerts(RunObserver):
         last = None if is_every_node(job) else self._recent.get_last_runs().get(job.name)
         if last is None or last.run.outcome is not Outcome.SUCCESS or last.failing:
             return False
-        if job.name in self._undone.counted and failure.key.scheduled_at not in (None, last.run.key.nominal_time):
+        is_counted = self._advisers.undone.is_counted(job.name)
+        if is_counted and failure.key.scheduled_at not in (None, last.run.key.nominal_time):
             return False
         return failure.finished_at < last.run.finished_at <= self._now()
 
     async def _add_success(self, job: Job, incident: Incident, success: RunRecord, policy: AlertPolicy) -> Incident:
         """End the streak if the success does. Only that reads the history, and not each success."""
-        is_tracked = self._undone.is_tracked(job.name)
+        is_tracked = self._advisers.undone.is_tracked(job.name)
         needs_time = is_tracked or bool(self._current.config.rules.list_blocked(job.name))
         if not ends_streak(incident, success, needs_time=needs_time):
             return incident
-        undone = await self._undone.read_for_alert(job.name, int(incident.since)) if is_tracked else ()
+        undone = await self._advisers.undone.read_for_alert(job.name, int(incident.since)) if is_tracked else ()
         row = encode_run(success, self._current.node)
         return add_recovery(incident, row, policy, self._now(), has_undone=bool(undone))
 
@@ -168,7 +168,7 @@ class Alerts(RunObserver):
             self._dismissals[job.name] = merge_rows(DISMISSALS_KEPT, known, dismissals)
         if not (rows and (has_changed or is_dismissed)):
             return
-        names = (job.name, *list_required(self._current.config.rules, [job.name]))
+        names = (job.name, *self._current.config.rules.list_required([job.name]))
         for each in filter(None, map(self._gate.jobs.get, names)):
             self._close_if_settled(each)
             if has_changed and (is_dismissed or self._gate.may_start(each)):
@@ -178,7 +178,7 @@ class Alerts(RunObserver):
     def _close_if_settled(self, job: Job) -> None:
         """Close the job's incident if nothing is undone, and a success or a dismissal has ended its streak."""
         is_store_away = self._state.configured and not self._state.is_open
-        if (policy := _find_policy(job)) is None or is_store_away or self._undone.list_for_alert(job.name):
+        if (policy := _find_policy(job)) is None or is_store_away or self._advisers.undone.list_for_alert(job.name):
             return
 
         async def change(incident: Incident | None) -> Incident | None:
@@ -187,7 +187,7 @@ class Alerts(RunObserver):
             dismissal = self._find_dismissal(job, incident)
             # This node may not have the latest rows yet.
             is_ended = incident.waits_for_repair or dismissal is not None
-            if not is_ended or await self._undone.read_for_alert(job.name, int(incident.since)):
+            if not is_ended or await self._advisers.undone.read_for_alert(job.name, int(incident.since)):
                 return incident
             row = incident.run if dismissal is None else encode_run(dismissal, self._current.node)
             return add_recovery(incident, row, policy, self._now(), has_undone=False)
@@ -289,7 +289,7 @@ class Alerts(RunObserver):
         policy = _find_policy(job)
         if job is None or policy is None or record is None or incident.kind is None:
             return
-        undone = self._undone.list_for_alert(job.name) if incident.waits_for_repair else ()
+        undone = self._advisers.undone.list_for_alert(job.name) if incident.waits_for_repair else ()
         if incident.waits_for_repair and not undone:
             return  # The incident is about to be closed, or this node has not read the history yet.
         self._host.log.info("job %s: alert: %s (failures in a row: %d)", job.name, incident.kind, incident.streak)

@@ -26,12 +26,12 @@ from msgspec import Struct, field, structs
 
 from cronstable.config.current import Current
 from cronstable.config.report_sections import ADDRESS_KEYS, owns_mask_key, parse_notifier_settings
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.reporting.descriptions import describe_error, describe_message, name_event, name_page
 from cronstable.engine.reporting.rules.pages import OpenPages
 from cronstable.engine.reporting.rules.resending import KEEP_TRYING, LIMIT, Backlog
 from cronstable.engine.reporting.rules.undelivered import ReportRoute, Undelivered
-from cronstable.engine.reporting.undone import UndoneList
 from cronstable.model.clock import Seconds
 from cronstable.model.events import UndeliveredReport
 from cronstable.model.hooks import FAILURE_EVENTS, JobEvent
@@ -151,7 +151,7 @@ class Reports(RunObserver):
     _notifiers: Mapping[str, Provided[NotifierBackend]]
     _make: MakeNotifier
     _host: Host
-    _undone: UndoneList
+    _advisers: Advisers
     _observers: Observers
 
     def __attrs_post_init__(self) -> None:
@@ -193,7 +193,7 @@ class Reports(RunObserver):
 
     def close_incidents(self, success: Report, events: Sequence[JobEvent]) -> None:
         """Queue the closing of the incidents that these hooks may have opened, unless an occurrence is undone."""
-        if not events or self._undone.list_for_alert(success.job.name):
+        if not events or self._advisers.undone.list_for_alert(success.job.name):
             return
         for key, section in self._list_pagers(success.job, events).items():
             # The message of `onSuccess` closes the incident too.

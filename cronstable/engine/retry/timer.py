@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
 from functools import partial
 from typing import Final, assert_never
 
 from attrs import define
 
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.retry.job_checks import JobChecks
@@ -24,7 +24,6 @@ from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.decision import Decision, Verdict
 from cronstable.model.job import ConcurrencyPolicy, Job
-from cronstable.model.runs import RunKey
 
 MAX_SLEEP: Final[Seconds] = 60.0
 """The longest single sleep. The event loop's clock may stop while the machine is suspended."""
@@ -45,8 +44,7 @@ class RetryTimer:
     _reservations: Reservations
     _launching: RetryLaunching
     _dispatcher: Dispatcher
-    _is_held: Callable[[RunKey], bool]
-    """Returns True if a manual run is doing the work of the sequence with this first run, or has done it."""
+    _advisers: Advisers
     _active: ActiveRuns
     _state: StateClient
     _clock: Clock
@@ -86,7 +84,7 @@ class RetryTimer:
         answer = self._job_checks.check_gate(job)
         if answer is GateAnswer.MOVED:
             self._sequence_ending.end(name, EndReason.OWNER_MOVED)
-        elif self._is_held(sequence.first):
+        elif self._advisers.retries.holds_retry(sequence.first):
             if self._sequences.get(name) is not None:
                 self._reservations.hold(name)
         elif answer is GateAnswer.NOT_NOW or self._would_overlap(job):

@@ -83,7 +83,10 @@ class RunLogs(Protocol):
 
 
 class ClusterRuns(Protocol):
-    """This node's copy of the runs of all nodes. Use it on the event loop, and never to decide whether a job runs."""
+    """This node's copy of the runs of all nodes. Use it on the event loop.
+
+    The copy may lag, or lack a node. A run in it is a reason to hold a start back, but the lack of one proves nothing.
+    """
 
     @property
     def version(self) -> int:

@@ -2,7 +2,7 @@
 
 import re
 
-from cronstable.engine.peers.rules.node_status import POLL_INTERVAL, VALID_FOR
+from cronstable_builtin.cluster_view.rules.node_status import POLL_INTERVAL, VALID_FOR
 from tests.daemons import DUE
 from tests.fates.evidence import is_due
 from tests.fates.excuses import ended_without_state, is_covered

@@ -1,0 +1,178 @@
+"""Builds the components of ``engine/missed``."""
+
+from __future__ import annotations
+
+from cronstable.daemon.components.components import Components
+from cronstable.engine.missed.catch_up import CatchUp
+from cronstable.engine.missed.checkpoints import Checkpoints
+from cronstable.engine.missed.downtime import Downtime
+from cronstable.engine.missed.history_reader import HistoryReader
+from cronstable.engine.missed.job_gaps import JobGaps
+from cronstable.engine.missed.job_snapshots import JobSetSnapshots
+from cronstable.engine.missed.last_leader import LastLeader
+from cronstable.engine.missed.log_gaps import LogGaps
+from cronstable.engine.missed.missed import MissedRuns
+from cronstable.engine.missed.saved_waits import SavedWaits
+from cronstable.engine.missed.term_checkpoints import TermCheckpoints
+from cronstable.engine.missed.unstored_runs import UnstoredRuns
+from cronstable.engine.occurrences.due import DueQueue
+from cronstable.engine.schedule.early import EarlyStarts
+from cronstable.system.wakeup import EventWakeup
+
+
+def build_catch_up(parts: Components) -> None:
+    """Build what catches up on missed occurrences, or records their skips."""
+    parts.due_queue = DueQueue()
+    parts.job_set_snapshots = JobSetSnapshots(
+        current=parts.current,
+        state=parts.state_client,
+        scopes=parts.job_scopes,
+        gate=parts.gate,
+        admissions=parts.admissions,
+        due=parts.due_queue,
+        clock=parts.clock,
+    )
+    parts.checkpoints = Checkpoints(
+        current=parts.current,
+        state=parts.state_client,
+        scopes=parts.job_scopes,
+        gate=parts.gate,
+        journal=parts.journal,
+        clock=parts.clock,
+    )
+    parts.last_leader = LastLeader(
+        state=parts.state_client, history=parts.run_history, lists=parts.run_lists, clock=parts.clock
+    )
+    parts.history_reader = HistoryReader(
+        current=parts.current,
+        state=parts.state_client,
+        scopes=parts.job_scopes,
+        snapshots=parts.job_set_snapshots,
+        lists=parts.run_lists,
+        active=parts.active_runs,
+        journal=parts.journal,
+        due=parts.due_queue,
+        clock=parts.clock,
+    )
+    parts.early_starts = EarlyStarts(
+        gate=parts.gate,
+        claims=parts.local_claims,
+        due=parts.due_queue,
+        snapshots=parts.job_set_snapshots,
+        history_reader=parts.history_reader,
+        journal=parts.journal,
+    )
+    parts.catch_up = CatchUp(
+        gate=parts.gate,
+        pauses=parts.pauses,
+        claims=parts.local_claims,
+        open_gaps=parts.open_gaps,
+        due=parts.due_queue,
+        snapshots=parts.job_set_snapshots,
+        checkpoints=parts.checkpoints,
+        admissions=parts.admissions,
+        dispatcher=parts.dispatcher,
+        active=parts.active_runs,
+        journal=parts.journal,
+        woken=EventWakeup(),
+        clock=parts.clock,
+        log=parts.log,
+    )
+    parts.missed_runs = MissedRuns(
+        state=parts.state_client,
+        gate=parts.gate,
+        catch_up=parts.catch_up,
+        journal=parts.journal,
+        observers=parts.observers,
+        background=parts.background_tasks,
+        clock=parts.clock,
+        log=parts.log,
+    )
+
+
+def build_downtime(parts: Components) -> None:
+    """Build what finds the missed occurrences of the jobs that need no claim."""
+    parts.saved_waits = SavedWaits(
+        current=parts.current,
+        gate=parts.gate,
+        scopes=parts.job_scopes,
+        claims=parts.local_claims,
+        admissions=parts.admissions,
+        stored=parts.stored_waits,
+        dispatcher=parts.dispatcher,
+        due=parts.due_queue,
+        snapshots=parts.job_set_snapshots,
+        history_reader=parts.history_reader,
+        journal=parts.journal,
+        clock=parts.clock,
+    )
+    parts.downtime = Downtime(
+        state=parts.state_client,
+        cluster=parts.cluster_manager,
+        scopes=parts.job_scopes,
+        claims=parts.local_claims,
+        gate=parts.gate,
+        advisers=parts.advisers,
+        pauses=parts.pauses,
+        due=parts.due_queue,
+        snapshots=parts.job_set_snapshots,
+        waits=parts.saved_waits,
+        checkpoints=parts.checkpoints,
+        history_reader=parts.history_reader,
+        missed=parts.missed_runs,
+        catch_up=parts.catch_up,
+        woken=EventWakeup(),
+        clock=parts.clock,
+        log=parts.log,
+    )
+
+
+def build_log_gaps(parts: Components) -> None:
+    """Build what finds the missed occurrences with a claim log, and the runs that a stop leaves unstored."""
+    parts.term_checkpoints = TermCheckpoints(
+        state=parts.state_client,
+        claims=parts.local_claims,
+        open_gaps=parts.open_gaps,
+        gate=parts.gate,
+        pauses=parts.pauses,
+        snapshots=parts.job_set_snapshots,
+        checkpoints=parts.checkpoints,
+        history_reader=parts.history_reader,
+        missed=parts.missed_runs,
+    )
+    parts.job_gaps = JobGaps(
+        state=parts.state_client,
+        claims=parts.local_claims,
+        due=parts.due_queue,
+        last_leader=parts.last_leader,
+        history_reader=parts.history_reader,
+        missed=parts.missed_runs,
+        clock=parts.clock,
+    )
+    parts.log_gaps = LogGaps(
+        state=parts.state_client,
+        claims=parts.local_claims,
+        open_gaps=parts.open_gaps,
+        gate=parts.gate,
+        pauses=parts.pauses,
+        history=parts.run_history,
+        due=parts.due_queue,
+        snapshots=parts.job_set_snapshots,
+        term_checkpoints=parts.term_checkpoints,
+        job_gaps=parts.job_gaps,
+        last_leader=parts.last_leader,
+        history_reader=parts.history_reader,
+        missed=parts.missed_runs,
+        woken=EventWakeup(),
+        clock=parts.clock,
+        log=parts.log,
+    )
+    parts.unstored_runs = UnstoredRuns(
+        current=parts.current,
+        state=parts.state_client,
+        claims=parts.local_claims,
+        checkpoints=parts.checkpoints,
+        reports=parts.reports,
+        clock=parts.clock,
+        log=parts.log,
+    )

@@ -1,0 +1,28 @@
+"""Builds what the daemon runs beside the engine: the plugins' observers and services, and the reloader."""
+
+from __future__ import annotations
+
+from cronstable.config import LoadResult
+from cronstable.daemon.components.components import Components
+from cronstable.daemon.dependencies import Dependencies
+from cronstable.daemon.plugin_observers import DaemonContext, PluginObservers
+from cronstable.daemon.reload import Reloader
+from cronstable.daemon.services import Services
+from cronstable.engine.journal.events import RunEvents
+
+
+def build_services(parts: Components, first: LoadResult, deps: Dependencies) -> None:
+    """Build what shows runs to plugins, runs their services, and watches the configuration files."""
+    parts.run_events = RunEvents(parts.event_bus)
+    parts.daemon_context = DaemonContext(parts.daemon_host, deps.environ, parts.tasks, parts.active_runs)
+    parts.plugin_observers = PluginObservers(
+        tasks=parts.tasks, providers=deps.plugins.observers, context=parts.daemon_context, observers=parts.observers
+    )
+    parts.services = Services(
+        tasks=parts.tasks,
+        providers=deps.plugins.services,
+        make=deps.make_service,
+        host=parts.daemon_host,
+        log=parts.log,
+    )
+    parts.reloader = Reloader(first=first, load=deps.load, clock=parts.clock, threads=deps.seams.threads, log=parts.log)

@@ -1,1 +1,0 @@
-"""Executes the commands of operators: start, rerun, cancel, pause, resume and drain."""

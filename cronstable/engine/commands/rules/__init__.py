@@ -1,1 +1,0 @@
-"""The pure rules of ``commands``. They use no I/O, clock or randomness."""

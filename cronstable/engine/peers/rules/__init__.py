@@ -1,1 +1,0 @@
-"""The pure rules of ``peers``. They use no I/O, clock or randomness."""

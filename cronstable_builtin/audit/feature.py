@@ -1,0 +1,96 @@
+"""Builds the audit, and connects it to the daemon."""
+
+from __future__ import annotations
+
+from cronstable.daemon.components.components import Components
+from cronstable.daemon.features import SnapshotFields, feature_hook
+from cronstable.daemon.phases import Phases
+from cronstable.engine.advisers import Advisers
+from cronstable.engine.journal.observer import RunObserver
+from cronstable_builtin.audit.dismissing import Dismissing
+from cronstable_builtin.audit.histories import ClusterHistories
+from cronstable_builtin.audit.own_history import OwnHistory
+from cronstable_builtin.audit.rules.messages import AskHistory
+from cronstable_builtin.audit.undone import UndoneList
+from cronstable_builtin.audit.undone_watch import UndoneWatch
+from cronstable_builtin.cluster_view.feature import ClusterViewFeature
+
+
+class AuditFeature:
+    """The components that read the past of jobs, and keep the list of undone occurrences."""
+
+    def __init__(self, core: Components, view: ClusterViewFeature) -> None:
+        self._build_histories(core, view)
+        self.undone_list = UndoneList(current=core.current, gate=core.gate, history=core.run_history)
+        view.replica.observers.append(self.undone_list)
+        self._undone_watch = UndoneWatch(
+            current=core.current,
+            gate=core.gate,
+            undone=self.undone_list,
+            histories=self.cluster_histories,
+            alerts=core.alerts,
+            threads=core.daemon_host.threads,
+            clock=core.clock,
+            log=core.log,
+        )
+        self.dismissing = Dismissing(
+            current=core.current,
+            gate=core.gate,
+            state=core.state_client,
+            history=core.run_history,
+            journal=core.journal,
+            undone=self.undone_list,
+            runs=view.shared_runs,
+            histories=self.cluster_histories,
+            clock=core.clock,
+        )
+
+    def _build_histories(self, core: Components, view: ClusterViewFeature) -> None:
+        own_history = OwnHistory(
+            current=core.current,
+            state=core.state_client,
+            history=core.run_history,
+            gate=core.gate,
+            due=core.due_queue,
+            snapshots=core.job_set_snapshots,
+            active=core.active_runs,
+            replica=view.replica,
+            threads=core.daemon_host.threads,
+            clock=core.clock,
+        )
+        view.request_handlers.serve(AskHistory, own_history.answer)
+        self.cluster_histories = ClusterHistories(
+            current=core.current,
+            state=core.state_client,
+            scopes=core.job_scopes,
+            gate=core.gate,
+            snapshots=core.job_set_snapshots,
+            catch_up=core.catch_up,
+            own=view.own_work,
+            own_history=own_history,
+            replica=view.replica,
+            runs=view.shared_runs,
+            exchange=core.daemon_host.find_exchange,
+            clock=core.clock,
+        )
+
+    @feature_hook
+    def list_observers(self) -> list[RunObserver]:
+        return [self.undone_list]
+
+    @feature_hook
+    def list_phases(self) -> Phases:
+        return Phases(
+            service_loops=[self._undone_watch.run],
+            on_load=[self.undone_list.load, self._undone_watch.load],
+            scheduling_loops=[self._undone_watch.plan],
+        )
+
+    @feature_hook
+    def set_advisers(self, advisers: Advisers) -> None:
+        advisers.undone = self.undone_list
+
+    @feature_hook
+    def fill_snapshot(self, fields: SnapshotFields) -> None:
+        fields.histories = self.cluster_histories
+        fields.undone = self.undone_list.view

@@ -1,0 +1,153 @@
+"""Reads the rows of a period that this node can reach, for itself and for its peers. See docs/design/audit.md."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from functools import partial
+from typing import Final
+
+from attrs import define
+from msgspec import Struct
+
+from cronstable.config.current import Current
+from cronstable.cron.counting import count_occurrences
+from cronstable.engine.gate.gate import Gate
+from cronstable.engine.journal.active import ActiveRuns
+from cronstable.engine.missed.job_snapshots import JobSetSnapshots
+from cronstable.engine.occurrences.due import DueQueue
+from cronstable.engine.state.client import StateClient
+from cronstable.engine.state.history import RunHistory
+from cronstable.engine.state.rules.records import decode_runs, encode_run, make_stream_name
+from cronstable.model.clock import Clock, EpochSeconds, Seconds
+from cronstable.model.decision import Reason
+from cronstable.model.fingerprint import identify_schedule
+from cronstable.model.job import Job
+from cronstable.model.runs import RunRecord
+from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS
+from cronstable.plugin.contract.system import Threads
+from cronstable_builtin.audit.rules.messages import AskHistory, HistoryPage, HistoryPart
+from cronstable_builtin.cluster_view.rules.merging import ROWS_KEPT
+from cronstable_builtin.cluster_view.rules.messages import PAGE_BYTES, encode, take_page
+from cronstable_builtin.cluster_view.runs.replica import Replica
+
+LATE_ROWS: Final = 3
+"""A row may be stored late, so this many of the first stored rows say how far back a read reaches."""
+ROWS_ON_THE_LOOP: Final = 100
+"""More rows are parsed in a thread, so that they do not delay the start of jobs."""
+PARSE_TIMEOUT: Final[Seconds] = 20.0
+ROLLOUT_TIME: Final = 3600
+"""The seconds that a new job may take to reach the leader."""
+ANSWER_TIME: Final[Seconds] = 1.0
+"""After this time, an answer to a peer takes no further job."""
+
+
+class ReachedRows(Struct, frozen=True):
+    """The rows of a job that one node can reach. ``JobHistory`` explains the two times.
+
+    ``due_after`` is None if the node does not schedule the job. With ``is_volatile``, a restart has lost older rows.
+    """
+
+    rows: Sequence[RunRecord] = ()
+    complete_after: float = math.inf
+    due_after: EpochSeconds | None = None
+    is_volatile: bool = False
+    problem: str | None = None
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class OwnHistory:
+    """The rows in this node's state store and memory."""
+
+    _current: Current
+    _state: StateClient
+    _history: RunHistory
+    _gate: Gate
+    _due: DueQueue
+    _snapshots: JobSetSnapshots
+    _active: ActiveRuns
+    _replica: Replica
+    _threads: Threads
+    _clock: Clock
+
+    async def read(self, job: Job, since: EpochSeconds, limit: int) -> ReachedRows:
+        """Return the job's rows back to ``since``, but only the newest ``limit`` stored ones."""
+        stored = await self._read_stored(job, since, limit) if self._state.configured else []
+        self._active.ends.flush(job.name)
+        # An older failure in memory may have outlived the row of its repair.
+        first = stored[0].order if stored and self._state.shared else -math.inf
+        rows = [*(stored or ()), *(row for row in self._replica.table.list_newest(job.name) if row.order >= first)]
+        due_after = self._find_start(job) if job.name in self._due else None
+        if stored is None:
+            return ReachedRows(rows, math.inf, due_after, problem="the state store does not answer")
+        if due_after is not None and self._state.shared and len(stored) < limit:
+            due_after = self._skip_rollout(due_after, stored)
+        if not self._state.configured:
+            own = self._replica.table.get_rows(job.name, self._replica.node)
+            stored = [own[-ROWS_KEPT]] if len(own) >= ROWS_KEPT else []
+        # Nothing says whether rows before the first were trimmed, because `maxRunsPerJob` may have been lower.
+        oldest = max((row.order for row in stored[:LATE_ROWS]), default=-math.inf)
+        if self._state.is_lasting:
+            return ReachedRows(rows, oldest, due_after)
+        return ReachedRows(rows, max(oldest, self._due.since), due_after, self._due.is_original(job.name))
+
+    async def _read_stored(self, job: Job, since: EpochSeconds, limit: int) -> Sequence[RunRecord] | None:
+        now = self._clock.now().wall
+        expected = count_occurrences(job.schedule, since - 1, int(now)) if since and job.schedule.timed else limit
+        count = min(limit, expected + expected // 8 + 2 * LATE_ROWS)
+        while (rows := await self._read_newest(job.name, count)) is not None:
+            # A damaged row is left out, so a read that is a little short may not have reached the first.
+            if len(rows) < count - LATE_ROWS or count >= limit or all(row.order < since for row in rows[:LATE_ROWS]):
+                return rows
+            count = min(limit, 4 * count)
+        return None
+
+    async def _read_newest(self, name: str, count: int) -> Sequence[RunRecord] | None:
+        if name in self._current.lines.keys:
+            return await self._history.read_stored(name, count)
+        if (found := await self._state.read(make_stream_name("runs", name), limit=count)) is None:
+            return None
+        parse = partial(decode_runs, name, found, self._clock.now().wall)
+        is_small = len(found) <= ROWS_ON_THE_LOOP
+        return parse() if is_small else await self._threads.run(parse, timeout=PARSE_TIMEOUT, lane="web")
+
+    def _skip_rollout(self, due_after: EpochSeconds, stored: Sequence[RunRecord]) -> EpochSeconds:
+        """Let a new job begin with its first row. This node may have loaded it before the leader did."""
+        kept = None if self._state.policy is None else self._state.policy.max_runs_per_job
+        first = min((at for row in stored if (at := row.key.scheduled_at) is not None), default=due_after)
+        if any(row.key.scheduled_at == first and row.skip_reason == Reason.FATE_UNKNOWN for row in stored):
+            return due_after  # The account needs the real start, to tell a new cluster from a lost leader.
+        return (
+            first - 1
+            if due_after < first <= due_after + ROLLOUT_TIME and len(stored) < (kept or math.inf)
+            else due_after
+        )
+
+    def _find_start(self, job: Job) -> EpochSeconds:
+        """Return since when the job has had its schedule. A crontab's line may have got its name from another."""
+        changes = self._current.lines.history.get(job.name, ())[1:]
+        return max([self._snapshots.find_start(job), *(int(at) for at, _ in changes)])
+
+    async def answer(self, request: AskHistory) -> HistoryPage:
+        """Return the rows of the first jobs that a peer asks for, as many as fit into a message."""
+        parts: list[HistoryPart] = []
+        room, deadline = PAGE_BYTES, self._clock.now().boot + ANSWER_TIME
+        for name in request.jobs:
+            part, more = await self._describe(name, request, 0 if parts else request.skip, room)
+            parts.append(part)
+            room -= len(encode(part))
+            if more or room <= 0 or self._clock.now().boot > deadline:
+                return HistoryPage(tuple(parts), more)
+        return HistoryPage(tuple(parts))
+
+    async def _describe(self, name: str, request: AskHistory, skip: int, room: int) -> tuple[HistoryPart, bool]:
+        """Return a job's rows after the newest ``skip``, and whether older ones did not fit into ``room`` bytes."""
+        if (job := self._gate.configured.get(name)) is None:
+            return HistoryPart(), False
+        found = await self.read(job, request.since, max(1, min(request.limit, MAX_HISTORY_ROWS)))
+        wanted = (row for row in found.rows if max(row.finished_at, row.key.nominal_time or 0) >= request.since)
+        newest = sorted(wanted, key=lambda row: -row.order)[skip:]
+        rows, more = take_page((dict(encode_run(row, self._replica.node)) for row in newest), room)
+        complete_after = found.complete_after if math.isfinite(found.complete_after) else None
+        times = complete_after, found.due_after
+        return HistoryPart(rows, *times, identify_schedule(job), found.is_volatile, found.problem), more

@@ -1,0 +1,39 @@
+"""The messages in which a node asks a peer for the rows of its store."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec import Struct
+
+from cronstable.model.clock import EpochSeconds
+
+
+class AskHistory(Struct, frozen=True, tag="history"):
+    """A request for a ``HistoryPage`` with the rows of ``jobs`` back to ``since``.
+
+    ``limit``: the most stored rows to read per job. ``skip``: the rows of the first job that the caller already has.
+    """
+
+    jobs: tuple[str, ...]
+    since: EpochSeconds
+    limit: int
+    skip: int = 0
+
+
+class HistoryPart(Struct, frozen=True, omit_defaults=True):
+    """The ``rows`` of a job, newest first. ``schedule`` identifies the schedule that it has had since ``due_after``."""
+
+    rows: tuple[dict[str, Any], ...] = ()
+    complete_after: float | None = None
+    due_after: EpochSeconds | None = None
+    schedule: str = ""
+    is_volatile: bool = False
+    problem: str | None = None
+
+
+class HistoryPage(Struct, frozen=True):
+    """A part for each of the first jobs of an ``AskHistory``. ``more``: the last of them has further rows."""
+
+    parts: tuple[HistoryPart, ...]
+    more: bool = False

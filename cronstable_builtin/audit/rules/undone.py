@@ -1,0 +1,102 @@
+"""Decides for which jobs each occurrence counts, and updates what is undone from a part of a job's history.
+
+``JobHistory`` judges the occurrences. See docs/design/undone.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+from typing import Final
+
+from cronstable.model.account import NO_HISTORY, JobHistory, Series, Standing
+from cronstable.model.clock import EpochSeconds
+from cronstable.model.decision import REASON_KINDS, Reason, ReasonKind
+from cronstable.model.job import Job, OnMissed
+from cronstable.model.job_rules import JobRules
+from cronstable.model.runs import Outcome, RunRecord
+
+_UNSETTLED: Final = (Standing.NOT_DONE, Standing.UNKNOWN)
+
+
+def list_counted(jobs: Mapping[str, Job], rules: JobRules) -> list[str]:
+    """Return the enabled jobs that have ``onMissed: run-all``, or have an ancestor with it."""
+    children: dict[str, list[str]] = {}
+    for child in rules.scopes:
+        for parent in rules.list_parents(child):
+            children.setdefault(parent, []).append(child)
+    found = [name for name, job in jobs.items() if job.options.on_missed is OnMissed.RUN_ALL]
+    seen = set(found)
+    for name in found:
+        found += (new := [child for child in dict.fromkeys(children.get(name, ())) if child not in seen])
+        seen.update(new)
+    return [name for name in found if name in jobs and jobs[name].options.enabled]
+
+
+def may_leave_undone(row: RunRecord) -> bool:
+    """Return False for a row that cannot make an occurrence undone, such as a success or the skip of a pause."""
+    if row.outcome is not Outcome.SKIPPED:
+        return row.outcome is not Outcome.SUCCESS
+    kind = REASON_KINDS.get(row.skip_reason or "")
+    return row.skip_reason == Reason.NOT_ADMITTED or kind not in (ReasonKind.ASKED_FOR, ReasonKind.NOT_HERE)
+
+
+def list_touched(job: Job, known: Iterable[Series], since: EpochSeconds) -> list[Series]:
+    """Return the known series that rows for the times from ``since`` on can change or continue."""
+    before = job.schedule.prev_before(since) or since
+    return [each for each in known if each.last >= before]
+
+
+def find_reach(job: Job, known: Iterable[Series], since: EpochSeconds) -> EpochSeconds:
+    """Return how far back to read. The skips of a child are judged by its parents' rows, so they are read whole."""
+    return min([since, *(each.first for each in list_touched(job, known, since) if _needs_parents(each))])
+
+
+def update_undone(history: JobHistory, known: Sequence[Series], since: EpochSeconds, now: EpochSeconds) -> list[Series]:
+    """Return the undone occurrences. ``history`` reaches back to ``since``, and ``known`` is the result before it.
+
+    Only a row makes an occurrence undone, and only a row ends that. A failure that is not ``known`` is ignored if rows
+    after it are lacking, because its repair may be among them.
+    """
+    touched = list_touched(history.job, known, since)
+    if not (touched or any(map(may_leave_undone, history.rows))):
+        return list(known)
+    first = min([since, *(each.first for each in touched)])
+    found = replace(recall(history, touched), active={}).judge(first, now)
+    settled = min([history.settled_until, *history.active])
+    hole = max((each.last for each in found if each.cause == NO_HISTORY and each.first < settled), default=0)
+    undone = list(known[: len(known) - len(touched)])
+    for each in found:
+        if each.row is None or each.standing not in _UNSETTLED:
+            continue
+        is_new = each.standing is Standing.NOT_DONE and each.row.finished_at > hole
+        if is_new or any(old.first <= each.last and each.first <= old.last for old in touched):
+            undone.append(replace(each, standing=Standing.NOT_DONE))
+    return undone
+
+
+def is_trimmed(history: JobHistory, series: Series) -> bool:
+    """Return True if a history that was read whole has lost the beginning of a series."""
+    if history.problems or series.first > history.complete_after:
+        return False
+    # The table of recent runs keeps the latest failure for longer than the rows after it.
+    following = history.job.schedule.next_after(series.last) or series.last
+    found = history.judge(series.first, following)
+    return any(each.cause == NO_HISTORY for each in found)
+
+
+def recall(history: JobHistory, known: Iterable[Series]) -> JobHistory:
+    """Add one row for each known series to a history, which may lack the rows that the series came from."""
+    times, rows = {row.key.scheduled_at for row in history.rows}, list(history.rows)
+    for series in known:
+        if (row := series.row) is None:
+            continue
+        key = replace(row.key, scheduled_at=series.first, attempt=0)
+        # Without its own row, a child's parents are not read. Its skip would then count as asked for.
+        reason = Reason.MISSED_BY_RULE if _needs_parents(series) and series.last not in times else row.skip_reason
+        rows.append(replace(row, key=key, skip_reason=reason, skipped_until=series.last, skipped_count=series.count))
+    return replace(history, rows=rows)
+
+
+def _needs_parents(series: Series) -> bool:
+    return series.cause == Reason.NOT_ADMITTED or series.blocked_by is not None

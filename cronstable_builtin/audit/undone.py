@@ -1,0 +1,180 @@
+"""Keeps in memory which occurrences are undone, and which jobs have new rows. See docs/design/undone.md."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from types import MappingProxyType
+from typing import Final, TypeAlias
+
+import anyio
+from attrs import define
+
+from cronstable.config.current import Current
+from cronstable.engine.advisers import UndoneAdviser
+from cronstable.engine.gate.gate import Gate
+from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.state.history import RunHistory
+from cronstable.model.account import RULED_OUT, Series
+from cronstable.model.clock import EpochSeconds, Seconds
+from cronstable.model.decision import Reason
+from cronstable.model.runs import RunRecord
+from cronstable.system.wakeup import EventWakeup
+from cronstable_builtin.audit.rules.undone import list_counted, may_leave_undone
+from cronstable_builtin.cluster_view.runs.replica import ReplicaObserver
+
+READ_TIMEOUT: Final[Seconds] = 30.0
+REFRESH_TIMEOUT: Final[Seconds] = 1.0
+MAX_AWAITED_JOBS: Final = 20
+"""A reader of all jobs does not wait while more than these have new rows."""
+
+ByNode: TypeAlias = Mapping[str | None, Sequence[Series]]
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
+    """The undone occurrences of the ``counted`` jobs. ``UndoneWatch`` takes the requests, and reads the histories."""
+
+    _current: Current
+    _gate: Gate
+    _history: RunHistory
+
+    def __attrs_post_init__(self) -> None:
+        self.counted: Mapping[str, None] = {}
+        self.unread: set[str] = set()
+        """The counted jobs whose whole history has not been read yet."""
+        self.requested = EventWakeup()
+        self._blocking: set[str] = set()  # the ancestors that a counted job requires
+        self._found: dict[str, ByNode] = {}
+        self._view: Mapping[str, ByNode] | None = None
+        self._in_progress: dict[str, frozenset[EpochSeconds]] = {}
+        self._requests: dict[str, EpochSeconds] = {}  # by job: how far back to read
+        self._awaited: list[str] = []
+        self._reading: str | None = None
+        self._has_read = anyio.Event()
+
+    def load(self) -> None:
+        """Follow a new configuration."""
+        rules, before = self._current.config.rules, self.counted
+        self.counted = dict.fromkeys(list_counted(self._gate.configured, rules))
+        self.unread = {name for name in self.counted if name in self.unread or name not in before}
+        self._blocking = set(rules.list_required(self.counted))
+        self._found = {name: found for name, found in self._found.items() if name in self.counted}
+        self._in_progress = {name: times for name, times in self._in_progress.items() if name in self._found}
+        self._history.with_undone = {*self.unread, *self._found, *(self._requests.keys() & self.counted)}
+        self._view = None
+
+    # -- queries ------------------------------------------------------------------------------------------------------
+
+    @property
+    def view(self) -> Mapping[str, ByNode]:
+        """The undone occurrences by job and node. It is the same object until they change."""
+        if self._view is None:
+            self._view = MappingProxyType(self._found.copy())
+        return self._view
+
+    def get(self, job: str) -> ByNode:
+        """Return a job's undone occurrences by node."""
+        return self._found.get(job, {})
+
+    def list_own(self, job: str) -> Sequence[Series]:
+        """Return the undone occurrences of a job. If each node runs the job for itself, return those of this node."""
+        found = self.get(job)
+        return found.get(None) or found.get(self._current.node, ())
+
+    def is_counted(self, job: str) -> bool:
+        return job in self.counted
+
+    def is_tracked(self, job: str) -> bool:
+        return job in self.counted or job in self._blocking
+
+    def list_for_alert(self, job: str) -> tuple[Series, ...]:
+        found = list(self.list_own(job))
+        for child in self._list_blocked(job):
+            skips = (each for each in self.list_own(child) if each.cause in RULED_OUT)
+            repeated = self._in_progress.get(child, ())
+            found += (each for each in skips if each.count > 1 or each.first not in repeated)
+        return tuple(sorted(found, key=lambda each: each.first))
+
+    async def read_for_alert(self, job: str, since: EpochSeconds) -> tuple[Series, ...]:
+        await self.read([job, *self._list_blocked(job)], since)
+        return self.list_for_alert(job)
+
+    def _list_blocked(self, job: str) -> list[str]:
+        blocked = self._current.config.rules.list_blocked(job) if job in self._blocking else ()
+        return [name for name in blocked if name in self.counted]
+
+    # -- requests -----------------------------------------------------------------------------------------------------
+
+    def on_recorded(self, record: RunRecord) -> None:
+        """Request a read if a row of any node can change what is undone. An ordinary success cannot."""
+        job, at = record.key.job, record.key.nominal_time
+        if at is None:
+            return
+        if record.skip_reason == Reason.DISMISSED or (job in self.counted and self._is_trouble(record)):
+            self.request(job, at)
+        for name in (job, *self._list_blocked(job)) if self._found or self._reading else ():
+            if name == self._reading or any(at <= series[-1].last for series in self.get(name).values()):
+                self.request(name, at)
+
+    def on_shared_row(self, row: RunRecord) -> None:
+        self.on_recorded(row)
+
+    def _is_trouble(self, row: RunRecord) -> bool:
+        if row.skip_reason == Reason.NOT_ADMITTED:
+            return any(scope.required for scope in self._current.config.rules.scopes.get(row.key.job, ()))
+        return may_leave_undone(row)
+
+    def request(self, job: str, since: EpochSeconds) -> None:
+        """Have a job's rows read back to ``since``. Its history is not trimmed meanwhile."""
+        self._requests[job] = min(since, self._requests.get(job, since))
+        if job in self.counted:
+            self._history.with_undone.add(job)
+        self.requested.set()
+
+    async def read(self, jobs: Sequence[str], since: EpochSeconds) -> None:
+        """Have the counted ones of the ``jobs`` read before all others, and wait for that."""
+        wanted = [name for name in jobs if name in self.counted]
+        for name in wanted:
+            self.request(name, since)
+        self._awaited += wanted
+        await self._wait_for(wanted, READ_TIMEOUT)
+
+    async def wait_until_current(self) -> None:
+        """Wait briefly until the rows that have just arrived are judged."""
+        if len(self._requests) <= MAX_AWAITED_JOBS:
+            await self._wait_for([*filter(None, [self._reading]), *self._requests], REFRESH_TIMEOUT)
+
+    async def _wait_for(self, jobs: Sequence[str], timeout: Seconds) -> None:
+        with anyio.move_on_after(timeout):
+            while any(job in self._requests or job == self._reading for job in jobs):
+                await self._has_read.wait()
+
+    # -- for the watch ------------------------------------------------------------------------------------------------
+
+    @property
+    def is_awaited(self) -> bool:
+        """True if an alert or a command waits for a read."""
+        return bool(self._awaited)
+
+    def begin_read(self) -> tuple[str, EpochSeconds] | None:
+        """Return the next job to read and how far back, or None. Call ``end_read`` after it."""
+        self._awaited = [name for name in self._awaited if name in self._requests]
+        self._reading = next(iter(self._awaited or self._requests), None)
+        return None if self._reading is None else (self._reading, self._requests.pop(self._reading))
+
+    def replace(self, job: str, found: ByNode, in_progress: frozenset[EpochSeconds]) -> None:
+        """Replace a job's undone occurrences. ``in_progress`` has the times that wait or run."""
+        found = {node: series for node, series in found.items() if series and job in self.counted}
+        if found != self.get(job):
+            self._view = None
+        self._found.pop(job, None)
+        self._in_progress.pop(job, None)
+        if found:
+            self._found[job], self._in_progress[job] = found, in_progress
+        elif job not in self.unread and job not in self._requests:
+            self._history.with_undone.discard(job)
+
+    def end_read(self) -> None:
+        """Wake those who wait for a read."""
+        has_read, self._has_read, self._reading = self._has_read, anyio.Event(), None
+        has_read.set()

@@ -1,0 +1,206 @@
+"""Builds the view of the cluster, and connects it to the daemon."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from cronstable.daemon.components.components import Components
+from cronstable.daemon.features import SnapshotFields, feature_hook
+from cronstable.daemon.phases import Phases
+from cronstable.engine.journal.observer import RunObserver
+from cronstable.system.shared_call import SharedCall
+from cronstable_builtin.cluster_view.output.log_copies import NearCopies
+from cronstable_builtin.cluster_view.output.run_output import RunOutput
+from cronstable_builtin.cluster_view.own_work import OwnWork
+from cronstable_builtin.cluster_view.requests.handlers import RequestHandlers
+from cronstable_builtin.cluster_view.requests.messenger import Messenger
+from cronstable_builtin.cluster_view.requests.store_requests import StoreRequests
+from cronstable_builtin.cluster_view.rules.messages import AskOutput, AskRuns, Changed, Stopping
+from cronstable_builtin.cluster_view.rules.waits import WaitLog
+from cronstable_builtin.cluster_view.runs.channels import Channels
+from cronstable_builtin.cluster_view.runs.listening import Listening
+from cronstable_builtin.cluster_view.runs.peer_feed import PeerFeed
+from cronstable_builtin.cluster_view.runs.replica import Replica
+from cronstable_builtin.cluster_view.runs.self_description import SelfDescription
+from cronstable_builtin.cluster_view.runs.sharing import RunSharing
+from cronstable_builtin.cluster_view.runs.stop_notices import StopNotices
+from cronstable_builtin.cluster_view.runs.store_feed import StoreFeed
+from cronstable_builtin.cluster_view.shared_runs import SharedRuns
+from cronstable_builtin.cluster_view.statuses.differences import Differences
+from cronstable_builtin.cluster_view.statuses.leader_calls import LeaderCalls
+from cronstable_builtin.cluster_view.statuses.status_exchange import StatusExchange
+from cronstable_builtin.cluster_view.statuses.transports import StatusMessage
+
+
+class ClusterViewFeature:
+    """The components that share this node's work with the other nodes, and read theirs."""
+
+    def __init__(self, core: Components) -> None:
+        self.own_work = OwnWork(
+            current=core.current,
+            cluster=core.cluster_manager,
+            scopes=core.job_scopes,
+            active=core.active_runs,
+            retries=core.retries,
+            admissions=core.admissions,
+        )
+        self._build_statuses(core)
+        self._build_replica(core)
+        self._build_feeds(core)
+        self._build_requests(core)
+        self._build_queries(core)
+        self.request_handlers.serve(StatusMessage, self.status_exchange.answer)
+        self.request_handlers.serve(AskRuns, self._run_sharing.answer)
+        self.request_handlers.serve(Changed, self.peer_feed.fetch)
+        self.request_handlers.serve(Stopping, self.peer_feed.receive)
+        self.request_handlers.serve(AskOutput, self._run_output.read_own, through_store=self._run_output.wait_own)
+
+    def _build_statuses(self, core: Components) -> None:
+        self._differences = Differences(
+            current=core.current,
+            cluster=core.cluster_manager,
+            threads=core.daemon_host.threads,
+            clock=core.clock,
+            log=core.log,
+        )
+        self.status_exchange = StatusExchange(
+            current=core.current,
+            cluster=core.cluster_manager,
+            claims=core.local_claims,
+            state=core.state_client,
+            exchange=core.daemon_host.find_exchange,
+            pauses=core.pauses,
+            differences=self._differences,
+            clock=core.clock,
+            ids=core.ids,
+            log=core.log,
+        )
+        self.leader_calls = LeaderCalls(
+            tasks=core.tasks,
+            current=core.current,
+            cluster=core.cluster_manager,
+            claims=core.local_claims,
+            gate=core.gate,
+            status_exchange=self.status_exchange,
+            clock=core.clock,
+            ids=core.ids,
+            log=core.log,
+        )
+
+    def _build_replica(self, core: Components) -> None:
+        self.self_description = SelfDescription(
+            current=core.current, own=self.own_work, log_stores=core.log_stores, clock=core.clock, ids=core.ids
+        )
+        self.replica = Replica(
+            clock=core.clock,
+            current=core.current,
+            sender=self.self_description.describe_sender,
+            live=core.active_runs.get_live_runs,
+            is_busy=self.own_work.is_busy,
+            on_silent=core.run_lists.request_scan,
+            cluster=core.cluster_manager,
+            own_waits=WaitLog(self.self_description.read_waits),
+        )
+
+    def _build_feeds(self, core: Components) -> None:
+        exchange = core.daemon_host.find_exchange
+        share_call = partial(SharedCall, tasks=core.tasks, clock=core.clock, log=core.log)
+        self._listening = Listening(core.clock, self.own_work.is_busy)
+        self._store_feed = StoreFeed(
+            state=core.state_client,
+            replica=self.replica,
+            clock=core.clock,
+            current=core.current,
+            listening=self._listening,
+            deferred_ends=core.deferred_ends,
+            share_call=share_call,
+        )
+        self.peer_feed = PeerFeed(
+            exchange=exchange, replica=self.replica, state=core.state_client, clock=core.clock, share_call=share_call
+        )
+        self.stop_notices = StopNotices(tasks=core.tasks, feed=self.peer_feed, own=self.own_work)
+        self._channels = Channels(
+            current=core.current,
+            state=core.state_client,
+            exchange=exchange,
+            peer_feed=self.peer_feed,
+            replica=self.replica,
+        )
+        self._run_sharing = RunSharing(
+            tasks=core.tasks,
+            current=core.current,
+            host=core.daemon_host,
+            state=core.state_client,
+            cluster=core.cluster_manager,
+            own=self.own_work,
+            exchange=exchange,
+            statuses=self.status_exchange,
+            description=self.self_description,
+            replica=self.replica,
+            channels=self._channels,
+            store=self._store_feed,
+            peer_feed=self.peer_feed,
+            notices=self.stop_notices,
+            listening=self._listening,
+        )
+
+    def _build_requests(self, core: Components) -> None:
+        self.request_handlers = RequestHandlers()
+        self._store_requests = StoreRequests(
+            tasks=core.tasks,
+            host=core.daemon_host,
+            state=core.state_client,
+            replica=self.replica,
+            feed=self._store_feed,
+            listening=self._listening,
+            channels=self._channels,
+            handlers=self.request_handlers,
+        )
+        self.messenger = Messenger(core.daemon_host.find_exchange, self._store_requests)
+
+    def _build_queries(self, core: Components) -> None:
+        self._run_output = RunOutput(
+            host=core.daemon_host,
+            state=core.state_client,
+            stores=core.log_stores,
+            near=NearCopies(stores=core.log_stores, recent=core.recent_output, host=core.daemon_host),
+            replica=self.replica,
+            messenger=self.messenger,
+            own=self.own_work,
+        )
+        self.shared_runs = SharedRuns(
+            current=core.current,
+            host=core.daemon_host,
+            state=core.state_client,
+            scopes=core.job_scopes,
+            statuses=self.status_exchange,
+            replica=self.replica,
+            channels=self._channels,
+            store=self._store_feed,
+            peer_feed=self.peer_feed,
+            output=self._run_output,
+            handlers=self.request_handlers,
+        )
+
+    @feature_hook
+    def list_observers(self) -> list[RunObserver]:
+        return [self._run_sharing]
+
+    @feature_hook
+    def list_phases(self) -> Phases:
+        sharing, statuses = self._run_sharing, self.status_exchange
+        return Phases(
+            service_loops=[sharing.run, self._store_requests.run, sharing.follow_term, statuses.run_during_stop],
+            on_load=[self.replica.follow_lines, self._differences.load, statuses.wake],
+            scheduling_loops=[statuses.run],
+            on_stop=[statuses.stop],
+            stop_steps=[sharing.announce_stop],
+            flush_steps=[statuses.finish, self._store_requests.finish, sharing.finish],
+        )
+
+    @feature_hook
+    def fill_snapshot(self, fields: SnapshotFields) -> None:
+        fields.cluster_runs = self.shared_runs
+        fields.run_logs = self._run_output
+        fields.different_jobs = self._differences.lasting
+        fields.output_faults = {**fields.output_faults, **self._run_output.describe_faults()}

@@ -1,0 +1,1 @@
+"""Reads the output of a run on any node. Start at ``run_output.py``."""

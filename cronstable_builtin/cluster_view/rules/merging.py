@@ -1,0 +1,206 @@
+"""Merges the runs of several nodes. The result does not depend on the order of arrival or on duplicates."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import replace
+from itertools import compress
+from typing import Final
+
+from msgspec import Struct
+
+from cronstable.engine.journal.rules.row_order import order_stored
+from cronstable.engine.occurrences.ranges import TimeRange
+from cronstable.model.cluster_runs import JobRuns
+from cronstable.model.decision import ELECTION_SKIPS, Reason
+from cronstable.model.results import LastRun, get_failed_time, outdates, update_last_run
+from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, merge_rows
+
+ROWS_KEPT: Final = 20
+MIN_SUCCESSES: Final = 3
+"""The number of successful runs from which a job has a usual duration."""
+MAX_STREAK: Final = 1000
+
+
+class NodeRuns(Struct, frozen=True):
+    """The runs of one job on one node, oldest first.
+
+    ``versions``: the table version at which each row arrived. ``failures``: the end times of the failures since this
+    node's last success. Unlike a count, times can be merged twice and cut off by another node's success.
+    """
+
+    rows: tuple[RunRecord, ...] = ()
+    versions: tuple[int, ...] = ()
+    failures: tuple[float, ...] = ()
+
+
+def add_rows(
+    before: NodeRuns, rows: Sequence[RunRecord], failures: Sequence[float], version: int, now: float
+) -> NodeRuns:
+    """Return ``before`` with ``rows`` and earlier ``failures`` added.
+
+    The latest row of each outcome and the latest missed one are always kept. So are enough successes for the usual
+    duration, because the skips during a slow run would push them out.
+    """
+    if len(rows) == 1 and not failures and _is_next_success(before, rows[0], now):
+        merged, versions = (*before.rows, *rows), (*before.versions, version)
+        is_kept = _choose_kept(merged, None)
+        return NodeRuns(tuple(compress(merged, is_kept)), tuple(compress(versions, is_kept)))
+    merged = merge_rows(len(before.rows) + len(rows), before.rows, order_stored(rows, now))
+    last = update_last_run(None, merged)
+    kept = tuple(compress(merged, _choose_kept(merged, last.judged if last else None)))
+    times = {*before.failures, *failures, *(row.finished_at for row in rows if row.outcome is Outcome.FAILURE)}
+    arrived = dict(zip(map(_name_content, before.rows), before.versions, strict=True))
+    return NodeRuns(
+        kept,
+        tuple(arrived.get(_name_content(row), version) for row in kept),
+        tuple(_select_streak(times, merged, _find_recovery(merged, last), now)),
+    )
+
+
+def _choose_kept(rows: Sequence[RunRecord], judged: RunRecord | None) -> list[bool]:
+    """Return for each row whether it is kept. ``judged`` is the row that decides whether the job is failing."""
+    if len(rows) <= ROWS_KEPT:
+        return [True] * len(rows)
+    successes = [row for row in rows if row.outcome is Outcome.SUCCESS][-MIN_SUCCESSES:]
+    latest = {(row.outcome, row.missed): row for row in rows if row.outcome is not Outcome.SUCCESS}
+    pinned = {*map(id, latest.values()), *map(id, successes), id(judged)}
+    return [id(row) in pinned for row in rows[:-ROWS_KEPT]] + [True] * ROWS_KEPT
+
+
+def _is_next_success(before: NodeRuns, row: RunRecord, now: float) -> bool:
+    """Return True if ``row`` can be appended without a merge: it is the newest, a success, and ends no failures."""
+    latest = before.rows[-1].order if before.rows else -math.inf
+    if before.failures or row.outcome is not Outcome.SUCCESS or not latest < row.order <= now or not row.key.run_id:
+        return False
+    return row.key.run_id not in [old.key.run_id for old in before.rows]
+
+
+def _name_content(row: RunRecord) -> object:
+    """Return a key that differs for two rows unless one is a copy of the other, perhaps with another ``order``."""
+    return (
+        row.key.run_id,
+        row.key.scheduled_at,
+        row.finished_at,
+        row.outcome,
+        row.fail_reason,
+        row.skip_reason,
+        row.skipped_count,
+    )
+
+
+def _find_recovery(rows: Sequence[RunRecord], last: LastRun | None) -> RunRecord | None:
+    """Return the last success that has ended a streak of failures."""
+    until = last.judged.order if last is not None and last.judged is not None and last.failing else math.inf
+    return next((row for row in reversed(rows) if row.outcome is Outcome.SUCCESS and row.order <= until), None)
+
+
+def _select_streak(
+    failures: Iterable[float], rows: Iterable[RunRecord], success: RunRecord | None, now: float = math.inf
+) -> list[float]:
+    """Return the sorted end times of the failures after ``success``. A future time without a row is dropped."""
+    orders = {row.finished_at: row.order for row in rows if row.outcome is Outcome.FAILURE}
+    since = -math.inf if success is None else success.order
+    dated = sorted((orders.get(at, at), at) for at in failures if at in orders or at <= now)
+    return [at for order, at in dated if order > since][-MAX_STREAK:]
+
+
+def combine(
+    parts: Mapping[str, NodeRuns], running: Mapping[str, Sequence[LiveRun]], *, per_node: bool = False
+) -> JobRuns:
+    """Return the runs of the given nodes as one history. With ``per_node``, each node's skips are its own."""
+    found = [row for node in sorted(parts) for row in parts[node].rows]
+    rows = merge_rows(len(found), found, own_node="" if per_node else None)
+    success = next((row for row in reversed(rows) if row.outcome is Outcome.SUCCESS), None)
+    last = update_last_run(None, rows)
+    failures = _select_streak((at for part in parts.values() for at in part.failures), rows, _find_recovery(rows, last))
+    ended = {row.key.run_id for row in rows}
+    # After a takeover, the lost node's last update still lists the run. ``running`` has the latest update last.
+    by_id = {run.key.run_id: (node, run) for node, runs in running.items() for run in runs}
+    active = [pair for run_id, pair in by_id.items() if run_id not in ended]
+    shown = rows if per_node else _drop_covered_skips(_drop_election_skips(rows, active))
+    return JobRuns(
+        history=shown[-ROWS_KEPT:],
+        missed=_find_missed(shown),
+        last=last,
+        running=tuple(sorted(active, key=lambda pair: pair[1].started_at)),
+        streak=len(failures),
+        failing_since=failures[0] if failures else None,
+        last_success=None if success is None else success.finished_at,
+        usual_duration=_compute_usual_duration(rows),
+    )
+
+
+def _find_missed(rows: Sequence[RunRecord]) -> RunRecord | None:
+    """Return the latest missed row, unless a success is later or is for its last time or a newer one."""
+    missed = next((row for row in reversed(rows) if row.missed), None)
+    if missed is None:
+        return None
+    last = missed.skipped_until or missed.key.scheduled_at or 0
+    for row in rows:
+        # A late run for an older time says nothing about the missed one, unless a wrong clock has dated that.
+        is_older = (row.key.scheduled_at or last) < (missed.key.scheduled_at or 0) <= row.finished_at
+        is_later = (row.order > missed.order and not is_older) or (row.key.nominal_time or 0) >= last
+        if row.outcome is Outcome.SUCCESS and is_later and outdates(row.key, get_failed_time(missed.key)):
+            return None
+    return missed
+
+
+def _compute_usual_duration(rows: Sequence[RunRecord]) -> float | None:
+    """Return the median duration of the latest successes. Importing ``statistics`` would enlarge every daemon."""
+    found = [row.duration for row in rows if row.outcome is Outcome.SUCCESS and row.duration is not None]
+    durations = sorted(found[-ROWS_KEPT:])
+    count = len(durations)
+    return (durations[(count - 1) // 2] + durations[count // 2]) / 2 if count >= MIN_SUCCESSES else None
+
+
+def select_node(parts: Mapping[str, NodeRuns], running: Mapping[str, Sequence[LiveRun]], node: str) -> JobRuns:
+    """Return the runs of one node."""
+    return combine({node: parts.get(node, NodeRuns())}, {node: running.get(node, ())})
+
+
+def combine_per_node(
+    parts: Mapping[str, NodeRuns], running: Mapping[str, Sequence[LiveRun]], nodes: Collection[str]
+) -> JobRuns:
+    """Return the runs of a job that each of ``nodes`` runs. The node that has failed longest sets the job's state."""
+    whole = combine(parts, running, per_node=True)
+    by_node = {node: select_node(parts, running, node) for node in sorted(nodes)}
+    failing = [runs for runs in by_node.values() if runs.last is not None and runs.last.failing]
+    worst = min(failing, key=lambda runs: runs.failing_since or math.inf, default=whole)
+    return replace(
+        worst, history=whole.history, running=whole.running, nodes=by_node, usual_duration=whole.usual_duration
+    )
+
+
+def _drop_election_skips(rows: Sequence[RunRecord], active: Sequence[tuple[str, LiveRun]]) -> Sequence[RunRecord]:
+    """Remove the skips that left their times to another node, if one of these times has a run or another row."""
+    if not any(row.skip_reason in ELECTION_SKIPS for row in rows):
+        return rows
+    known = list_known(rows, (run.key for _, run in active))
+
+    def is_covered(row: RunRecord) -> bool:
+        first = row.key.scheduled_at or 0
+        return any(each.after < (row.skipped_until or first) and first <= each.until for each in known)
+
+    return [row for row in rows if row.skip_reason not in ELECTION_SKIPS or not is_covered(row)]
+
+
+def _drop_covered_skips(rows: Sequence[RunRecord]) -> tuple[RunRecord, ...]:
+    """Remove the skips of occurrences that another node ran. A gap row covers other occurrences too."""
+    ran = {row.key.scheduled_at: row.node for row in rows if row.key.run_id and row.key.scheduled_at is not None}
+
+    def is_covered(row: RunRecord) -> bool:
+        is_single_skip = not row.key.run_id and row.occurrences == 1 and row.skip_reason != Reason.DISMISSED
+        return is_single_skip and ran.get(row.key.scheduled_at or 0, row.node) != row.node
+
+    return tuple(row for row in rows if not is_covered(row))
+
+
+def list_known(rows: Iterable[RunRecord], keys: Iterable[RunKey] = ()) -> list[TimeRange]:
+    """Return the times of ``rows`` and of the runs ``keys``. A skip that left its time to another node is ignored."""
+    known = [TimeRange.of(key.scheduled_at) for key in keys if key.scheduled_at is not None]
+    for row in rows:
+        if (at := row.key.scheduled_at) is not None and row.skip_reason not in ELECTION_SKIPS:
+            known.append(TimeRange(at - 1, row.skipped_until or at))
+    return known

@@ -1,0 +1,67 @@
+"""The status that a node publishes after a change, during a request, or while it disagrees with another node."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any, Final
+
+from msgspec import Struct, field
+
+from cronstable.engine.gate.rules.pause_set import PauseSet
+from cronstable.model.clock import Seconds
+from cronstable.model.runs import PendingRetry
+from cronstable_builtin.cluster_view.rules.job_sets import Names, Sketch
+
+POLL_INTERVAL: Final[Seconds] = 5.0
+QUICK_INTERVAL: Final[Seconds] = 0.2
+"""The time between reads while this node or another one waits for an answer."""
+QUICK_FOR: Final[Seconds] = 3.0
+ANNOUNCE_FOR: Final[Seconds] = 2 * POLL_INTERVAL + 1
+"""How long a status is published after a change. Every healthy node reads twice in that time."""
+VALID_FOR: Final[Seconds] = 3 * POLL_INTERVAL + 1
+"""How long a status counts after its last change."""
+MAX_LISTED: Final = 64
+
+
+class NodeStatus(Struct, frozen=True, omit_defaults=True):
+    """The state of one process. A reader ignores keys that it does not know."""
+
+    node: str
+    token: str
+    job_set: str
+    pauses: str  # the digest of the pause set
+    count: int = 0  # grows with each write, which shows that the process is alive
+    age: Seconds = 0.0  # since the job set was loaded
+    is_candidate: bool = False
+    asks: tuple[str, ...] = ()  # the ids of the pause changes, leader calls and drains that await an answer
+    heard: tuple[str, ...] = ()  # the ``asks`` of other nodes that this node has read
+    confirmed: tuple[str, ...] = ()  # the changes among those that this leader has logged
+    pause_set: PauseSet | None = field(default=None, name="book")
+    sketch: Sketch | None = None
+    missing: dict[str, Names] = {}  # by another job set: this node's jobs that it lacks
+    calls: dict[str, Any] = {}  # requests to the leader; those among ``asks`` wait for an answer
+    answers: dict[str, Any] = {}  # to the calls of other nodes
+    retries: dict[str, PendingRetry] = {}  # the earliest pending ones by job, if the nodes share no runs
+
+
+class ReceivedStatus(Struct, frozen=True):
+    """Another process's status. All times are boot times of this node."""
+
+    status: NodeStatus
+    changed_at: float
+    loaded_at: float  # when the process loaded its job set, at the latest
+    is_alive: bool  # the status was seen to change, so it was not left by a killed process
+
+
+def record(
+    before: Mapping[str, ReceivedStatus], statuses: Iterable[NodeStatus], boot: float
+) -> dict[str, ReceivedStatus]:
+    """Return the statuses of one read by token. An unchanged status keeps its entry from ``before``."""
+    after: dict[str, ReceivedStatus] = {}
+    for status in statuses:
+        old, loaded_at = before.get(status.token), boot - max(0.0, status.age)
+        if old is not None and old.status.job_set == status.job_set:
+            loaded_at = min(loaded_at, old.loaded_at)
+        is_same = old is not None and old.status.count == status.count
+        after[status.token] = old if old and is_same else ReceivedStatus(status, boot, loaded_at, old is not None)
+    return after

@@ -1,0 +1,1 @@
+"""Shares each node's runs as updates, through the state store or the peer exchange. Start at ``sharing.py``."""

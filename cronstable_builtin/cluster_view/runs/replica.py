@@ -1,0 +1,299 @@
+"""This node's copy of the cluster's runs and members. It builds and applies updates."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from dataclasses import replace
+from typing import Final
+
+from attrs import define
+from msgspec import structs
+
+from cronstable.config.current import Current
+from cronstable.election.manager import ClusterManager
+from cronstable.engine.journal.rules.row_order import order_stored
+from cronstable.engine.scope import is_every_node
+from cronstable.model.clock import Clock, EpochSeconds, Seconds
+from cronstable.model.cluster_runs import Member
+from cronstable.model.daily_counts import Day, sum_days
+from cronstable.model.runs import LiveRun, RunRecord, identify_row
+from cronstable_builtin.cluster_view.rules.messages import Cursor, Sender, Update, take_page
+from cronstable_builtin.cluster_view.rules.table import RETIRED_AFTER, RunTable, decode_change
+from cronstable_builtin.cluster_view.rules.waits import WaitCopy, WaitLog
+
+KEPT_FROM_FUTURE: Final = 32
+"""More rows than the table keeps of one job on one node."""
+MAX_OVERTAKING: Final[Seconds] = 30.0
+"""An update that seems to be older than its predecessor by more than this comes from a clock that was set back."""
+
+
+class ReplicaObserver:
+    """Receives what the other nodes share. Another feature adds one to ``Replica.observers``."""
+
+    def on_shared_row(self, row: RunRecord) -> None:
+        """Handle a new row of another node."""
+
+    def on_caller(self, sender: Sender) -> None:
+        """Handle a daemon that asks for this node's update."""
+
+    def on_update(self, update: Update) -> None:
+        """Handle the latest update of another daemon."""
+
+    def on_loss(self, last: Update, retried: Sequence[Sequence[RunRecord]]) -> None:
+        """Handle a daemon that has fallen silent or was replaced. ``retried`` has its rows of each job with a retry."""
+
+    async def wait_until_current(self) -> None:
+        """Wait briefly for the work that the rows so far have caused. ``ClusterRuns.refresh`` ends with this."""
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class Replica:
+    """This node's copy of what all nodes have shared.
+
+    ``table`` has the runs, and ``members`` the other nodes by name. ``own_waits`` has the changes of this node's
+    waiting attempts.
+    """
+
+    _clock: Clock
+    _current: Current
+    sender: Callable[[], Sender]
+    live: Callable[[], Mapping[str, Sequence[LiveRun]]]
+    _is_busy: Callable[[], bool]
+    _on_silent: Callable[[], None]
+    _cluster: ClusterManager
+    own_waits: WaitLog
+
+    def __attrs_post_init__(self) -> None:
+        self.table = RunTable()
+        self.observers: list[ReplicaObserver] = []
+        self.members: dict[str, Member] = {}
+        self.recorded_for_others: set[tuple[str, str]] = set()
+        """The (job, node) pairs of the interrupted runs that this node has recorded. Their own node lacks them."""
+        self._updates: dict[str, Update] = {}  # each member's latest update, without its changes
+        self._waits: dict[str, WaitCopy] = {}
+        self._deadlines: dict[str, float] = {}  # the boot time at which a member becomes silent
+        self._own_name = ""
+        self._started_at = self._clock.now()
+        self._days: dict[str, dict[str, Day]] = {}  # the other nodes' outcome counts by job, then node
+        self._future_rows: dict[str, list[RunRecord]] = {}  # by job: the latest rows, if they were dated in the future
+
+    @property
+    def node(self) -> str:
+        """This node's name."""
+        return self._current.node
+
+    def add_rows(self, job: str, rows: Sequence[RunRecord], *, share: bool) -> None:
+        """Add history rows without their output. With ``share``, this node's updates pass them on.
+
+        A row that names no node is this node's.
+        """
+        by_node: dict[str, list[RunRecord]] = {}
+        for row in rows:
+            node = row.node or self.node
+            is_bare = row.node is not None and row.stdout is None and row.stderr is None
+            by_node.setdefault(node, []).append(
+                row if is_bare else replace(row, node=node, stdout=None, stderr=None, raw_output=())
+            )
+        for node, found in by_node.items():
+            self._add_to_owners(job, node, found, share=share)
+
+    def follow_lines(self) -> None:
+        """Move the rows of each crontab job that a reload has renamed."""
+        removed = {name: self.table.remove(name) for name in self._current.lines.moves}
+        self._days = {job: days for job, days in self._days.items() if job not in removed}
+        for name, parts in removed.items():
+            for node, part in parts.items():
+                self._add_to_owners(name, node, part.rows, share=True, failures=part.failures)
+
+    def _add_to_owners(
+        self, name: str, node: str, rows: Sequence[RunRecord], *, share: bool, failures: Sequence[float] = ()
+    ) -> None:
+        """Add rows to the jobs that own them here. Their node may have another version of a crontab."""
+        lines = self._current.lines
+        groups = lines.group(name, [*map(lines.stamp, rows)] if name in lines.history else rows)
+        is_whole = [len(owned) for owned in groups.values()] == [len(rows)]
+        for job, owned in groups.items():
+            self._add(job, node, owned, share=share, failures=failures if is_whole else ())
+
+    def _add(
+        self, job: str, node: str, rows: Sequence[RunRecord], *, share: bool, failures: Sequence[float] = ()
+    ) -> None:
+        """Add rows to the table, and count the new ones of another node."""
+        now, found = self._clock.now(), self._current.jobs.get(job)
+        is_per_node = found is not None and is_every_node(found)
+        if node == self.node:
+            self.table.add(job, node, rows, now.wall, share=share, failures=failures)
+            return
+        # Two leaders may record the same gap.
+        before = self.table.get_rows(job, node) if is_per_node else self.table.list_rows(job)
+        self.table.add(job, node, rows, now.wall, share=share, failures=failures)
+        old = set(map(id, before))
+        days = self._days.setdefault(job, {})
+        for row in (row for row in self.table.get_rows(job, node) if id(row) not in old):
+            for observer in self.observers:
+                observer.on_shared_row(row)
+            if (count := _count_new(row, before)) > 0:
+                counted = row if count == row.occurrences else replace(row, skipped_count=count)
+                days[node] = (days.get(node) or Day(self._started_at)).counting(counted, now)
+
+    def get_day(self, job: str, own: Day | None, node: str | None) -> Day | None:
+        """Return a job's outcome counts on all nodes, or on ``node``. ``own`` holds those of this node."""
+        own = own if node in (None, self.node) else None
+        others = [day for name, day in self._days.get(job, {}).items() if node in (None, name)]
+        if not others:
+            return own
+        oldest = next((row.finished_at for row in self.table.get(job).history), None)
+        return sum_days(filter(None, (own, *others)), self._started_at, oldest)
+
+    def prune(self, jobs: Container[str]) -> None:
+        """Forget removed jobs, old runs of former members, and counts that are more than a day old."""
+        now = self._clock.now().wall
+        self.table.prune(jobs, {self.node, *self.members}, now)
+        self.recorded_for_others = {pair for pair in self.recorded_for_others if self.table.get_rows(*pair)}
+        self._future_rows = {job: rows for job, rows in self._future_rows.items() if job in jobs}
+        self._days = {
+            job: {node: day for node, day in days.items() if any(day.quarters(now))}
+            for job, days in self._days.items()
+            if job in jobs
+        }
+
+    def copy_own_running(self) -> None:
+        """Copy this node's active runs into the table."""
+        if self._own_name != self.node:
+            self.table.set_running(self._own_name, {})
+            self._own_name = self.node
+        self.table.set_running(self._own_name, self.live())
+
+    def build_update(self, cursor: Cursor, valid_for: Seconds, is_wanted: Callable[[str, str], bool]) -> Update:
+        """Return the next update for the reader at ``cursor``. ``is_wanted`` selects the rows by job and node."""
+        sender = self.sender()
+        start = cursor if cursor.instance == sender.instance else Cursor()
+        changes, more = take_page(self.table.iter_changes(start, is_wanted))
+        running, _ = take_page(run for runs in self.live().values() for run in runs)
+        upto = changes[-1].version if more else self.table.version
+        return Update(sender, self._clock.now().wall, valid_for, upto, running, changes, more, busy=self._is_busy())
+
+    def apply(self, update: Update, age: Seconds, *, share: bool) -> None:
+        """Merge an update that was written ``age`` seconds ago. With ``share``, its rows are passed on."""
+        now, sender = self._clock.now(), update.sender
+        for change in update.changes:
+            rows = decode_change(change)
+            if not share:
+                self._place_future_rows(change.job, rows, now.wall)
+            self._add_to_owners(change.job, change.node, rows, share=share, failures=change.failures)
+        if sender.name == self.node or self._is_overtaken(update):
+            return
+        if (before := self.get_update(sender.name)) is not None and before.sender.instance != sender.instance:
+            self._note_loss(before)
+        for observer in self.observers:
+            observer.on_update(update)
+        member = Member(sender.name, "up", sender.address, sender.version, now.wall - age, drained=sender.drained)
+        self.members[sender.name] = replace(member, status="stopped") if update.stopped else member
+        self._updates[sender.name] = structs.replace(update, changes=(), waits=None)
+        self._deadlines[sender.name] = now.boot - age + update.valid_for
+        running: dict[str, list[LiveRun]] = {}
+        for run in () if update.stopped else update.running:
+            running.setdefault(run.key.job, []).append(run)
+        self.table.set_running(sender.name, running)
+        self._apply_waits(update)
+
+    def _is_overtaken(self, update: Update) -> bool:
+        """Return True if a later update of the same daemon has already come over the peer exchange."""
+        latest = self._updates.get(update.sender.name)
+        is_same = latest is not None and latest.sender.instance == update.sender.instance
+        return latest is not None and is_same and 0 < latest.at - update.at < MAX_OVERTAKING and self._cluster.has_peers
+
+    def _note_loss(self, last: Update) -> None:
+        node = last.sender.name
+        retried = [self.table.get_rows(job, node) for job in self._waits[node].get_view()[2]]
+        for observer in self.observers:
+            observer.on_loss(last, retried)
+
+    def _apply_waits(self, update: Update) -> None:
+        node, instance = update.sender.name, update.sender.instance
+        if node not in self._waits or self._waits[node].instance != instance:
+            self._waits[node] = WaitCopy(instance)
+        if update.waits is not None:
+            for job in sorted(self._waits[node].apply(update.waits)):
+                self.table.mark_changed(job, node)
+
+    def add_waits(self, member: Member) -> Member:
+        """Return ``member`` with its waiting attempts, pools and retries, if it is up."""
+        copy = self._waits.get(member.name)
+        if copy is None or not copy.version or member.status != "up":
+            return member
+        waiting, pools, retries = copy.get_view()
+        return replace(member, waiting=waiting, pools=pools, retries=retries)
+
+    def get_waits_version(self, node: str) -> int:
+        """Return the version up to which this node has the waiting attempts of ``node``."""
+        return self._waits[node].version if node in self._waits else 0
+
+    def find_lacking(self) -> dict[str, str]:
+        """Return the members that are up and whose waiting attempts this node lacks: their instances, by name."""
+        return {node: copy.instance for node, copy in self._waits.items() if copy.has_gap and self.get_update(node)}
+
+    def is_waiting(self, job: str, scheduled_at: EpochSeconds) -> bool:
+        """Return True if another node has reported that this occurrence or a later one waits."""
+        found = (each for copy in self._waits.values() for each in copy.get_view()[0].get(job, ()))
+        return any((each.scheduled_at or 0) >= scheduled_at for each in found)
+
+    def get_update(self, node: str) -> Update | None:
+        """Return the latest update of another node, or None unless that node is in contact."""
+        return self._updates[node] if node in self.members and self.members[node].status == "up" else None
+
+    def get_last_update(self, node: str) -> Update | None:
+        """Return the latest update of another node, even if that node has since stopped or fallen silent."""
+        return self._updates.get(node)
+
+    def is_stopping(self, node: str) -> bool:
+        """Return True if the latest update of ``node`` is still valid, and says that it is stopping."""
+        update = self.get_update(node)
+        return update is not None and update.sender.is_stopping and self._clock.now().boot <= self._deadlines[node]
+
+    def list_last_running(self, job: str) -> set[str]:
+        """Return the other nodes whose latest update has a run of ``job`` that has neither ended nor moved."""
+        ended = {row.key.run_id for row in self.table.list_rows(job)}
+        places = {run.key.run_id: node for node, run in self.table.get(job).running}
+        return {
+            node
+            for node, update in self._updates.items()
+            for run in (() if update.stopped else update.running)
+            if run.key.job == job and run.key.run_id not in ended and places.get(run.key.run_id, node) == node
+        }
+
+    def _place_future_rows(self, job: str, new: Sequence[RunRecord], now: float) -> None:
+        """Sort the rows that were dated in the future before the job's ``new`` ones.
+
+        The store delivers updates in the order of writing, so those rows are in fact older.
+        """
+        future = self._future_rows.pop(job, [])
+        if any(row.order > now for row in new):
+            self._future_rows[job] = [row for row in (*future, *new) if row.order > now][-KEPT_FROM_FUTURE:]
+        elif future:
+            self.add_rows(job, order_stored([*future, *new], now)[: len(future)], share=False)
+
+    def set_silent(self, node: str) -> None:
+        """Record that ``node`` is out of contact. Its runs no longer count as active."""
+        member = self.members.get(node)
+        if member is not None and member.status == "up":
+            self.members[node] = replace(member, status="silent")
+            self.table.set_running(node, {})
+            self._note_loss(self._updates[node])
+            self._on_silent()
+
+    def expire_members(self) -> None:
+        """Show the members whose update is overdue as silent, and forget those that left long ago."""
+        now = self._clock.now().boot
+        for node, deadline in tuple(self._deadlines.items()):
+            if now > deadline:
+                self.set_silent(node)
+            if now > deadline + RETIRED_AFTER:
+                del self.members[node], self._deadlines[node], self._updates[node], self._waits[node]
+
+
+def _count_new(row: RunRecord, known: Iterable[RunRecord]) -> int:
+    """Return how many of the row's occurrences the ``known`` rows lack."""
+    key, run_id = identify_row(row), row.key.run_id
+    same = [old.occurrences for old in known if old.key.run_id == run_id and identify_row(old) == key]
+    return row.occurrences - max(same, default=0)

@@ -1,0 +1,294 @@
+"""Reads the statuses of the other nodes, and publishes this node's. See ``rules/node_status.py``."""
+
+from __future__ import annotations
+
+import heapq
+import logging
+import math
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from functools import cached_property
+
+import anyio
+from attrs import define
+from msgspec import to_builtins
+from msgspec.structs import replace
+
+from cronstable.config.current import Current
+from cronstable.election.manager import ClusterManager
+from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.gate.pauses import Pauses
+from cronstable.engine.gate.rules.pause_set import PauseSet
+from cronstable.engine.state.client import StateClient
+from cronstable.model.clock import Clock, Seconds, time_until_next_tick
+from cronstable.model.decoding import decode_as
+from cronstable.model.job import Json
+from cronstable.model.runs import PendingRetry
+from cronstable.plugin.contract.cluster_runs import PeerExchange
+from cronstable.plugin.contract.system import Ids
+from cronstable.system.background_tasks import FINISH_TIMEOUT
+from cronstable.system.wakeup import EventWakeup
+from cronstable_builtin.cluster_view.rules import node_status as statuses
+from cronstable_builtin.cluster_view.rules.node_status import (
+    ANNOUNCE_FOR,
+    MAX_LISTED,
+    POLL_INTERVAL,
+    QUICK_FOR,
+    QUICK_INTERVAL,
+    VALID_FOR,
+    NodeStatus,
+    ReceivedStatus,
+)
+from cronstable_builtin.cluster_view.statuses.differences import Differences
+from cronstable_builtin.cluster_view.statuses.transports import (
+    EntryTransport,
+    PeerTransport,
+    StatusMessage,
+    StoreTransport,
+    Transport,
+)
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class StatusExchange:
+    """The task that reads the other nodes' ``NodeStatus``, and publishes this node's.
+
+    It publishes after a change, during a request, or while nodes disagree. Otherwise it only reads.
+    """
+
+    _current: Current
+    _cluster: ClusterManager
+    _claims: LocalClaims
+    _state: StateClient
+    _exchange: Callable[[], PeerExchange | None]
+    _pauses: Pauses
+    _differences: Differences
+    _clock: Clock
+    _ids: Ids
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
+        self.peers = PeerTransport(self._exchange, self._receive, self._clock)
+        self._store = StoreTransport(self._state, self._receive, self._clock)
+        self._woken = EventWakeup()
+        self._outlasts_stop = anyio.Event()
+        self._received: dict[str, ReceivedStatus] = {}
+        self._asks: dict[str, None] = {}
+        self._retries: dict[str, PendingRetry] = {}
+        self._known_peers: frozenset[str] = frozenset()
+        self._pause_set, self._digest, self._job_set = PauseSet(), "", ""
+        self._published: NodeStatus | None = None
+        self._count = 0
+        self._read_at = self._published_at = self._announce_until = self._announce_pauses_until = (
+            self._quick_until
+        ) = -math.inf
+        self.calls: dict[str, Json] = {}
+        self.answers: dict[str, Json] = {}
+        """``LeaderCalls`` fills these two fields of this node's status."""
+        self.readers: list[Callable[[], None]] = []
+        """The functions to call after each read."""
+        self._claims.status_readers.append(self._receive)
+
+    @cached_property
+    def _token(self) -> str:
+        return self._ids.token(6)
+
+    def find_transport(self) -> Transport | None:
+        """Return the transport to the other nodes, or None if there is none."""
+        if not self._cluster.configured:
+            return None
+        if self._claims.entry is not None:
+            return EntryTransport(self._claims.entry)
+        if self._cluster.claims is not None:
+            return None  # The claims driver is about to open the log.
+        if self.peers.find() is not None:
+            return self.peers
+        return self._store if self._state.shared else None
+
+    def list_statuses(self) -> list[NodeStatus]:
+        """Return the recent statuses of the other processes."""
+        return [each.status for each in self.list_received()]
+
+    def list_received(self) -> list[ReceivedStatus]:
+        """Return the recent statuses of the other processes, each with the time at which it last changed."""
+        boot = self._boot()
+        return [each for each in self._received.values() if boot < each.changed_at + VALID_FOR]
+
+    @contextmanager
+    def ask(self, key: str) -> Iterator[None]:
+        """Inside the block, ask the other nodes to acknowledge ``key``, and read their statuses more often."""
+        self._asks[key] = None
+        self.wake()
+        try:
+            yield
+        finally:
+            del self._asks[key]
+            self.wake()
+
+    async def wait_until(self, is_done: Callable[[], bool], timeout: Seconds, interval: Seconds) -> bool:
+        """Poll ``is_done`` until it holds, the time is over or the daemon stops. Return its last result."""
+        with anyio.move_on_after(timeout):
+            while not (is_done() or self._current.stopping):
+                await self._clock.sleep(interval)
+        return is_done()
+
+    def share_retries(self, pending: Mapping[str, PendingRetry]) -> None:
+        """Put the earliest of these retries into this node's status."""
+        earliest = dict(heapq.nsmallest(MAX_LISTED, pending.items(), key=lambda pair: pair[1].at))
+        if earliest != self._retries:
+            self._retries = earliest
+            self.wake()
+
+    def wake(self) -> None:
+        """Check now whether this node's status must be published."""
+        self._woken.set()
+
+    async def answer(self, message: StatusMessage) -> StatusMessage:
+        """Answer a peer's status with this node's."""
+        self.peers.receive(message)
+        return StatusMessage(self._encode(self._compose()))
+
+    # -- the loop -----------------------------------------------------------------------------------------------------
+
+    async def run(self) -> None:
+        """Read and write statuses until cancelled."""
+        while True:
+            self._woken.clear()
+            transport = self.find_transport()
+            try:
+                await self._read_and_write(transport)
+            except Exception:  # noqa: BLE001 - a plugin's view or exchange must not stop the daemon
+                self._log.exception("cluster: internal error in the status exchange")
+                await self._clock.sleep(POLL_INTERVAL)
+            await self._woken.wait(self._compute_delay(transport))
+
+    def stop(self) -> None:
+        """Keep this node's status published during the stop if it has calls. They describe runs that go on."""
+        if self.calls and self._claims.entry is not None:
+            self._claims.entry.outlasts_election = True
+            self._outlasts_stop.set()
+
+    async def run_during_stop(self) -> None:
+        """Take the place of ``run`` if ``stop`` has kept the status."""
+        await self._outlasts_stop.wait()
+        await self.run()
+
+    async def finish(self) -> None:
+        """Remove a status that was kept during the stop."""
+        if self._outlasts_stop.is_set() and self._claims.entry is not None:
+            self._claims.entry.outlasts_election = False
+            with anyio.move_on_after(FINISH_TIMEOUT):
+                await self._claims.entry.close()
+
+    async def _read_and_write(self, transport: Transport | None) -> None:
+        if isinstance(transport, EntryTransport) and not (self._cluster.is_quorate or self._current.stopping):
+            transport = None  # Add no load to a store that already fails the election's calls.
+        if transport is not None and self._is_read_due():
+            await transport.read()
+        await self._differences.update(self.list_received())
+        if transport is None:
+            return
+        status = self._compose()
+        wanted = status if self._should_publish(status) else None
+        is_due = wanted is not None and self._boot() >= self._published_at + transport.refresh_interval - QUICK_INTERVAL
+        if wanted != self._published or is_due:
+            self._published, self._published_at = wanted, self._boot()
+            await transport.write(None if wanted is None else self._encode(wanted))
+
+    def _is_read_due(self) -> bool:
+        boot = self._boot()
+        if self._is_quick:
+            return boot >= self._read_at + QUICK_INTERVAL / 2
+        # A leader's claims driver reads the entries, which makes a second read unnecessary.
+        return not self._claims.had_lease_last_round and boot >= self._read_at + POLL_INTERVAL / 2
+
+    @property
+    def _is_quick(self) -> bool:
+        """True while some node waits for an answer, so that statuses are read more often."""
+        return bool(self._asks) or self._boot() < self._quick_until
+
+    def _compute_delay(self, transport: Transport | None) -> Seconds:
+        if not self._cluster.configured:
+            return math.inf
+        if self._is_quick:
+            return QUICK_INTERVAL
+        delay = time_until_next_tick(POLL_INTERVAL, self._clock.now())
+        if transport is None or self._published is None:
+            return delay
+        return min(delay, max(QUICK_INTERVAL, self._published_at + transport.refresh_interval - self._boot()))
+
+    # -- receiving and publishing -------------------------------------------------------------------------------------
+
+    def _receive(self, found: Sequence[Json]) -> None:
+        boot, before = self._boot(), self._received
+        if boot > self._read_at + ANNOUNCE_FOR:
+            # This node may have missed a change. It publishes its status, so that nodes that disagree answer.
+            self._announce_until = boot + ANNOUNCE_FOR
+            self.wake()
+        self._read_at = boot
+        parsed = (decode_as(NodeStatus, each, lenient=("book", "sketch", "missing")) for each in found)
+        self._received = statuses.record(before, (each for each in parsed if each and each.token != self._token), boot)
+        for token, received in self._received.items():
+            old, status = before.get(token), received.status
+            if received is old:
+                continue
+            if status.pause_set is not None and status.pause_set != self._pauses.pause_set:
+                self._pauses.merge(status.pause_set)
+                self._claims.wake()
+            is_asked = not set(status.asks).issubset(() if old is None else old.status.asks)
+            if is_asked and (self._claims.open_log is not None or (self._claims.entry is None and status.calls)):
+                self._quick_until = boot + QUICK_FOR
+            self.wake()
+        for read in self.readers:
+            read()
+
+    def _compose(self) -> NodeStatus:
+        boot, others, pause_set = self._boot(), self.list_statuses(), self._pauses.pause_set
+        if pause_set is not self._pause_set:
+            self._pause_set, self._digest = pause_set, pause_set.compute_digest()
+            self._announce_pauses_until = boot + ANNOUNCE_FOR
+        peers, job_set = frozenset(self.peers.list_peers()), self._current.config.job_set_id
+        if job_set != self._job_set or not peers <= self._known_peers:
+            self._announce_until = boot + ANNOUNCE_FOR
+        self._job_set, self._known_peers = job_set, peers
+        asked = dict.fromkeys(key for other in others for key in other.asks)
+        log, confirmed = self._claims.open_log, list[str]()
+        if log is not None and asked:
+            confirmed = [each.id for each in pause_set.changes if each.id in asked and log.is_pause_confirmed(each)]
+        # Followers that have only learnt of a change leave its announcement to the leader.
+        announces = boot < self._announce_pauses_until and (log is not None or self._claims.entry is None)
+        sends_pauses = announces or self._asks or any(other.pauses != self._digest for other in others)
+        sketch, missing = self._differences.get_details()
+        return NodeStatus(
+            self._current.node,
+            self._token,
+            job_set,
+            self._digest,
+            is_candidate=self._cluster.is_candidate,
+            asks=tuple(self._asks),
+            heard=tuple(asked)[:MAX_LISTED],
+            confirmed=tuple(confirmed),
+            pause_set=pause_set if sends_pauses else None,
+            sketch=sketch,
+            missing=missing,
+            calls=dict(self.calls),
+            answers=dict(self.answers),
+            retries=self._retries,
+        )
+
+    def _should_publish(self, status: NodeStatus) -> bool:
+        """Return True if the status has something that another node needs."""
+        # Only an entry can be withdrawn. Elsewhere, a status without the calls has to replace the last one.
+        had_calls = self._claims.entry is None and self._published is not None and bool(self._published.calls)
+        has_details = status.pause_set is not None or status.sketch is not None or bool(status.calls) or had_calls
+        announces = self._boot() < max(self._announce_until, self._announce_pauses_until)
+        return has_details or announces or bool(status.heard or status.retries)
+
+    def _encode(self, status: NodeStatus) -> Json:
+        self._count += 1
+        age = round(self._boot() - self._differences.loaded_at, 1)
+        encoded: Json = to_builtins(replace(status, count=self._count, age=age))
+        return encoded
+
+    def _boot(self) -> float:
+        return self._clock.now().boot

@@ -1,0 +1,67 @@
+"""Names and cancels this node's work on a job."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection
+from typing import Final
+
+from attrs import define
+
+from cronstable.config.current import Current
+from cronstable.engine.admission.admissions import Admissions
+from cronstable.engine.journal.active import ActiveRuns
+from cronstable.engine.retry.retries import Retries
+from cronstable.model.cluster_runs import Cancelled
+from cronstable_builtin.cluster_view.own_work import OwnWork
+from cronstable_builtin.control.rules.cancelling import Work
+
+WAITING_UNTIL: Final = "waiting:"
+"""The prefix of the id that stands for a job's waiting attempts up to a scheduled time."""
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class CancellableWork:
+    """The active runs, the waiting retry and the waiting attempts that a cancellation covers on this node."""
+
+    _current: Current
+    _own: OwnWork
+    _active: ActiveRuns
+    _retries: Retries
+    _admissions: Admissions
+
+    def describe(self, name: str) -> Work:
+        """Return the ids of the job's active runs, waiting retry and waiting attempts.
+
+        A retry has the id of its first attempt.
+        """
+        self._active.ends.flush(name)
+        ids = {run.first_run_id or run.key.run_id for run in self._active.list_runs(name)}
+        if (first := self._retries.get_first_run(name)) is not None:
+            ids.add(first.run_id)
+        if times := [each.key.scheduled_at or 0 for each in self._admissions.list_waiting(name)]:
+            ids.add(f"{WAITING_UNTIL}{max(times)}")
+        return Work(tuple(sorted(ids)), bool(self._own.is_per_node(name)))
+
+    def has_unlogged_skips(self, name: str) -> bool:
+        """Return True while the claim log lacks the skip of a waiting attempt of the job."""
+        return self._admissions.has_unlogged_skips(name)
+
+    def cancel(self, name: str, ids: Collection[str] | None, by: str) -> Cancelled:
+        """Cancel the job's work with these ``ids``, which come from ``describe``. With None, cancel all its work."""
+        # Record deferred run ends first, so that those runs count as finished.
+        self._active.ends.flush(name)
+        until = math.inf if ids is None else _find_waiting_until(ids)
+        waiting = self._admissions.cancel(name, until, by)
+        if ids is not None:
+            # A waiting attempt may have started since it was named.
+            keys = (run.key for run in self._active.list_runs(name))
+            ids = {*ids, *(key.run_id for key in keys if key.scheduled_at is not None and key.scheduled_at <= until)}
+        first = self._retries.get_first_run(name)
+        had_retry = first is not None and (ids is None or first.run_id in ids) and self._retries.cancel(name)
+        return Cancelled(self._current.node, self._active.cancel(name, by, ids), had_retry, waiting)
+
+
+def _find_waiting_until(ids: Collection[str]) -> float:
+    times = (each.removeprefix(WAITING_UNTIL) for each in ids if each.startswith(WAITING_UNTIL))
+    return max((float(text) for text in times if text.isdecimal()), default=-math.inf)

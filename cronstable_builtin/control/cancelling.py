@@ -1,0 +1,167 @@
+"""Cancels a job's runs on whichever nodes have them.
+
+A busy node is first asked to name the job's runs, and then to cancel those. A request that arrives late therefore
+cannot reach a later run, whatever the clocks say. The leader of a job with admission rules is asked the same
+through ``LeaderCalls``, because attempts may wait there while it is idle.
+"""
+
+from __future__ import annotations
+
+import logging
+from typing import Final
+
+import anyio
+from attrs import define
+
+from cronstable.engine.retry.rules.policy import read_retry_policy
+from cronstable.model.clock import Clock, Seconds
+from cronstable.model.cluster_runs import Cancelled
+from cronstable.plugin.contract.cluster_runs import ClusterRuns
+from cronstable.plugin.contract.commands import CancelRun, CommandOutcome, Done, NoSuchJob, Refused
+from cronstable.system.shared_call import MIN_INTERVAL
+from cronstable_builtin.cluster_view.own_work import OwnWork
+from cronstable_builtin.cluster_view.requests.handlers import RequestHandlers
+from cronstable_builtin.cluster_view.requests.messenger import Messenger
+from cronstable_builtin.cluster_view.rules.messages import describe_error
+from cronstable_builtin.cluster_view.runs.replica import Replica
+from cronstable_builtin.cluster_view.statuses.leader_calls import LeaderCalls
+from cronstable_builtin.control.cancellable_work import CancellableWork
+from cronstable_builtin.control.rules.cancelling import AskCancel, AskWork, CancelAnswers, Doubt, Work
+
+ANSWER_TIMEOUT: Final[Seconds] = 4.0
+LOG_TIMEOUT: Final[Seconds] = 2.0
+LOG_INTERVAL: Final[Seconds] = 0.02
+UPDATE_DELAY: Final[Seconds] = 1.5 * MIN_INTERVAL
+"""How long a node may take to publish a run that it has just started."""
+NOT_CONNECTED: Final = (
+    "this holds for this node only, because nothing connects the nodes; a shared `state` store is needed"
+)
+
+ONLY_LEADER: Final = "only this node and the leader were asked, because nothing else connects the nodes"
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class Cancelling:
+    """The handler of ``CancelRun``, on the node that was asked and on the others.
+
+    Its outcome names only what a node has confirmed.
+    """
+
+    _own: OwnWork
+    _work: CancellableWork
+    _cluster_runs: ClusterRuns
+    _replica: Replica
+    _messenger: Messenger
+    _requests: RequestHandlers
+    _leader: LeaderCalls
+    _clock: Clock
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
+        self._requests.serve(AskWork, self.answer)
+        self._requests.serve(AskCancel, self.answer)
+        self._leader.serve(AskWork, self.answer, acts=False)
+        self._leader.serve(AskCancel, self.answer, acts=True)
+
+    async def answer(self, request: AskWork | AskCancel) -> Work | Cancelled:
+        """Name a job's runs on this node, or cancel those that were named, for another node."""
+        if isinstance(request, AskWork):
+            return self._work.describe(request.job)
+        cancelled = await self._cancel_here(request.job, frozenset(request.ids), request.by)
+        self._log.info("job %s: %s cancels it through another node: %s", request.job, request.by, cancelled)
+        return cancelled
+
+    async def _cancel_here(self, job: str, ids: frozenset[str] | None, by: str) -> Cancelled:
+        """Cancel, and wait briefly until the dropped attempts are logged. Otherwise the next leader starts them."""
+        cancelled, deadline = self._work.cancel(job, ids, by), self._clock.now().boot + LOG_TIMEOUT
+        while cancelled.waiting and self._work.has_unlogged_skips(job) and self._clock.now().boot < deadline:
+            await self._clock.sleep(LOG_INTERVAL)
+        return cancelled
+
+    async def cancel(self, command: CancelRun, by: str) -> CommandOutcome:
+        """Cancel here at once, and then on the other nodes. ``by`` is the caller's label."""
+        job, found = command.job, CancelAnswers()
+        is_per_node = self._own.is_per_node(job)
+        found.add(await self._cancel_here(job, None, by))
+        is_known = self._own.find_job(job) is not None
+        if is_per_node and not command.all_nodes:
+            if not found.confirmed:
+                await self._cluster_runs.refresh()
+                found.spared += self._replica.table.list_running_nodes(job) - {self._replica.node}
+        elif self._cluster_runs.get_coverage().source != "local":
+            await self._cancel_elsewhere(command, by, found, may_spare=is_per_node is None and not command.all_nodes)
+            if self._leader.is_remote(job) or (found.gap == NOT_CONNECTED and self._may_retry_elsewhere(job)):
+                await self._cancel_on_leader(job, by, found)
+        if found.confirmed:
+            return Done(sum(each.runs for each in found.confirmed), cancelled=found.to_report())
+        if not (is_known or found.spared or any(doubt.has_run for doubt in found.doubts)):
+            return NoSuchJob(job)
+        is_unsure = bool(found.doubts) or found.gap not in (None, NOT_CONNECTED, ONLY_LEADER)
+        return Refused(found.explain_refusal(self._replica.node), temporary=is_unsure)
+
+    def _may_retry_elsewhere(self, name: str) -> bool:
+        """Return True if the job has retries, and another node that can be asked would hold them."""
+        job = self._own.find_job(name)
+        has_retries = job is not None and read_retry_policy(job.options.raw).allows(1)
+        return has_retries and self._leader.is_connected and not self._leader.is_here(name)
+
+    async def _cancel_elsewhere(self, command: CancelRun, by: str, found: CancelAnswers, *, may_spare: bool) -> None:
+        """Ask each busy node. If none confirms, look once more, because a new run may not be published yet."""
+        job, members, asked = command.job, self._replica.members, set[str]()
+        async with anyio.create_task_group() as tasks:
+            for delay in (0.0, UPDATE_DELAY):
+                if delay:
+                    if found.confirmed or all(name in asked or each.status != "up" for name, each in members.items()):
+                        break
+                    await self._clock.sleep(delay)
+                await self._cluster_runs.refresh()
+                for node in sorted(members.keys() - asked):
+                    if (update := self._replica.get_update(node)) is not None and update.busy:
+                        asked.add(node)
+                        tasks.start_soon(self._cancel_on, node, job, by, found, may_spare)
+        found.doubts += map(self._doubt_unasked, sorted(self._replica.list_last_running(job) - asked))
+        coverage = self._cluster_runs.get_coverage()
+        found.gap = NOT_CONNECTED if coverage.source == "none" else coverage.note
+
+    async def _cancel_on(self, node: str, job: str, by: str, found: CancelAnswers, may_spare: bool) -> None:
+        """Ask one node to name the runs, and then to cancel them.
+
+        ``may_spare`` is set if this node does not know the job. The runs then stay if each node runs it for itself.
+        """
+        try:
+            work = await self._messenger.ask(node, AskWork(job), Work, ANSWER_TIMEOUT)
+        except OSError as error:
+            has_run = node in self._replica.list_last_running(job)
+            known = "was last seen running the job" if has_run else "may have a run or a retry of the job"
+            found.doubts.append(Doubt(node, f"{node} {known}, and was not reached ({describe_error(error)})", has_run))
+            return
+        if work.ids and work.is_per_node and may_spare:
+            found.spared.append(node)
+        elif work.ids:
+            try:
+                found.add(await self._messenger.ask(node, AskCancel(job, work.ids, by), Cancelled, ANSWER_TIMEOUT))
+            except OSError as error:
+                text = f"{node} has not confirmed the request ({describe_error(error)}), which may still take effect"
+                found.doubts.append(Doubt(node, text, has_run=True))
+                return
+        found.answered.append(node)
+
+    async def _cancel_on_leader(self, job: str, by: str, found: CancelAnswers) -> None:
+        if (leader := self._leader.find_name()) in found.answered:
+            return
+        try:
+            if ids := (await self._leader.ask(AskWork(job), Work)).ids:
+                found.add(await self._leader.ask(AskCancel(job, ids, by), Cancelled))
+        except OSError as error:
+            text = f"attempts of the job may still wait, because {describe_error(error)}"
+            found.doubts.append(Doubt(leader or "the leader", text, has_run=True))
+            return
+        found.doubts = [doubt for doubt in found.doubts if doubt.node != leader]
+        found.gap = ONLY_LEADER if found.gap == NOT_CONNECTED else found.gap
+
+    def _doubt_unasked(self, node: str) -> Doubt:
+        if self._replica.get_update(node) is not None:
+            return Doubt(node, f"{node} has just started a run, which the request did not cover", True)
+        address = self._replica.members[node].address
+        where = f"; cancel it at {address}" if address else ""
+        return Doubt(node, f"{node} was last seen running the job, and is out of contact{where}", True)

@@ -1,0 +1,273 @@
+"""Executes operator commands, such as a start, a rerun or a pause, and logs who gave each one."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+
+import anyio
+from attrs import define
+from msgspec.structs import replace as replace_fields
+
+from cronstable.config.current import Current
+from cronstable.config.validation.params import InvalidParams, accept_values
+from cronstable.engine.advisers import CommandAdviser
+from cronstable.engine.dispatcher import Dispatcher
+from cronstable.engine.gate.gate import Gate
+from cronstable.engine.journal.active import ActiveRuns
+from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.occurrences.ids import format_scheduled_at
+from cronstable.model.attempt import Attempt, Cause
+from cronstable.model.clock import Seconds
+from cronstable.model.decision import Decision, DecisionRecord, Reason, Verdict, because
+from cronstable.model.job import MASK, Job
+from cronstable.model.printable import format_count
+from cronstable.model.runs import MAX_LABEL, Params
+from cronstable.plugin.contract.commands import (
+    Actor,
+    CancelRun,
+    Command,
+    CommandOutcome,
+    DismissOccurrences,
+    Done,
+    Drain,
+    NoSuchJob,
+    Pause,
+    PauseJobs,
+    Refused,
+    RerunOccurrence,
+    Resume,
+    ResumeJobs,
+    StartRun,
+    Undrain,
+)
+from cronstable.plugin.contract.system import Ids
+from cronstable_builtin.audit.dismissing import Dismissing
+from cronstable_builtin.audit.rules.dismissals import MAX_REASON
+from cronstable_builtin.control.cancelling import Cancelling
+from cronstable_builtin.control.draining import Draining
+from cronstable_builtin.control.idempotent_starts import IdempotentStarts
+from cronstable_builtin.control.pausing import Pausing
+from cronstable_builtin.control.pool_permits import PoolPermits
+from cronstable_builtin.monitors.pinned_jobs import PinnedJobs
+from cronstable_builtin.repairs.repairs import Repairs
+from cronstable_builtin.repairs.rerunning import Rerunning
+
+SPAWN_WAIT: Seconds = 5.0
+"""How long an idempotent start waits for a refusal, such as a slot that another node holds."""
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class Commands(RunObserver, CommandAdviser):
+    """Executes commands on the running daemon."""
+
+    _current: Current
+    _gate: Gate
+    _dispatcher: Dispatcher
+    _permits: PoolPermits
+    _repairs: Repairs
+    _rerunning: Rerunning
+    _dismissing: Dismissing
+    _pausing: Pausing
+    _draining: Draining
+    _cancelling: Cancelling
+    _pinned: PinnedJobs
+    _active: ActiveRuns
+    _idempotent: IdempotentStarts
+    _shutdown: Callable[[], None]
+    _ids: Ids
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
+        self._awaited: dict[str, Callable[[Decision | None], None]] = {}  # by run id
+
+    async def do(self, command: Command, by: Actor) -> CommandOutcome:
+        outcome: CommandOutcome
+        if isinstance(command, StartRun | RerunOccurrence) and (why := self._pinned.explain_refusal(command.job)):
+            outcome = Refused(why)
+        elif isinstance(command, StartRun):
+            outcome = await self._start(command, by)
+        elif isinstance(command, RerunOccurrence):
+            outcome = await self._rerunning.do(command, by.label)
+        elif isinstance(command, DismissOccurrences):
+            outcome = await self._dismissing.do(command, by.label)
+        elif isinstance(command, CancelRun):
+            outcome = await self._cancelling.cancel(command, by.label)
+        elif isinstance(command, Pause | Resume | PauseJobs | ResumeJobs):
+            outcome = await self._pausing.do(command)
+        elif isinstance(command, Drain | Undrain):
+            outcome = await self._draining.do(command)
+        else:
+            self._shutdown()
+            outcome = Done()
+        if not (isinstance(command, RerunOccurrence | DismissOccurrences) and command.dry_run):
+            asked, answer = _describe_command(command), _describe_outcome(command, outcome)
+            self._log.info("%s", _escape(f"{asked} by {by.label} ({by.channel}): {answer}"))
+        return outcome
+
+    async def _start(self, command: StartRun, by: Actor) -> CommandOutcome:
+        if (job := self._gate.jobs.get(command.job)) is None:
+            return NoSuchJob(command.job)
+        if isinstance(params := _accept_params(job, command), Refused):
+            return params
+        options = job.options
+        secrets = tuple((name, value) for name, value in params if name in options.secret_params)
+        if masked := [name for name, value in secrets if value == MASK]:
+            return Refused(f"parameter {masked[0]} is secret and was not kept; give its value again", invalid=True)
+        given = (pair for pair in command.params if pair in secrets or pair[0] not in options.secret_params)
+        command = replace(command, params=options.mask_params(given))
+        if command.idempotency_key is None and command.scheduled_at is None:
+            return await self._dispatch(command, by, secrets, self._ids.token(8), None)
+        start = partial(self._start_and_wait, command, by, secrets)
+        return await self._idempotent.start(replace(command, params=options.mask_params(params)), start)
+
+    async def _start_and_wait(self, command: StartRun, by: Actor, secrets: Params, run_id: str) -> CommandOutcome:
+        """Start a run, and wait briefly until it is spawned or refused."""
+        decided, refusals = anyio.Event(), list[Decision | None]()
+
+        def note(refusal: Decision | None) -> None:
+            refusals.append(refusal)
+            decided.set()
+
+        self._awaited[run_id] = note
+        try:
+            outcome = await self._dispatch(command, by, secrets, run_id, note)
+            if isinstance(outcome, Done) and not self._active.is_waiting(command.job, run_id):
+                with anyio.move_on_after(SPAWN_WAIT):
+                    await decided.wait()
+        finally:
+            del self._awaited[run_id]
+        return _describe_refusal(refusals[0]) if refusals and refusals[0] is not None else outcome
+
+    def on_decided(self, record: DecisionRecord) -> None:
+        if record.run_id in self._awaited and record.decision.verdict is Verdict.RUN:
+            self._awaited[record.run_id](None)
+
+    async def _dispatch(
+        self,
+        command: StartRun,
+        by: Actor,
+        secrets: Params,
+        run_id: str,
+        on_over: Callable[[Decision | None], None] | None,
+    ) -> CommandOutcome:
+        job = self._gate.jobs.get(command.job)
+        if job is None:
+            return NoSuchJob(command.job)
+        if isinstance(params := _accept_params(job, command), Refused):
+            return params
+        if not job.options.enabled:
+            return Refused("the job is disabled")
+        if self._current.stopping:
+            return Refused("the daemon is stopping")
+
+        def finish(refusal: Decision | None) -> None:
+            self._permits.release(run_id)
+            self._repairs.release(run_id)
+            if on_over is not None:
+                on_over(refusal)
+
+        attempt = Attempt(
+            job,
+            Cause.MANUAL,
+            requested_for=command.scheduled_at,
+            run_id=run_id,
+            on_over=finish,
+            params=params,
+            started_by=by.label[:MAX_LABEL],
+            is_forced=command.force,
+            secrets=secrets,
+        )
+        decision = None
+        try:
+            checked = await self._repairs.take(attempt, command)
+            if isinstance(checked, Refused):
+                return checked
+            admitted = await self._permits.take(replace_fields(attempt, requested_for=checked.at), run_id)
+            if isinstance(admitted, Refused):
+                return admitted
+            decision = self._dispatcher.start(admitted)
+        finally:
+            if decision is None:
+                self._permits.release(run_id)
+                self._repairs.release(run_id)
+        return Done(run_id, message=checked.warning) if decision.verdict is Verdict.RUN else _describe_refusal(decision)
+
+
+def _describe_command(command: Command) -> str:
+    """Return a command in words. Parameters and idempotency keys are left out, because they may be secret."""
+    match command:
+        case StartRun(job):
+            return f"{'forced ' if command.force else ''}start of job {job}"
+        case RerunOccurrence(job, _, force):
+            return f"{'forced ' if force else ''}rerun of job {job}"
+        case DismissOccurrences(job, _, _, reason):
+            return f'dismissal of job {job} with the reason "{reason[:MAX_REASON]}"'
+        case CancelRun(job, all_nodes):
+            return f"cancellation of job {job}{' on all nodes' if all_nodes else ''}"
+        case Pause() | PauseJobs():
+            note = f' with the note "{command.note}"' if command.note else ""
+            return f"pause of {_name_jobs(command)} until {_format_time(command.until)}{note}"
+        case Resume() | ResumeJobs():
+            return f"resumption of {_name_jobs(command)}"
+        case Drain(force):
+            return "forced drain" if force else "drain"
+        case _:
+            return "undrain" if isinstance(command, Undrain) else "shutdown"
+
+
+def _name_jobs(command: Pause | PauseJobs | Resume | ResumeJobs) -> str:
+    if isinstance(command, Pause | Resume):
+        return f"job {command.job}"
+    return f"jobs {', '.join((*command.jobs, *command.patterns))}"
+
+
+def _format_time(at: float) -> str:
+    try:
+        return format_scheduled_at(int(at))
+    except (ValueError, OverflowError, OSError):
+        return str(at)
+
+
+def _describe_outcome(command: Command, outcome: CommandOutcome) -> str:
+    if not isinstance(outcome, Done):
+        return f"refused: {outcome.reason if isinstance(outcome, Refused) else 'there is no such job'}"
+    detail = None
+    if outcome.detail is not None:
+        unit = "run" if isinstance(command, CancelRun) else "job"
+        count = f"{outcome.detail} {unit}{'' if outcome.detail == 1 else 's'}"
+        detail = f"run {outcome.detail}" if isinstance(command, StartRun) else count
+    if outcome.cancelled is not None and (waiting := sum(each.waiting for each in outcome.cancelled.nodes)):
+        detail = f"{detail} and {format_count(waiting, 'waiting attempt')}"
+    if outcome.reruns:
+        count = format_count(len(outcome.reruns), "occurrence")
+        detail = f"{count} from {_format_time(outcome.reruns[0].scheduled_at)}"
+    if outcome.dismissed:
+        count = format_count(sum(each.count for each in outcome.dismissed), "occurrence")
+        detail = f"{count} from {_format_time(outcome.dismissed[0].first)}"
+    repeat = "a repeated delivery" if outcome.duplicate else None
+    return ", ".join(filter(None, ("done", detail, repeat, outcome.message)))
+
+
+def _escape(text: str) -> str:
+    """Keep a caller's text on one line of the log."""
+    return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)
+
+
+def _accept_params(job: Job, command: StartRun) -> Params | Refused:
+    try:
+        return accept_values(job.options, dict(command.params))
+    except InvalidParams as error:
+        return Refused(str(error), invalid=True)
+
+
+def _describe_refusal(refusal: Decision) -> Refused:
+    if refusal.reason is Reason.QUEUE_FULL:
+        return Refused("the job is running, and another run is already queued")
+    if refusal.reason is Reason.CONCURRENCY_FORBID:
+        return Refused("the job is already running and its concurrencyPolicy is Forbid")
+    if holder := refusal.evidence.get("holder"):
+        return Refused(f"{holder} runs the job, and its concurrencyScope is cluster")
+    return Refused(f"not started: {because(refusal.reason.value)}")

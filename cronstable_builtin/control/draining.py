@@ -1,0 +1,126 @@
+"""Takes this node out of the election while its runs and its API go on."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import anyio
+from attrs import define
+
+from cronstable.config.current import Current
+from cronstable.election.manager import ClusterManager
+from cronstable.engine.claims.driver import ClaimsDriver
+from cronstable.engine.runs.lease_guard import LeaseGuard
+from cronstable.model.clock import Seconds
+from cronstable.model.cluster_view import ClusterView
+from cronstable.plugin.contract.commands import CommandOutcome, Done, Drain, Refused, Undrain
+from cronstable.plugin.contract.system import Ids
+from cronstable_builtin.cluster_view.statuses.status_exchange import StatusExchange
+
+ASK_TIMEOUT: Final[Seconds] = 8.0
+"""How long other candidates have to answer. They look for requests every 5 seconds."""
+SUCCESSOR_TIMEOUT: Final[Seconds] = 12.0
+CHECK_INTERVAL: Final[Seconds] = 0.1
+_FORCE: Final = "force the drain to leave the cluster without a leader"
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class Draining:
+    """Executes ``Drain`` and ``Undrain``, one at a time."""
+
+    _current: Current
+    _cluster: ClusterManager
+    _driver: ClaimsDriver
+    _guard: LeaseGuard
+    _status_exchange: StatusExchange
+    _ids: Ids
+
+    def __attrs_post_init__(self) -> None:
+        self._lock = anyio.Lock()
+
+    async def do(self, command: Drain | Undrain) -> CommandOutcome:
+        """Drain or undrain this node. Repeating either command changes nothing."""
+        async with self._lock:
+            if isinstance(command, Drain):
+                return self._refuse() or await self._drain(command.force)
+            self._cluster.set_drained(False)
+            return Done()
+
+    def _refuse(self) -> Refused | None:
+        if not self._cluster.elects:
+            return Refused("this node takes part in no election, so there is no leadership to hand over")
+        if self._current.stopping:
+            return Refused("the daemon is stopping")
+        if (view := self._cluster.view()) is None:
+            return Refused("the election is not running", temporary=True)
+        if not self._cluster.can_drain:
+            return Refused(f"the {view.backend} backend cannot drain a node; stop the node to move its jobs")
+        return None
+
+    async def _drain(self, force: bool) -> CommandOutcome:
+        if self._cluster.is_drained:
+            return Done(message=self._describe())
+        if not force and (refusal := await self._find_candidate() or self._refuse()):
+            return refusal
+        has_led, is_kept = self._holds_lease(), force
+        try:
+            with anyio.CancelScope(shield=True):  # Each step has its own timeout.
+                await self._withdraw()
+            if has_led or not force:
+                timeout = ASK_TIMEOUT if force else SUCCESSOR_TIMEOUT
+                await self._status_exchange.wait_until(self._has_other_leader, timeout, CHECK_INTERVAL)
+            is_kept = force or self._has_other_leader()
+        finally:
+            if not is_kept:
+                self._cluster.set_drained(False)
+        if not is_kept:
+            return Refused(f"no other node took over as the leader, so this node stays a candidate; {_FORCE}")
+        return Done(message=self._describe())
+
+    async def _withdraw(self) -> None:
+        if not self._holds_lease():
+            self._cluster.set_drained(True)
+            return
+        async with self._driver.hand_over():
+            await self._guard.end_runs_before_release()
+            self._cluster.set_drained(True)
+
+    async def _find_candidate(self) -> Refused | None:
+        """Return a refusal unless another node may lead. Without a transport, return None to try the handover."""
+        if (before := self._cluster.view()) is None or not before.quorate:
+            text = f"the election's store does not answer, so it is unknown whether another node can lead; {_FORCE}"
+            return Refused(text, temporary=True)
+        if self._status_exchange.find_transport() is None:
+            return None
+        key, expiries = self._ids.token(6), {_get_expiry(before)}
+
+        def is_answered() -> bool:
+            expiries.add(_get_expiry(self._cluster.view()))
+            # A leader whose expiry moves on is alive. The first renewal that this node sees may be an old one.
+            if self._has_other_leader() and len(expiries) > 2:
+                return True
+            return any(other.is_candidate and key in other.heard for other in self._status_exchange.list_statuses())
+
+        with self._status_exchange.ask(key):
+            if await self._status_exchange.wait_until(is_answered, ASK_TIMEOUT, CHECK_INTERVAL):
+                return None
+        return Refused(f"this node is the last candidate: no other node that can lead has answered; {_FORCE}")
+
+    def _has_other_leader(self) -> bool:
+        # The names are not compared, because another node may have the same one.
+        view = self._cluster.view()
+        return view is not None and view.leader is not None and not view.is_leader
+
+    def _holds_lease(self) -> bool:
+        view, claims = self._cluster.view(), self._cluster.claims
+        return (view is not None and view.is_leader) or (claims is not None and claims.term is not None)
+
+    def _describe(self) -> str:
+        view = self._cluster.view()
+        if view is not None and self._has_other_leader():
+            return f"{view.leader} leads"
+        return "no node is known to lead, so Leader jobs do not run"
+
+
+def _get_expiry(view: ClusterView | None) -> float | None:
+    return None if view is None or view.lease is None else view.lease.expiry

@@ -1,0 +1,115 @@
+"""Builds what executes the commands of operators, and connects it to the daemon."""
+
+from __future__ import annotations
+
+from cronstable.daemon.components.components import Components
+from cronstable.daemon.features import feature_hook
+from cronstable.engine.advisers import Advisers
+from cronstable.engine.journal.observer import RunObserver
+from cronstable_builtin.audit.feature import AuditFeature
+from cronstable_builtin.cluster_view.feature import ClusterViewFeature
+from cronstable_builtin.control.cancellable_work import CancellableWork
+from cronstable_builtin.control.cancelling import Cancelling
+from cronstable_builtin.control.commands import Commands
+from cronstable_builtin.control.draining import Draining
+from cronstable_builtin.control.idempotency_stores import KeyStores
+from cronstable_builtin.control.idempotent_starts import IdempotentStarts
+from cronstable_builtin.control.pausing import Pausing
+from cronstable_builtin.control.pool_permits import PoolPermits
+from cronstable_builtin.monitors.feature import MonitorsFeature
+from cronstable_builtin.repairs.feature import RepairsFeature
+
+
+class ControlFeature:
+    """The components behind ``Host.do``. Reruns and dismissals go to the features that own them."""
+
+    def __init__(
+        self,
+        core: Components,
+        view: ClusterViewFeature,
+        monitors: MonitorsFeature,
+        audit: AuditFeature,
+        repairs: RepairsFeature,
+    ) -> None:
+        keys = KeyStores(core.current, core.cluster_manager, core.state_client)
+        idempotent = IdempotentStarts(
+            choose_store=keys.choose, background=core.background_tasks, clock=core.clock, ids=core.ids, log=core.log
+        )
+        permits = PoolPermits(
+            current=core.current,
+            claims=core.local_claims,
+            admissions=core.admissions,
+            status_exchange=view.status_exchange,
+            calls=view.leader_calls,
+        )
+        self._commands = Commands(
+            current=core.current,
+            gate=core.gate,
+            dispatcher=core.dispatcher,
+            permits=permits,
+            repairs=repairs.repairs,
+            rerunning=repairs.rerunning,
+            dismissing=audit.dismissing,
+            pausing=_build_pausing(core, view),
+            draining=_build_draining(core, view),
+            cancelling=_build_cancelling(core, view),
+            pinned=monitors.pinned_jobs,
+            active=core.active_runs,
+            idempotent=idempotent,
+            shutdown=core.daemon_host.request_stop,
+            ids=core.ids,
+            log=core.log,
+        )
+
+    @feature_hook
+    def list_observers(self) -> list[RunObserver]:
+        return [self._commands]
+
+    @feature_hook
+    def set_advisers(self, advisers: Advisers) -> None:
+        advisers.commands = self._commands
+
+
+def _build_pausing(core: Components, view: ClusterViewFeature) -> Pausing:
+    return Pausing(
+        current=core.current,
+        cluster=core.cluster_manager,
+        claims=core.local_claims,
+        state=core.state_client,
+        pauses=core.pauses,
+        status_exchange=view.status_exchange,
+        clock=core.clock,
+        ids=core.ids,
+    )
+
+
+def _build_draining(core: Components, view: ClusterViewFeature) -> Draining:
+    return Draining(
+        current=core.current,
+        cluster=core.cluster_manager,
+        driver=core.claims_driver,
+        guard=core.lease_guard,
+        status_exchange=view.status_exchange,
+        ids=core.ids,
+    )
+
+
+def _build_cancelling(core: Components, view: ClusterViewFeature) -> Cancelling:
+    work = CancellableWork(
+        current=core.current,
+        own=view.own_work,
+        active=core.active_runs,
+        retries=core.retries,
+        admissions=core.admissions,
+    )
+    return Cancelling(
+        own=view.own_work,
+        work=work,
+        cluster_runs=view.shared_runs,
+        replica=view.replica,
+        messenger=view.messenger,
+        requests=view.request_handlers,
+        leader=view.leader_calls,
+        clock=core.clock,
+        log=core.log,
+    )

@@ -1,0 +1,133 @@
+"""Pauses and resumes jobs for the whole cluster, and reports which nodes are known to have the change."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from attrs import define
+
+from cronstable.config.current import Current
+from cronstable.election.manager import ClusterManager
+from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.gate.pauses import POLL_INTERVAL, Pauses
+from cronstable.engine.gate.rules.pause_set import CHANGE_BYTES, is_overtaken, measure
+from cronstable.engine.gate.rules.pauses import PauseChange, PauseInterval
+from cronstable.engine.state.client import StateClient
+from cronstable.model.clock import Clock, Seconds
+from cronstable.plugin.contract.commands import (
+    CommandOutcome,
+    Done,
+    NoSuchJob,
+    Pause,
+    PauseJobs,
+    Refused,
+    Resume,
+    ResumeJobs,
+)
+from cronstable.plugin.contract.system import Ids
+from cronstable_builtin.cluster_view.statuses.status_exchange import StatusExchange
+
+CONFIRM_TIMEOUT: Final[Seconds] = 12.0
+"""How long a change waits for the leader, which looks for requests every 5 seconds."""
+PEER_TIMEOUT: Final[Seconds] = 3.0
+CHECK_INTERVAL: Final[Seconds] = 0.02
+MAX_PATTERNS: Final = 32
+NOT_CONNECTED: Final = "not confirmed: this holds on this node only, because nothing connects the nodes"
+THROUGH_STORE: Final = f"the other nodes follow through the state store within {POLL_INTERVAL:g} s while it works"
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class Pausing:
+    """Executes the commands that pause and resume jobs. A change is in force on this node at once."""
+
+    _current: Current
+    _cluster: ClusterManager
+    _claims: LocalClaims
+    _state: StateClient
+    _pauses: Pauses
+    _status_exchange: StatusExchange
+    _clock: Clock
+    _ids: Ids
+
+    async def do(self, command: Pause | Resume | PauseJobs | ResumeJobs) -> CommandOutcome:
+        """Apply the command, and wait for a bounded time until the cluster has it."""
+        change = _make_change(command, self._clock.now().wall)
+        is_group = isinstance(command, PauseJobs | ResumeJobs)
+        if (unknown := next((name for name in change.names if name not in self._current.jobs), None)) is not None:
+            return NoSuchJob(unknown)
+        if is_group and (measure(change) > CHANGE_BYTES - 100 or len(change.patterns) > MAX_PATTERNS):
+            limits = f"about {CHANGE_BYTES // 1024} KiB of names and {MAX_PATTERNS} patterns"
+            return Refused(f"one request takes {limits}; use a pattern that covers more jobs, or several requests")
+        if not (change.names or change.patterns):
+            return Refused("no job is named")
+        if (unknown := next((each for each in change.patterns if not self._pauses.match(each)), None)) is not None:
+            return NoSuchJob(unknown)
+        count = len(self._pauses.select(change)) if is_group else None
+        if self._current.config.cluster is None:
+            self._pauses.add(self._pauses.stamp(change, self._ids.token(6)), share=False)
+            return Done(count)
+        confirmed, message = await self._share(change)
+        return Done(count, confirmed=confirmed, message=message)
+
+    async def _share(self, change: PauseChange) -> tuple[bool, str]:
+        """Return whether the leader has confirmed the change, and a message for the operator."""
+        # An election that has not started yet may turn out to have a claim log.
+        has_log = self._cluster.claims is not None or not self._cluster.is_running
+        uses_exchange = not has_log and self._status_exchange.find_transport() is self._status_exchange.peers
+        for _ in range(2):
+            change = self._pauses.stamp(change, self._ids.token(6))
+            if not self._pauses.add(change, share=has_log or uses_exchange):
+                return False, self._describe_unshared(is_full=has_log or uses_exchange)
+            is_answered = await (self._wait_for_leader(change) if has_log else self._wait_for_peers(change))
+            # A change from a node with a fast clock may sort after this one. If so, try again with a higher order.
+            if not is_overtaken(self._pauses.pause_set, change) or (has_log and not is_answered):
+                break
+        else:
+            return False, "not confirmed: another pause or resume of these jobs came at the same time; check the status"
+        if not has_log:
+            nodes = ", ".join(sorted({self._current.node, *self._list_informed(change)}))
+            return False, f"best effort, because this backend has no claim log: known to {nodes}"
+        if is_answered:
+            return True, "confirmed by the leader"
+        later = THROUGH_STORE if self._state.shared else "it reaches the other nodes once they can hear this node"
+        return False, f"not confirmed: no leader has acknowledged it, so only this node is sure to follow it; {later}"
+
+    def _describe_unshared(self, *, is_full: bool) -> str:
+        if is_full:
+            rest = THROUGH_STORE if self._state.shared else "this holds on this node only"
+            return f"not confirmed: the cluster has no room for more separate pauses, so use a pattern; {rest}"
+        if self._state.shared:
+            return f"best effort, because no leader can confirm it without a claim log: {THROUGH_STORE}"
+        return NOT_CONNECTED
+
+    async def _wait_for_leader(self, change: PauseChange) -> bool:
+        def is_answered() -> bool:
+            if not self._pauses.pause_set.has(change):
+                return True  # A later change has replaced it.
+            if (log := self._claims.open_log) is not None:
+                return log.is_pause_confirmed(change)
+            return any(change.id in other.confirmed for other in self._status_exchange.list_statuses())
+
+        self._claims.wake()
+        with self._status_exchange.ask(change.id):
+            return await self._status_exchange.wait_until(is_answered, CONFIRM_TIMEOUT, CHECK_INTERVAL)
+
+    async def _wait_for_peers(self, change: PauseChange) -> bool:
+        with self._status_exchange.ask(change.id):
+            peers = set(self._status_exchange.peers.list_peers())
+            return await self._status_exchange.wait_until(
+                lambda: peers.issubset(self._list_informed(change)), PEER_TIMEOUT, CHECK_INTERVAL
+            )
+
+    def _list_informed(self, change: PauseChange) -> list[str]:
+        return [other.node for other in self._status_exchange.list_statuses() if change.id in other.heard]
+
+
+def _make_change(command: Pause | Resume | PauseJobs | ResumeJobs, now: float) -> PauseChange:
+    pause = None
+    if isinstance(command, Pause | PauseJobs):
+        since = now if command.since is None else command.since
+        pause = PauseInterval(since, command.until, command.note, command.by, command.channel)
+    if isinstance(command, Pause | Resume):
+        return PauseChange("", now, now, pause, (command.job,))
+    return PauseChange("", now, now, pause, tuple(dict.fromkeys(command.jobs)), tuple(dict.fromkeys(command.patterns)))

@@ -1,0 +1,86 @@
+"""The messages of a cancellation, and the outcome that the nodes' answers give."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec import Struct
+
+from cronstable.model.cluster_runs import Cancelled, CancelReport
+
+
+class AskWork(Struct, frozen=True, tag="work"):
+    """A request for the ``Work`` of a job."""
+
+    job: str
+
+
+class Work(Struct, frozen=True):
+    """The ids of a job's active runs and waiting retry on a node. ``is_per_node``: each node runs it for itself."""
+
+    ids: tuple[str, ...]
+    is_per_node: bool
+
+
+class AskCancel(Struct, frozen=True, tag="cancel"):
+    """A request to cancel what a ``Work`` has named, for the caller with the label ``by``."""
+
+    job: str
+    ids: tuple[str, ...]
+    by: str
+
+
+class Doubt(Struct, frozen=True):
+    """A node that has not confirmed a cancellation.
+
+    ``text`` says what is known of it. ``has_run`` is True if it is known to have had a run.
+    """
+
+    node: str
+    text: str
+    has_run: bool
+
+
+class CancelAnswers(Struct):
+    """The nodes' answers to a cancellation so far.
+
+    ``spared`` lists the nodes whose runs go on, because each node runs the job for itself. ``gap`` says why some nodes
+    may not have been asked.
+    """
+
+    confirmed: list[Cancelled] = []
+    doubts: list[Doubt] = []
+    answered: list[str] = []
+    spared: list[str] = []
+    gap: str | None = None
+
+    def add(self, cancelled: Cancelled) -> None:
+        """Add a node's confirmation, unless it had nothing to cancel."""
+        if cancelled.runs or cancelled.retry or cancelled.waiting:
+            self.confirmed.append(cancelled)
+
+    def to_report(self) -> CancelReport:
+        """Return the findings in the order of the nodes' names."""
+        doubts = sorted(self.doubts, key=lambda doubt: doubt.node)
+        notes = [*(doubt.text for doubt in doubts), _describe_spared(self.spared), self.gap]
+        return CancelReport(
+            tuple(sorted(self.confirmed, key=lambda cancelled: cancelled.node)),
+            tuple(doubt.node for doubt in doubts if doubt.has_run),
+            "; ".join(filter(None, notes)) or None,
+        )
+
+    def explain_refusal(self, own_node: str) -> str:
+        """Return why nothing was cancelled. If a node has not answered, the text does not claim "not running"."""
+        if (note := self.to_report().note) is None:
+            return "the job is not running"
+        return (
+            f"no cancellation is confirmed: {note}" if self.doubts else f"the job is not running on {own_node}; {note}"
+        )
+
+
+def _describe_spared(nodes: Sequence[str]) -> str | None:
+    if not nodes:
+        return None
+    return (
+        f"each node runs this job for itself, and it is still running on {', '.join(sorted(nodes))} (see --all-nodes)"
+    )

@@ -1,0 +1,120 @@
+"""Builds what an election without a lease needs, and connects it to the daemon."""
+
+from __future__ import annotations
+
+from cronstable.daemon.components.components import Components
+from cronstable.daemon.features import feature_hook
+from cronstable.daemon.phases import Phases
+from cronstable.engine.advisers import Advisers
+from cronstable.engine.journal.observer import RunObserver
+from cronstable_builtin.cluster_view.feature import ClusterViewFeature
+from cronstable_builtin.leaseless.departure_watch import DepartureWatch
+from cronstable_builtin.leaseless.former_owners import FormerOwners
+from cronstable_builtin.leaseless.lost_work import LostWork
+from cronstable_builtin.leaseless.open_work import OpenWorkList
+from cronstable_builtin.leaseless.other_owners import OtherOwners
+from cronstable_builtin.leaseless.peer_edits import PeerEdits
+from cronstable_builtin.leaseless.rollout import Rollout
+from cronstable_builtin.leaseless.rollout_starts import RolloutStarts
+from cronstable_builtin.leaseless.rules.departures import Departures
+from cronstable_builtin.leaseless.rules.messages import AskFates
+from cronstable_builtin.leaseless.rules.rollout import Question
+
+
+class LeaselessFeature:
+    """The components that ask the peers before a start, and after the loss of a node. With a lease, they are idle."""
+
+    def __init__(self, core: Components, view: ClusterViewFeature) -> None:
+        self._build_rollout(core)
+        self._build_open_work(core, view)
+        self._build_lost_work(core, view)
+        view.request_handlers.serve(Question, self._rollout.answer)
+        view.request_handlers.serve(AskFates, self._open_work.answer)
+
+    def _build_rollout(self, core: Components) -> None:
+        self._rollout = Rollout(
+            current=core.current,
+            cluster=core.cluster_manager,
+            exchange=core.daemon_host.find_exchange,
+            clock=core.clock,
+        )
+        self._rollout_starts = RolloutStarts(
+            rollout=self._rollout,
+            cluster=core.cluster_manager,
+            gate=core.gate,
+            due=core.due_queue,
+            scheduler=core.scheduler,
+            clock=core.clock,
+            log=core.log,
+        )
+        self._peer_edits = PeerEdits(cluster=core.cluster_manager, reloader=core.reloader, clock=core.clock)
+
+    def _build_open_work(self, core: Components, view: ClusterViewFeature) -> None:
+        departures = Departures()
+        watch = DepartureWatch(
+            cluster=core.cluster_manager, departures=departures, description=view.self_description, clock=core.clock
+        )
+        view.replica.observers.append(watch)
+        self._open_work = OpenWorkList(
+            cluster=core.cluster_manager,
+            state=core.state_client,
+            scopes=core.job_scopes,
+            gate=core.gate,
+            due=core.due_queue,
+            catch_up=core.catch_up,
+            overlap=core.listed_overlap,
+            own=view.own_work,
+            replica=view.replica,
+            feed=view.peer_feed,
+            description=view.self_description,
+            departures=departures,
+            rollout=self._rollout,
+            clock=core.clock,
+        )
+
+    def _build_lost_work(self, core: Components, view: ClusterViewFeature) -> None:
+        self._former_owners = FormerOwners(
+            cluster=core.cluster_manager, own=view.own_work, replica=view.replica, feed=view.peer_feed
+        )
+        other_owners = OtherOwners(
+            state=core.state_client, gate=core.gate, replica=view.replica, retries=core.retries, alerts=core.alerts
+        )
+        self._lost_work = LostWork(
+            cluster=core.cluster_manager,
+            state=core.state_client,
+            gate=core.gate,
+            exchange=core.daemon_host.find_exchange,
+            runs=view.shared_runs,
+            replica=view.replica,
+            notices=view.stop_notices,
+            open=self._open_work,
+            former_owners=self._former_owners,
+            other_owners=other_owners,
+            history_reader=core.history_reader,
+            downtime=core.downtime,
+            interruptions=core.interruptions,
+            retry_ends=core.retry_ends,
+            dispatcher=core.dispatcher,
+            clock=core.clock,
+            log=core.log,
+        )
+
+    @feature_hook
+    def list_observers(self) -> list[RunObserver]:
+        return [self._rollout, self._open_work]
+
+    @feature_hook
+    def list_phases(self) -> Phases:
+        return Phases(
+            on_load=[self._rollout_starts.load, self._open_work.load, self._lost_work.wake],
+            restore_steps=[self._lost_work.restore],
+            scheduling_loops=[self._rollout_starts.run, self._lost_work.run, self._peer_edits.run],
+            on_leadership_change=[self._lost_work.wake],
+            leave_steps=[self._rollout_starts.announce_stop],
+            flush_steps=[self._lost_work.finish],
+        )
+
+    @feature_hook
+    def set_advisers(self, advisers: Advisers) -> None:
+        advisers.occurrences = self._rollout
+        advisers.overlap = self._former_owners

@@ -1,0 +1,69 @@
+"""Finds the run that a job's former owner is still finishing, where the nodes elect among themselves."""
+
+from __future__ import annotations
+
+from attrs import define
+
+from cronstable.election.manager import ClusterManager
+from cronstable.engine.advisers import OverlapAdviser
+from cronstable.model.job import ConcurrencyPolicy, Job, OnMissed
+from cronstable.model.open_run import OpenRun
+from cronstable_builtin.cluster_view.own_work import OwnWork
+from cronstable_builtin.cluster_view.runs.peer_feed import PeerFeed
+from cronstable_builtin.cluster_view.runs.replica import Replica
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class FormerOwners(OverlapAdviser):
+    """The peers' runs that a new start of their job must not overlap."""
+
+    _cluster: ClusterManager
+    _own: OwnWork
+    _replica: Replica
+    _feed: PeerFeed
+
+    def __attrs_post_init__(self) -> None:
+        self._fetched_for: object = None  # the last roles under which this node has fetched the peers' runs
+
+    async def prepare(self) -> None:
+        """Fetch the peers' runs if a job may have come to this node, so that its next start need not wait."""
+        if self._fetched_for != (roles := self._describe_roles()):
+            await self._feed.refresh()
+            self._fetched_for = roles
+
+    def may_run(self, job: Job) -> bool:
+        if not self._applies(job):
+            return False
+        return self._fetched_for != self._describe_roles() or self._find(job) is not None
+
+    async def fetch(self, job: Job) -> OpenRun | None:
+        if not self._applies(job):
+            return None
+        roles = self._describe_roles()
+        await self._feed.refresh()
+        self._fetched_for, run = roles, self._find(job)
+        if run is not None and run.node is not None and job.options.concurrency_policy is ConcurrencyPolicy.REPLACE:
+            self._feed.replace(run.node, run.key.run_id)
+        return run
+
+    def holds_up_catch_up(self, job: Job) -> bool:
+        """Return True if the job catches up, and must first wait for a peer's run."""
+        return job.options.on_missed is not OnMissed.SKIP and self._applies(job) and self._find(job) is not None
+
+    def _describe_roles(self) -> object:
+        """Return a value that changes whenever a job may have come to this node."""
+        view = self._own.get_view()
+        return view and (view.since, view.available, view.available_owners)
+
+    def _applies(self, job: Job) -> bool:
+        """Return True if the peers elect the job's owner, and its ``concurrencyPolicy`` forbids an overlap."""
+        is_exclusive = job.options.concurrency_policy is not ConcurrencyPolicy.ALLOW
+        return is_exclusive and self._cluster.has_peers and not self._own.is_per_node(job.name)
+
+    def _find(self, job: Job) -> OpenRun | None:
+        """Return a run of a stopping peer, or a scheduled run of a peer in contact. A dead node's run is ignored."""
+        for node, run in self._replica.table.list_running(job.name):
+            is_scheduled = run.key.scheduled_at is not None
+            if self._replica.is_stopping(node) or (is_scheduled and node in self._feed.list_peers()):
+                return OpenRun(run.key, node, run.started_at)
+        return None

@@ -1,0 +1,270 @@
+"""Keeps the work that this node has left to another, until it knows the result. See docs/design/lost-work.md."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterable, Sequence
+from itertools import islice
+from typing import Final
+
+from attrs import define
+from msgspec.structs import replace
+
+from cronstable.election.manager import ClusterManager
+from cronstable.engine.gate.gate import Gate
+from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.missed.catch_up import CatchUp
+from cronstable.engine.occurrences.due import DueQueue
+from cronstable.engine.occurrences.ranges import TimeRange, clip, has_occurrence, subtract
+from cronstable.engine.recovery.overlap import ListedOverlap
+from cronstable.engine.scope import JobScopes
+from cronstable.engine.state.client import StateClient
+from cronstable.model.clock import Clock, EpochSeconds, Seconds
+from cronstable.model.cluster_view import ClusterView
+from cronstable.model.decision import ELECTION_SKIPS, DecisionRecord, Reason, Verdict
+from cronstable.model.fingerprint import identify_schedule
+from cronstable.model.job import Job
+from cronstable.model.runs import RunKey, RunRecord
+from cronstable_builtin.cluster_view.own_work import OwnWork
+from cronstable_builtin.cluster_view.rules.merging import list_known
+from cronstable_builtin.cluster_view.runs.peer_feed import PeerFeed
+from cronstable_builtin.cluster_view.runs.replica import Replica
+from cronstable_builtin.cluster_view.runs.self_description import SelfDescription
+from cronstable_builtin.leaseless.rollout import Rollout
+from cronstable_builtin.leaseless.rules.departures import FOR_EVER, Departures
+from cronstable_builtin.leaseless.rules.fates import add_times, intersect, is_over, keep_single_times
+from cronstable_builtin.leaseless.rules.messages import AskFates, Fates, JobFates, OpenWork, OrphanedRun
+
+SETTLING_TIME: Final = 10
+"""For so many seconds after a new cluster has a quorum, or a quorum has a new job, no occurrence counts as missed."""
+REMOVED_JOBS_KEPT: Final = 86_400
+"""For so many seconds a node remembers which occurrences of a removed job have run."""
+ORPHANS_PER_QUESTION: Final = 100
+LONGEST_DEFERRAL: Final[Seconds] = 300.0
+"""An attempt that the election has deferred for so long is not made again, as a catch-up whose job has moved."""
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class OpenWorkList(RunObserver):
+    """The work of other nodes of which this node has seen no result.
+
+    An occurrence is *open* from the moment this node leaves it to another. It is *known* once some node has a run or a
+    row for it. An *orphan* is a run or a retry of a daemon that has fallen silent. ``Departures`` holds the orphans.
+    """
+
+    _state: StateClient
+    _scopes: JobScopes
+    _gate: Gate
+    _due: DueQueue
+    _catch_up: CatchUp
+    _overlap: ListedOverlap
+    _cluster: ClusterManager
+    _own: OwnWork
+    _replica: Replica
+    _feed: PeerFeed
+    _description: SelfDescription
+    _departures: Departures
+    _rollout: Rollout
+    _clock: Clock
+
+    def __attrs_post_init__(self) -> None:
+        self._jobs = self._gate.jobs
+        self._open: dict[str, list[TimeRange]] = {}
+        self._known: dict[str, list[TimeRange]] = {}  # the times that have a run or a row, here or elsewhere
+        self._deferred: dict[str, dict[EpochSeconds, float]] = {}  # each until a boot time
+        self._agreed_at: list[EpochSeconds] = []  # for each job set, when this node first saw a quorum with it
+        self._is_agreed = False
+
+    # -- which occurrences count --------------------------------------------------------------------------------------
+
+    def load(self) -> None:
+        """Follow a reload. An edited job keeps the open times that both of its schedules have."""
+        before, self._jobs, self._is_agreed = self._jobs, self._gate.jobs, False
+        for name, times in tuple(self._open.items()):
+            job, old = self._find_job(name), before.get(name)
+            is_same = job is not None and old is not None and job.schedule.is_written_like(old.schedule)
+            self._set_open(name, times if is_same else keep_single_times(times))
+        oldest = self._clock.now().wall - REMOVED_JOBS_KEPT
+        self._known = {n: times for n, times in self._known.items() if n in self._jobs or times[-1].until > oldest}
+
+    def find_quorum(self) -> ClusterView | None:
+        """Return the view if this node has a quorum, or else None. Also note the first quorum with each job set."""
+        view = self._own.get_view()
+        if view is None or not view.quorate or view.conflict:
+            return None
+        if not self._is_agreed:
+            self._is_agreed, now = True, int(self._clock.now().wall)
+            self._agreed_at = [*(at for at in self._agreed_at if at < now), now]
+            self._description.note_quorum(now)
+        return view
+
+    def _find_job(self, name: str) -> Job | None:
+        """Return the job if it has occurrences that an election assigns."""
+        job = self._jobs.get(name)
+        return job if job is not None and name in self._due and self._scopes.is_elected(job) else None
+
+    def _counts_after(self, name: str) -> EpochSeconds:
+        """Return since when the cluster has had the job. Earlier occurrences were due only on a minority."""
+        index = bisect_left(self._agreed_at, self._due.get_loaded_at(name))
+        if index == len(self._agreed_at):
+            return FOR_EVER
+        return self._agreed_at[index] + (0 if self._due.is_original(name) else SETTLING_TIME)
+
+    # -- this node's decisions ----------------------------------------------------------------------------------------
+
+    def on_decided(self, record: DecisionRecord) -> None:
+        name, at, decision = record.job, record.scheduled_at, record.decision
+        if at is None:
+            return
+        if name in self._deferred:
+            self._deferred[name].pop(at, None)
+        is_late = decision.reason is Reason.LATE_RESYNC and record.provisional
+        if not (is_late or decision.reason in ELECTION_SKIPS) or not self._cluster.has_peers:
+            return
+        if decision.verdict is Verdict.DEFER:
+            self._deferred.setdefault(name, {})[at] = self._clock.now().boot + LONGEST_DEFERRAL
+        self.find_quorum()
+        other = decision.evidence.get("leader") or decision.evidence.get("owner")
+        if not isinstance(other, str) or other == self._replica.node or self._shares_runs(other):
+            times = clip([TimeRange(int(decision.evidence.get("first") or at) - 1, at)], self._counts_after(name))
+            self._set_open(name, add_times(self._open.get(name, ()), times))
+
+    def _shares_runs(self, node: str) -> bool:
+        """Return True if ``node`` sends updates.
+
+        A node with a plugin from before 2.2 does not, so what is left to it would never become known.
+        """
+        last = self._replica.get_last_update(node)
+        return last is not None and not (last.sender.is_stopping and self._has_unannounced_daemon(node))
+
+    def _has_unannounced_daemon(self, node: str) -> bool:
+        """Return True if a daemon that sends no messages has appeared on a node since its last orderly stop."""
+        absence = self._departures.absences.get(node)
+        return absence is not None and self._rollout.unannounced.get(node, 0) >= absence.after
+
+    def on_recorded(self, record: RunRecord) -> None:
+        if self._cluster.has_peers:
+            self.close(record.key.job, list_known([record]))
+
+    def on_left(self, job: Job, key: RunKey) -> None:
+        if self._cluster.has_peers:
+            self.close(job.name, list_known((), [key]))
+
+    # -- the open work ------------------------------------------------------------------------------------------------
+
+    def list_jobs(self) -> list[str]:
+        """Return the jobs that have open work. With a shared store, the run lists and retry records cover orphans."""
+        if self._state.shared or not self._cluster.has_peers:
+            self._departures.orphans.clear()
+        if not self._cluster.has_peers:
+            self._open.clear()
+        return [*dict.fromkeys((*self._open, *self._departures.orphans))]
+
+    def close(self, name: str, times: Sequence[TimeRange], orphans: Iterable[OrphanedRun] = ()) -> None:
+        """Note that ``times`` have a run or a row, and that ``orphans`` need no report any more."""
+        self._departures.drop(name, orphans)
+        if times:
+            job = self._jobs.get(name)
+            self._known[name] = add_times(self._known.get(name, ()), times, job.schedule if job else None)
+            self._set_open(name, self._open.get(name, ()))
+
+    def _set_open(self, name: str, times: Sequence[TimeRange]) -> None:
+        job = self._find_job(name) if times else None
+        left = subtract(times, self._known.get(name, ()))
+        if job is not None and (left := [each for each in left if has_occurrence(job.schedule, each)]):
+            self._open[name] = left
+        else:
+            self._open.pop(name, None)
+
+    def update(self, name: str) -> None:
+        """Close the job's work for which the replica has a run or a row, and the times that do not count as missed."""
+        table, departures = self._replica.table, self._departures
+        rows, orphans = table.list_rows(name), departures.orphans.get(name, ())
+        running = [run.key for node, run in table.list_running(name) if node != self._replica.node]
+        times = self._open.get(name, ())
+        oldest = times[0].after if times else FOR_EVER
+        recent = (row for row in rows if (row.skipped_until or row.key.scheduled_at or 0) > oldest)
+        seen = list_known(recent, (*running, *(each.key for each in orphans)))
+        over = [each for each in orphans if name not in self._jobs or self._is_over(each, rows, running)]
+        self.close(name, intersect(times, seen), over)
+        after = (self._description.formed_at or 0) + SETTLING_TIME
+        self._set_open(name, clip(self._open.get(name, ()), after))
+
+    def _is_over(self, orphan: OrphanedRun, rows: Sequence[RunRecord], running: Sequence[RunKey]) -> bool:
+        """Return True if an orphan needs no report: its daemon has spoken since, or its result or retry is known."""
+        key, update = orphan.key, self._replica.get_last_update(orphan.node)
+        # A later update no longer lists the work, or makes it an orphan of its own when its daemon falls silent.
+        is_outdated = update is not None and update.sender.instance == orphan.instance and update.at > orphan.seen_at
+        if is_outdated or orphan.instance == self._replica.sender().instance:
+            return True
+        if self._is_in_contact(orphan):
+            return False
+        if orphan.has_failed and (retry := self._own.retries.get(key.job)) and retry.scheduled_at == key.nominal_time:
+            return True
+        return is_over(orphan, rows, (*running, *self._own.list_keys(key.job)))
+
+    def describe(self, name: str, until: EpochSeconds, found_by: float) -> OpenWork | None:
+        """Return the job's open times up to ``until``, and its orphans from before the boot time ``found_by``."""
+        if (job := self._jobs.get(name)) is None or not (name in self._open or name in self._departures.orphans):
+            return None
+        times = subtract(intersect(self._open.get(name, ()), [TimeRange(0, until)]), self.list_held(name))
+        orphans = (each for each, at in self._departures.orphans.get(name, {}).items() if at <= found_by)
+        work = OpenWork(name, identify_schedule(job), tuple(times), tuple(islice(orphans, ORPHANS_PER_QUESTION)))
+        return work if work.times or work.orphans else None
+
+    def narrow(self, work: OpenWork) -> OpenWork:
+        """Return ``work`` without the times that have been closed since it was described."""
+        return replace(work, times=tuple(intersect(work.times, self._open.get(work.job, ()))))
+
+    def list_held(self, name: str) -> list[TimeRange]:
+        """Return the occurrences that this node runs, or may still start."""
+        boot = self._clock.now().boot
+        if deferred := {at: until for at, until in self._deferred.pop(name, {}).items() if until > boot}:
+            self._deferred[name] = deferred
+        times = [*self._own.list_times(name), *deferred]
+        times += filter(None, [self._overlap.get_waiting(name)])
+        times += self._catch_up.list_backlog(self._jobs[name]) if name in self._jobs else ()
+        return [TimeRange.of(at) for at in times]
+
+    # -- answering ----------------------------------------------------------------------------------------------------
+
+    async def answer(self, question: AskFates) -> Fates:
+        """Answer another node, and keep its work open here too."""
+        if any(work.orphans for work in question.work):
+            await self._feed.refresh()
+        for work in question.work:
+            self._add(work)
+        return self.tell(question, is_own=False)
+
+    def _add(self, work: OpenWork) -> None:
+        if (job := self._jobs.get(work.job)) is not None and self._cluster.has_peers:
+            times = work.times if work.schedule == identify_schedule(job) else keep_single_times(work.times)
+            self._set_open(job.name, add_times(self._open.get(job.name, ()), times))
+            for orphan in work.orphans:
+                self._departures.add(orphan, self._clock.now().boot)
+            self.update(job.name)
+
+    def tell(self, question: AskFates, *, is_own: bool) -> Fates:
+        """Return what this node knows of the work in ``question``. ``is_own`` is set if this node asks itself.
+
+        Another node is told that the work of this node's jobs is held, so that only the owner reports a loss.
+        """
+        jobs: dict[str, JobFates] = {}
+        for work in question.work:
+            job, left = self._jobs.get(work.job), self._departures.orphans.get(work.job, ())
+            known = (*self._known.get(work.job, ()), *list_known(self._replica.table.list_rows(work.job)))
+            held = self.list_held(work.job)
+            is_held = bool(intersect(work.times, held)) or any(map(self._is_in_contact, work.orphans))
+            is_owner = job is not None and not is_own and self._find_job(job.name) and self._gate.may_start(job)
+            over = tuple(each for each in work.orphans if job is not None and each not in left)
+            found = add_times((), intersect(work.times, known))
+            jobs[work.job] = JobFates(tuple(found), over, is_held or bool(is_owner))
+        watched = TimeRange(self._due.since, self._due.through or 0)
+        absent = self._departures.absences.items()
+        absences = {node: each for node, each in absent if not self._has_unannounced_daemon(node)}
+        return Fates(self._replica.node, watched, absences, jobs)
+
+    def _is_in_contact(self, orphan: OrphanedRun) -> bool:
+        """Return True if the orphan's daemon sends updates again."""
+        update = self._replica.get_update(orphan.node)
+        return update is not None and update.sender.instance == orphan.instance

@@ -1,0 +1,64 @@
+"""What a node remembers of the daemons that are gone: when they stopped, or which work they left behind."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from cronstable.engine.occurrences.ranges import TimeRange
+from cronstable.model.clock import EpochSeconds
+from cronstable.model.runs import Outcome, RunRecord
+from cronstable_builtin.cluster_view.rules.messages import Sender, Update
+from cronstable_builtin.leaseless.rules.messages import OrphanedRun
+
+FOR_EVER: Final[EpochSeconds] = 2**53
+
+
+class Departures:
+    """What the updates of the other daemons show about their stops and losses."""
+
+    def __init__(self) -> None:
+        self.absences: dict[str, TimeRange] = {}
+        """By node, the times after its last orderly stop and before its next start."""
+        self.orphans: dict[str, dict[OrphanedRun, float]] = {}
+        """By job, each with the boot time at which it was found."""
+
+    def note_sender(self, sender: Sender) -> None:
+        """Note that a daemon is alive."""
+        lifetime, absence = sender.lifetime, self.absences.get(sender.name)
+        if lifetime is None:
+            return
+        if lifetime.stopped_at is None:
+            if absence is not None:
+                self.absences[sender.name] = TimeRange(absence.after, min(absence.until, lifetime.started_at))
+        elif absence is None or absence.after < lifetime.stopped_at:
+            self.absences[sender.name] = TimeRange(lifetime.stopped_at, FOR_EVER)
+
+    def note_update(self, update: Update) -> None:
+        """Note the latest update of a daemon. Its runs and retries are no longer orphans."""
+        self.note_sender(update.sender)
+        for job, orphans in tuple(self.orphans.items()):
+            self.drop(job, [each for each in orphans if each.instance == update.sender.instance])
+
+    def note_loss(self, last: Update, retried: Iterable[Sequence[RunRecord]], boot: float) -> None:
+        """Make orphans of the runs and retries in the ``last`` update of a daemon that has fallen silent.
+
+        ``retried`` has its rows of each job for which it listed a retry.
+        """
+        node, instance = last.sender.name, last.sender.instance
+        for run in last.running:
+            self.add(OrphanedRun(run.key, node, instance, last.at, run.started_at), boot)
+        for rows in retried:
+            if failed := next((row for row in reversed(rows) if row.outcome is Outcome.FAILURE), None):
+                self.add(OrphanedRun(failed.key, node, instance, last.at, failed.started_at, has_failed=True), boot)
+
+    def add(self, orphan: OrphanedRun, boot: float) -> None:
+        """Keep an orphan that was found at the boot time ``boot``, unless it is already kept."""
+        self.orphans.setdefault(orphan.key.job, {}).setdefault(orphan, boot)
+
+    def drop(self, job: str, orphans: Iterable[OrphanedRun]) -> None:
+        """Forget orphans of a job."""
+        for orphan in orphans:
+            self.orphans.get(job, {}).pop(orphan, None)
+        if not self.orphans.get(job):
+            self.orphans.pop(job, None)

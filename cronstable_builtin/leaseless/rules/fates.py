@@ -1,0 +1,95 @@
+"""Decides from the answers of the nodes which work is lost. See docs/design/lost-work.md."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from msgspec import Struct
+
+from cronstable.cron.expression import Schedule
+from cronstable.engine.occurrences.ranges import TimeRange, has_occurrence, span, subtract
+from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
+from cronstable_builtin.leaseless.rules.messages import Fates, JobFates, OpenWork, OrphanedRun
+
+RANGES_KEPT: Final = 24
+"""The most ranges of one job in a list. That bounds the memory, and the size of a message."""
+_SILENT: Final = JobFates(is_held=True)
+
+
+def add_times(
+    ranges: Iterable[TimeRange], new: Iterable[TimeRange], schedule: Schedule | None = None
+) -> list[TimeRange]:
+    """Return the union, in order. Beyond ``RANGES_KEPT``, the oldest ranges are joined with the times between them.
+
+    With a ``schedule``, ranges that none of its occurrences separates are joined too.
+    """
+    joined: list[TimeRange] = []
+    for each in sorted((*ranges, *new)):
+        between = TimeRange(joined[-1].until, each.after) if joined else None
+        if between and (between.after > between.until or (schedule and not has_occurrence(schedule, between))):
+            joined[-1] = TimeRange(joined[-1].after, max(joined[-1].until, each.until))
+        else:
+            joined.append(each)
+    excess = len(joined) - RANGES_KEPT
+    return joined if excess <= 0 else [span(joined[: excess + 1]), *joined[excess + 1 :]]
+
+
+def intersect(ranges: Sequence[TimeRange], others: Iterable[TimeRange]) -> list[TimeRange]:
+    """Return the parts of ``ranges`` that ``others`` cover."""
+    return subtract(ranges, subtract(ranges, others))
+
+
+def keep_single_times(ranges: Iterable[TimeRange]) -> list[TimeRange]:
+    """Return the ranges that stay valid under another schedule. A longer one may hold times that were never due."""
+    return [each for each in ranges if each.until - each.after == 1]
+
+
+def is_over(orphan: OrphanedRun, rows: Iterable[RunRecord], running: Iterable[RunKey]) -> bool:
+    """Return True if the job's ``rows`` or ``running`` runs have the orphan's run, or the retry that it planned."""
+    key = orphan.key
+    if not orphan.has_failed:
+        return any(each.run_id == key.run_id for each in (*running, *(row.key for row in rows)))
+    later = (row.key for row in rows if row.outcome is not Outcome.SKIPPED and row.order >= (orphan.started_at or 0))
+    return any(each.scheduled_at == key.scheduled_at and each.attempt > key.attempt for each in (*running, *later))
+
+
+def is_given_up(rows: Sequence[RunRecord], own_node: str) -> bool:
+    """Return True if another node has abandoned the retry of this node's last failed run."""
+    failures = (row for row in rows if row.node == own_node and row.outcome is Outcome.FAILURE)
+    if (failed := max(failures, key=lambda row: row.order, default=None)) is None:
+        return False
+    retry = RunKey("", failed.key.job, failed.key.scheduled_at, failed.key.attempt + 1, Trigger.RETRY)
+    return any(row.key == retry and row.node != own_node and row.order >= failed.order for row in rows)
+
+
+class Losses(Struct, frozen=True):
+    """The lost work of a job.
+
+    Every node says that it has not started the ``unstarted`` times. A lost node may have started the ``unknown`` ones.
+    """
+
+    unstarted: Sequence[TimeRange]
+    unknown: Sequence[TimeRange]
+    orphans: Sequence[OrphanedRun]
+
+
+def find_losses(work: OpenWork, answers: Sequence[Fates], members: Iterable[str | None]) -> Losses | None:
+    """Return the part of ``work`` that no node knows of, or None if a node must be asked again.
+
+    ``answers`` include this node's own. ``members`` has the name of each node of the cluster, or None for a node that
+    has never answered.
+    """
+    found = [answer.jobs.get(work.job, _SILENT) for answer in answers]
+    if any(each.is_held for each in found):
+        return None
+    over = {orphan for each in found for orphan in each.over}
+    times = subtract(work.times, (known for each in found for known in each.known))
+    # A node whose clock or scheduler is behind may still start the later times.
+    times = unstarted = intersect(times, [TimeRange(0, min(answer.watched.until for answer in answers))])
+    for member in members:
+        watched = [answer.watched for answer in answers if answer.node == member]
+        absent = [answer.absences[member] for answer in answers if member in answer.absences]
+        unstarted = intersect(unstarted, (*watched, *absent))
+    orphans = {(each.key.run_id, each.has_failed): each for each in work.orphans if each not in over}
+    return Losses(unstarted, subtract(times, unstarted), [*orphans.values()])

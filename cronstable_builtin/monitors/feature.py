@@ -1,0 +1,96 @@
+"""Builds the monitors, and connects them to the daemon."""
+
+from __future__ import annotations
+
+from cronstable.daemon.components.components import Components
+from cronstable.daemon.dependencies import Dependencies
+from cronstable.daemon.features import SnapshotFields, feature_hook
+from cronstable.daemon.phases import Phases
+from cronstable.engine.journal.observer import RunObserver
+from cronstable_builtin.cluster_view.feature import ClusterViewFeature
+from cronstable_builtin.monitors.lateness import LatenessWatch
+from cronstable_builtin.monitors.pinned_jobs import PinnedJobs
+from cronstable_builtin.monitors.silent_nodes import SilentNodes
+from cronstable_builtin.monitors.store_events import StoreEvents
+from cronstable_builtin.monitors.stream_watch import StreamWatch
+from cronstable_builtin.monitors.stuck_runs import StuckRuns
+
+
+class MonitorsFeature:
+    """The components that watch jobs, nodes, the state store and the daemon's streams."""
+
+    def __init__(self, core: Components, deps: Dependencies, view: ClusterViewFeature) -> None:
+        self._lateness_watch = LatenessWatch(
+            current=core.current,
+            gate=core.gate,
+            pauses=core.pauses,
+            active=core.active_runs,
+            observers=core.observers,
+            clock=core.clock,
+            log=core.log,
+        )
+        self._stuck_runs = StuckRuns(
+            tasks=core.tasks,
+            current=core.current,
+            cluster_runs=view.shared_runs,
+            admissions=core.admissions,
+            alerts=core.alerts,
+            log=core.log,
+        )
+        self.pinned_jobs = PinnedJobs(
+            current=core.current,
+            gate=core.gate,
+            pauses=core.pauses,
+            cluster=core.cluster_manager,
+            state=core.state_client,
+            cluster_runs=view.shared_runs,
+            alerts=core.alerts,
+            clock=core.clock,
+        )
+        self._silent_nodes = SilentNodes(
+            current=core.current,
+            cluster=core.cluster_manager,
+            state=core.state_client,
+            cluster_runs=view.shared_runs,
+            reports=core.reports,
+            clock=core.clock,
+        )
+        self._store_events = StoreEvents(
+            current=core.current,
+            state=core.state_client,
+            manifests=core.manifests,
+            reports=core.reports,
+            clock=core.clock,
+        )
+        self._stream_watch = StreamWatch(
+            streams=deps.streams,
+            current=core.current,
+            active=core.active_runs,
+            cluster_runs=view.shared_runs,
+            alerts=core.alerts,
+            clock=core.clock,
+            log=core.log,
+        )
+
+    @feature_hook
+    def list_observers(self) -> list[RunObserver]:
+        return [self._lateness_watch, self._stuck_runs]
+
+    @feature_hook
+    def list_phases(self) -> Phases:
+        return Phases(
+            service_loops=[self._stream_watch.run],
+            on_load=[self._store_events.load, self._silent_nodes.load],
+            scheduling_loops=[
+                self._lateness_watch.run,
+                self.pinned_jobs.run,
+                self._store_events.run,
+                self._silent_nodes.run,
+            ],
+        )
+
+    @feature_hook
+    def fill_snapshot(self, fields: SnapshotFields) -> None:
+        fields.late = self._lateness_watch.late
+        fields.next_fires = self.pinned_jobs.add_next_times(fields.next_fires)
+        fields.output_faults = {**fields.output_faults, **self._stream_watch.describe()}

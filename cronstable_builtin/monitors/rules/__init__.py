@@ -1,0 +1,1 @@
+"""The pure rules of ``monitors``. They use no I/O, clock or randomness."""

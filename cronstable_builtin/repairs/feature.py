@@ -1,0 +1,78 @@
+"""Builds the repairs, and connects them to the daemon."""
+
+from __future__ import annotations
+
+from cronstable.daemon.components.components import Components
+from cronstable.daemon.features import feature_hook
+from cronstable.daemon.phases import Phases
+from cronstable.engine.advisers import Advisers
+from cronstable.engine.journal.observer import RunObserver
+from cronstable_builtin.audit.feature import AuditFeature
+from cronstable_builtin.cluster_view.feature import ClusterViewFeature
+from cronstable_builtin.repairs.late_successes import LateSuccesses
+from cronstable_builtin.repairs.repairs import Repairs
+from cronstable_builtin.repairs.rerunning import Rerunning
+
+
+class RepairsFeature:
+    """The components that check manual runs against retries, and repeat past occurrences."""
+
+    def __init__(self, core: Components, view: ClusterViewFeature, audit: AuditFeature) -> None:
+        self.repairs = Repairs(
+            tasks=core.tasks,
+            current=core.current,
+            scopes=core.job_scopes,
+            recent=core.recent_runs,
+            admissions=core.admissions,
+            retries=core.retries,
+            planned=core.retry_lookup,
+            occurrences=core.occurrence_lookup,
+            lookups=core.status_lookups,
+            runs=view.shared_runs,
+            undone=audit.undone_list,
+            status_exchange=view.status_exchange,
+            calls=view.leader_calls,
+            clock=core.clock,
+        )
+        self.rerunning = Rerunning(
+            current=core.current,
+            gate=core.gate,
+            claims=core.local_claims,
+            admissions=core.admissions,
+            lookups=core.status_lookups,
+            retries=core.retries,
+            repairs=self.repairs,
+            runs=view.shared_runs,
+            histories=audit.cluster_histories,
+            undone=audit.undone_list,
+            dispatcher=core.dispatcher,
+            calls=view.leader_calls,
+            clock=core.clock,
+            log=core.log,
+        )
+        self._late_successes = LateSuccesses(
+            tasks=core.tasks,
+            current=core.current,
+            gate=core.gate,
+            claims=core.local_claims,
+            run_claims=core.run_claims,
+            state=core.state_client,
+            once=core.once_per_cluster,
+            occurrences=core.occurrence_lookup,
+            rerunning=self.rerunning,
+            journal=core.journal,
+            clock=core.clock,
+            log=core.log,
+        )
+
+    @feature_hook
+    def list_observers(self) -> list[RunObserver]:
+        return [self.repairs, self._late_successes]
+
+    @feature_hook
+    def list_phases(self) -> Phases:
+        return Phases(flush_steps=[self.repairs.finish])
+
+    @feature_hook
+    def set_advisers(self, advisers: Advisers) -> None:
+        advisers.retries = self.repairs

@@ -1,0 +1,298 @@
+"""Keeps a manual run and a retry from doing the same work, on any two nodes. See docs/design/repairs.md."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any, Final
+
+import anyio
+from anyio.abc import TaskGroup
+from attrs import define
+from msgspec import Struct
+from msgspec.structs import replace
+
+from cronstable.config.current import Current
+from cronstable.engine.admission.admissions import Admissions
+from cronstable.engine.admission.lookups import OccurrenceReader, StatusLookups, explain_skip
+from cronstable.engine.advisers import RetryAdviser
+from cronstable.engine.journal.observer import RunObserver
+from cronstable.engine.journal.recent_runs import RecentRuns
+from cronstable.engine.retry.lookup import RetryLookup
+from cronstable.engine.retry.retries import Retries
+from cronstable.engine.retry.rules.policy import read_retry_policy
+from cronstable.engine.scope import JobScopes
+from cronstable.engine.state.rules.records import decode_run, encode_run
+from cronstable.model.account import JobHistory
+from cronstable.model.attempt import Attempt
+from cronstable.model.clock import Clock, EpochSeconds, Seconds
+from cronstable.model.cluster_runs import JobRuns
+from cronstable.model.decision import Reason
+from cronstable.model.job import Job
+from cronstable.model.results import find_interrupted, find_result, is_done, stands_for
+from cronstable.model.runs import RunKey, RunRecord, Trigger
+from cronstable.plugin.contract.cluster_runs import ClusterRuns
+from cronstable.plugin.contract.commands import Refused, StartRun
+from cronstable_builtin.audit.undone import UndoneList
+from cronstable_builtin.cluster_view.statuses.leader_calls import ANSWER_TIMEOUT, LeaderCalls
+from cronstable_builtin.cluster_view.statuses.status_exchange import StatusExchange
+from cronstable_builtin.repairs.rules.repairs import (
+    AskHold,
+    PastWork,
+    UnfinishedWork,
+    WorkFacts,
+    explain_interrupted,
+    explain_repeat,
+    explain_retrying,
+    list_warnings,
+    point_to_rerun,
+    sum_up_work,
+)
+
+REPORT_TRIES: Final = 60
+"""How often a success is sent to a leader that does not answer. The tries take about ten minutes."""
+CHECK_INTERVAL: Final[Seconds] = 0.05
+
+
+class ReportSuccess(Struct, frozen=True, tag="repaired"):
+    """The history row of a manual run that has succeeded on another node."""
+
+    job: str
+    row: dict[str, Any]
+
+
+class Checked(Struct, frozen=True):
+    """A manual start that may go on. ``at`` is the time that it runs for."""
+
+    at: EpochSeconds | None
+    warning: str | None = None
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class Repairs(RunObserver, RetryAdviser):
+    """Publishes an ``AskHold`` for each manual run that stands for an occurrence, until the leader knows its result."""
+
+    _tasks: TaskGroup
+    _current: Current
+    _scopes: JobScopes
+    _recent: RecentRuns
+    _admissions: Admissions
+    _retries: Retries
+    _planned: RetryLookup
+    _occurrences: OccurrenceReader
+    _lookups: StatusLookups
+    _runs: ClusterRuns
+    _undone: UndoneList
+    _status_exchange: StatusExchange
+    _calls: LeaderCalls
+    _clock: Clock
+
+    def __attrs_post_init__(self) -> None:
+        self._holds: dict[str, AskHold] = {}  # of this node's runs, by run id
+        self._asked: set[str] = set()  # the runs whose success the leader needs
+        self._reporting: set[str] = set()
+        self._seen_version = 0
+        self._calls.serve(AskHold, self._look, acts=False)
+        self._calls.serve(ReportSuccess, self._accept, acts=False)
+        self._status_exchange.readers.append(self._follow_rows)
+
+    # -- on the node that starts the run ------------------------------------------------------------------------------
+
+    async def take(self, attempt: Attempt, command: StartRun) -> Checked | Refused:
+        """Hold the retry of the attempt's work, and check whether that work is done. Call ``release`` in any case."""
+        checked = await self._check(attempt, command)
+        if isinstance(checked, Refused) or checked.at is not None or attempt.params:
+            return checked
+        job, now = attempt.job, int(self._clock.now().wall)
+        advice = point_to_rerun(self._undone.list_own(job.name), self._build_history(job), now)
+        return Checked(None, "; ".join(filter(None, (checked.warning, advice))) or None)
+
+    async def _check(self, attempt: Attempt, command: StartRun) -> Checked | Refused:
+        job, run_id, at = attempt.job, attempt.run_id or "", attempt.requested_for
+        if not (read_retry_policy(job.options.raw).allows(1) or (at is not None and job.schedule.timed)):
+            return Checked(at)
+        request = AskHold(job.name, run_id, at, attempt.params, tuple(sorted(command.params)), takes_time=at is None)
+        self._hold(job, request)
+        found, is_asked = await self._find(job, request)
+        if (refusal := explain_retrying(found)) and not (command.force or request.takes_time):
+            return Refused(refusal, admission="wait")
+        if command.once and (refusal := explain_repeat(found)):
+            return Refused(refusal, repeats=True)
+        if not command.force and (refusal := explain_interrupted(found)):
+            return Refused(refusal, admission="skip")
+        if found.has_retry:
+            self._retries.covered.add(run_id)
+        if found.has_retry or is_asked:
+            self._asked.add(run_id)
+        is_parent = job.name in self._current.config.rules.parents and not attempt.params
+        warning = "; ".join(list_warnings(request, found, is_parent=is_parent)) or None
+        if request.takes_time and not found.has_retry:
+            self.release(run_id)
+            return Checked(None, warning)
+        self._hold(job, AskHold(job.name, run_id, found.at, attempt.params))
+        return Checked(found.at, warning)
+
+    def _hold(self, job: Job, request: AskHold) -> None:
+        self._holds[request.run_id] = request
+        if self._scopes.is_elected(job):
+            self._calls.publish(_name_call(request.run_id), request)
+
+    async def _find(self, job: Job, request: AskHold) -> tuple[WorkFacts, bool]:
+        """Return what is known of the work, and whether that took a call to the leader."""
+        if self._scopes.is_elected(job):
+            await self._runs.refresh()
+        found = await self._look(request)
+        if self._calls.is_here(job.name) or not self._may_be_open(job, found):
+            return found, False
+        # The retry may start before the leader reads the request. Its answer is then about that retry's time.
+        self._hold(job, request := replace(request, at=found.at))
+        try:
+            if not self._calls.is_connected:
+                raise OSError("the leader cannot be reached")
+            answer = await self._calls.wait(_name_call(request.run_id), job.name, WorkFacts)
+        except OSError as error:
+            return replace(found, unchecked=f"whether a retry or another run does the same work, because {error}"), True
+        return (await self._look(request) if answer is None else answer.merge(found)), True
+
+    def _may_be_open(self, job: Job, found: WorkFacts) -> bool:
+        """Return False if the shared runs show that the leader has no work of the job, and it need not be asked."""
+        runs, coverage = self._runs.get_job(job), self._runs.get_coverage()
+        is_waiting = any(job.name in each.waiting or job.name in each.retries for each in self._runs.list_members())
+        has_failed = runs.last is not None and runs.last.failing and read_retry_policy(job.options.raw).allows(1)
+        is_scheduled = any(run.key.trigger is not Trigger.MANUAL for _, run in runs.running)
+        return found.has_retry or is_waiting or has_failed or is_scheduled or coverage.note is not None
+
+    def on_finished(self, job: Job, record: RunRecord) -> None:
+        run_id = record.key.run_id
+        is_needed = run_id in self._asked or self._current.stopping
+        if run_id in self._holds and is_done(record) and is_needed and not self._calls.is_here(job.name):
+            self._reporting.add(run_id)
+            self._tasks.start_soon(self._report, record)
+
+    async def _report(self, record: RunRecord) -> None:
+        report = ReportSuccess(record.key.job, dict(encode_run(record, self._current.node)))
+        for _ in range(REPORT_TRIES):
+            try:
+                await self._calls.ask(report, bool, outlasts_stop=True)
+                break
+            except OSError:
+                continue
+        self._reporting.remove(record.key.run_id)
+        self.release(record.key.run_id)
+
+    def release(self, run_id: str) -> None:
+        """End the hold of a run that has ended or will not start, unless the leader has yet to hear of its success."""
+        self._retries.covered.discard(run_id)
+        self._asked.discard(run_id)
+        if run_id not in self._reporting and self._holds.pop(run_id, None) is not None:
+            self._calls.withdraw(_name_call(run_id))
+
+    async def finish(self) -> None:
+        """At the stop, wait briefly until the leader has heard of each success."""
+        with anyio.move_on_after(ANSWER_TIMEOUT):
+            while self._reporting and self._calls.is_connected:
+                await self._clock.sleep(CHECK_INTERVAL)
+
+    # -- on any node, and with certainty on the leader ----------------------------------------------------------------
+
+    async def _look(self, request: AskHold) -> WorkFacts:
+        """Return what this node knows of the work."""
+        if (job := self._current.jobs.get(request.job)) is None:
+            return WorkFacts(request.at)
+        waiting = [first for first in await self._planned.list_waiting(job) if request.covers(first)]
+        sequences = [*waiting, *filter(request.covers, self._planned.list_planned(job))]
+        at = sequences[0].nominal_time if sequences else request.at
+        runs = self._get_runs(job)
+        if at is None:
+            return WorkFacts(None, has_retry=bool(waiting))
+        unfinished = self._find_unfinished(job, request, at, runs, waiting)
+        return sum_up_work(request, at, unfinished, await self._read_past_work(job, request, at, runs))
+
+    def _find_unfinished(
+        self, job: Job, request: AskHold, at: EpochSeconds, runs: JobRuns, waiting: Sequence[RunKey]
+    ) -> UnfinishedWork:
+        """Find the attempts for ``at`` that have not ended. ``waiting`` has the first run of each waiting retry."""
+        work = replace(request, at=at).key
+        triggers = {run.key.trigger for _, run in runs.running if stands_for(run.key, work)}
+        has_active_retry = self._retries.is_retrying(work) or Trigger.RETRY in triggers
+        is_in_progress = not request.params and self._calls.is_here(job.name) and self._lookups.is_in_progress(job, at)
+        others = (each for each in self._list_holds(job.name) if each.run_id != request.run_id)
+        return UnfinishedWork(
+            has_waiting_retry=bool(waiting),
+            has_active_retry=has_active_retry,
+            has_active_run=bool(triggers),
+            has_manual_run=any(each.covers(work) for each in others),
+            is_in_progress=is_in_progress,
+        )
+
+    async def _read_past_work(self, job: Job, request: AskHold, at: EpochSeconds, runs: JobRuns) -> PastWork:
+        """Read the result for ``at`` from the stored history and from the rows that the nodes share."""
+        rows = await self._occurrences.read_rows(job, at, is_thorough=True)
+        defaults = tuple(job.options.fill_params(()).items())
+        known = (*(rows or ()), *runs.history)
+        result = find_result(known, at, request.given, defaults)
+        is_ruled_out = result is not None and result.skip_reason in (Reason.NOT_ADMITTED, Reason.MISSED_BY_RULE)
+        interrupted = None if job.options.rerun_unfinished else find_interrupted(known, at, request.given, defaults)
+        return PastWork(
+            result,
+            skip=explain_skip(result) if result is not None and is_ruled_out else None,
+            is_store_away=rows is None,
+            lacks_other_nodes=self._scopes.is_elected(job) and self._runs.get_coverage().source == "none",
+            interrupted=None if interrupted is None else interrupted.key.run_id,
+        )
+
+    def _build_history(self, job: Job) -> JobHistory:
+        """Return the recent rows of a job and of the parents that it requires."""
+        required = (name for scope in self._current.config.rules.scopes.get(job.name, ()) for name in scope.required)
+        parents = [
+            JobHistory(each, self._get_runs(each).history) for each in map(self._current.jobs.get, required) if each
+        ]
+        return JobHistory(job, self._get_runs(job).history, parents=parents)
+
+    def _get_runs(self, job: Job) -> JobRuns:
+        return self._runs.get_job(job, None if self._scopes.get(job).all_runs else self._current.node)
+
+    # -- on the leader ------------------------------------------------------------------------------------------------
+
+    def is_running(self, work: RunKey) -> bool:
+        """Return True if a manual run on any node does the same work, or is about to."""
+        return any(hold.covers(work) for hold in self._list_holds(work.job))
+
+    async def refresh(self, name: str) -> None:
+        """Fetch the other nodes' runs, and end the job's retry if one of them has done its work."""
+        await self._runs.refresh()
+        self._end_if_done(name)
+
+    def _list_holds(self, name: str) -> Iterator[AskHold]:
+        yield from self._holds.values()
+        if (job := self._current.jobs.get(name)) is not None and self._scopes.is_elected(job):
+            yield from (hold for hold, _ in self._calls.list_published(AskHold))
+            # The status of a stopping gossip node, or of a node that is cut off from the election, does not arrive.
+            keys = (run.key for _, run in self._runs.get_job(job).running if run.key.trigger is Trigger.MANUAL)
+            yield from (AskHold(name, key.run_id, key.requested_for, key.params) for key in keys if key.requested_for)
+
+    def holds_retry(self, first: RunKey) -> bool:
+        self._end_if_done(first.job)
+        return self._retries.get_first_run(first.job) is None or self.is_running(first)
+
+    def _follow_rows(self) -> None:
+        """Look for successes that no call has reported, among the shared rows of the jobs with a pending retry."""
+        pending, seen, self._seen_version = self._retries.pending, self._seen_version, self._runs.version
+        for name in sorted({name for name, _ in self._runs.list_changed(seen) if name in pending}) if pending else ():
+            self._end_if_done(name)
+
+    def _end_if_done(self, name: str) -> None:
+        if (job := self._current.jobs.get(name)) is not None and self._scopes.is_elected(job):
+            for row in self._runs.get_job(job).history:
+                if self._retries.end_if_done(row, is_new=False):
+                    self._admissions.on_recorded(row)
+
+    async def _accept(self, report: ReportSuccess) -> bool:
+        if report.job in self._current.jobs and (row := decode_run(report.job, report.row)) is not None:
+            self._recent.merge(report.job, [row])
+            self._admissions.on_recorded(row)
+            self._retries.end_if_done(row, is_new=True)
+        return True
+
+
+def _name_call(run_id: str) -> str:
+    return f"hold-{run_id}"

@@ -1,0 +1,287 @@
+"""Repeats an occurrence together with its descendants, as further attempts that pass the admission rules.
+
+The leader first names the attempts, and is then asked to add exactly those. A request that is executed twice therefore
+adds each attempt once. An occurrence with a pending retry gets no further attempt: its retry starts at once.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+from typing import Final
+
+import anyio
+from attrs import define
+from msgspec import Struct
+
+from cronstable.config.current import Current
+from cronstable.engine.admission.admissions import Admissions
+from cronstable.engine.admission.lookups import OccurrenceEnd, StatusLookups
+from cronstable.engine.claims.local import LocalClaims
+from cronstable.engine.claims.values import Start
+from cronstable.engine.dispatcher import Dispatcher
+from cronstable.engine.gate.gate import Gate
+from cronstable.engine.occurrences.ids import format_scheduled_at
+from cronstable.engine.retry.retries import Retries
+from cronstable.engine.retry.rules.policy import read_retry_policy
+from cronstable.model.admission import OccurrenceStatus, ParentOccurrence
+from cronstable.model.attempt import Attempt, Cause
+from cronstable.model.clock import Clock, EpochSeconds, Seconds
+from cronstable.model.decision import Verdict
+from cronstable.model.job import Job
+from cronstable.model.results import name_occurrence
+from cronstable.model.runs import LATE_SUCCESS, MAX_LABEL, RunRecord
+from cronstable.plugin.contract.cluster_runs import ClusterRuns, Histories
+from cronstable.plugin.contract.commands import CommandOutcome, Done, NoSuchJob, Refused, Rerun, RerunOccurrence
+from cronstable_builtin.audit.undone import UndoneList
+from cronstable_builtin.cluster_view.statuses.leader_calls import LeaderCalls
+from cronstable_builtin.repairs.repairs import Repairs
+from cronstable_builtin.repairs.rules.reruns import (
+    MAX_RERUNS,
+    explain_pending,
+    explain_refusal,
+    list_occurrences,
+    select_trusted,
+)
+
+LOG_TIMEOUT: Final[Seconds] = 5.0
+PEER_TIMEOUT: Final[Seconds] = 2.0
+CHECK_INTERVAL: Final[Seconds] = 0.02
+_RESULTS: Final = frozenset(OccurrenceStatus) - {OccurrenceStatus.UNKNOWN, OccurrenceStatus.PENDING}
+
+
+class AskPlan(Struct, frozen=True, tag="plan"):
+    """A request for the attempts that would repeat an occurrence."""
+
+    job: str
+    scheduled_at: EpochSeconds | None
+    force: bool
+
+
+class AskRerun(Struct, frozen=True, tag="rerun"):
+    """A request to add the attempts of a ``RerunPlan``, for the caller with the label ``by``."""
+
+    reruns: tuple[Rerun, ...]
+    by: str
+
+    @property
+    def job(self) -> str:
+        """The job that the caller has named."""
+        return self.reruns[0].job if self.reruns else ""
+
+
+class RerunPlan(Struct, frozen=True, omit_defaults=True):
+    """The answer to both requests. ``reruns`` has parents before their children."""
+
+    reruns: tuple[Rerun, ...] = ()
+    refusal: str | None = None
+    is_temporary: bool = False
+    needs_force: bool = False  # the request would be accepted with ``force``
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class Rerunning:
+    """Executes ``RerunOccurrence``: on the node that starts the job's occurrences."""
+
+    _current: Current
+    _gate: Gate
+    _claims: LocalClaims
+    _admissions: Admissions
+    _lookups: StatusLookups
+    _retries: Retries
+    _repairs: Repairs
+    _runs: ClusterRuns
+    _histories: Histories
+    _undone: UndoneList
+    _dispatcher: Dispatcher
+    _calls: LeaderCalls
+    _clock: Clock
+    _log: logging.Logger
+
+    def __attrs_post_init__(self) -> None:
+        self._calls.serve(AskPlan, self._plan, acts=False)
+        self._calls.serve(AskRerun, self._add, acts=True)
+
+    async def do(self, command: RerunOccurrence, by: str) -> CommandOutcome:
+        """Return once the attempts wait or run. With a claim log, the next leader then knows them."""
+        if (job := self._gate.jobs.get(command.job)) is None:
+            return NoSuchJob(command.job)
+        try:
+            plan = await self._ask(job, AskPlan(job.name, command.scheduled_at, command.force))
+        except OSError as error:
+            return Refused(f"nothing is repeated, because {error}", temporary=True)
+        if command.dry_run and plan.reruns:
+            return Done(reruns=plan.reruns, message=plan.refusal, repeats=plan.needs_force)
+        if plan.refusal is None:
+            try:
+                plan = await self._ask(job, AskRerun(plan.reruns, by[:MAX_LABEL]))
+            except OSError as error:
+                return Refused(f"the rerun is not confirmed, because {error}; it may still take effect", temporary=True)
+        if plan.refusal is not None:
+            return Refused(plan.refusal, temporary=plan.is_temporary, repeats=plan.needs_force)
+        return Done(reruns=plan.reruns)
+
+    async def repeat_skipped(self, parent: str, at: EpochSeconds, wanted: Collection[ParentOccurrence]) -> bool:
+        """Repeat the ``wanted`` descendants of a successful occurrence, if they are still skipped.
+
+        Return False if the leader does not know of the success yet, or has not confirmed the attempts.
+        """
+        if (job := self._gate.jobs.get(parent)) is None:
+            return False
+        try:
+            reruns = (await self._ask(job, AskPlan(parent, at, force=True))).reruns
+            if not reruns or reruns[0].status is not OccurrenceStatus.SUCCESS:
+                return False
+            skipped = (each for each in reruns if each.status is OccurrenceStatus.SKIPPED)
+            chosen = tuple(each for each in skipped if (each.job, each.scheduled_at) in wanted)
+            return not chosen or (await self._ask(job, AskRerun(chosen, LATE_SUCCESS))).refusal is None
+        except OSError:
+            return False
+
+    async def _ask(self, job: Job, request: AskPlan | AskRerun) -> RerunPlan:
+        """Pass a request to the node that starts the job's occurrences. Raise ``OSError`` without an answer."""
+        if self._claims.needs_claim(job) or (job.options.enabled and self._calls.is_connected):
+            return await self._calls.ask(request, RerunPlan)
+        return await (self._plan(request) if isinstance(request, AskPlan) else self._add(request))
+
+    # -- on the node that starts the attempts -------------------------------------------------------------------------
+
+    async def _plan(self, request: AskPlan) -> RerunPlan:
+        """Name the attempts that would repeat an occurrence and its descendants."""
+        jobs, now = self._gate.jobs, int(self._claims.wall)
+        if (job := jobs.get(request.job)) is None:
+            return RerunPlan(refusal="the leader does not know the job")
+        if isinstance(at := await self._choose_time(job, request.scheduled_at, now), RerunPlan):
+            return at
+        await self._repairs.refresh(job.name)
+        found = list_occurrences(jobs, self._current.config.rules, job.name, at, now)
+        if len(found) > MAX_RERUNS:
+            remedy = "start a manual run for that time, and backfill the later jobs"
+            return RerunPlan(refusal=f"it would repeat more than {MAX_RERUNS} occurrences; {remedy}")
+        is_claimed = self._claims.needs_claim(job)
+        wanted = [(name, time) for name, time in found if self._claims.needs_claim(jobs[name]) == is_claimed]
+        if (reruns := await self._describe_all(jobs, wanted)) is None:
+            return RerunPlan(refusal="nothing is repeated, because the state store does not answer", is_temporary=True)
+        if is_claimed and self._claims.open_log is None:
+            raise OSError("the leader has changed")
+        return self._check(job, reruns, force=request.force)
+
+    async def _choose_time(self, job: Job, wanted: EpochSeconds | None, now: int) -> EpochSeconds | RerunPlan:
+        """Return the occurrence to repeat, by default the newest, or a refusal if ``wanted`` is no past occurrence."""
+        at = _find_newest(job, now if wanted is None else min(now, wanted))
+        if at is None:
+            return RerunPlan(refusal="the job has no such past occurrence; start it as a manual run")
+        if wanted is None or wanted == at:
+            return at
+        if await self._was_due(job, wanted):
+            return wanted
+        hint = f"the last one before it is {format_scheduled_at(at)}"
+        return RerunPlan(refusal=f"that time is no past occurrence of the job; {hint}")
+
+    async def _describe_all(
+        self, jobs: Mapping[str, Job], occurrences: Sequence[tuple[str, EpochSeconds]]
+    ) -> tuple[Rerun, ...] | None:
+        """Return the attempt that would repeat each occurrence, or None if the state store does not answer."""
+        by_job: dict[str, list[EpochSeconds]] = {}
+        for name, time in occurrences:
+            by_job.setdefault(name, []).append(time)
+        reruns: dict[tuple[str, EpochSeconds], Rerun] = {}
+        peer_rows = await self._read_peers(list(by_job), min(time for _, time in occurrences))
+        for name, times in by_job.items():
+            if (endings := await self._lookups.read_endings(jobs[name], times, peer_rows.get(name, ()))) is None:
+                return None
+            for time, ending in zip(times, endings, strict=True):
+                reruns[name, time] = self._describe(jobs[name], time, ending)
+        return tuple(reruns[each] for each in occurrences)
+
+    async def _read_peers(self, names: Sequence[str], since: EpochSeconds) -> dict[str, list[RunRecord]]:
+        """Return the rows of the whole cluster by job, if its nodes share no store."""
+        if self._runs.get_coverage().source == "peers":
+            with suppress(TimeoutError), anyio.fail_after(PEER_TIMEOUT):
+                found = (each for each in await self._histories.read(names, since) if each.node is None)
+                return {each.job.name: select_trusted(each, self._undone.list_own(each.job.name)) for each in found}
+        return {}
+
+    def _check(self, job: Job, reruns: tuple[Rerun, ...], *, force: bool) -> RerunPlan:
+        """Return the plan, with a refusal if the occurrences may not be repeated in their present state."""
+        statuses = [(each.job, each.scheduled_at, each.status) for each in reruns]
+        if self._has_free_retry(reruns[0]) or (refusal := explain_refusal(job, statuses, force=force)) is None:
+            return RerunPlan(reruns, self._check_gate(job))
+        return RerunPlan(reruns, refusal, needs_force=explain_refusal(job, statuses, force=True) is None)
+
+    async def _was_due(self, job: Job, at: EpochSeconds) -> bool:
+        """Return True if a time has a result, which it may have from an earlier schedule."""
+        peer_rows = await self._read_peers([job.name], at)
+        endings = await self._lookups.read_endings(job, [at], peer_rows.get(job.name, ()))
+        return endings is not None and endings[0].status in _RESULTS
+
+    def _describe(self, job: Job, at: EpochSeconds, ending: OccurrenceEnd) -> Rerun:
+        """Return the attempt that would repeat an occurrence. A pending retry is that attempt."""
+        work, attempt = name_occurrence(job.name, at), read_retry_policy(job.options.raw).begin_round(ending.attempt)
+        if self._repairs.is_running(work):
+            return Rerun(job.name, at, attempt, OccurrenceStatus.PENDING, "a manual run for that time is running")
+        if (waiting := self._retries.find_waiting(work)) is not None:
+            retry = self._retries.pending[job.name]
+            detail = ending.detail or f"retry {retry.attempt} is due at {format_scheduled_at(int(retry.at))}"
+            return Rerun(job.name, at, waiting, OccurrenceStatus.PENDING, detail)
+        return Rerun(job.name, at, attempt, ending.status, ending.detail)
+
+    def _has_free_retry(self, rerun: Rerun) -> bool:
+        """Return True if the attempt is a pending retry that no manual run holds."""
+        work = name_occurrence(rerun.job, rerun.scheduled_at)
+        return self._retries.find_waiting(work) == rerun.attempt and not self._repairs.is_running(work)
+
+    def _check_gate(self, job: Job) -> str | None:
+        decision = self._gate.check_ownership(job)
+        return None if decision.verdict is Verdict.RUN else f"nothing is repeated, because {decision.reason.clause}"
+
+    async def _has_succeeded_since(self, named: Rerun) -> bool:
+        """Return True if a manual run has done the work since the plan was made."""
+        job = self._gate.jobs.get(named.job)
+        if job is None or named.status in (OccurrenceStatus.SUCCESS, OccurrenceStatus.PENDING):
+            return False
+        endings = await self._lookups.read_endings(job, [named.scheduled_at]) or ()
+        return any(each.status is OccurrenceStatus.SUCCESS and each.attempt < named.attempt for each in endings)
+
+    async def _add(self, request: AskRerun) -> RerunPlan:
+        if request.reruns and await self._has_succeeded_since(request.reruns[0]):
+            return RerunPlan(refusal="nothing is repeated, because a manual run has just succeeded")
+        jobs = self._gate.jobs
+        if not request.reruns or any(each.job not in jobs for each in request.reruns):
+            return RerunPlan(refusal="nothing is repeated, because the jobs have just changed", is_temporary=True)
+        is_claimed = self._claims.needs_claim(jobs[request.reruns[0].job])
+        # A pending occurrence is the one whose retry starts now, or it waits for that one.
+        ended = (each for each in request.reruns if each.status is not OccurrenceStatus.PENDING)
+        new = [each for each in ended if self._lookups.find_last_attempt(each.job, each.scheduled_at) < each.attempt]
+        for each in new:
+            is_repaired = self._repairs.is_running(name_occurrence(each.job, each.scheduled_at))
+            if is_repaired or self._lookups.is_in_progress(jobs[each.job], each.scheduled_at):
+                return RerunPlan(refusal=explain_pending(each.job, each.scheduled_at))
+        starts = [Start(each.job, each.scheduled_at, each.attempt, late=True) for each in new]
+        if is_claimed and not self._admissions.logged.add_reruns(starts, request.by):
+            return RerunPlan(refusal="nothing is repeated, because too many attempts wait", is_temporary=True)
+        if self._has_free_retry(request.reruns[0]):
+            self._log.info("job %s: %a starts retry %d now", request.job, request.by, request.reruns[0].attempt)
+            self._retries.hasten(request.job, request.by)
+        for start in starts:
+            due = format_scheduled_at(start.at)
+            self._log.info("job %s: %a repeats %s as attempt %d", start.job, request.by, due, start.attempt)
+            if not is_claimed:
+                attempt = Attempt(jobs[start.job], Cause.RERUN, start.at, start.attempt, started_by=request.by)
+                self._dispatcher.start(attempt, is_last_try=True)
+        if is_claimed:
+            await self._wait_until_logged(request.reruns)
+        return RerunPlan(request.reruns)
+
+    async def _wait_until_logged(self, reruns: Sequence[Rerun]) -> None:
+        deadline, log = self._clock.now().boot + LOG_TIMEOUT, self._claims.open_log
+        while log is not None and log.is_current and self._clock.now().boot < deadline:
+            if not any(log.waits.is_unlogged(each.job, each.scheduled_at) for each in reruns):
+                return
+            await self._clock.sleep(CHECK_INTERVAL)
+        raise OSError("the claim log has not taken it")
+
+
+def _find_newest(job: Job, until: EpochSeconds) -> EpochSeconds | None:
+    return job.schedule.prev_before(until + 1) if job.schedule.timed and until >= 0 else None
