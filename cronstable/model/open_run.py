@@ -10,7 +10,7 @@ from cronstable.model.job import Job
 from cronstable.model.runs import INTERRUPTED, Outcome, RunKey, RunRecord, Trigger
 
 
-def needs_rerun(job: Job, key: RunKey) -> bool:
+def needs_repeat(job: Job, key: RunKey) -> bool:
     """Return True if another attempt follows when the run ``key`` is interrupted."""
     is_scheduled = key.scheduled_at is not None and key.trigger is not Trigger.MANUAL
     return is_scheduled and job.options.enabled and job.options.rerun_unfinished

@@ -29,7 +29,7 @@ from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.cluster_view import ClusterView, PeerStatus
 from cronstable.model.decision import Verdict
 from cronstable.model.job import ClusterPolicy, Job
-from cronstable.model.open_run import OpenRun, needs_rerun
+from cronstable.model.open_run import OpenRun, needs_repeat
 from cronstable.model.runs import Outcome, RunRecord
 from cronstable.plugin.contract.cluster_runs import ClusterRuns, PeerExchange
 from cronstable.system.concurrency import for_each
@@ -222,9 +222,9 @@ class LostWork:
             self._retry_ends.abandon(job.name, key.scheduled_at, key.attempt + 1, NODE_LOST)
             self._retry_ends.give_up(job, next(rows, bare))
             return
-        will_rerun = needs_rerun(job, key) and not is_every_node(job)
+        will_repeat = needs_repeat(job, key) and not is_every_node(job)
         run = OpenRun(key, orphan.node, orphan.started_at)
-        if self._interruptions.resolve_unlisted(job, run, will_rerun=will_rerun) and will_rerun:
+        if self._interruptions.resolve_unlisted(job, run, will_repeat=will_repeat) and will_repeat:
             self._dispatcher.start(Attempt(job, Cause.RERUN, key.scheduled_at, key.attempt + 1))
 
 

@@ -57,7 +57,7 @@ class RepairsFeature:
             claims=core.local_claims,
             run_claims=core.run_claims,
             state=core.state_client,
-            once=core.once_per_cluster,
+            winners=core.winners,
             occurrences=core.occurrence_lookup,
             rerunning=self.rerunning,
             journal=core.journal,

@@ -17,7 +17,7 @@ from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.state.client import StateClient
-from cronstable.engine.state.once import OncePerCluster
+from cronstable.engine.state.winners import Winners
 from cronstable.model.admission import ParentOccurrence
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
@@ -48,7 +48,7 @@ class LateSuccesses(RunObserver):
     _claims: LocalClaims
     _run_claims: RunClaims
     _state: StateClient
-    _once: OncePerCluster
+    _winners: Winners
     _occurrences: OccurrenceReader
     _rerunning: Rerunning
     _journal: Journal
@@ -73,7 +73,7 @@ class LateSuccesses(RunObserver):
 
     async def _check_own_run(self, key: RunKey, at: EpochSeconds) -> None:
         """Start the children if another node has reported this node's run as interrupted."""
-        while (reported := await self._once.read_keys()) is None and self._state.configured:
+        while (reported := await self._winners.read_keys()) is None and self._state.configured:
             await self._clock.sleep(PAUSE)
         if key.run_id in (reported or ()):
             await self._start_children(key.job, at)

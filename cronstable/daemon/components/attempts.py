@@ -13,7 +13,7 @@ from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.missed.lookup import OccurrenceLookup
 from cronstable.engine.recovery.old_streams import OldStreams
 from cronstable.engine.recovery.overlap import ListedOverlap
-from cronstable.engine.recovery.reruns import ListedReruns
+from cronstable.engine.recovery.repeats import ListedRepeats
 from cronstable.engine.recovery.run_list_watch import RunListWatch
 from cronstable.engine.schedule.reboot import RebootJobs
 from cronstable.engine.schedule.scheduler import Scheduler
@@ -93,10 +93,10 @@ def build_dispatcher(parts: Components) -> None:
         active=parts.active_runs,
         journal=parts.journal,
     )
-    parts.listed_reruns = ListedReruns(
+    parts.listed_repeats = ListedRepeats(
         current=parts.current,
         scopes=parts.job_scopes,
-        once=parts.once_per_cluster,
+        winners=parts.winners,
         gate=parts.gate,
         dispatcher=parts.dispatcher,
         active=parts.active_runs,
@@ -108,7 +108,7 @@ def build_dispatcher(parts: Components) -> None:
         lists=parts.run_lists,
         listed=parts.listed_runs,
         interruptions=parts.interruptions,
-        reruns=parts.listed_reruns,
+        repeats=parts.listed_repeats,
         clock=parts.clock,
         log=parts.log,
     )
@@ -117,7 +117,7 @@ def build_dispatcher(parts: Components) -> None:
         state=parts.state_client,
         lists=parts.run_lists,
         watch=parts.run_list_watch,
-        once=parts.once_per_cluster,
+        winners=parts.winners,
         clock=parts.clock,
     )
 

@@ -33,10 +33,10 @@ from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.line_records import LineRecords
 from cronstable.engine.state.locks import StoreLeases
 from cronstable.engine.state.node_records import Counters, Manifests
-from cronstable.engine.state.once import OncePerCluster
 from cronstable.engine.state.output_archive import Archive
 from cronstable.engine.state.run_lists import RunLists
 from cronstable.engine.state.slots import Slots
+from cronstable.engine.state.winners import Winners
 from cronstable.model.open_run import DaemonId
 from cronstable.system.background_tasks import BackgroundTasks
 from cronstable.system.event_bus import EventBus
@@ -149,7 +149,7 @@ def build_storage(parts: Components, deps: Dependencies) -> None:
         threads=deps.seams.threads,
         clock=parts.clock,
     )
-    parts.once_per_cluster = OncePerCluster(parts.state_client, parts.daemon_id.token)
+    parts.winners = Winners(parts.state_client, parts.daemon_id.token)
     parts.slots = Slots(
         tasks=parts.tasks,
         current=parts.current,

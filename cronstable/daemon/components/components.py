@@ -57,7 +57,7 @@ from cronstable.engine.recovery.interruptions import Interruptions
 from cronstable.engine.recovery.listed_runs import ListedRuns
 from cronstable.engine.recovery.old_streams import OldStreams
 from cronstable.engine.recovery.overlap import ListedOverlap
-from cronstable.engine.recovery.reruns import ListedReruns
+from cronstable.engine.recovery.repeats import ListedRepeats
 from cronstable.engine.recovery.run_list_watch import RunListWatch
 from cronstable.engine.recovery.survivors import Survivors
 from cronstable.engine.reporting.alerts import Alerts
@@ -68,9 +68,9 @@ from cronstable.engine.reporting.outcomes import Outcomes
 from cronstable.engine.reporting.reports import Reports
 from cronstable.engine.retry.earlier_starts import EarlierStarts
 from cronstable.engine.retry.ends import RetryEnds
+from cronstable.engine.retry.entries import RetryEntries
 from cronstable.engine.retry.job_checks import JobChecks
 from cronstable.engine.retry.lookup import RetryLookup
-from cronstable.engine.retry.outbox import RetryOutbox
 from cronstable.engine.retry.record_log import RetryLog
 from cronstable.engine.retry.reservations import Reservations
 from cronstable.engine.retry.retries import Retries
@@ -108,10 +108,10 @@ from cronstable.engine.state.garbage_collection import GarbageCollector
 from cronstable.engine.state.history import RunHistory
 from cronstable.engine.state.line_records import LineRecords
 from cronstable.engine.state.node_records import Counters, Manifests
-from cronstable.engine.state.once import OncePerCluster
 from cronstable.engine.state.output_archive import Archive
 from cronstable.engine.state.run_lists import RunLists
 from cronstable.engine.state.slots import Slots
+from cronstable.engine.state.winners import Winners
 from cronstable.model.clock import Clock
 from cronstable.model.open_run import DaemonId
 from cronstable.plugin.contract.system import Ids
@@ -163,7 +163,7 @@ class Components:
 
     # base.build_storage
     boot_markers: BootMarkers
-    once_per_cluster: OncePerCluster
+    winners: Winners
     slots: Slots
     counters: Counters
     manifests: Manifests
@@ -183,7 +183,7 @@ class Components:
 
     # retries.build_saved
     retry_log: RetryLog
-    retry_outbox: RetryOutbox
+    retry_entries: RetryEntries
     earlier_starts: EarlierStarts
     saved_retries: SavedRetries
     retry_closing: RetryClosing
@@ -238,7 +238,7 @@ class Components:
     # attempts.build_dispatcher
     listed_overlap: ListedOverlap
     dispatcher: Dispatcher
-    listed_reruns: ListedReruns
+    listed_repeats: ListedRepeats
     run_list_watch: RunListWatch
     old_streams: OldStreams
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from cronstable.daemon.components.components import Components
 from cronstable.engine.retry.earlier_starts import EarlierStarts
 from cronstable.engine.retry.ends import RetryEnds
+from cronstable.engine.retry.entries import RetryEntries
 from cronstable.engine.retry.job_checks import JobChecks
 from cronstable.engine.retry.lookup import RetryLookup
-from cronstable.engine.retry.outbox import RetryOutbox
 from cronstable.engine.retry.record_log import RetryLog
 from cronstable.engine.retry.reservations import Reservations
 from cronstable.engine.retry.retries import Retries
@@ -39,7 +39,7 @@ def build_saved(parts: Components) -> None:
         ids=parts.ids,
         log=parts.log,
     )
-    parts.retry_outbox = RetryOutbox(
+    parts.retry_entries = RetryEntries(
         claims=parts.local_claims, outbox_store=parts.outbox_store, cluster=parts.cluster_manager
     )
     parts.earlier_starts = EarlierStarts(
@@ -47,7 +47,7 @@ def build_saved(parts: Components) -> None:
     )
     parts.saved_retries = SavedRetries(
         retry_log=parts.retry_log,
-        retry_outbox=parts.retry_outbox,
+        retry_entries=parts.retry_entries,
         scopes=parts.job_scopes,
         background=parts.background_tasks,
         clock=parts.clock,
@@ -55,7 +55,7 @@ def build_saved(parts: Components) -> None:
     parts.retry_closing = RetryClosing(
         saved=parts.saved_retries,
         retry_log=parts.retry_log,
-        retry_outbox=parts.retry_outbox,
+        retry_entries=parts.retry_entries,
         scopes=parts.job_scopes,
         background=parts.background_tasks,
         clock=parts.clock,
@@ -65,14 +65,14 @@ def build_saved(parts: Components) -> None:
         closing=parts.retry_closing,
         earlier_starts=parts.earlier_starts,
         retry_log=parts.retry_log,
-        retry_outbox=parts.retry_outbox,
+        retry_entries=parts.retry_entries,
         background=parts.background_tasks,
     )
     parts.retry_leaving = RetryLeaving(
         saved=parts.saved_retries,
         closing=parts.retry_closing,
         retry_log=parts.retry_log,
-        retry_outbox=parts.retry_outbox,
+        retry_entries=parts.retry_entries,
         scopes=parts.job_scopes,
         background=parts.background_tasks,
         clock=parts.clock,
@@ -150,7 +150,7 @@ def build_scan(parts: Components) -> None:
     parts.lost_launches = LostLaunches(
         found=parts.found_retries,
         earlier_starts=parts.earlier_starts,
-        retry_outbox=parts.retry_outbox,
+        retry_entries=parts.retry_entries,
         claims=parts.local_claims,
         history=parts.run_history,
         active=parts.active_runs,
@@ -160,7 +160,7 @@ def build_scan(parts: Components) -> None:
         lost_launches=parts.lost_launches,
         agenda=parts.scan_agenda,
         retry_log=parts.retry_log,
-        retry_outbox=parts.retry_outbox,
+        retry_entries=parts.retry_entries,
         history=parts.run_history,
         scopes=parts.job_scopes,
     )

@@ -104,7 +104,7 @@ class Admissions(RunObserver):
         self._claims.sweep_again()
 
     def has_capacity(self, job: str, planned: Sequence[str]) -> bool:
-        """Return True if the job's pools have a permit for a rerun. Local attempts do not count the old claim."""
+        """Return True if the job's pools have a permit for a repeat. Local attempts do not count the old claim."""
         return self.queue.has_capacity_here(job, planned)
 
     def _report_error(self, rule: str, job: Job, error: BaseException) -> None:

@@ -80,7 +80,7 @@ class AbandonedClaims:
         presumed = session.runs.find_presumed(session.state, session.handover) if session.is_open else []
         for run in presumed:
             self._presumed[run.key.run_id] = run
-            if run.key.job in session.rerun:
+            if run.key.job in session.repeat:
                 # The claim stays open until the review, because the stop may have interrupted the run.
                 session.runs.record_fate(run.key.run_id, Fate.FOLLOWED)
         if self._expects_reviews or presumed or session.find_abandoned():
@@ -131,7 +131,7 @@ class AbandonedClaims:
             session.runs.record_fate(run.key.run_id, fate)
             if fate in (Fate.INTERRUPTED, Fate.MAY_HAVE_STARTED):
                 self._interrupted[run.key.run_id] = run
-            is_skipped = run.key.run_id in session.state.ledger.unstarted and run.key.job not in session.rerun
+            is_skipped = run.key.run_id in session.state.ledger.unstarted and run.key.job not in session.repeat
             if fate is Fate.MAY_HAVE_STARTED and is_skipped:
                 self._unstarted.add((run.key.job, run.key.scheduled_at))
             self._claims.wake()

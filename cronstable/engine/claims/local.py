@@ -114,7 +114,7 @@ class LocalClaims:
     def offer(self, attempt: Attempt) -> bool:
         """Queue an admitted attempt to be claimed and launched. Return False if it starts without a claim.
 
-        A PreferLeader job starts without a claim while the store is unreachable. So does the rerun of such a run.
+        A PreferLeader job starts without a claim while the store is unreachable. So does the repeat of such a run.
         """
         job, at, session = attempt.job, attempt.scheduled_at, self.session
         if at is None or attempt.cause is Cause.RERUN or not self.needs_claim(job):

@@ -159,9 +159,9 @@ class OpenLog(TermView):
         if claim is not None and claim.draining and not self.session.handover.has_listed(run_id):
             self.session.runs.record_fate(run_id, Fate.FINISHED)
 
-    def give_up(self, run_id: str, now: Instant, *, may_repeat: bool) -> None:
-        """Stop offering a durable run for adoption. With ``may_repeat``, its start may be sent again."""
-        self.session.record_gone(run_id, now, may_repeat=may_repeat)
+    def give_up(self, run_id: str, now: Instant, *, may_resend: bool) -> None:
+        """Stop offering a durable run for adoption. With ``may_resend``, its start may be sent again."""
+        self.session.record_gone(run_id, now, may_resend=may_resend)
 
 
 class AdmissionLog(TermView):
@@ -214,7 +214,7 @@ class AdmissionLog(TermView):
         """Return the runs without a known result, and the pools that the notes name for them. Both are by run id.
 
         The runs are those in notes, the ``others`` and the open claims. An interrupted run keeps its place in a pool
-        for its rerun, except while its job is paused.
+        for its repeat, except while its job is paused.
         """
         notes = self.session.handover.list_live_notes(boot)
         active = {run: ActiveAttempt(job) for note in notes for run, job in note.runs.items()}

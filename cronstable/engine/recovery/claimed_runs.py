@@ -143,7 +143,7 @@ class ClaimedRuns(RunObserver):
             return
         is_local = self._runners.is_node_local(job)
         # A second start is harmless only in the same engine.
-        may_repeat = self._runners.is_idempotent(job) and not (has_row or is_local)
-        log.give_up(run.key.run_id, self._clock.now(), may_repeat=may_repeat)
+        may_resend = self._runners.is_idempotent(job) and not (has_row or is_local)
+        log.give_up(run.key.run_id, self._clock.now(), may_resend=may_resend)
         if is_local and not (has_row or self._state.shared):
             log.presume_finished_if_awaited(run.key.run_id)

@@ -20,13 +20,13 @@ from cronstable.engine.journal.observer import Observers, RunObserver
 from cronstable.engine.recovery.survivors import Survivors
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
-from cronstable.engine.state.once import OncePerCluster, make_reported_key, make_rerun_key
-from cronstable.engine.state.rules.outbox_entries import list_row_keys
 from cronstable.engine.state.rules.records import WriteKind, make_stream_name
+from cronstable.engine.state.rules.result_entries import list_row_keys
 from cronstable.engine.state.run_lists import RunLists, StoredList
+from cronstable.engine.state.winners import Winners, make_repeat_key, make_reported_key
 from cronstable.model.clock import Clock
 from cronstable.model.job import Job, Json
-from cronstable.model.open_run import Fate, OpenRun, needs_rerun
+from cronstable.model.open_run import Fate, OpenRun, needs_repeat
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 
 
@@ -72,7 +72,7 @@ class Interruptions:
     _lists: RunLists
     _history: RunHistory
     _survivors: Survivors
-    _once: OncePerCluster
+    _winners: Winners
     _claims: LocalClaims
     _run_claims: RunClaims
     _outbox_store: OutboxStore
@@ -86,7 +86,7 @@ class Interruptions:
         self._resolving = anyio.Lock()
         self._inherited: set[str] = set()  # the names of the run lists whose outbox entries were taken over
         self._presumed: set[str] = set()  # the runs whose interrupted row is only in memory
-        self._reported: Collection[str] = ()  # the keys of `OncePerCluster` at the last read
+        self._reported: Collection[str] = ()  # the keys of `Winners` at the last read
 
     async def find_orphans(self) -> frozenset[str]:
         """Return the ids of this node's runs whose process has outlived its daemon.
@@ -108,8 +108,8 @@ class Interruptions:
                 if (stored := await self._history.read_since(unknown)) is None:
                     return False
                 if (row := self._history.find_row(unknown, stored)) is not None and row.interrupted:
-                    # The node that recorded the interruption has settled the rerun, perhaps in the claim log.
-                    if await self._once.win(make_rerun_key(run_id)) is None:
+                    # The node that recorded the interruption has settled the repeat, perhaps in the claim log.
+                    if await self._winners.win(make_repeat_key(run_id)) is None:
                         return False
                     await self.resolve(OpenRun(row.key, unknown.node, row.started_at))
         return True
@@ -148,25 +148,25 @@ class Interruptions:
                 return None
             return await self._interrupt_listed(found)
 
-    def resolve_unlisted(self, job: Job, run: OpenRun, *, will_rerun: bool) -> bool:
+    def resolve_unlisted(self, job: Job, run: OpenRun, *, will_repeat: bool) -> bool:
         """Resolve a run that only the peers of its lost daemon know of. Return False if its process was adopted."""
         if self._follow(job, run):
             return False
         record = run.make_interrupted_record(self._clock.now().wall)
         self._record(record)
-        self._observers.notify(RunObserver.on_interrupted, job, record, will_rerun)
+        self._observers.notify(RunObserver.on_interrupted, job, record, will_repeat)
         return True
 
     async def accept(self, rows: Sequence[RunRecord]) -> None:
-        """Take a peer's interrupted rows of this node's runs, so that those runs are not reported or rerun again."""
+        """Take a peer's interrupted rows of this node's runs, so that those runs are not reported or repeated again."""
         for row in rows:
             self._journal.recent.merge(row.key.job, [row])
         if rows:
-            await self._once.win_all([make_rerun_key(row.key.run_id) for row in rows])
+            await self._winners.win_all([make_repeat_key(row.key.run_id) for row in rows])
 
     async def prepare_reviews(self) -> None:
         """Read which runs are marked as reported, because the store may be away when ``review`` needs to know."""
-        if self._state.shared and (keys := await self._once.read_keys()) is not None:
+        if self._state.shared and (keys := await self._winners.read_keys()) is not None:
             self._reported = keys
 
     async def review(self, run: OpenRun) -> Fate | None:
@@ -233,7 +233,7 @@ class Interruptions:
         is_own_command = run.daemon is not None and run.process is not None and row.node == run.node
         if run.claimed or not (is_own_command and _has_failed(row)):
             return False
-        return bool(await self._once.win(make_reported_key(run.key.run_id)))
+        return bool(await self._winners.win(make_reported_key(run.key.run_id)))
 
     async def _is_reported(self, run_id: str) -> bool:
         """Return True if a daemon has marked the run as reported. While the store is away, its last answer counts."""
@@ -312,10 +312,10 @@ class Interruptions:
 
     async def _win(self, found: _FoundRun) -> bool | None:
         """Return True if this daemon is the first to resolve the run, or None if the store did not answer."""
-        return None if found.stored is None else await self._once.win(found.id)
+        return None if found.stored is None else await self._winners.win(found.id)
 
     def _report(self, job: Job, run: OpenRun, record: RunRecord) -> None:
-        self._observers.notify(RunObserver.on_interrupted, job, record, needs_rerun(job, run.key))
+        self._observers.notify(RunObserver.on_interrupted, job, record, needs_repeat(job, run.key))
 
     def _record(self, record: RunRecord) -> None:
         """Log an interruption, and add its row and its archived output to the history."""

@@ -17,8 +17,8 @@ from cronstable.engine.recovery.durable_runs import DurableRun, DurableRuns
 from cronstable.engine.runs.launcher import Launcher
 from cronstable.engine.runs.runner_factories import RunnerFactories
 from cronstable.engine.state.client import StateClient
-from cronstable.engine.state.once import OncePerCluster
 from cronstable.engine.state.run_lists import RunLists
+from cronstable.engine.state.winners import Winners
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import Reason, Verdict
 from cronstable.model.job import Job
@@ -31,7 +31,7 @@ OUTAGE_WAIT: Final[Seconds] = 30.0
 
 
 def _make_key(run: OpenRun) -> str:
-    """Return the ``OncePerCluster`` key that a daemon must win to take the run over. Each takeover has its own."""
+    """Return the ``Winners`` key that a daemon must win to take the run over. Each takeover has its own."""
     return f"{run.key.run_id}/{run.takeovers}"
 
 
@@ -46,7 +46,7 @@ class ListedRuns(RunObserver):
     _launcher: Launcher
     _state: StateClient
     _lists: RunLists
-    _once: OncePerCluster
+    _winners: Winners
     _claims: LocalClaims
     _run_claims: RunClaims
     _cluster: ClusterManager
@@ -55,7 +55,7 @@ class ListedRuns(RunObserver):
     _clock: Clock
 
     def __attrs_post_init__(self) -> None:
-        self._won_keys = SharedRead(self._once.read_keys)
+        self._won_keys = SharedRead(self._winners.read_keys)
         self._wanted: dict[str, tuple[Job, OpenRun]] = {}  # by key: the takeovers that are still to be won
         self._decided: set[str] = set()  # the keys of the takeovers that this or another daemon has won
         self.gone: dict[str, OpenRun] = {}
@@ -117,7 +117,7 @@ class ListedRuns(RunObserver):
         """
         # The runs are listed before they are won, so that they are found again if this daemon dies in between.
         wanted = self._wanted
-        won = await self._once.win_all(wanted) if wanted and await self._lists.write() else None
+        won = await self._winners.win_all(wanted) if wanted and await self._lists.write() else None
         if won is not None:
             self._wanted = {}
             self._decided.update(wanted)

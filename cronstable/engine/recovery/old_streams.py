@@ -12,9 +12,9 @@ from msgspec import Struct
 from cronstable.config.current import Current
 from cronstable.engine.recovery.run_list_watch import RunListWatch
 from cronstable.engine.state.client import StateClient
-from cronstable.engine.state.once import OncePerCluster, make_rerun_key
 from cronstable.engine.state.rules.records import RECORDS_KEPT, WriteKind, make_stream_name
 from cronstable.engine.state.run_lists import RunLists
+from cronstable.engine.state.winners import Winners, make_repeat_key
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decoding import decode_as
 from cronstable.model.job import ConcurrencyPolicy, Job, Json
@@ -77,7 +77,7 @@ class OldStreams:
     _state: StateClient
     _lists: RunLists
     _watch: RunListWatch
-    _once: OncePerCluster
+    _winners: Winners
     _clock: Clock
 
     def __attrs_post_init__(self) -> None:
@@ -121,8 +121,8 @@ class OldStreams:
         run_id, daemon = run.key.run_id, run.daemon
         assert daemon is not None
         if await self._lists.find(run_id) is None:
-            # The record may be months old. Winning the key here keeps every daemon from starting a rerun.
-            if await self._once.win(make_rerun_key(run_id)) is None:
+            # The record may be months old. Winning the key here keeps every daemon from starting a repeat.
+            if await self._winners.win(make_repeat_key(run_id)) is None:
                 return False
             if not await self._lists.abandon(daemon, (run,)):
                 return False

@@ -15,7 +15,7 @@ from cronstable.election.manager import ClusterManager
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.recovery.interruptions import Interruptions
 from cronstable.engine.recovery.listed_runs import ListedRuns
-from cronstable.engine.recovery.reruns import ListedReruns, RerunState
+from cronstable.engine.recovery.repeats import ListedRepeats, RepeatState
 from cronstable.engine.recovery.rules.heartbeats import Heartbeats
 from cronstable.engine.state.client import MAX_RETRY_DELAY, StateClient
 from cronstable.engine.state.run_lists import DEAD_AFTER, REFRESH_INTERVAL, RunLists, StoredList
@@ -56,7 +56,7 @@ class RunListWatch(RunObserver):
 
     It reads them at startup, when the cluster changes or a node falls silent, and when runs start. The leader then
     polls until the runs that it found have ended. A dead daemon's durable runs go to ``ListedRuns``. Its other runs go
-    to ``Interruptions``, and from there to ``ListedReruns``.
+    to ``Interruptions``, and from there to ``ListedRepeats``.
     """
 
     _tasks: TaskGroup
@@ -65,7 +65,7 @@ class RunListWatch(RunObserver):
     _lists: RunLists
     _listed: ListedRuns
     _interruptions: Interruptions
-    _reruns: ListedReruns
+    _repeats: ListedRepeats
     _clock: Clock
     _log: logging.Logger
 
@@ -226,10 +226,10 @@ class RunListWatch(RunObserver):
             await self._state.delete(stored.name, stored.version)
 
     async def _recover(self, run: OpenRun) -> bool:
-        """Resolve a run and start its rerun. Return False if something is left for later or for another node."""
+        """Resolve a run and start its repeat. Return False if something is left for later or for another node."""
         fate = await self._interruptions.resolve(run)
-        rerun = await self._reruns.settle(run) if fate is Fate.INTERRUPTED else RerunState.SETTLED
-        if fate is None or rerun is RerunState.WAITING:
+        repeat = await self._repeats.settle(run) if fate is Fate.INTERRUPTED else RepeatState.SETTLED
+        if fate is None or repeat is RepeatState.WAITING:
             self._watched.add(run.key.run_id)
             return False
-        return rerun is RerunState.SETTLED
+        return repeat is RepeatState.SETTLED

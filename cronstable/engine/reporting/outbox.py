@@ -22,8 +22,8 @@ from cronstable.engine.claims.run_claims import RunClaims
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
-from cronstable.engine.state.rules import outbox_entries as entries
-from cronstable.engine.state.rules.outbox_entries import REPORT, ROW, Recipient
+from cronstable.engine.state.rules import result_entries as entries
+from cronstable.engine.state.rules.result_entries import REPORT, ROW, Recipient
 from cronstable.engine.state.write_queue import Write
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Json

@@ -23,13 +23,13 @@ from cronstable.engine.reporting.outbox import Outbox
 from cronstable.engine.reporting.reports import Reports
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.history import RunHistory
-from cronstable.engine.state.once import OncePerCluster, make_reported_key
-from cronstable.engine.state.rules import outbox_entries as entries
-from cronstable.engine.state.rules.outbox_entries import ALERT, REPORT, Recipient
+from cronstable.engine.state.rules import result_entries as entries
+from cronstable.engine.state.rules.result_entries import ALERT, REPORT, Recipient
+from cronstable.engine.state.winners import Winners, make_reported_key
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.hooks import FAILURE_EVENTS, JobEvent, select_hooks
 from cronstable.model.job import Job, Json
-from cronstable.model.open_run import needs_rerun
+from cronstable.model.open_run import needs_repeat
 from cronstable.model.runs import Outcome, RunRecord
 from cronstable.plugin.contract.notifier import Report
 from cronstable.system.bounded_dict import BoundedDict
@@ -61,7 +61,7 @@ class Outcomes(RunObserver):
     _run_claims: RunClaims
     _state: StateClient
     _history: RunHistory
-    _once: OncePerCluster
+    _winners: Winners
     _outbox: Outbox
     _reports: Reports
     _alerts: Alerts
@@ -70,7 +70,7 @@ class Outcomes(RunObserver):
     _log: logging.Logger
 
     def __attrs_post_init__(self) -> None:
-        self._once_keys = SharedRead(self._once.read_keys)
+        self._once_keys = SharedRead(self._winners.read_keys)
         self._turns: dict[str, anyio.Event] = {}  # by job: set when its latest delayed events are published
         self._uncounted: dict[str, deque[RunRecord]] = {}  # by job: failures that its alert may not have kept
         self._taken: dict[str, None] = BoundedDict(NAMES_KEPT)  # ids of other daemons' runs that are reported here
@@ -81,7 +81,7 @@ class Outcomes(RunObserver):
 
     def report_result(self, job: Job, record: RunRecord, *, will_retry: bool) -> None:
         """Report a run of this daemon that has just ended."""
-        if record.interrupted and needs_rerun(job, record.key):
+        if record.interrupted and needs_repeat(job, record.key):
             will_retry = self._run_claims.is_claimed(record.key.run_id) or self._state.is_lasting
         if record.outcome is not Outcome.UNKNOWN or record.key.run_id not in self._taken:
             self._publish(job, record, select_hooks(record.outcome, will_retry=will_retry), has_just_ended=True)
@@ -219,7 +219,7 @@ class Outcomes(RunObserver):
         keys = [make_reported_key(run_id) for run_id in whole if self._run_claims.is_open(run_id)]
         keys += self._outbox.list_unlogged_deliveries(name for _, name in reported)
         if keys:
-            await self._once.win_all(keys)
+            await self._winners.win_all(keys)
         self._reported.difference_update(reported)
 
     def _follow_alert(self, job: Job, record: RunRecord) -> None:

@@ -13,7 +13,7 @@ from cronstable.engine.claims.open_log import OpenLog
 from cronstable.engine.claims.outbox_store import OutboxStore
 from cronstable.engine.retry.rules.records import PlannedAttempt
 from cronstable.engine.state.history import RunHistory
-from cronstable.engine.state.rules.outbox_entries import ROW, is_row_of, unpack
+from cronstable.engine.state.rules.result_entries import ROW, is_row_of, unpack
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import ClusterPolicy, Job
 from cronstable.model.runs import RunRecord

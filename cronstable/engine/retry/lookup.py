@@ -5,7 +5,7 @@ from __future__ import annotations
 from cronstable.engine.claims.outbox_store import OutboxStore
 from cronstable.engine.retry.record_log import RetryLog
 from cronstable.engine.retry.retries import Retries
-from cronstable.engine.retry.rules.outbox_entries import PREFIX, decode_entry
+from cronstable.engine.retry.rules.entry_format import PREFIX, decode_entry
 from cronstable.engine.retry.rules.policy import read_retry_policy
 from cronstable.engine.retry.rules.records import PlannedAttempt, list_open
 from cronstable.model.clock import EpochSeconds

@@ -20,7 +20,7 @@ from cronstable.engine.state.output_archive import Archive
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decoding import decode_as
 from cronstable.model.job import Job, Json
-from cronstable.model.open_run import DaemonId, OpenRun, needs_rerun
+from cronstable.model.open_run import DaemonId, OpenRun, needs_repeat
 from cronstable.model.runs import LiveRun, RunRecord
 from cronstable.process.process_table import ProcessTable, is_alive
 from cronstable.system.wakeup import EventWakeup
@@ -108,7 +108,7 @@ class RunLists(RunObserver):
 
     def on_recorded(self, record: RunRecord) -> None:
         run, job = self._runs.get(record.key.run_id), self._current.jobs.get(record.key.job)
-        if record.interrupted and run and not run.claimed and job and needs_rerun(job, run.key):
+        if record.interrupted and run and not run.claimed and job and needs_repeat(job, run.key):
             self._to_rerun.append(replace(run, process=None, output={}))
         self.remove(record.key.run_id)
 

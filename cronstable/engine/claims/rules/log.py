@@ -280,7 +280,7 @@ def _spawn_or_append(state: ClaimState, term: Term, event: Ready, now: Instant) 
     starts, skips = _resolve_unstarted(state, term, wants)
     started_elsewhere = _find_started_elsewhere(state, wants)
     wanted, refused = _split_claimable(ledger, wants.starts, now)
-    starts = (*wants.repeats, *starts, *wanted)[: state.chunk]
+    starts = (*wants.resent, *starts, *wanted)[: state.chunk]
     skips = (*skips, *_list_new_skips(ledger, wants.skips, starts))[: min(IDS_PER_APPEND, 3 * state.chunk)]
     commands: tuple[Command, ...] = (StartsRefused(refused, Reason.CLAIM_TAKEN),) if refused else ()
     if not starts and not skips and not started_elsewhere and not _must_flush(state, wants, now):
@@ -394,7 +394,7 @@ def _resolve_unstarted(state: ClaimState, term: Term, wants: SweepResult) -> tup
             starts.append(Start(job, at, attempt, late=True))
         elif not wants.settled or run_id in wants.unresolved:
             continue
-        elif job in wants.rerun:
+        elif job in wants.repeat:
             starts.append(Start(job, at, attempt + 1, late=True))
         else:
             skips.append(Skip(job, at, Reason.CLAIMED_NOT_STARTED))

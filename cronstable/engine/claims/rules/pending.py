@@ -189,7 +189,7 @@ class PendingClaims:
             session.swept_at = now.boot
         left = structs.replace(left, spawned=session.handover.started_runs, settled=session.handover.is_settled)
         rest = session.left = SweepResult(
-            left.starts[CLAIMS_PER_APPEND:], left.skips[IDS_PER_APPEND:], left.waiting, left.rerun, later=left.later
+            left.starts[CLAIMS_PER_APPEND:], left.skips[IDS_PER_APPEND:], left.waiting, left.repeat, later=left.later
         )
         wants = structs.replace(
             left,
@@ -211,11 +211,11 @@ class PendingClaims:
             is_waiting = name in facts.held or any(start.job == name for start in left.starts)
             return is_waiting or facts.occupied(name) or session.handover.runs_elsewhere(name, now.boot)
 
-        reruns: list[str] = []
+        repeats: list[str] = []
 
         def take_permit(name: str) -> bool:
-            if fits := facts.admissions.has_capacity(name, reruns):
-                reruns.append(name)
+            if fits := facts.admissions.has_capacity(name, repeats):
+                repeats.append(name)
             return fits
 
         return session.runs.extend_plan(
@@ -225,7 +225,7 @@ class PendingClaims:
     def _sweep(self, session: Session, facts: LocalFacts, now: Instant, opened_at: float) -> SweepResult:
         """Sweep the due occurrences, and add the attempts that were admitted or requested."""
         local = self._make_checks(session, facts, now)
-        rules = CatchUpRules(session.mode, session.limit, session.rerun)
+        rules = CatchUpRules(session.mode, session.limit, session.repeat)
         state, horizon = session.state, session.horizon
         known = KnownSince() if state.known is None else state.known.since
         session.begin_sweep(now)
@@ -497,7 +497,7 @@ def make_claim_key(start: Start) -> ClaimKey:
 def is_retry(start: Start) -> bool:
     """Return True if ``start`` is a retry requested by this node.
 
-    The rerun of an abandoned claim has ``late`` set instead.
+    The repeat of an abandoned claim has ``late`` set instead.
     """
     return start.attempt > 0 and not start.late
 

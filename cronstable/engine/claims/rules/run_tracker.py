@@ -29,30 +29,30 @@ LOGGED_RESULTS_KEPT: Final = 2000
 class _ForeignPlan(Struct):
     """What the next append says about the open claims of other processes. ``SweepResult`` describes the results."""
 
-    rerun_jobs: frozenset[str]  # the jobs with `onUnfinishedClaim: rerun`
+    repeat_jobs: frozenset[str]  # the jobs with `onUnfinishedClaim: rerun`
     is_busy: Callable[[str], bool]
     take_permit: Callable[[str], bool]
     spawned: set[str] = field(default_factory=set)
     unresolved: set[str] = field(default_factory=set)
     ended: list[str] = field(default_factory=list)
-    reruns: dict[str, Start] = field(default_factory=dict)  # by job
-    repeats: list[Start] = field(default_factory=list)
+    repeats: dict[str, Start] = field(default_factory=dict)  # by job
+    resent: list[Start] = field(default_factory=list)
 
     def add_unstarted(self, run_id: str, claim: OpenClaim, fate: Fate) -> None:
         """Add a resolved claim that has no logged start.
 
-        A start that is known now gets logged. Otherwise the state machine itself skips or reruns the claim, and it is
-        only held back while its rerun has no permit.
+        A start that is known now gets logged. Otherwise the state machine itself skips or repeats the claim, and it is
+        only held back while its repeat has no permit.
         """
         if fate is not Fate.MAY_HAVE_STARTED:
             self.spawned.add(run_id)
-        elif claim.job in self.rerun_jobs and not self.take_permit(claim.job):
+        elif claim.job in self.repeat_jobs and not self.take_permit(claim.job):
             self.unresolved.add(run_id)
 
-    def add_rerun(self, claim: OpenClaim) -> None:
-        """Add the next attempt of an interrupted run, unless it has to wait. A job gets one rerun per append."""
-        if claim.job not in self.reruns and not self.is_busy(claim.job) and self.take_permit(claim.job):
-            self.reruns[claim.job] = Start(claim.job, claim.at, claim.attempt + 1, late=True)
+    def add_repeat(self, claim: OpenClaim) -> None:
+        """Add the next attempt of an interrupted run, unless it has to wait. A job gets one repeat per append."""
+        if claim.job not in self.repeats and not self.is_busy(claim.job) and self.take_permit(claim.job):
+            self.repeats[claim.job] = Start(claim.job, claim.at, claim.attempt + 1, late=True)
 
 
 class RunTracker:
@@ -62,7 +62,7 @@ class RunTracker:
         self.running: dict[str, None] = {}  # an ordered set of run ids
         self.results: dict[str, RunResult] = {}  # ends that are not logged
         self.confirmed: dict[str, float] = {}  # boot times of engines' confirmations that are not logged
-        self.gone: dict[str, bool] = {}  # durable runs that this term cannot follow, and whether to repeat the start
+        self.gone: dict[str, bool] = {}  # durable runs that this term cannot follow, and whether to resend the start
         self.outbox = LoggedOutbox()
         self.outcomes = Results()
         self.ruled: frozenset[str] = frozenset()  # jobs with an admission rule
@@ -102,7 +102,7 @@ class RunTracker:
         return end is not None and not is_interruption(end.fail_reason)
 
     def iter_ends(self) -> Iterator[str]:
-        """Iterate over the runs whose end is to be logged. The claim of an interrupted run stays open for its rerun."""
+        """Iterate over the runs whose end is to be logged. An interrupted run's claim stays open for its repeat."""
         return (run for run, end in self.results.items() if not is_interruption(end.fail_reason))
 
     def hold(self, run_id: str) -> bool:
@@ -188,7 +188,7 @@ class RunTracker:
         return {(claim.job, claim.at) for run, claim in self._list_foreign(state).items() if run not in self._fates}
 
     def is_settled(self, run_id: str) -> bool:
-        """Return True if the run of an open claim is known to be over. The claim may stay open for a rerun."""
+        """Return True if the run of an open claim is known to be over. The claim may stay open for a repeat."""
         return self._fates.get(run_id, Fate.FOLLOWED) is not Fate.FOLLOWED
 
     def record_fate(self, run_id: str, fate: Fate) -> None:
@@ -214,27 +214,27 @@ class RunTracker:
         take_permit: Callable[[str], bool],
         boot: float,
     ) -> SweepResult:
-        """Add ends and reruns to the next append. A rerun waits while its job ``is_busy`` or cannot ``take_permit``."""
+        """Add ends and repeats to the next append. A repeat waits if its job ``is_busy`` or cannot ``take_permit``."""
         ledger = state.ledger
         self._keep_unlogged_results(ledger.open)
         self._record_interruptions(handover)
         self._forget_logged(ledger, handover)
         own_starts = {run for run in ledger.unstarted if run in self.running or run in self.results}
-        foreign = _ForeignPlan(wants.rerun, is_busy, take_permit)
+        foreign = _ForeignPlan(wants.repeat, is_busy, take_permit)
         self._plan_foreign(foreign, state, handover)
         are_ends_due = any(self.iter_ends()) and boot >= self.compute_flush_time(state)
         if are_ends_due:
             self._flushed_at, self._is_urgent = boot, False
         return replace(
             wants,
-            starts=(*foreign.reruns.values(), *wants.starts),
+            starts=(*foreign.repeats.values(), *wants.starts),
             spawned=wants.spawned | own_starts | foreign.spawned,
             unresolved=frozenset(foreign.unresolved),
             ended=(*foreign.ended, *self.iter_ends()),
             confirmed=tuple(self.confirmed),
-            repeats=tuple(foreign.repeats),
+            resent=tuple(foreign.resent),
             metadata={**wants.metadata, **self.outbox.plan_changes(ledger, handover)},
-            urgent=are_ends_due or bool(foreign.ended or foreign.repeats) or boot >= self._confirmations_due,
+            urgent=are_ends_due or bool(foreign.ended or foreign.resent) or boot >= self._confirmations_due,
         )
 
     def _keep_unlogged_results(self, open_claims: Collection[str]) -> None:
@@ -254,24 +254,24 @@ class RunTracker:
         """Forget the claims that the log has closed, and the confirmations that it has recorded."""
         claims = ledger.open
         self._fates = {run: fate for run, fate in self._fates.items() if run in claims}
-        self.gone = {run: repeats for run, repeats in self.gone.items() if run in claims}
+        self.gone = {run: resends for run, resends in self.gone.items() if run in claims}
         self.confirmed = {run: at for run, at in self.confirmed.items() if run in claims and not claims[run].confirmed}
         handover.forget_closed(claims.keys() | ledger.metadata.keys() | handover.outbox.keys())
 
     def _plan_foreign(self, plan: _ForeignPlan, state: ClaimState, handover: Handover) -> None:
-        """Decide for each open claim of another process whether it stays open, ends or is followed by a rerun."""
+        """Decide for each open claim of another process whether it stays open, ends or is followed by a repeat."""
         for run, claim in self._list_foreign(state).items():
             fate = self._find_fate(run, claim, handover)
             if fate is None or fate is Fate.FOLLOWED:
                 plan.unresolved.add(run)
                 if self.gone.get(run):
-                    plan.repeats.append(Start(claim.job, claim.at, claim.attempt, late=True))
+                    plan.resent.append(Start(claim.job, claim.at, claim.attempt, late=True))
             elif run in state.ledger.unstarted:
                 plan.add_unstarted(run, claim, fate)
-            elif fate is Fate.FINISHED or claim.job not in plan.rerun_jobs or self.outcomes.has_succeeded(claim):
+            elif fate is Fate.FINISHED or claim.job not in plan.repeat_jobs or self.outcomes.has_succeeded(claim):
                 plan.ended.append(run)
             else:
-                plan.add_rerun(claim)
+                plan.add_repeat(claim)
 
     def _find_fate(self, run_id: str, claim: OpenClaim, handover: Handover) -> Fate | None:
         """Return what has become of another process's run, or None if that is not known yet."""

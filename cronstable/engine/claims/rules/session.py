@@ -109,7 +109,7 @@ class Session:
         self.swept_at = float("-inf")  # boot time
         self.closing = False
         self.jobs: dict[str, Job] = {}
-        self.rerun: frozenset[str] = frozenset()
+        self.repeat: frozenset[str] = frozenset()
         self.durable: frozenset[str] = frozenset()
         self._has_deadlines = False
         self._trimmed_below = 0
@@ -199,7 +199,7 @@ class Session:
         self.durable = frozenset(durable)
         old, sets = self.jobs, self.state.sets
         self.jobs = {job.name: job for job in jobs if is_claimable(job)}
-        self.rerun = frozenset(name for name, job in self.jobs.items() if job.options.rerun_unfinished)
+        self.repeat = frozenset(name for name, job in self.jobs.items() if job.options.rerun_unfinished)
         self._has_deadlines = any(job.options.starting_deadline is not None for job in self.jobs.values())
         self.left, self.swept_at = SweepResult(), float("-inf")
         claimable = (make_claimable(job, order) for order, job in enumerate(self.jobs.values()))
@@ -287,14 +287,12 @@ class Session:
         """Return the open claims whose fate this leader has to find out."""
         return self.runs.find_abandoned(self.state, self.handover, self.durable) if self.is_open else []
 
-    def record_gone(self, run_id: str, now: Instant, *, may_repeat: bool) -> None:
-        """Record that an adopted run cannot be followed. Its start is repeated, or else its claim is abandoned."""
+    def record_gone(self, run_id: str, now: Instant, *, may_resend: bool) -> None:
+        """Record that an adopted run cannot be followed. Its start is sent again, or else its claim is abandoned."""
         if (claim := self.state.ledger.open.get(run_id)) is not None:
-            self.runs.gone[run_id] = (
-                may_repeat and run_id not in self.runs.confirmed and self._is_repeatable(claim, now)
-            )
+            self.runs.gone[run_id] = may_resend and run_id not in self.runs.confirmed and self._can_resend(claim, now)
 
-    def _is_repeatable(self, claim: OpenClaim, now: Instant) -> bool:
+    def _can_resend(self, claim: OpenClaim, now: Instant) -> bool:
         job = self.jobs.get(claim.job)
         if job is None or claim.confirmed or claim.kind is RunKind.OVERDUE or self.mode is CatchUpMode.NONE:
             return False

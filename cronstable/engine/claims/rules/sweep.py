@@ -204,7 +204,7 @@ class CatchUpRules(Struct, frozen=True):
 
     mode: CatchUpMode = CatchUpMode.ALL
     limit: int = 100
-    rerun: frozenset[str] = frozenset()
+    repeat: frozenset[str] = frozenset()
 
 
 class _SweepChoices:
@@ -264,7 +264,7 @@ class _SweepChoices:
             tuple(first),
             tuple(self._skips),
             waiting=min(left, default=None),
-            rerun=rules.rerun,
+            repeat=rules.repeat,
             later=later,
             ruled=tuple(self._ruled),
             behind=tuple(self._behind),

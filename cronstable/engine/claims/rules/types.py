@@ -84,7 +84,7 @@ class RunKind(IntEnum):
 
     LOCAL = 0
     ON_TIME = 1
-    LATE = 2  # a catch-up or a rerun
+    LATE = 2  # a catch-up, a rerun or a repeat
     OVERDUE = 3  # claimed as attempt 1 by the `onMissed` of release 2.1, but started as attempt 0
 
 
@@ -370,16 +370,16 @@ class SweepResult(Struct, frozen=True):
     starts: tuple[Start, ...] = ()
     skips: tuple[Skip, ...] = ()
     waiting: EpochSeconds | None = None  # oldest scheduled time left for a later sweep
-    rerun: frozenset[str] = frozenset()  # jobs with `onUnfinishedClaim: rerun`
+    repeat: frozenset[str] = frozenset()  # jobs with `onUnfinishedClaim: rerun`
     spawned: frozenset[str] = frozenset()  # run ids that other processes report as started in handover notes
     settled: bool = True  # former holders had time to report, so any other unstarted claim is abandoned
     ended: tuple[str, ...] = ()  # run ids that have a result or are recorded as interrupted
     urgent: bool = False  # `ended` must not wait for another append
-    unresolved: frozenset[str] = frozenset()  # other processes' run ids that must be neither skipped nor rerun yet
+    unresolved: frozenset[str] = frozenset()  # other processes' run ids that must be neither skipped nor repeated yet
     draining: tuple[str, ...] = ()  # run ids that this stopping process waits for
     durable: frozenset[str] = frozenset()  # jobs whose runs the next leader can follow
     confirmed: tuple[str, ...] = ()  # run ids whose start an engine has confirmed
-    repeats: tuple[Start, ...] = ()  # claimed attempts that never reached their engine, to be claimed again
+    resent: tuple[Start, ...] = ()  # claimed attempts that never reached their engine, to be claimed again
     metadata: Mapping[str, Json] = field(default_factory=lambda: MappingProxyType({}))  # changes, as in `RunChanges`
     through: EpochSeconds | None = None  # as in `RunChanges`; the floor stays at or below it
     settled_until: EpochSeconds = 0  # `through` gets an append of its own when it reaches this time

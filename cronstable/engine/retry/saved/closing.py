@@ -9,7 +9,7 @@ from typing import Final
 from attrs import define
 
 from cronstable.engine.retry.ends import ReportFailure
-from cronstable.engine.retry.outbox import RetryOutbox
+from cronstable.engine.retry.entries import RetryEntries
 from cronstable.engine.retry.record_log import RetryLog
 from cronstable.engine.retry.rules.ownership import ChangeResult, close
 from cronstable.engine.retry.rules.records import Handoff, PlannedAttempt, Settled, SettleReason
@@ -30,7 +30,7 @@ class RetryClosing:
 
     _saved: SavedRetries
     _retry_log: RetryLog
-    _retry_outbox: RetryOutbox
+    _retry_entries: RetryEntries
     _scopes: JobScopes
     _background: BackgroundTasks
     _clock: Clock
@@ -63,12 +63,12 @@ class RetryClosing:
         if report is not None and is_logged and not is_owner and not can_move:
             # The leader may have inherited the outbox entry already. Only the leader knows, so it reports.
             # That may be this daemon again, so the attempt does not count as closed here.
-            self._retry_outbox.release(name, retry.pending)
+            self._retry_entries.release(name, retry.pending)
         else:
             self._saved.note_closed(retry.planned, record)
             if report is not None:
                 report()
-            self._retry_outbox.remove(retry.pending)
+            self._retry_entries.remove(retry.pending)
         if self._retry_log.state.configured and (retry.write is not PendingWrite.UNSENT or is_logged):
             self._background.start(partial(self._write_end, retry, record, None, is_exclusive=is_exclusive))
 
@@ -81,15 +81,15 @@ class RetryClosing:
 
     def _is_logged(self, retry: SavedRetry) -> bool:
         """Return True if another leader may have found the retry in the claim log."""
-        fence = retry.pending.logged_in or self._retry_outbox.find_fence(retry.pending)
-        return self._retry_outbox.is_used_for(retry.job) and (retry.is_adopted or fence is not None)
+        fence = retry.pending.logged_in or self._retry_entries.find_fence(retry.pending)
+        return self._retry_entries.is_used_for(retry.job) and (retry.is_adopted or fence is not None)
 
     async def _close_and_report(self, retry: SavedRetry, record: Settled, report: ReportFailure) -> None:
         try:
             await self._write_end(retry, record, report, is_exclusive=False)
         finally:
             self._undecided_reports -= 1
-        self._retry_outbox.remove(retry.pending)
+        self._retry_entries.remove(retry.pending)
 
     async def _write_end(
         self, retry: SavedRetry, record: Settled, report: ReportFailure | None, *, is_exclusive: bool

@@ -9,7 +9,7 @@ from typing import Final, TypeAlias
 from attrs import define
 
 from cronstable.engine.retry.earlier_starts import EarlierStarts, Trace
-from cronstable.engine.retry.outbox import RetryOutbox
+from cronstable.engine.retry.entries import RetryEntries
 from cronstable.engine.retry.record_log import RetryLog
 from cronstable.engine.retry.rules.ownership import (
     LaunchVerdict,
@@ -38,7 +38,7 @@ class RetryLaunching:
     _closing: RetryClosing
     _earlier_starts: EarlierStarts
     _retry_log: RetryLog
-    _retry_outbox: RetryOutbox
+    _retry_entries: RetryEntries
     _background: BackgroundTasks
 
     def is_launching(self, name: str) -> bool:
@@ -66,7 +66,7 @@ class RetryLaunching:
             return
         self._saved.pop(name)
         retry.move_to(RetryState.STARTED)
-        self._retry_outbox.remove(retry.pending)
+        self._retry_entries.remove(retry.pending)
         if retry.launches:
             self._saved.note_closed(retry.planned, retry.launches[-1])
 
@@ -130,4 +130,4 @@ class RetryLaunching:
             case LaunchVerdict.GONE:
                 self._saved.pop(retry.job.name)
                 retry.move_to(RetryState.ENDED)
-                self._retry_outbox.remove(retry.pending)
+                self._retry_entries.remove(retry.pending)

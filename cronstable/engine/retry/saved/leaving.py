@@ -9,7 +9,7 @@ from attrs import define
 from msgspec.structs import replace
 
 from cronstable.engine.retry.ends import ReportFailure
-from cronstable.engine.retry.outbox import RetryOutbox
+from cronstable.engine.retry.entries import RetryEntries
 from cronstable.engine.retry.record_log import RetryLog
 from cronstable.engine.retry.rules.ownership import hand_over
 from cronstable.engine.retry.rules.records import Handoff, Pending, SettleReason
@@ -29,7 +29,7 @@ class RetryLeaving:
     _saved: SavedRetries
     _closing: RetryClosing
     _retry_log: RetryLog
-    _retry_outbox: RetryOutbox
+    _retry_entries: RetryEntries
     _scopes: JobScopes
     _background: BackgroundTasks
     _clock: Clock
@@ -45,12 +45,12 @@ class RetryLeaving:
             return
         if retry.launches:
             # The store may list it as launched, although it has not started.
-            self._retry_outbox.remove(retry.pending)
+            self._retry_entries.remove(retry.pending)
             retry = retry.continue_as(RetryState.LEFT, self._make_revoking_record(retry))
         else:
             retry.move_to(RetryState.LEFT)
         if self._saved.must_be_logged(retry) or self._is_left_to_holder(retry):
-            self._retry_outbox.release(name, retry.pending)
+            self._retry_entries.release(name, retry.pending)
         if self._scopes.get_retry_rule(retry.job) is OtherRetry.INHERIT and not retry.job.schedule.reboot:
             self._for_any_name.append(retry)
         if not retry.is_stored:
@@ -61,7 +61,7 @@ class RetryLeaving:
     def _is_left_to_holder(self, retry: SavedRetry) -> bool:
         """Return True if a leader would wait for this daemon to make the retry, unless an outbox entry offers it."""
         needs_no_claim = retry.job.options.cluster_policy is ClusterPolicy.PREFER_LEADER
-        return needs_no_claim and self._retry_outbox.is_used_for(retry.job)
+        return needs_no_claim and self._retry_entries.is_used_for(retry.job)
 
     def _make_revoking_record(self, retry: SavedRetry) -> Pending:
         token = self._retry_log.make_token()
@@ -77,10 +77,10 @@ class RetryLeaving:
         retry.launches = held.launches
         if held.is_stored and not held.launches:
             retry.write = PendingWrite.CONFIRMED
-        if self._retry_outbox.is_used_for(retry.job):
+        if self._retry_entries.is_used_for(retry.job):
             # The outbox entry tells the leader at once. Its next scan may be a minute away.
-            self._retry_outbox.remove(retry.pending)
-            self._retry_outbox.release(name, offer)
+            self._retry_entries.remove(retry.pending)
+            self._retry_entries.release(name, offer)
         self._unconfirmed[retry] = report
         self._background.start(partial(self._store_offer, retry, offer))
 
@@ -124,7 +124,7 @@ class RetryLeaving:
             await self._background.finish(LOCK_RETRY_DELAY)
         for retry, report in self._unconfirmed.items():
             retry.move_to(RetryState.ENDED)
-            if not (retry.is_stored or self._retry_outbox.is_used_for(retry.job)):
+            if not (retry.is_stored or self._retry_entries.is_used_for(retry.job)):
                 report()
                 record = self._retry_log.make_closing_record(SettleReason.CANCELLED, retry.planned)
                 self._retry_log.write(retry.job.name, record)

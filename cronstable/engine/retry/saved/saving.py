@@ -10,9 +10,9 @@ import anyio
 from attrs import define
 from msgspec.structs import replace
 
-from cronstable.engine.retry.outbox import RetryOutbox
+from cronstable.engine.retry.entries import RetryEntries
 from cronstable.engine.retry.record_log import RetryLog
-from cronstable.engine.retry.rules.outbox_entries import make_entry_key
+from cronstable.engine.retry.rules.entry_format import make_entry_key
 from cronstable.engine.retry.rules.records import FailedRun, Pending, PlannedAttempt, Settled, round_to_microseconds
 from cronstable.engine.retry.rules.sequence import RetryWait
 from cronstable.engine.retry.saved.states import PendingWrite, RetryState, SavedRetry
@@ -39,7 +39,7 @@ class SavedRetries:
     """
 
     _retry_log: RetryLog
-    _retry_outbox: RetryOutbox
+    _retry_entries: RetryEntries
     _scopes: JobScopes
     _background: BackgroundTasks
     _clock: Clock
@@ -147,16 +147,16 @@ class SavedRetries:
         if earlier is not None:
             earlier.move_to(RetryState.ENDED)
             if make_entry_key(earlier.pending) != make_entry_key(retry.pending):
-                self._retry_outbox.remove(earlier.pending)
+                self._retry_entries.remove(earlier.pending)
         if self.must_be_logged(retry):
-            self._retry_outbox.put(name, retry.pending)
+            self._retry_entries.put(name, retry.pending)
         if self._state.configured:
             self.start_writing(retry)
 
     def must_be_logged(self, retry: SavedRetry) -> bool:
         """Return True if the job uses the claim log, and the next leader could not find the retry in the store."""
         can_be_found = retry.is_stored and self._scopes.can_move_retry(retry.job)
-        return self._retry_outbox.is_used_for(retry.job) and not can_be_found
+        return self._retry_entries.is_used_for(retry.job) and not can_be_found
 
     def start_writing(self, retry: SavedRetry) -> None:
         """Write the retry's "pending" record in the background."""
@@ -164,12 +164,12 @@ class SavedRetries:
 
     async def _write(self, retry: SavedRetry) -> None:
         await self._write_pending(retry)
-        if not (retry.is_stored and self._retry_outbox.is_used_for(retry.job)):
+        if not (retry.is_stored and self._retry_entries.is_used_for(retry.job)):
             return
         if not self._scopes.can_move_retry(retry.job):
             await self._mark_as_logged(retry)
         elif self.is_held(retry) and not retry.is_in_doubt:
-            self._retry_outbox.remove(retry.pending)
+            self._retry_entries.remove(retry.pending)
 
     async def _write_pending(self, retry: SavedRetry) -> None:
         """Try until the store confirms the record, or the retry no longer wants it."""
@@ -196,7 +196,7 @@ class SavedRetries:
             await self._clock.sleep(pause)
             if retry.state is not RetryState.WAITING:
                 return
-            if (fence := self._retry_outbox.find_fence(retry.pending)) is not None:
+            if (fence := self._retry_entries.find_fence(retry.pending)) is not None:
                 retry.pending = replace(retry.pending, logged_in=fence)
                 self._retry_log.write(retry.job.name, retry.pending)
                 return

@@ -13,13 +13,13 @@ from cronstable.engine.retry.earlier_starts import EarlierStarts
 from cronstable.engine.retry.ends import RetryEnds
 from cronstable.engine.retry.retries import Retries
 from cronstable.engine.retry.rules.decisions import plan_retry
-from cronstable.engine.retry.rules.outbox_entries import PREFIX, decode_entry, encode_entry, make_entry_key
+from cronstable.engine.retry.rules.entry_format import PREFIX, decode_entry, encode_entry, make_entry_key
 from cronstable.engine.retry.rules.policy import read_retry_policy
 from cronstable.engine.retry.rules.records import Handoff
 from cronstable.engine.retry.saved.saving import SavedRetries
 from cronstable.engine.retry.scan.agenda import ScanAgenda
 from cronstable.engine.scope import JobScopes
-from cronstable.engine.state.rules.outbox_entries import REPORT, unpack
+from cronstable.engine.state.rules.result_entries import REPORT, unpack
 from cronstable.model.fingerprint import hash_job
 from cronstable.model.job import Job, Json
 from cronstable.model.runs import RunRecord

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from cronstable.engine.claims.local import LocalClaims
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.retry.earlier_starts import EarlierStarts
-from cronstable.engine.retry.outbox import RetryOutbox
+from cronstable.engine.retry.entries import RetryEntries
 from cronstable.engine.retry.rules.decisions import has_no_row
 from cronstable.engine.retry.rules.records import (
     Pending,
@@ -52,7 +52,7 @@ class LostLaunches:
 
     _found: FoundRetries
     _earlier_starts: EarlierStarts
-    _retry_outbox: RetryOutbox
+    _retry_entries: RetryEntries
     _claims: LocalClaims
     _history: RunHistory
     _active: ActiveRuns
@@ -100,7 +100,7 @@ class LostLaunches:
     def _was_inherited(self, planned: PlannedAttempt, records: Sequence[RetryRecord]) -> bool:
         """Return True if a later leader has found the attempt's outbox entry or its claim. That leader reports it."""
         saved = [each for each in records if isinstance(each, Pending) and each.planned.identity == planned.identity]
-        return bool(saved and self._retry_outbox.was_inherited(saved[-1]))
+        return bool(saved and self._retry_entries.was_inherited(saved[-1]))
 
     def _is_always_claimed(self, job: Job) -> bool:
         """Return True if no attempt of a scheduled run of the job starts without a claim."""

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from attrs import define
 from msgspec.structs import replace
 
-from cronstable.engine.retry.outbox import RetryOutbox
+from cronstable.engine.retry.entries import RetryEntries
 from cronstable.engine.retry.record_log import RetryLog
 from cronstable.engine.retry.rules.decisions import Settle, TakeOver, decide_at_startup, is_failure
 from cronstable.engine.retry.rules.records import (
@@ -36,7 +36,7 @@ class RetryRestore:
     _lost_launches: LostLaunches
     _agenda: ScanAgenda
     _retry_log: RetryLog
-    _retry_outbox: RetryOutbox
+    _retry_entries: RetryEntries
     _history: RunHistory
     _scopes: JobScopes
 
@@ -65,7 +65,7 @@ class RetryRestore:
         """Resume or end one retry. Return False if that has to be tried again."""
         job, planned, retry_log = self._found.get_job(name), record.planned, self._retry_log
         pending = record if isinstance(record, Pending) else Pending(planned, retry_log.node, record.token, record.at)
-        if (was_inherited := self._retry_outbox.was_inherited(pending)) is None:
+        if (was_inherited := self._retry_entries.was_inherited(pending)) is None:
             return False
         if was_inherited:
             self._found.end_reported_by_leader(name, planned)
@@ -88,7 +88,7 @@ class RetryRestore:
 
     def _end_locally(self, name: str, pending: Pending, reason: SettleReason, runs: Sequence[RunRecord]) -> None:
         """End a retry that no other node can make. A leader may have reported it already, so only the leader does."""
-        job, outbox = self._found.get_job(name), self._retry_outbox
+        job, outbox = self._found.get_job(name), self._retry_entries
         if job is not None and is_failure(reason) and outbox.is_used_for(job) and outbox.has_other_leader():
             outbox.release(name, pending)
             self._found.end_reported_by_leader(name, pending.planned)

@@ -8,7 +8,7 @@ from typing import Final
 
 from cronstable.model.clock import Seconds
 from cronstable.model.job import FailsWhen, Job
-from cronstable.model.open_run import needs_rerun
+from cronstable.model.open_run import needs_repeat
 from cronstable.model.runs import INTERRUPTED, Outcome, RunRecord, is_interruption
 
 STOP_EXIT_CODES: Final = frozenset({-2, -15, 128 + 2, 128 + 15})
@@ -47,7 +47,7 @@ def mark_interruption(job: Job, record: RunRecord, *, stopping: bool) -> RunReco
     if record.outcome is Outcome.CANCELLED and is_interruption(record.fail_reason):
         return replace(record, outcome=Outcome.UNKNOWN)
     is_signalled = stopping and job.runner is None and record.exit_code in STOP_EXIT_CODES
-    if record.outcome is Outcome.FAILURE and is_signalled and needs_rerun(job, record.key):
+    if record.outcome is Outcome.FAILURE and is_signalled and needs_repeat(job, record.key):
         return replace(record, outcome=Outcome.UNKNOWN, fail_reason=f"{INTERRUPTED}: the stop signal reached it too")
     return record
 

@@ -242,7 +242,7 @@ class World:
         if term is None or term.phase is not TermPhase.OPEN:
             return SweepResult()
         rules = CatchUpRules(
-            rerun=frozenset(job.name for job in self.options.jobs) if self.options.rerun else frozenset()
+            repeat=frozenset(job.name for job in self.options.jobs) if self.options.rerun else frozenset()
         )
         local = LocalChecks(paused=lambda job, at: job in node.paused)
         known = node.state.known.since

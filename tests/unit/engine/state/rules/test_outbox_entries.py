@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from cronstable.engine.claims.rules.metadata import OUTBOX, measure
-from cronstable.engine.state.rules.outbox_entries import (
+from cronstable.engine.state.rules.result_entries import (
     ALERT,
     ROW,
     identify,

@@ -17,12 +17,12 @@ def make_reported_key(run_id: str) -> str:
     return f"{run_id}/told"
 
 
-def make_rerun_key(run_id: str) -> str:
+def make_repeat_key(run_id: str) -> str:
     """Return the key that a daemon must win before it repeats an interrupted run."""
     return f"{run_id}/rerun"
 
 
-class OncePerCluster:
+class Winners:
     """Keeps one document that maps each key to the ``token`` of the daemon that won it."""
 
     def __init__(self, state: StateClient, token: str) -> None:

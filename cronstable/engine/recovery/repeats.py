@@ -1,4 +1,4 @@
-"""Starts the reruns of interrupted runs that have no claim. The claim log decides on those of the others."""
+"""Starts the repeats of interrupted runs that have no claim. The claim log decides on those of the others."""
 
 from __future__ import annotations
 
@@ -11,16 +11,16 @@ from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.scope import JobScopes
-from cronstable.engine.state.once import OncePerCluster, make_rerun_key
+from cronstable.engine.state.winners import Winners, make_repeat_key
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.decision import SILENT_SKIPS, Reason, Verdict
 from cronstable.model.job import ConcurrencyPolicy, Job
-from cronstable.model.open_run import OpenRun, needs_rerun
+from cronstable.model.open_run import OpenRun, needs_repeat
 from cronstable.model.runs import RunKey
 
 
-class RerunState(Enum):
-    """What has become of the rerun of an interrupted run."""
+class RepeatState(Enum):
+    """What has become of the repeat of an interrupted run."""
 
     SETTLED = auto()
     """It has been started here or elsewhere, or there is to be none."""
@@ -31,40 +31,40 @@ class RerunState(Enum):
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class ListedReruns:
-    """The reruns that ``onUnfinishedClaim: rerun`` asks for, of runs that are known only from a run list.
+class ListedRepeats:
+    """The repeats that ``onUnfinishedClaim: rerun`` asks for, of runs that are known only from a run list.
 
-    ``OncePerCluster`` picks the one daemon that starts a rerun.
+    ``Winners`` picks the one daemon that starts a repeat.
     """
 
     _current: Current
     _scopes: JobScopes
-    _once: OncePerCluster
+    _winners: Winners
     _gate: Gate
     _dispatcher: Dispatcher
     _active: ActiveRuns
 
-    async def settle(self, run: OpenRun) -> RerunState:
+    async def settle(self, run: OpenRun) -> RepeatState:
         """Start the next attempt of an interrupted run, if one is due on this node. Calls may be repeated."""
         job = self._current.jobs.get(run.key.job)
-        if job is None or run.claimed or not needs_rerun(job, run.key):
-            return RerunState.SETTLED
+        if job is None or run.claimed or not needs_repeat(job, run.key):
+            return RepeatState.SETTLED
         is_foreign = not self._scopes.get(job).all_runs and run.node != self._current.node
         decision = self._gate.check_ownership(job)
         if is_foreign or decision.reason in SILENT_SKIPS:
-            return RerunState.ELSEWHERE
+            return RepeatState.ELSEWHERE
         if decision.reason is Reason.PAUSED:
-            return RerunState.SETTLED
-        return await self._start(job, run.key) if decision.verdict is Verdict.RUN else RerunState.WAITING
+            return RepeatState.SETTLED
+        return await self._start(job, run.key) if decision.verdict is Verdict.RUN else RepeatState.WAITING
 
-    async def _start(self, job: Job, key: RunKey) -> RerunState:
+    async def _start(self, job: Job, key: RunKey) -> RepeatState:
         """Start the next attempt unless another node has. It waits for the store, and for an overlapping run."""
         if job.options.concurrency_policy is not ConcurrencyPolicy.ALLOW and self._active.is_active(job.name):
-            return RerunState.WAITING
-        if (is_first := await self._once.win(make_rerun_key(key.run_id))) is None:
-            return RerunState.WAITING
+            return RepeatState.WAITING
+        if (is_first := await self._winners.win(make_repeat_key(key.run_id))) is None:
+            return RepeatState.WAITING
         if is_first:
             self._dispatcher.start(
                 Attempt(job, Cause.RERUN, key.scheduled_at, key.attempt + 1, requested_for=key.requested_for)
             )
-        return RerunState.SETTLED
+        return RepeatState.SETTLED
