@@ -1,1 +1,1 @@
-"""Assembles the components into a daemon and runs it. Start reading at ``assembly.py``."""
+"""Assembles the core and the features into a daemon, and runs it. Start at ``assembly.py``."""

@@ -11,7 +11,7 @@ from tests.fates.plan import KINDS, SETUPS, draw_plan
 from tests.fates.run import run_plan
 from tests.fates.world import World
 
-SEEDS = range(int(os.environ.get("CRONSTABLE_FATE_SEEDS", 2)))
+SEEDS = range(int(os.environ.get("CRONSTABLE_CORE_SEEDS", 2)))
 COMMANDS = ("pause", "drain", "cancel")
 
 

@@ -1,1 +1,4 @@
-"""The components of a daemon. Each exists in every daemon, and is idle while the configuration lacks its section."""
+"""Builds the core's components. Start at ``build.py``.
+
+Each exists in every daemon, and is idle while the configuration lacks its section.
+"""

@@ -1,1 +1,1 @@
-"""Decides whether a job may start on this node: it is enabled, not paused, and the election allows it."""
+"""Decides whether a job may start here: it is enabled, not paused, and the election allows it. Start at ``gate.py``."""

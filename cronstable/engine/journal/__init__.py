@@ -1,1 +1,1 @@
-"""What this node knows of its runs in memory: active runs, decisions, recent rows and output."""
+"""What this node knows of its runs in memory: active runs, decisions, rows and output. Start at ``journal.py``."""

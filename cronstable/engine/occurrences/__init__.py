@@ -1,1 +1,4 @@
-"""Computes the next occurrences of jobs, ranges of past ones, and their ids. It uses no I/O, clock or randomness."""
+"""Computes the next occurrences of jobs, ranges of past ones, and their ids. Start at ``due.py``.
+
+It uses no I/O, clock or randomness.
+"""

@@ -1,1 +1,1 @@
-"""The timer. It makes an attempt for each due occurrence and each @reboot job."""
+"""The timer. It makes an attempt for each due occurrence and each @reboot job. Start at ``scheduler.py``."""

@@ -1,1 +1,1 @@
-"""The pure rules of ``monitors``. They use no I/O, clock or randomness."""
+"""The pure rules of ``monitors``. They use no I/O, clock or randomness. Start at ``lateness.py``."""

@@ -1,1 +1,1 @@
-"""The pure rules of ``claims``. They use no I/O, clock or randomness."""
+"""The pure rules of ``claims``. They use no I/O, clock or randomness. Start at ``log.py``."""

@@ -1,1 +1,1 @@
-"""The pure rules of ``journal``. They use no I/O, clock or randomness."""
+"""The pure rules of ``journal``. They use no I/O, clock or randomness. Start at ``row_order.py``."""

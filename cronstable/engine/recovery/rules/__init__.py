@@ -1,1 +1,1 @@
-"""The pure rules of ``recovery``. They use no I/O, clock or randomness."""
+"""The pure rules of ``recovery``. They use no I/O, clock or randomness. Start at ``heartbeats.py``."""

@@ -6,11 +6,12 @@ from dataclasses import replace
 
 import anyio
 import pytest
-from cronstable.engine.peers import store_feed, store_requests
 
 from cronstable.api import Cancelled, CancelRun, Done, NoSuchJob, Outcome, Refused
 from cronstable.model.output import WITHHELD
 from cronstable.testing.clock import run_virtual, until
+from cronstable_builtin.cluster_view.requests import store_requests
+from cronstable_builtin.cluster_view.runs import store_feed
 from cronstable_builtin.control.cancelling import NOT_CONNECTED
 from tests.daemons import DUE, Fleet, Node, make_job, virtual
 from tests.unit.builtin.cluster_view.test_sharing import SOURCES, Cluster, Member
