@@ -12,12 +12,13 @@ from pathlib import Path
 
 import pytest
 
-from cronstable import __version__
 from cronstable.testing.clock import VirtualLoop
 from tests.wheels import build_wheel
 
-RELEASES = {"2.0.0": "e49558c", "2.1.0": "408771c", "2.2.0": "bef17a9", "2.3.0": "88031acc"}
+RELEASES = {"2.0.0": "e49558c", "2.1.0": "408771c", "2.2.0": "bef17a9", "2.3.0": "88031acc", "2.4.0": "bd8d60e1"}
 """The commit of each release, oldest first."""
+LAST_RELEASE = list(RELEASES)[-1]
+"""The release that upgrades start from. The work tree has the same version number until the next release."""
 WHOLE_DAEMONS = ("tests/scenarios/", "tests/lost_work/", "tests/unit/engine/")
 WHOLE_DAEMONS += tuple(f"tests/unit/builtin/{name}/" for name in ("cluster_view", "control", "monitors"))
 """The folders whose tests on virtual time run whole daemons. One case costs about a quarter of a CPU second."""
@@ -96,5 +97,5 @@ def build_release(export_release: Callable[[str], Path]) -> Callable[[str], dict
 
 @pytest.fixture(scope="session")
 def released_wheels(build_release: Callable[[str], dict[str, Path]]) -> dict[str, Path]:
-    """The wheels of the latest release before this version, by distribution."""
-    return build_release([version for version in RELEASES if version != __version__][-1])
+    """The wheels of the last release, by distribution."""
+    return build_release(LAST_RELEASE)

@@ -2,7 +2,8 @@
 
 As a script, it prints the surface of the ``cronstable`` on the import path, which can be that of any release:
 
-    PYTHONPATH=TREE python tests/architecture/surface.py > tests/architecture/surfaces/VERSION.txt
+    export PYTHONPATH=TREE:TREE/plugins/cronstable-once/src
+    python tests/architecture/surface.py > tests/architecture/surfaces/VERSION.txt
 """
 
 import ast
@@ -15,6 +16,8 @@ from functools import cache
 from inspect import Parameter
 
 FACADES = ("cronstable.api", "cronstable.cluster", "cronstable.leadership")
+PLUGINS = {"cronstable_once": (2, 4)}
+"""The plugins that programs import, each with the ``API_VERSION`` of its first release."""
 POSITIONAL = (Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD)
 VARIADIC = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
 SPECIAL = ("__call__", "__enter__", "__aenter__", "__iter__", "__aiter__", "__len__", "__getitem__", "__contains__")
@@ -23,8 +26,14 @@ SPECIAL = ("__call__", "__enter__", "__aenter__", "__iter__", "__aiter__", "__le
 def read_surface():
     """Return a description of each public name and member, by its dotted name."""
     kit = importlib.import_module("cronstable.testing")
+    version = importlib.import_module("cronstable.api").API_VERSION
+    plugins = [name for name, since in PLUGINS.items() if version >= since]
     surface = {}
-    for name in (*FACADES, *(each.name for each in pkgutil.iter_modules(kit.__path__, "cronstable.testing."))):
+    for name in (
+        *FACADES,
+        *plugins,
+        *(each.name for each in pkgutil.iter_modules(kit.__path__, "cronstable.testing.")),
+    ):
         module = importlib.import_module(name)
         for member in getattr(module, "__all__", None) or _list_definitions(module):
             surface |= describe(f"{name.removeprefix('cronstable.')}.{member}", getattr(module, member))

@@ -24,7 +24,8 @@ def test_nothing_that_a_release_made_public_is_broken(version):
 @pytest.mark.integration
 @pytest.mark.parametrize("version", RELEASES)
 def test_a_frozen_surface_is_that_of_its_commit(version, export_release):
-    environ = os.environ | {"PYTHONPATH": str(export_release(version))}
+    tree = export_release(version)
+    environ = os.environ | {"PYTHONPATH": os.pathsep.join(map(str, [tree, *tree.glob("plugins/*/src")]))}
     printed = subprocess.check_output([sys.executable, surface.__file__], env=environ, text=True)
     assert parse_surface(printed) == read_frozen(version)
 

@@ -43,6 +43,17 @@ def expect_backup(path):
     assert Path("new.jsonl").read_bytes() == path.read_bytes()
 
 
+async def expect_logs(node, released):
+    """Check that the daemon reads the lines that the release has shown. Only the log of a finished run is complete."""
+    assert released["logs"]
+    for job, page in released["logs"].items():
+        log = await node.snapshot().run_logs.open(job, page["run_id"], page["node"])
+        lines = [line async for lines in log.read(0, "") for line in lines]
+        shown = [(line["stream"], line["number"], line["line"]) for line in page["lines"]]
+        assert [(line.stream, line.number, line.text) for line in lines] == shown
+        assert log.is_complete is not page["active"]
+
+
 class ConnectedNode(ReleasedNode):
     """A daemon that reaches real servers."""
 

@@ -1,14 +1,18 @@
 """Runs released plugins on this host, with their own test suites.
 
-``plugin-lease/`` is the example of release 2.0.0; never edit it. The plugins of 2.1.0 come from git history.
+``plugin-lease/`` is the example of release 2.0.0; never edit it. The plugins of 2.1.0 and of the last release come
+from git history.
 """
 
 import os
 import shutil
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
+from tests.conftest import LAST_RELEASE
 from tests.nested import run_pytest
 
 pytestmark = [
@@ -34,6 +38,17 @@ import functools, time, cronstable.config
 cronstable.config.load = functools.partial(cronstable.config.load, now=time.time())
 """
 """The tests of 2.1 load files with this private function, which now needs the time. Their plugins do not call it."""
+IMPORT_ALL = """
+import importlib, pkgutil, sys
+
+print(importlib.import_module("cronstable").__file__)
+for name in sys.argv[1:]:
+    package = importlib.import_module(name)
+    print(package.__file__)
+    for module in pkgutil.walk_packages(package.__path__, f"{name}."):
+        importlib.import_module(module.name)
+"""
+PLUGINS = sorted(path.parent.name for path in Path(__file__).parents[2].glob("plugins/*/pyproject.toml"))
 
 
 def run_suite(directory, edits, *options):
@@ -69,15 +84,28 @@ def test_the_released_harness_catches_an_unsafe_store(memory_path, bug, tests, p
 
 
 @pytest.fixture
-def run_tests_of_2_1(export_release, monkeypatch, tmp_path):
+def select_plugins(export_release, monkeypatch, tmp_path):
+    """A function that returns a release's tree without its host. New processes then import that release's plugins."""
+
+    def select(version):
+        ignore = shutil.ignore_patterns("source.tar", "dist")
+        tree = shutil.copytree(export_release(version), tmp_path / "tree", ignore=ignore)
+        for package in tree.glob("cronstable*/"):
+            shutil.rmtree(package)
+        sources = [*tree.glob("plugins/*/src"), tree / "example/plugin-lease/src"]
+        monkeypatch.setenv("PYTHONPATH", os.pathsep.join(map(str, sources)))
+        # The nested run must not select its own long tests.
+        monkeypatch.delenv("CRONSTABLE_ENDURANCE_ROUNDS", raising=False)
+        return tree
+
+    return select
+
+
+@pytest.fixture
+def run_tests_of_2_1(select_plugins, tmp_path):
     """A function that runs tests of release 2.1.0, with its plugins and the current host."""
-    tree = shutil.copytree(export_release("2.1.0"), tmp_path / "tree", ignore=shutil.ignore_patterns("source.tar"))
-    shutil.rmtree(tree / "cronstable")
+    tree = select_plugins("2.1.0")
     (tree / "give_the_time.py").write_text(GIVE_THE_TIME, encoding="utf-8")
-    sources = [*tree.glob("plugins/*/src"), tree / "example/plugin-lease/src"]
-    monkeypatch.setenv("PYTHONPATH", os.pathsep.join(map(str, sources)))
-    # The nested run must not select its own long tests.
-    monkeypatch.delenv("CRONSTABLE_ENDURANCE_ROUNDS", raising=False)
     return lambda *tests, temp=tmp_path, **keys: run_pytest(
         tree, f"--basetemp={temp}/t", "-pgive_the_time", *tests, **keys
     )
@@ -108,4 +136,28 @@ def test_a_shipped_plugin_of_2_1_passes_its_tests(run_tests_of_2_1, plugin):
     warned = "plugins/cronstable-k8s/tests/jobs/test_import.py::test_schedules_keep_their_times[? 3 ? * 1-5"
     selection += ["--deselect", warned]
     done = run_tests_of_2_1(f"plugins/cronstable-{plugin}/tests", *selection, deadline=900)
+    assert done.returncode == 0, done.stdout
+
+
+def test_each_module_of_the_last_releases_plugins_imports_on_this_host(select_plugins, repo):
+    tree = select_plugins(LAST_RELEASE)
+    packages = sorted(tree.glob("plugins/*/src/*/__init__.py"))
+    names = [path.parent.name for path in packages]
+    printed = subprocess.check_output([sys.executable, "-c", IMPORT_ALL, *names], cwd=tree, text=True)
+    assert [*map(Path, printed.splitlines())] == [repo / "cronstable/__init__.py", *packages]
+
+
+def test_the_example_backend_of_the_last_release_passes_its_tests(select_plugins, memory_path):
+    done = run_pytest(select_plugins(LAST_RELEASE), f"--basetemp={memory_path}/t", "example/plugin-lease/tests")
+    assert done.returncode == 0, done.stdout
+    assert "skipped" not in done.stdout
+
+
+@pytest.mark.endurance
+@pytest.mark.parametrize("plugin", PLUGINS)
+def test_a_shipped_plugin_of_the_last_release_passes_its_tests(select_plugins, plugin, tmp_path):
+    tree = select_plugins(LAST_RELEASE)
+    if not (tree / "plugins" / plugin).exists():
+        pytest.skip("the plugin is newer than the last release")
+    done = run_pytest(tree, f"--basetemp={tmp_path}/t", f"plugins/{plugin}/tests", deadline=900)
     assert done.returncode == 0, done.stdout

@@ -9,9 +9,17 @@ from pathlib import Path
 import anyio
 import pytest
 
-from cronstable.api import Resume, StartRun
+from cronstable.api import DismissOccurrences, Resume, StartRun
 from cronstable.testing.clock import until
-from tests.compatibility.replay import SERVERLESS, expect_backup, open_store, read_time, run_daemon, run_state_command
+from tests.compatibility.replay import (
+    SERVERLESS,
+    expect_backup,
+    expect_logs,
+    open_store,
+    read_time,
+    run_daemon,
+    run_state_command,
+)
 from tests.compatibility.stores import STORES, load_files
 from tests.daemons import Fleet
 
@@ -20,7 +28,7 @@ RETRY_DELAY = 60
 PARAMS = (("CITY", "Zürich"),)
 
 
-@pytest.fixture(params=["release_2_2", "release_2_3"])
+@pytest.fixture(params=["release_2_2", "release_2_3", "release_2_4"])
 def data(request):
     return Path(__file__).with_name(request.param) / "data"
 
@@ -38,11 +46,13 @@ def store(name, released, memory_path, free_ports):
     with open_store(name, memory_path, free_ports) as store:
         store.add_state()
         store.write_config(released["config"])
+        if "crontab" in released:
+            Path("crontab").write_text(f"# This comment moves the job to line 2.\n{released['crontab']['text']}")
         yield store
 
 
-def load_election(released):
-    load_files({path: text for path, text in released["contents"].items() if path.startswith("store/election/")})
+def load_all_but_state(released):
+    load_files({path: text for path, text in released["contents"].items() if not path.startswith("store/state/")})
 
 
 def list_starts(fleet, job):
@@ -142,7 +152,29 @@ async def expect_trimmed_success(node, released):
     assert (success in shown, first_failure in shown) == (True, False)
 
 
+async def expect_undone_work(node, released):
+    """Two nights had failed, and the third had succeeded. The first was dismissed, so the incident waits for one."""
+    dismissed, undone = released["due"] - 2, released["due"]
+    (row,) = (row for row in await node.read_rows("nightly") if row.skip_reason == "dismissed")
+    assert (row.key.scheduled_at, row.key.started_by, row.skip_detail) == (dismissed, "anonymous", "billed by hand")
+    await until(lambda: node.snapshot().undone.get("nightly"), within=30, every=0.1, what="the undone night")
+    (series,) = node.snapshot().undone["nightly"][None]
+    assert (series.first, series.last, series.cause) == (undone, undone, "failure")
+    assert not list_messages(node.fleet, "nightly")
+    await node.do(DismissOccurrences("nightly", undone, undone, "not needed"))
+    await until(lambda: list_messages(node.fleet, "nightly"), within=30, every=0.1, what="the end of the incident")
+    assert [message.event for message in list_messages(node.fleet, "nightly")] == ["onSuccess"]
+    assert not list_starts(node.fleet, "nightly")
+
+
+async def expect_moved_line(node, released):
+    """The pause and the history of a crontab's line follow it to its new name."""
+    assert node.snapshot().paused["crontab:2"].note == "tapes"
+    assert [row.key.run_id for row in await node.read_rows("crontab:2")] == [released["crontab"]["run"]["run_id"]]
+
+
 SINCE_2_3 = (expect_pool_wait, expect_free_slot, expect_ended_hold, expect_incident, expect_trimmed_success)
+SINCE_2_4 = (expect_undone_work, expect_moved_line, expect_logs)
 
 
 def expect_continuation(name, released):
@@ -158,7 +190,9 @@ def expect_continuation(name, released):
             await expect(node, released)
         for expect in SINCE_2_3 if "pools" in released["config"] else ():
             await expect(node, released)
-        assert {message.record.key.job for message in fleet.messages} <= {"reported", "alerted"}
+        for expect in SINCE_2_4 if "logs" in released["config"] else ():
+            await expect(node, released)
+        assert {message.record.key.job for message in fleet.messages} <= {"reported", "alerted", "nightly"}
 
     run_daemon(name, fleet, scenario)
     assert not {"done", "reported"} & {start.job for start in fleet.starts}
@@ -175,14 +209,14 @@ def test_a_daemon_continues_the_work_of_the_release(name, store, data, released)
 
 @pytest.mark.parametrize("name", SERVERLESS)
 def test_a_daemon_continues_from_a_backup(name, store, data, released):
-    load_election(released)
+    load_all_but_state(released)
     run_state_command("restore", data / f"{name}.backup.jsonl")
     expect_continuation(name, released)
 
 
 @pytest.mark.parametrize("name", ["directory"])
 def test_the_claim_log_alone_continues_the_report_the_backlog_and_the_pause(name, store, released):
-    load_election(released)
+    load_all_but_state(released)
     del store.sections["state"]
     for job in released["config"]["jobs"]:
         job.pop("concurrencyScope", None)  # A slot needs a state store.
@@ -194,6 +228,8 @@ def test_the_claim_log_alone_continues_the_report_the_backlog_and_the_pause(name
         await expect_pause(node)
         await expect_report(node, released)
         await expect_backlog(node, released)
+        if "crontab" in released:
+            assert node.snapshot().paused["crontab:2"].note == "tapes"
 
     run_daemon(name, fleet, scenario)
 

@@ -12,6 +12,7 @@ import pytest
 
 from cronstable import __version__
 from cronstable.plugin.manager import load_plugins
+from tests.conftest import LAST_RELEASE, RELEASES
 from tests.live.test_gossip import Mesh, settle
 from tests.live.test_interrupted import receiver  # noqa: F401 - a fixture
 from tests.live.test_kubernetes import start_stand_in
@@ -19,8 +20,7 @@ from tests.live.test_postgres import Server as Postgres
 
 pytestmark = pytest.mark.integration
 
-RELEASE = "2.3.0"
-MARKED_RELEASE = f"{RELEASE}+released"
+MARKED_RELEASE = f"{LAST_RELEASE}+released"
 """The version that the release reports here, because the work tree may have the same number."""
 JOBS = """\
   - name: tick
@@ -35,8 +35,8 @@ JOBS = """\
     onFailure:
       retry: {maximumRetries: 1, initialDelay: 0.2, maximumDelay: 0.2, backoffMultiplier: 1}
 """
-PLUGINS_SINCE_2_1 = ("plugins-2.3.0", "plugins-2.2.0", "plugins-2.1.0")
-PLUGINS_SINCE_2_0 = (*PLUGINS_SINCE_2_1, "plugins-2.0.0")
+PLUGINS_SINCE_2_0 = tuple(f"plugins-{version}" for version in reversed(RELEASES))
+PLUGINS_SINCE_2_1 = PLUGINS_SINCE_2_0[:-1]
 HANG = """
 if rm $CRONSTABLE_JOB_NAME.$NODE 2>/dev/null; then
   echo $CRONSTABLE_RUN_ID $$ > $CRONSTABLE_JOB_NAME.$NODE.hangs
@@ -66,7 +66,7 @@ def builds(build_release, tmp_path_factory):
         wheels = build_release(build.removeprefix("plugins-"))
         return unpack(wheel for name, wheel in wheels.items() if name != "cronstable")
 
-    wheels = build_release(RELEASE)
+    wheels = build_release(LAST_RELEASE)
     old = unpack(wheels.values())
     with (old / "cronstable/__init__.py").open("a") as file:
         file.write(f"__version__ = {MARKED_RELEASE!r}\n")

@@ -13,10 +13,14 @@ import httpx
 import pytest
 
 from cronstable import __version__
+from tests.conftest import LAST_RELEASE
 from tests.packaging.pages import REPO, read_blocks, slow_install
+from tests.wheels import build_wheel
 
 README, PACKAGES = read_blocks("README.md"), read_blocks("docs/install/packages.md")
 SOURCES = ("From a checkout", "From built packages", "From git")
+MARKED_VERSION = f"{__version__}+new"
+"""The version that an upgrade installs. pip would skip a wheel that has the same number as the last release."""
 
 TESTED = {
     "README.md": {"Install", "Run", "Use"},
@@ -148,13 +152,32 @@ def test_each_way_of_installing_gives_a_cluster(source, block, shell, checkout, 
     check_install_hint(shell, directory)
 
 
+@pytest.fixture(scope="module")
+def marked_checkout(checkout, tmp_path_factory):
+    """A checkout in which the host and ``cronstable-fs`` have ``MARKED_VERSION``. ``dist`` holds their wheels."""
+    path = shutil.copytree(checkout, tmp_path_factory.mktemp("marked") / "cronstable")
+    for file in path / "cronstable/__init__.py", path / "plugins/cronstable-fs/pyproject.toml":
+        file.write_text(file.read_text().replace(f'"{__version__}"', f'"{MARKED_VERSION}"'))
+    for project in path, path / "plugins/cronstable-fs":
+        build_wheel(project, path / "dist")
+    return path
+
+
 @pytest.mark.integration
 @slow_install
-def test_pip_upgrades_the_previous_release(shell, download, released_wheels):
+@pytest.mark.parametrize("source", ["From a checkout", "From built packages"])
+def test_pip_upgrades_the_last_release(source, shell, marked_checkout, released_wheels, free_ports):
+    def expect_installed(version):
+        assert shell.run("cronstable --version").strip() == version
+        installed = shell.run("pip list --format=freeze").split()
+        assert {f"cronstable=={version}", f"cronstable-fs=={version}"} <= set(installed)
+
     old = f"{released_wheels['cronstable']} {released_wheels['cronstable-fs']}"
-    shell.run("python3 -m venv ~/venv", ". ~/venv/bin/activate", f"pip install {old}", f"cd {download}")
-    shell.run(PACKAGES["From built packages"][0].replace("install", "install -U"))
-    assert {f"cronstable=={__version__}", f"cronstable-fs=={__version__}"} <= set(shell.run("pip freeze").split())
+    shell.run("python3 -m venv ~/venv", ". ~/venv/bin/activate", f"pip install {old}")
+    expect_installed(LAST_RELEASE)
+    shell.run(f"cd {marked_checkout}", PACKAGES[source][0].replace("install", "install -U"), "cd")
+    expect_installed(MARKED_VERSION)
+    check_failover(shell, free_ports(2))
 
 
 @pytest.mark.integration

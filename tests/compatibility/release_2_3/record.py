@@ -71,9 +71,11 @@ def run_to_the_end(api, job):
     return find_row()
 
 
-def record(python, store):
-    with leave_work(python, store, "2.3.0", make_config) as (_, api, recording):
+def record(python, store, version="2.3.0", make_config=make_config, act=lambda api, recording: None):
+    """A later release passes a larger configuration. Its ``act`` adds records before the daemon is killed."""
+    with leave_work(python, store, version, make_config) as (_, api, recording):
         recording["trimmed"] = [run_to_the_end(api, "trimmed") for _ in range(11)]
+        act(api, recording)
         api.post("/jobs/repaired/start").raise_for_status()
         wait_for_start("busy", "repair")
         wait_for_time(time.time() + 5)

@@ -1,0 +1,102 @@
+"""Opens the records of ``cronstable once``, the reserve and the bucket of logs that release 2.4.0 has left.
+
+``test_unfinished_work.py`` opens everything else that it has stored. Never edit ``data/``.
+"""
+
+import json
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import anyio
+import pytest
+
+from cronstable.testing.clock import until
+from tests.compatibility.replay import expect_logs, open_store, run_daemon, run_state_command
+from tests.compatibility.stores import STORES, load_files
+from tests.daemons import Fleet
+
+DATA = Path(__file__).with_name("data")
+
+
+def read_recording(name):
+    return json.loads((DATA / f"{name}.json").read_bytes())
+
+
+def call_once(*arguments):
+    command = [sys.executable, "-m", "cronstable", "once", "eu/invoices", "-c", "cronstable.yaml", *arguments]
+    return subprocess.check_output(command, text=True, timeout=120)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("name", STORES)
+def test_once_lists_the_records_and_starts_only_the_skipped_time(name, memory_path, free_ports):
+    released = read_recording(name)
+    skipped, killed, *earlier = released["once"]["listed"]["runs"]
+    assert [row["outcome"] for row in (skipped, killed, *earlier)] == [
+        "skipped", "running", "missed", "failure", "success"
+    ]  # fmt: skip
+
+    def run(row):
+        """Call for the time of a listed row. Return the fence if the command starts."""
+        options = [*released["once"]["schedule"], "--scheduled-at", row["scheduled_at"], "--no-overlap"]
+        return call_once(*options, "--", "sh", "-c", "echo $CRONSTABLE_FENCE")
+
+    with open_store(name, memory_path, free_ports) as store:
+        store.add_state()
+        store.write_config({})
+        store.load(released["contents"])
+        load_files(released["files"])
+        assert [run(killed), run(earlier[-1])] == ["", ""]
+        assert int(run(skipped)) > killed["fence"]
+        repeated, lost, *others = json.loads(call_once("--list", "--json"))["runs"]
+    assert (repeated["scheduled_at"], repeated["outcome"]) == (skipped["scheduled_at"], "success")
+    assert (lost["run_id"], lost["outcome"], lost["lease_lost"]) == (killed["run_id"], "lost", True)
+    assert [{key: row[key] for key in shown} for row, shown in zip(others, earlier, strict=True)] == earlier
+
+
+@pytest.fixture
+def released(name, memory_path, free_ports):
+    """The recording ``name`` of a single daemon. Its files and configuration are in the working directory."""
+    recording = read_recording(name)
+    with open_store("single", memory_path, free_ports) as store:
+        store.write_config(recording["config"])
+        store.load(recording["contents"])
+        yield recording
+
+
+@pytest.mark.parametrize("name", ["full-disk"])
+@pytest.mark.parametrize("has_reserve", [True, False])
+def test_only_the_reserve_keeps_a_finished_run_from_being_repeated(released, has_reserve):
+    if has_reserve:
+        Path(released["reserve"]).parent.mkdir()
+        shutil.copy(DATA / "full-disk.reserve", released["reserve"])
+    fleet = Fleet(at=released["ended"] + 1)
+
+    async def scenario(node):
+        await anyio.sleep(120)
+        rows = await node.read_rows("nightly")
+        assert [(row.key.scheduled_at, row.outcome) for row in rows] == [(released["due"], "success")]
+
+    run_daemon("single", fleet, scenario)
+    assert [start.at for start in fleet.starts] == ([] if has_reserve else [released["due"]])
+    run_state_command("check")
+
+
+@pytest.mark.parametrize("name", ["bucket"])
+def test_a_daemon_reads_the_logs_in_the_bucket(released):
+    shutil.rmtree("store/spool")
+    run_daemon("single", Fleet(at=released["ended"] + 1), lambda node: expect_logs(node, released))
+
+
+@pytest.mark.parametrize("name", ["bucket"])
+def test_a_daemon_uploads_the_log_in_the_spool(released):
+    shutil.rmtree("store/bucket/unfinished")
+    (spooled,) = Path("store/spool").rglob("*.log")
+
+    async def scenario(node):
+        await until(lambda: not spooled.exists(), within=120, every=0.1, what="the upload")
+        await expect_logs(node, released)
+
+    run_daemon("single", Fleet(at=released["ended"] + 1), scenario)
