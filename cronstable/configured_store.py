@@ -5,10 +5,10 @@ from __future__ import annotations
 import logging
 import os
 import socket
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import Final, NoReturn, cast
+from typing import Final, cast
 
 import anyio
 
@@ -17,17 +17,12 @@ from cronstable.config.model import StateConfig
 from cronstable.config.state_section import StateReader
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.finding import Problem, Severity
+from cronstable.offline_host import OfflineHost
 from cronstable.plugin.contract.state_store import StateStore, StoreInfo
 from cronstable.plugin.contract.system import Ids
 from cronstable.plugin.errors import InvalidSettings, PluginError
 from cronstable.plugin.manager import Plugins, load_factory, load_plugins
-from cronstable.process.plugin_processes import HostProcesses
-from cronstable.process.process_scan import create_scanner
-from cronstable.process.spawn import PosixSpawner
-from cronstable.system.clock import SystemClock, SystemIds, SystemRng
-from cronstable.system.files import SystemFiles
-from cronstable.system.http import HttpxClient
-from cronstable.system.threads import ThreadLanes
+from cronstable.system.clock import SystemClock, SystemIds
 
 CLOSE_TIMEOUT: Final[Seconds] = 5.0
 
@@ -76,7 +71,7 @@ class ConfiguredStore:
 
         The store writes its warnings to ``log``. The caller sets the timeouts, also for entering the block.
         """
-        host = _StoreHost(self._clock, log)
+        host = OfflineHost(self._clock, log)
         store = cast(StateStore, self._factory(self._state.settings, host))
         try:
             yield store, await store.open()
@@ -84,36 +79,6 @@ class ConfiguredStore:
             with anyio.move_on_after(CLOSE_TIMEOUT, shield=True):
                 await store.aclose()
                 await host.http.close()
-
-
-class _StoreHost:
-    """The ``Host`` of a store without a daemon. It has the system's services."""
-
-    def __init__(self, clock: Clock, log: logging.Logger) -> None:
-        self.clock = clock
-        self.log = log
-        self.rng = SystemRng()
-        self.ids = SystemIds()
-        self.fs = SystemFiles()
-        self.http = HttpxClient()
-        self.threads = ThreadLanes()
-        self.processes = HostProcesses(PosixSpawner(create_scanner(self.threads, clock)), clock, os.environ)
-
-    async def events(self, *kinds: object) -> AsyncIterator[None]:
-        """Wait forever, because only a daemon has events."""
-        await anyio.Event().wait()
-        yield None
-
-    def certificates(self, use: str, ends: Sequence[tuple[str, float]]) -> None:
-        """Do nothing, because only a daemon warns of expiring certificates."""
-
-    def publish(self, fleet: object) -> None:
-        """Do nothing, because only a daemon shows other nodes."""
-
-    def _need_daemon(self, *arguments: object, **options: object) -> NoReturn:
-        raise RuntimeError("this host does not belong to a running daemon")
-
-    snapshot = output = decisions = runs = do = stored = _need_daemon
 
 
 def _load_state(path: str, plugins: Plugins, clock: Clock) -> StateConfig:

@@ -14,20 +14,13 @@ import anyio
 import click
 from msgspec import to_builtins
 
-from cronstable import __version__
 from cronstable.cli.alert_test.destinations import Destination, Samples, list_destinations
+from cronstable.cli.alert_test.idle_host import IdleHost
 from cronstable.cli.alert_test.sending import send_sample
 from cronstable.cli.loading import create_loader, load_plugins_and_warn, print_findings, warn
-from cronstable.cli.offline_host import create_host
 from cronstable.cli.registry import DEFAULT_CONFIG, FAILED, OK
 from cronstable.config.model import Config
-from cronstable.daemon.host import DaemonAccess, DaemonHost
-from cronstable.model.decision import DecisionRing
 from cronstable.model.job import Job, Json
-from cronstable.plugin.contract.commands import CommandOutcome
-from cronstable.plugin.contract.host import HostSnapshot, ReloadHealth
-from cronstable.plugin.errors import NotDelivered
-from cronstable.system.http import HttpxClient
 
 
 @click.command("test-alert")
@@ -92,9 +85,8 @@ def _confirm(destination: Destination) -> bool:
 
 async def _send_all(config: Config, destinations: Sequence[Destination], *, as_json: bool) -> int:
     """Send to one destination after the other, because several may share an incident or a rate limit."""
-    host, rows, code = create_host(), list[Json](), OK
-    samples = Samples(config.sections.get("notify", {}), socket.gethostname(), host.clock.now().wall, host.ids.token(8))
-    _bind_idle_daemon(host, config, samples)
+    host, rows, code = IdleHost(config), list[Json](), OK
+    samples = Samples(config.sections.get("notify", {}), socket.gethostname(), host.snapshot().at, host.ids.token(8))
     try:
         for destination in destinations:
             results = []
@@ -109,36 +101,8 @@ async def _send_all(config: Config, destinations: Sequence[Destination], *, as_j
                     click.echo(f"  {'ok' if result.ok else 'FAILED':<8}{step}{answer}")
             rows.append({**_describe(destination), "results": results})
     finally:
-        if isinstance(host.http, HttpxClient):
-            with anyio.move_on_after(5, shield=True):
-                await host.http.close()
+        with anyio.move_on_after(5, shield=True):
+            await host.http.close()
     if as_json:
         click.echo(json.dumps(rows))
     return code
-
-
-def _bind_idle_daemon(host: DaemonHost, config: Config, samples: Samples) -> None:
-    """Answer a notifier's questions as a daemon would that has the jobs and has run none of them."""
-    snapshot = HostSnapshot(
-        version=__version__,
-        node_name=samples.hostname if config.cluster is None else config.cluster.node_name,
-        at=samples.now,
-        started_at=samples.now,
-        jobs={job.name: job for job in config.jobs},
-        live={},
-        next_fires={},
-        history={},
-        job_set_id=config.job_set_id,
-        reload=ReloadHealth(True, samples.now, samples.now),
-    )
-
-    async def refuse(*_: object) -> CommandOutcome:
-        raise NotDelivered("the reporter gives a command to the daemon, and a test has none")
-
-    async def list_nothing(*_: object) -> tuple[()]:
-        return ()
-
-    access = DaemonAccess(
-        lambda: snapshot, refuse, DecisionRing(), list_nothing, list_nothing, lambda _: 0.0, lambda: None
-    )
-    host.bind(access)
