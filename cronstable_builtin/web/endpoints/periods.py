@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable, Sequence
-from datetime import datetime
 from fnmatch import fnmatchcase
 from functools import partial
 from itertools import pairwise
@@ -18,7 +17,7 @@ from cronstable.api import HostSnapshot, JobHistory
 from cronstable_builtin.web.documents.audit import AuditDocument
 from cronstable_builtin.web.documents.run_list import OUTCOMES, Position, RunFilter, RunListDocument
 from cronstable_builtin.web.server.context import MAX_RUNS, NODE, RENDER_TIMEOUT, ApiContext
-from cronstable_builtin.web.server.responses import fail, parse_limit, parse_number
+from cronstable_builtin.web.server.responses import fail, parse_limit, parse_number, parse_time
 from cronstable_builtin.web.server.routes import Query, get
 
 DAY: Final = 86_400
@@ -32,8 +31,6 @@ JOBS_PER_READ: Final = 25
 READ_TIMEOUT: Final = 240.0
 """Seconds that a request may take, including its wait for others, before it fails with 504."""
 READS_AT_ONCE: Final = 2
-LAST_TIME: Final = 4_102_444_799
-"""The end of 2099."""
 
 _TEXT: Final = {"type": "string"}
 _SINCE: Final = "Begin so many seconds before now"
@@ -124,10 +121,10 @@ def _select_jobs(request: web.Request, snapshot: HostSnapshot) -> list[str]:
 def _parse_period(request: web.Request, now: float, default_length: int | None) -> tuple[int, int]:
     """Return the first and the last second of the period, which ends now at the latest. Fail with 400."""
     since = parse_number(request, "since", 1, 999_999_999)
-    first, last = _parse_time(request, "from"), _parse_time(request, "to")
+    first, last = parse_time(request, "from"), parse_time(request, "to")
     if since is not None and first is not None:
         fail(400, "give since or from, not both")
-    last = int(now) if last is None else min(last, int(now))
+    last = int(now) if last is None else min(max(0, last), int(now))
     if since is not None:
         first = int(now) - since + 1
     elif first is None:
@@ -135,20 +132,6 @@ def _parse_period(request: web.Request, now: float, default_length: int | None) 
     if first > last:
         fail(400, "the period begins in the future" if first > now else "the period ends before it begins")
     return max(0, first), last
-
-
-def _parse_time(request: web.Request, name: str) -> int | None:
-    if (text := request.query.get(name)) is None:
-        return None
-    try:
-        # An unencoded + arrives as a space.
-        moment = None if text.isdecimal() else datetime.fromisoformat(text.upper().replace(" ", "+"))
-        at = int(text) if moment is None else int(moment.timestamp()) if moment.tzinfo else -1
-    except (ValueError, OverflowError):
-        at = -1
-    if not 0 <= at <= LAST_TIME:
-        fail(400, f"{name} must be a time from 1970 to 2099 with its offset, such as 2026-01-01T00:00:00Z")
-    return at
 
 
 def _parse_cuts(request: web.Request) -> list[int] | None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from datetime import UTC, datetime, tzinfo
+from datetime import UTC, tzinfo
 from typing import Final
 from zoneinfo import ZoneInfo
 
@@ -14,7 +14,7 @@ from cronstable.api import Job, Json, Schedule, ScheduleError, parse_schedule_te
 from cronstable_builtin.web.documents import ical, planning
 from cronstable_builtin.web.documents.as_json import describe_decision, describe_job_schedule
 from cronstable_builtin.web.server.context import ApiContext
-from cronstable_builtin.web.server.responses import fail, parse_number
+from cronstable_builtin.web.server.responses import TIME_FORMAT, fail, parse_number, parse_time
 from cronstable_builtin.web.server.routes import CALENDAR, Query, get
 
 MAX_TEXT_LENGTH: Final = 500
@@ -69,7 +69,7 @@ class ScheduleEndpoints:
     @get("/schedule/preview", "Explain a schedule and list its next occurrences", "Preview", 400, 404, query=_PREVIEW)
     async def _get_preview(self, request: web.Request) -> web.Response:
         schedule = self._parse_schedule(request)
-        after = _parse_time(request, "after", int(self._context.wall))
+        after = _require_time(request, "after", int(self._context.wall))
         count = parse_number(request, "count", 1, _MAX_COUNT) or 10
         snapshot = self._context.host.snapshot()
         job = snapshot.jobs.get(request.query.get("job", ""))
@@ -86,8 +86,8 @@ class ScheduleEndpoints:
 
     @get("/schedule/starts", "List the jobs that are due between two times", "Starts", 400, query=_STARTS)
     async def _get_starts(self, request: web.Request) -> web.Response:
-        jobs, start = self._list_jobs(), _parse_time(request, "from", int(self._context.wall))
-        end, limit = _parse_time(request, "until", start + 60), parse_number(request, "limit", 1, _MAX_STARTS) or 100
+        jobs, start = self._list_jobs(), _require_time(request, "from", int(self._context.wall))
+        end, limit = _require_time(request, "until", start + 60), parse_number(request, "limit", 1, _MAX_STARTS) or 100
         if end < start:
             fail(400, "until must not be before from")
         return await self._context.respond_from_thread(lambda: planning.list_starts(jobs, start, end, limit))
@@ -108,7 +108,7 @@ class ScheduleEndpoints:
 
     @get("/schedule/why", "Explain whether a time matches a job's schedule", "Why", 400, 404, query=_WHY)
     async def _get_why(self, request: web.Request) -> web.Response:
-        job, at = self._find_job(request.query.get("job")), _parse_time(request, "at", None)
+        job, at = self._find_job(request.query.get("job")), _require_time(request, "at", None)
         decided = [r for r in self._context.host.decisions(job.name, 10_000) if r.scheduled_at == at]
         decision = describe_decision(decided[0]) if decided else None
         return await self._context.respond_from_thread(lambda: {**planning.explain_time(job, at), "decision": decision})
@@ -174,15 +174,10 @@ def _parse_zone(request: web.Request) -> tzinfo:
         fail(400, f"unknown timezone {name[:MAX_TEXT_LENGTH]!r}; use a name such as Europe/Berlin or UTC")
 
 
-def _parse_time(request: web.Request, name: str, default: int | None) -> int:
-    """Return a time from the query as Unix time, rounded down to a second. Fails with 400 if it is invalid."""
-    text = request.query.get(name)
-    if text is None and default is not None:
-        return default
-    try:
-        moment = datetime.fromisoformat((text or "").replace(" ", "+"))
-    except ValueError:
-        moment = None
-    if moment is None or moment.tzinfo is None or not 1970 <= moment.year <= 2099:
-        fail(400, f"{name} must be a time with its offset, such as 2026-01-01T00:00:00Z")
-    return int((moment - datetime(1970, 1, 1, tzinfo=UTC)).total_seconds() // 1)
+def _require_time(request: web.Request, name: str, default: int | None) -> int:
+    """Return a time from the query, or else ``default``. Fail with 400 if there is neither."""
+    if (at := parse_time(request, name)) is not None:
+        return at
+    if default is None:
+        fail(400, f"{name} must be {TIME_FORMAT}")
+    return default

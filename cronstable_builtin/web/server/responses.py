@@ -3,14 +3,20 @@
 from __future__ import annotations
 
 import hashlib
+import math
 from collections.abc import Mapping
-from typing import NoReturn
+from datetime import datetime
+from typing import Final, NoReturn
 
 from aiohttp import web
 from msgspec import Struct
 
 from cronstable.api import Json
 from cronstable_builtin.web.documents import as_json
+
+LAST_TIME: Final = 4_102_444_799
+"""The end of 2099."""
+TIME_FORMAT: Final = "a time from 1970 to 2099 with its offset, such as 2026-01-01T00:00:00Z"
 
 
 class CachedBody(Struct):
@@ -82,6 +88,33 @@ def parse_number(request: web.Request, name: str, lowest: int, highest: int) -> 
         upper = "" if highest >= 999_999_999 else f" to {highest}"
         fail(400, f"{name} must be a whole number from {lowest}{upper}, not {text[:80]!r}")
     return int(text)
+
+
+def parse_time(request: web.Request, name: str) -> int | None:
+    """Return a query parameter as Unix time in whole seconds, or None if it is absent. Fails with 400 if it is invalid.
+
+    It is given in Unix seconds, or in ISO 8601 with an offset.
+    """
+    if (text := request.query.get(name)) is None:
+        return None
+    if (at := _read_time(text)) is None:
+        fail(400, f"{name} must be {TIME_FORMAT}")
+    return at
+
+
+def _read_time(text: str) -> int | None:
+    try:
+        if text.isdecimal():
+            return int(text) if int(text) <= LAST_TIME else None
+        # An unencoded + arrives as a space.
+        moment = datetime.fromisoformat(text.upper().replace(" ", "+"))
+    except ValueError:
+        return None
+    if moment.tzinfo is None:
+        return None
+    # The year may be within the range in UTC, or at the given offset.
+    at = moment.timestamp()
+    return math.floor(at) if 0 <= int(at) <= LAST_TIME or 1970 <= moment.year <= 2099 else None
 
 
 def accepts(request: web.Request, media_type: str) -> bool:
