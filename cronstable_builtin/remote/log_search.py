@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator, Mapping
 from datetime import tzinfo
-from http import HTTPStatus
 from typing import Final
 
 from msgspec import Struct, field
@@ -15,9 +14,7 @@ from cronstable.model.job import Json
 from cronstable.model.printable import format_count
 from cronstable_builtin.remote.client import (
     ACTION_TIMEOUT,
-    ErrorResponse,
     NodeClient,
-    NodeError,
     build_job_path,
     to_rows,
 )
@@ -33,20 +30,9 @@ MATCHES_PER_REQUEST: Final = 1_000
 NAMED_RUNS: Final = 5
 
 
-class NodeTooOld(NodeError):
-    """The node has no routes for the pages of a log, as up to version 2.3."""
-
-
 def fetch_log_document(node: NodeClient, job: str, route: str, /, **query: str | int | None) -> dict[str, Json]:
     """Fetch a page of a log or of a search, or raise ``NodeError``."""
-    try:
-        return node.get(build_job_path(job, f"/logs/{route}{build_query(**query)}"), ACTION_TIMEOUT)
-    except ErrorResponse as error:
-        if error.status == HTTPStatus.NOT_FOUND and str(error.document.get("error")).startswith("there is no /"):
-            raise NodeTooOld(
-                f"{node.label} is too old to page, save or search logs; ask a node that is newer than 2.3"
-            ) from None
-        raise
+    return node.get(build_job_path(job, f"/logs/{route}{build_query(**query)}"), ACTION_TIMEOUT)
 
 
 class _SearchSummary(Struct):

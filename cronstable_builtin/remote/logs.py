@@ -30,7 +30,7 @@ from cronstable_builtin.remote.client import (
     build_job_path,
     to_rows,
 )
-from cronstable_builtin.remote.log_search import TROUBLE, LogSearch, NodeTooOld, fetch_log_document
+from cronstable_builtin.remote.log_search import TROUBLE, LogSearch, fetch_log_document
 from cronstable_builtin.remote.log_writer import LineWriter
 from cronstable_builtin.remote.node_options import EPILOG, JOB, build_query, node_options, ran_on_option
 from cronstable_builtin.remote.run_ids import expand_run_id, require_run
@@ -349,7 +349,6 @@ class _LogStream(Struct):
     run_id: str | None
     last: str  # the id of the last line
     idle_timeout: Seconds | None
-    _has_pages: bool = True  # False once the node has turned out to be too old
     _in_cluster: bool = False
     _received: bool = False
     _failures: int = 0
@@ -385,7 +384,7 @@ class _LogStream(Struct):
                         yield message
                     if message.event == "end":
                         return True
-                    if count >= STREAMED_LINES and message.event == "line" and message.has_next and self._has_pages:
+                    if count >= STREAMED_LINES and message.event == "line" and message.has_next:
                         break
                 else:
                     return False
@@ -408,12 +407,8 @@ class _LogStream(Struct):
         run_id, after, end = run_id or self.run_id or "", int(position or 0), None
         prefix = f"{run_id}{SAVED_LINE if is_saved else ':'}"
         query: dict[str, str | int | None] = {"run": run_id, "node": options.ran_on, "saved": str(is_saved).lower()}
-        while run_id and self._has_pages and (end is None or after < end):
-            try:
-                page = fetch_log_document(options.node, options.job, "page", **query, after=after, limit=PAGE_LINES)
-            except NodeTooOld:
-                self._has_pages = False
-                return
+        while run_id and (end is None or after < end):
+            page = fetch_log_document(options.node, options.job, "page", **query, after=after, limit=PAGE_LINES)
             lines = to_rows(page.get("lines"))
             end = (end or _get_number(page, "total")) if lines else after
             for line in lines:

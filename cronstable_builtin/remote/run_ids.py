@@ -30,7 +30,7 @@ def require_run(node: NodeClient, job: str, run_id: str) -> None:
 
 
 def _fetch_run_ids(node: NodeClient, job: str) -> set[str]:
-    # Read the history last, so that a run that ends in between is found. A 2.0 node has active runs only in decisions.
+    # Read the history last, so that a run that ends in between is found.
     rows = to_rows(node.get(build_job_path(job, "?removed=true")).get("running_on"))
     rows += to_rows(node.get(build_job_path(job, f"/decisions{_ALL}")).get("decisions"))
     rows += node.get_runs(job, _ALL)

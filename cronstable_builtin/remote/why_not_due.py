@@ -26,7 +26,7 @@ MARKS: Final = {
 def fetch_not_due_reason(node: NodeClient, job: str, start: int, end: int) -> Mapping[str, Json] | None:
     """Fetch the node's explanation of why ``job`` is not due at the Unix time ``start``.
 
-    Return None if the job is due in the range [start, end), or if the node lacks this endpoint.
+    Return None if the job is due in the range [start, end), or if the node no longer has the job.
     """
     try:
         response = node.get(f"/schedule/why?job={quote(job, safe='')}&at={format_rfc3339(start)}")

@@ -66,7 +66,7 @@ def audit_command(
     if (caller := os.environ.get("CRONSTABLE_JOB_NAME")) and caller not in patterns:
         # A job that fails by this command's exit code would otherwise fail each later audit too.
         query.append(("without", caller))
-    account = fetch_period(node, "/audit", query, "`audit`")
+    account = fetch_period(node, "/audit", query)
     if not all(isinstance(account.get(key), int) for key in (*_COUNTS, *_RARE_COUNTS)):
         raise NodeError(f"{node.label} has sent no account: is this the API of a cronstable 2?")
     if as_json:

@@ -7,7 +7,6 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from datetime import tzinfo
 from fnmatch import fnmatchcase
-from http import HTTPStatus
 from typing import Final, TypeAlias, TypeVar
 from urllib.parse import urlencode
 
@@ -16,7 +15,7 @@ import click
 from cronstable.cron.lengths import parse_seconds
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
-from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError
+from cronstable_builtin.remote.client import NodeClient
 from cronstable_builtin.remote.start_options import read_node_time
 from cronstable_builtin.remote.time_of_day import TimeArgument, get_job_zone, parse_moment
 
@@ -86,11 +85,6 @@ def find_common_zone(entries: Sequence[Mapping[str, Json]]) -> tzinfo | None:
     return get_job_zone({"timezone": max(names, key=names.__getitem__, default="UTC")})
 
 
-def fetch_period(node: NodeClient, path: str, query: Query, feature: str) -> dict[str, Json]:
-    """Fetch a document that nodes up to version 2.3 lack. ``feature`` names it in the error."""
-    try:
-        return node.get(f"{path}?{urlencode(query, errors='replace')}", TIMEOUT)
-    except ErrorResponse as error:
-        if error.status == HTTPStatus.NOT_FOUND and error.document.get("error") == f"there is no {path}":
-            raise NodeError(f"{node.label} is too old for {feature}; ask a node that is newer than 2.3") from None
-        raise
+def fetch_period(node: NodeClient, path: str, query: Query) -> dict[str, Json]:
+    """Fetch a document about a period. The node may take minutes to read it."""
+    return node.get(f"{path}?{urlencode(query, errors='replace')}", TIMEOUT)

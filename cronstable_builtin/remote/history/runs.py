@@ -120,11 +120,10 @@ def _fetch_job(node: NodeClient, job: str, ran_on: str | None, count: int) -> di
 
 def _fetch_all(node: NodeClient, query: Query, count: int) -> dict[str, Json]:
     """Return the pages of GET /runs as one document with at most ``count`` finished runs."""
-    feature = "`runs` with a pattern or a filter"
-    document = fetch_period(node, "/runs", [*query, ("limit", count)], feature)
+    document = fetch_period(node, "/runs", [*query, ("limit", count)])
     runs, page = to_rows(document.get("runs")), document
     while len(runs) < count and isinstance(before := page.get("next"), str) and page.get("runs"):
-        page = fetch_period(node, "/runs", [*query, ("limit", count - len(runs)), ("before", before)], feature)
+        page = fetch_period(node, "/runs", [*query, ("limit", count - len(runs)), ("before", before)])
         runs += to_rows(page.get("runs"))
         document["problems"] = document.get("problems") or page.get("problems")
     return {**document, "runs": [*runs], "next": page.get("next")}

@@ -194,12 +194,7 @@ class Backfill:
 
     def _find_drained(self) -> str | None:
         """Return the name of the node if it is drained."""
-        try:
-            status = self._node.get("/drain/status")
-        except ErrorResponse as error:
-            if error.status != HTTPStatus.NOT_FOUND:
-                raise
-            return None  # Version 2.1 has no drains.
+        status = self._node.get("/drain/status")
         return str(status.get("node")) if status.get("drained") else None
 
     def _follow(self, at: EpochSeconds, flight: _Flight) -> Event | None:

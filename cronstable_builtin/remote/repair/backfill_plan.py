@@ -26,8 +26,6 @@ from cronstable_builtin.remote.time_of_day import get_job_zone
 
 MAX_OCCURRENCES: Final = 5000
 """The most occurrences in a range. Each run takes an idempotency key, and a store holds about 9,000."""
-KEPT_BY_DEFAULT: Final = 1000
-"""The ``maxRunsPerJob`` that is assumed for a node of version 2.1, which does not report it."""
 
 
 class PastRuns(Struct, frozen=True):
@@ -107,7 +105,7 @@ class Planner:
                 f"{node.label} does not share its state store, so it may not know what has succeeded on other nodes; "
                 "--force goes by the history of this node"
             )
-        kept = state.get("max_runs_per_job", KEPT_BY_DEFAULT)
+        kept = state.get("max_runs_per_job")
         return rows, min(kept, MAX_ROWS) if isinstance(kept, int) else MAX_ROWS if has_more else None
 
     def find_left(self, job: PastRuns, times: Sequence[EpochSeconds], *, checks_parents: bool) -> Left:

@@ -103,7 +103,6 @@ def _list_undone(rows: Sequence[Mapping[str, Json]]) -> list[Mapping[str, Json]]
     """Return the occurrences that have not succeeded. A descendant that only a success has ruled out is done."""
     undone, harmless = [], set[str]()
     for index, row in enumerate(rows):
-        # A leader of version 2.2 gives no reason.
         causes = str(row["detail"]).split(", ") if row.get("detail") else []
         is_needless = all(cause in harmless or cause.endswith(" succeeded") for cause in causes)
         if index and row.get("status") == "skipped" and is_needless:

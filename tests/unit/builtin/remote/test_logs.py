@@ -45,7 +45,7 @@ class ScriptedNode:
         self.rows: list[dict[str, Any]] = []
         self.entry: dict[str, Any] = {"running": True}
         self.pages: list[dict[str, Any]] = []
-        """The answers for pages and searches. Without any, the node is like one of version 2.3."""
+        """The answers for pages and searches. Without any, the node answers with an empty page."""
         self.asked_pages: list[str] = []
         self.over = threading.Event()
         self.url = ""
@@ -53,7 +53,7 @@ class ScriptedNode:
     def document(self, path: str) -> dict[str, Any]:
         if path.startswith("/jobs/a/logs/"):
             self.asked_pages.append(path.removeprefix("/jobs/a/logs/"))
-            return self.pages.pop(0) if self.pages else {"error": f"there is no {path.partition('?')[0]}"}
+            return self.pages.pop(0) if self.pages else {}
         if path == "/summary":
             return {"generated_at": AT}
         return {"runs": self.rows} if path == "/jobs/a/runs" else self.entry
@@ -229,12 +229,6 @@ def test_the_bulk_of_a_long_log_is_read_in_pages(scripted, monkeypatch, kept, sa
     assert scripted.asked[1] == ("/jobs/a/logs?run=r1", f"r1:{kept}7")
 
 
-def test_a_long_log_of_a_2_3_node_stays_on_the_stream(scripted, monkeypatch):
-    monkeypatch.setattr(logs, "STREAMED_LINES", 1)
-    scripted.streams = [RUN + line(1, "1") + line(2, "2"), line(2, "2") + line(3, "3") + line(4, "4") + END]
-    assert (run_logs(scripted).stdout, len(scripted.asked_pages)) == ("1\n2\n3\n4\n", 1)
-
-
 @pytest.mark.parametrize(
     ("arguments", "page", "position"),
     [
@@ -279,11 +273,12 @@ def test_a_file_that_cannot_be_written_is_an_error(scripted, file, text):
     ("arguments", "code"),
     [(["--tail", "1"], 1), (["--from-line", "2"], 1), (["--limit", "1"], 1), (["-o", "old"], 1), (["--grep", "x"], 2)],
 )
-def test_a_node_of_2_3_is_too_old_for_the_new_options(scripted, tmp_path, monkeypatch, arguments, code):
+def test_a_refused_page_fails_the_command_and_keeps_the_file(scripted, tmp_path, monkeypatch, arguments, code):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "old").write_text("kept")
+    scripted.pages = [{"error": "the log is gone"}]
     result = run_logs(scripted, *arguments)
-    assert (result.exit_code, "is too old to page, save or search logs" in result.stderr) == (code, True)
+    assert (result.exit_code, "the log is gone" in result.stderr) == (code, True)
     assert (tmp_path / "old").read_text() == "kept"
 
 

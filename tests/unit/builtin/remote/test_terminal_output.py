@@ -104,11 +104,6 @@ def test_a_period_is_typed_in_the_zone_of_the_jobs(send, line, query):
     assert send.paths[-1] == f"/audit?{query}"
 
 
-@pytest.mark.parametrize("command", [audit.audit_command, runs.runs_command])
-def test_an_older_daemon_is_called_too_old(send, command):
-    assert "is too old for `" in send(command, "", {})[1]
-
-
 @pytest.mark.parametrize(("columns", "time"), [(200, SHOWN), (None, "2026-11-30T01:30:00Z")])
 def test_a_terminal_gets_the_zone_in_which_times_are_typed(send, columns, time):
     documents = {"/jobs/a": make_entry("a"), "/jobs/a/runs": {"runs": [RUN]}, "/jobs/a/decisions": {"decisions": []}}
