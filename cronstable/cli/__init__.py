@@ -1,4 +1,7 @@
-"""The command line. Each command imports its dependencies only when it runs, to keep startup fast."""
+"""The command line, and the commands that need no running node. Start at ``main.py``, then ``registry.py``.
+
+Each command imports its dependencies only when it runs, to keep startup fast.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Loads the configuration and validates it against a schema composed from the installed plugins.
 
-Validation imports no event loop, HTTP library or terminal library, so that it starts quickly.
+Start at ``loader.py``. Validation imports no event loop, HTTP library or terminal library, so that it starts quickly.
 """
 
 from cronstable.config.format import format_findings

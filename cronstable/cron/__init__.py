@@ -1,1 +1,1 @@
-"""Cron expressions: parsing, the search for occurrences, descriptions and lint."""
+"""Schedules: parsing, the search for occurrences, descriptions and lint. Start at ``Schedule`` in ``expression.py``."""

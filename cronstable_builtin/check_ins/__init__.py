@@ -1,4 +1,7 @@
-"""The job key ``monitor``, which pings a service such as healthchecks when a run starts and ends."""
+"""The job key ``monitor``, which pings a service such as healthchecks when a run starts and ends.
+
+Start at ``observer.py``.
+"""
 
 from __future__ import annotations
 

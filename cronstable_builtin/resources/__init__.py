@@ -1,4 +1,7 @@
-"""The job keys ``monitorResources`` and ``memoryLimit``, which measure and limit what runs use."""
+"""The job keys ``monitorResources`` and ``memoryLimit``, which measure and limit what runs use.
+
+Start at ``observer.py`` for the first, and at ``memory_limit.py`` for the second.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The job key ``statsd``, which sends metrics of each run over UDP."""
+"""The job key ``statsd``, which sends metrics of each run over UDP. Start at ``observer.py``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""OpenTelemetry spans for runs. The ``OTEL_*`` variables configure them."""
+"""OpenTelemetry spans for runs. The ``OTEL_*`` variables configure them. Start at ``observer.py``."""
 
 from __future__ import annotations
 

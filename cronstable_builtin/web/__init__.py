@@ -1,4 +1,7 @@
-"""Registers the HTTP API as a builtin plugin. aiohttp is imported only when the service is created."""
+"""The HTTP API and the dashboard. Start at ``service.py``, and see docs/design/web.md.
+
+This module registers the plugin. aiohttp is imported only when the service is created.
+"""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""The decision logic of leader election. It uses no I/O, clock or randomness."""
+"""The decision logic of leader election. It uses no I/O, clock or randomness. Start at ``lease.py``."""

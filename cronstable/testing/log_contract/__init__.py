@@ -1,6 +1,6 @@
 """The contract suite for a ``LogStore``. Return a ``LogHarness`` from the fixture ``harness``.
 
-``log_contract.memory`` has the reference store.
+Start here: the suite is in this module. ``log_contract.memory`` has the reference store.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""The commands about the past of many jobs."""
+"""``cronstable audit`` and ``cronstable runs``, which show the past of many jobs. Start at ``audit.py``."""

@@ -1,1 +1,1 @@
-"""The commands that repeat occurrences or give them up."""
+"""The commands that repeat occurrences or give them up. Start at ``rerun.py``, then ``backfill.py``."""

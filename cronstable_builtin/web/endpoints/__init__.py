@@ -1,1 +1,1 @@
-"""The routes of the HTTP API and their handlers."""
+"""The routes of the HTTP API and their handlers. Start at ``queries.py``."""

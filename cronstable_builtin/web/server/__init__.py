@@ -1,1 +1,1 @@
-"""The HTTP server: listeners, TLS, authentication and responses."""
+"""The HTTP server: listeners, TLS, authentication and responses. Start at ``app.py``."""
