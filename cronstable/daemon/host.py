@@ -49,7 +49,7 @@ class DaemonAccess(Struct, frozen=True):
 
 
 class DaemonHost:
-    """Implements ``cronstable.api.Host``, which documents the methods. Offline commands never ``bind`` it."""
+    """Implements ``cronstable.api.Host``, which documents the methods."""
 
     def __init__(self, *, seams: Seams, log: logging.Logger, bus: EventBus, hub: RecentOutput) -> None:
         self.clock = seams.clock
