@@ -9,13 +9,13 @@ from dataclasses import dataclass, field
 from datetime import UTC
 from itertools import pairwise
 from types import SimpleNamespace
-from unittest.mock import Mock
 
 import anyio
 import pytest
 
 from cronstable.config.current import Current
 from cronstable.cron.expression import Schedule
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.journal.observer import Observers
 from cronstable.engine.reporting.cluster_events import ClusterEvents
 from cronstable.engine.reporting.reports import (
@@ -124,7 +124,7 @@ def world(body: Callable[[World], Awaitable[None]]) -> World:
 
         tasks = anyio.create_task_group()
         reports = Reports(
-            undone=Mock(list_for_alert=lambda job: ()),
+            advisers=Advisers(),
             tasks=tasks,
             current=current,
             notifiers={"post": Provided(backend, INFO), "fax": Provided(other, INFO)},
@@ -292,7 +292,7 @@ def test_a_notifier_can_set_its_own_timeout() -> None:
         backend = Provided(NotifierBackend(name="post", factory="m:f"), INFO)
         tasks = anyio.create_task_group()
         reports = Reports(
-            undone=Mock(list_for_alert=lambda job: ()),
+            advisers=Advisers(),
             tasks=tasks,
             current=Current(configure(None), "host-1"),
             notifiers={"post": backend},
@@ -322,7 +322,7 @@ def test_an_exception_in_longest_send_loses_only_that_message() -> None:
         backend = Provided(NotifierBackend(name="post", factory="m:f"), INFO)
         tasks = anyio.create_task_group()
         reports = Reports(
-            undone=Mock(list_for_alert=lambda job: ()),
+            advisers=Advisers(),
             tasks=tasks,
             current=Current(configure(None), "host-1"),
             notifiers={"post": backend},
