@@ -1,4 +1,4 @@
-"""The list of built-in plugins. They use the same hooks and checks as third-party plugins.
+"""The list of built-in plugins. Those in ``BUILTIN_MODULES`` use the same hooks and checks as third-party plugins.
 
 The host needs those in ``cronstable.builtin``. It runs with all of those in ``cronstable_builtin``, or with none.
 Each call of ``cronstable`` reads this module, so it imports nothing of the host.

@@ -214,7 +214,7 @@ class RunTracker:
         take_permit: Callable[[str], bool],
         boot: float,
     ) -> SweepResult:
-        """Add ends and repeats to the next append. A repeat waits if its job ``is_busy`` or cannot ``take_permit``."""
+        """Add ends and repeats to the next append. A repeat waits while its job is busy or its pool is full."""
         ledger = state.ledger
         self._keep_unlogged_results(ledger.open)
         self._record_interruptions(handover)
