@@ -23,6 +23,11 @@ def _make_validator(name):
     return Draft202012Validator({"$ref": f"#/components/schemas/{name}", "components": {"schemas": schemas}})
 
 
+def check_document(name, document):
+    """Raise an error unless a response fits the schema of that name."""
+    _make_validator(name).validate(document)
+
+
 async def ask(node, path, query=()):
     """Return the body of a response. ``query`` is a mapping or a list of pairs. A refusal raises ``ApiError``."""
     (route,) = (
@@ -30,7 +35,7 @@ async def ask(node, path, query=()):
     )
     pairs = MultiDict([(name, str(value)) for name, value in MultiDict(query).items()])
     document = json.loads((await route.endpoint(SimpleNamespace(query=pairs))).body)
-    _make_validator(route.response).validate(document)
+    check_document(route.response, document)
     return document
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from msgspec import Struct, field
 
 from cronstable.model.account import Series
@@ -51,6 +53,10 @@ class UndoneAdviser:
     def is_tracked(self, job: str) -> bool:
         """Return True if ``list_for_alert`` can have occurrences."""
         return False
+
+    def list_kept_names(self) -> Iterable[str]:
+        """Return the names of jobs, also former ones, whose rows garbage collection must keep."""
+        return ()
 
     def list_for_alert(self, job: str) -> tuple[Series, ...]:
         """Return what keeps a job's incident open. That includes skipped descendants, whose skips send no alert."""

@@ -13,8 +13,8 @@ from typing import Final, Literal
 
 from cronstable.cron.counting import count_occurrences
 from cronstable.model.clock import EpochSeconds
-from cronstable.model.decision import REASON_KINDS, Reason, ReasonKind, because
-from cronstable.model.job import Job
+from cronstable.model.decision import OVERLAP_SKIPS, REASON_KINDS, Reason, ReasonKind, because
+from cronstable.model.job import Job, OnMissed
 from cronstable.model.results import find_interrupted, find_result, is_done
 from cronstable.model.runs import INTERRUPTED, Outcome, Params, RunRecord
 
@@ -29,6 +29,7 @@ _TEXTS: Final = {
     DUE: "it may still start",
     Outcome.SUCCESS: "succeeded",
 }
+_DROPS: Final = OVERLAP_SKIPS | {Reason.LAST_NOT_SUCCEEDED, Reason.DISABLED}
 _DOUBTFUL: Final = frozenset({INTERRUPTED, NO_RECORD, NO_HISTORY, Reason.FATE_UNKNOWN, Reason.CLAIMED_NOT_STARTED})
 RULED_OUT: Final = (Reason.NOT_ADMITTED, Reason.MISSED_BY_RULE)
 """The skips that a parent may have caused."""
@@ -56,6 +57,7 @@ class Series:
     ``cause``: an outcome, ``interrupted``, a skip's reason, a value of ``JobHistory.active``, or one of ``due``,
     ``no-record`` and ``no-history``. ``row``: the row that decides the last of them, if any.
     ``blocked_by``: the occurrences of an ancestor for which they were skipped, if those need a repair first.
+    ``left_out_with``: the same, if those were left out.
     """
 
     job: str
@@ -66,6 +68,7 @@ class Series:
     count: int = 1
     row: RunRecord | None = None
     blocked_by: Series | None = None
+    left_out_with: Series | None = field(default=None, compare=False, repr=False)
 
     @property
     def may_have_run(self) -> bool:
@@ -73,20 +76,47 @@ class Series:
         return self.cause in _DOUBTFUL
 
     @property
+    def is_dismissed(self) -> bool:
+        """True if an operator has given them up, or the ancestor for which they were skipped."""
+        return (self.left_out_with or self).cause == DISMISSED
+
+    @property
+    def is_repaired(self) -> bool:
+        """True if they are done by an operator's command."""
+        key = self.row.key if self.row is not None and self.standing is Standing.DONE else None
+        return key is not None and (key.scheduled_at is None or key.started_by is not None)
+
+    @property
     def text(self) -> str:
         """The cause in plain words. It is meant for people, and its wording may change."""
-        if (row := self.row) is None or row.outcome is Outcome.SUCCESS:
+        if (row := self.row) is None:
             return _TEXTS.get(self.cause, self.cause)
-        if row.outcome is Outcome.SKIPPED:
-            if self.cause == DISMISSED:
-                return f"dismissed by {row.key.started_by}: {row.skip_detail}"
-            verb = "missed" if row.missed else "skipped"
-            return f"{verb}: {because(self.cause, row.skip_detail)}"
-        if row.outcome is Outcome.FAILURE:
-            return f"failed: {row.fail_text}" if row.fail_text else "failed"
-        if row.outcome is Outcome.CANCELLED:
-            return f"cancelled by {row.cancelled_by}" if row.cancelled_by else row.fail_text or "cancelled"
-        return "interrupted: its result is unknown"
+        text = _explain_skip(row, self.standing) if row.outcome is Outcome.SKIPPED else _explain_run(row)
+        return text if row.key.job == self.job else f"{text} (under its former name {row.key.job})"
+
+
+def _explain_skip(row: RunRecord, standing: Standing) -> str:
+    if row.skip_reason == DISMISSED:
+        return f"dismissed by {row.key.started_by}: {row.skip_detail}"
+    if row.skip_reason == Reason.FATE_UNKNOWN:
+        is_new = standing is Standing.UNKNOWN
+        return "unknown: the cluster was new" if is_new else "missed: a node was lost, and may have started it"
+    if row.skip_reason == Reason.PAUSED and row.skip_detail:
+        return row.skip_detail
+    is_missed = row.missed or (standing is Standing.NOT_DONE and is_dropped(row))
+    return f"{'missed' if is_missed else 'skipped'}: {because(row.skip_reason or '', row.skip_detail)}"
+
+
+def _explain_run(row: RunRecord) -> str:
+    if row.outcome is Outcome.SUCCESS:
+        return f"confirmed by {row.key.started_by}: {row.skip_detail}" if row.confirmed else _TEXTS[Outcome.SUCCESS]
+    if row.outcome is Outcome.FAILURE:
+        is_for_output = (row.fail_reason or "").startswith("failsWhen=produces")
+        hint = ", which `failsWhen` counts as a failure" if is_for_output else ""
+        return f"failed: {row.fail_text}{hint}" if row.fail_text else "failed"
+    if row.outcome is Outcome.CANCELLED:
+        return f"cancelled by {row.cancelled_by}" if row.cancelled_by else row.fail_text or "cancelled"
+    return "interrupted: its result is unknown"
 
 
 @dataclass(frozen=True)
@@ -101,6 +131,10 @@ class JobHistory:
     later than ``settled_until``. Otherwise it is not done.
 
     ``origin``: why nothing is known of the schedule up to ``due_after``. ``problems``: what could not be read.
+
+    ``former``: the job before its last edit, with the same rows. It judges the times up to its ``in_force_until``.
+    Without a later version, a finite ``in_force_until`` says that the job was removed.
+    ``needs_each``: the job or an ancestor has ``onMissed: run-all``, so that no occurrence makes up for another.
     """
 
     job: Job
@@ -114,6 +148,21 @@ class JobHistory:
     settled_until: float = math.inf
     origin: Literal["new", "restart", "disabled"] = "new"
     problems: Sequence[str] = ()
+    former: JobHistory | None = field(default=None, repr=False)
+    in_force_until: float = field(default=math.inf, repr=False)
+    needs_each: bool = field(default=False, repr=False)
+
+    @property
+    def is_removed(self) -> bool:
+        """True if the configuration has no such job any more. ``job`` then has little but its name and schedule."""
+        return self.in_force_until < math.inf
+
+    def get_version(self, at: EpochSeconds) -> JobHistory:
+        """Return the history whose ``job`` and ``parents`` were in force at a time."""
+        version = self
+        while version.former is not None and at <= version.former.in_force_until:
+            version = version.former
+        return version
 
     def judge(self, first: EpochSeconds, last: EpochSeconds, cuts: Iterable[EpochSeconds] = ()) -> list[Series]:
         """Return the occurrences from ``first`` to ``last``, oldest first. Each of the ``cuts`` begins a new series.
@@ -122,14 +171,22 @@ class JobHistory:
         """
         found: list[Series] = []
         starts = sorted(cuts)
-        for piece in self._iter_pieces(first, last, starts):
-            each = self._add_ancestors(piece) if piece.cause in RULED_OUT else piece
+        for each in self._iter_judged(first, last, starts):
             is_cut = found and bisect_right(starts, found[-1].last) != bisect_right(starts, each.first)
             if found and not is_cut and _is_alike(found[-1], each):
                 found[-1] = _join(found[-1], each)
             else:
                 found.append(each)
         return found
+
+    def judge_each(self, first: EpochSeconds, last: EpochSeconds, limit: int) -> list[Series]:
+        """Return a series for each single occurrence from ``first`` to ``last``, but only the oldest ``limit``."""
+        times: list[EpochSeconds] = []
+        for piece in self._iter_judged(first, last, ()):
+            times += (piece.first, *self._list_later_times(piece, limit - len(times)))
+            if len(times) >= limit:
+                break
+        return self.judge(first, times[:limit][-1], times)[:limit] if times else []
 
     def is_dismissed(self, row: RunRecord) -> bool:
         """Return True if a dismissal, also of an ancestor, has left none of a row's occurrences undone."""
@@ -142,6 +199,22 @@ class JobHistory:
             return False
         found = {each.standing for each in replace(self, rows=[row, *self.rows]).judge(at, row.skipped_until or at)}
         return found - {Standing.DONE} == {Standing.LEFT_OUT}
+
+    def _iter_judged(self, first: EpochSeconds, last: EpochSeconds, cuts: Sequence[EpochSeconds]) -> Iterator[Series]:
+        """Have each version of the job judge its part of the period."""
+        if self.former is not None and first <= (edited := int(self.former.in_force_until)):
+            yield from self.former._iter_judged(first, min(last, edited), cuts)
+            first = edited + 1
+        for piece in self._iter_pieces(first, last, cuts):
+            yield self._add_ancestors(piece, {self.job.name}) if piece.cause in RULED_OUT else piece
+
+    def _list_later_times(self, piece: Series, limit: int) -> Sequence[EpochSeconds]:
+        """Return the times of a piece after its first. Those of an unknown schedule are taken as evenly spaced."""
+        limit = min(limit, piece.count - 1)
+        times = self.get_version(piece.first).job.schedule.fires(piece.first - 1, piece.last, limit + 1)
+        if times[:1] == (piece.first,) and len(times) > limit:
+            return times[1:]
+        return [piece.first + (piece.last - piece.first) * step // (piece.count - 1) for step in range(1, limit + 1)]
 
     # -- the rows by time ---------------------------------------------------------------------------------------------
 
@@ -239,10 +312,17 @@ class JobHistory:
         if result is None:
             return self._judge_without_result(at, next(filter(_is_about_node, rows), None))
         result = self._find_cause(own, result, at)
-        standing = Standing.LEFT_OUT if _is_asked_for(result) else Standing.NOT_DONE
+        standing = Standing.LEFT_OUT if _is_asked_for(result) and not self._owes(result) else Standing.NOT_DONE
         if self._is_before_first_start(result):
             standing = Standing.UNKNOWN
         return Series(name, standing, _name_cause(result), at, at, 1, result)
+
+    def _owes(self, row: RunRecord | None) -> bool:
+        """Return True if the job needs each occurrence, and a row has dropped one without anybody's choice."""
+        if row is None or not (self.needs_each or self.job.options.on_missed is OnMissed.RUN_ALL):
+            return False
+        # Of the nodes that run a job for themselves, the one that holds the slot does the work for all.
+        return is_dropped(row) and not (self.node is not None and row.skip_reason == Reason.SLOT_HELD)
 
     def _is_before_first_start(self, row: RunRecord) -> bool:
         """Return True for the skip with which a new cluster begins the history of a job."""
@@ -284,45 +364,62 @@ class JobHistory:
 
     # -- children -----------------------------------------------------------------------------------------------------
 
-    def _add_ancestors(self, skipped: Series) -> Series:
-        """Judge an occurrence that an admission rule has skipped by the ancestors that it needs."""
-        queue, seen, others = [(self, skipped)], {self.job.name}, list[Series]()
+    def _add_ancestors(self, skipped: Series, seen: set[str]) -> Series:
+        """Judge an occurrence that a rule has skipped by the ancestors that it needs, except the ``seen``."""
+        queue, others, orphans = [(self, skipped)], list[Series](), set[str]()
         for history, child in queue:
-            for parent in history.parents:
+            for parent in history.get_version(child.first).parents:
                 if parent.job.name in seen or (found := parent._judge_newest(child.first)) is None:
                     continue
                 seen.add(parent.job.name)
-                if found.cause in RULED_OUT:
+                if found.cause in RULED_OUT and not parent.is_removed:
                     queue.append((parent, found))
+                    continue
+                found = parent._add_ancestors(found, seen) if found.cause in RULED_OUT else found
+                if found.standing is Standing.LEFT_OUT and self._owes(found.row):
+                    found = replace(found, standing=Standing.NOT_DONE)
+                if found.blocked_by is None and parent._was_removed_undone(found):
+                    orphans.add(child.job)
                 elif found.standing in (Standing.NOT_DONE, Standing.OPEN):
-                    return replace(skipped, standing=Standing.NOT_DONE, blocked_by=found)
+                    return replace(skipped, standing=Standing.NOT_DONE, blocked_by=found.blocked_by or found)
                 else:
-                    others.append(found)
+                    others.append(found.left_out_with or found)
         for history, child in reversed(queue):
-            if history._was_left_behind(child):
+            if child.job in orphans or history.get_version(child.first)._was_left_behind(child):
                 root = None if child is skipped else replace(child, standing=Standing.NOT_DONE)
                 return replace(skipped, standing=Standing.NOT_DONE, blocked_by=root)
-        return replace(skipped, standing=_inherit(skipped, others))
+        return _inherit(skipped, others)
+
+    def _was_removed_undone(self, found: Series) -> bool:
+        """Return True if the job was removed before an occurrence was done. Its children then need their own repair."""
+        is_given_up_since = found.cause == DISMISSED and found.row is not None and found.row.order > self.in_force_until
+        return self.is_removed and (found.standing is Standing.NOT_DONE or is_given_up_since)
 
     def _was_left_behind(self, skipped: Series) -> bool:
         """Return True if all parents are done, and an operator has repaired one of them since the skip."""
         found = [parent._judge_newest(skipped.first) for parent in self.parents]
-        results = [each.row for each in found if each and each.row and each.standing is Standing.DONE]
-        repairs = (row.order for row in results if row.key.scheduled_at is None or row.key.started_by is not None)
-        return skipped.row is not None and len(results) == len(found) and max(repairs, default=0) > skipped.row.order
+        if skipped.row is None or not all(each and each.standing is Standing.DONE for each in found):
+            return False
+        return any(each and each.row and each.is_repaired and each.row.order > skipped.row.order for each in found)
 
     def _judge_newest(self, until: EpochSeconds) -> Series | None:
         """Judge the newest occurrence up to ``until``, which may be one of an earlier schedule."""
+        if (version := self.get_version(until)) is not self:
+            return version._judge_newest(until)
         schedule, index = self.job.schedule, bisect_right(self._times, until)
         at, recorded = schedule.prev_before(until + 1) or 0, self._times[index - 1] if index else 0
+        if self.former is not None and max(at, recorded) <= self.former.in_force_until and self.job.options.enabled:
+            return self.former._judge_newest(int(self.former.in_force_until))
         covering = [gap for gap in self._gaps if gap.first <= at <= gap.last]
         if recorded < at and (found := self._judge_time(at, covering)) is not None:
             return found
         if recorded < at <= self.due_after and self.origin == "restart":
             return Series(self.job.name, Standing.UNKNOWN, NO_HISTORY, at, at)
-        if recorded <= (schedule.prev_before(at) or 0):
-            return None
-        return self._judge_time(recorded, [gap for gap in self._gaps if gap.first <= recorded <= gap.last])
+        if recorded > (schedule.prev_before(at) or 0):
+            return self._judge_time(recorded, [gap for gap in self._gaps if gap.first <= recorded <= gap.last])
+        # A parent that is newer than the skip has taken the place of one that is not known.
+        is_newer = self.former is None and until < self.due_after < math.inf and not recorded
+        return Series(self.job.name, Standing.UNKNOWN, NO_HISTORY, until, until) if is_newer else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -339,12 +436,30 @@ class _Gap:
         return self.first + low * length // steps, self.first + (high - 1) * length // steps, high - low
 
 
-def _inherit(skipped: Series, ancestors: Sequence[Series]) -> Standing:
-    """Return the standing of a skipped child, none of whose ``ancestors`` needs a repair."""
-    if any(each.cause == DISMISSED for each in ancestors):
-        return Standing.LEFT_OUT
-    is_doubtful = skipped.standing is Standing.LEFT_OUT and any(each.standing is Standing.UNKNOWN for each in ancestors)
-    return Standing.UNKNOWN if is_doubtful else skipped.standing
+def _inherit(skipped: Series, ancestors: Sequence[Series]) -> Series:
+    """Judge a skipped child, none of whose ``ancestors`` needs a repair."""
+    if dismissed := next((each for each in ancestors if each.cause == DISMISSED), None):
+        return replace(skipped, standing=Standing.LEFT_OUT, left_out_with=dismissed)
+    if skipped.standing is not Standing.LEFT_OUT:
+        return skipped
+    if any(each.standing is Standing.UNKNOWN for each in ancestors):
+        return replace(skipped, standing=Standing.UNKNOWN)
+    return replace(
+        skipped, left_out_with=next((each for each in ancestors if each.standing is Standing.LEFT_OUT), None)
+    )
+
+
+def is_dropped(row: RunRecord) -> bool:
+    """Return True if another run of the job or an edit has ended an occurrence, as under ``Forbid`` or ``Replace``."""
+    return row.skip_reason in _DROPS or _is_replaced(row)
+
+
+def judge_row(row: RunRecord) -> Series:
+    """Return the occurrences of a row that has not succeeded, as if it were the only one."""
+    first = row.key.nominal_time or 0
+    return Series(
+        row.key.job, Standing.NOT_DONE, _name_cause(row), first, row.skipped_until or first, row.occurrences, row
+    )
 
 
 def _get_order(row: RunRecord) -> float:
@@ -356,10 +471,13 @@ def _is_about_node(row: RunRecord) -> bool:
     return row.skip_reason is not None and REASON_KINDS.get(row.skip_reason) is ReasonKind.NOT_HERE
 
 
+def _is_replaced(row: RunRecord) -> bool:
+    return row.outcome is Outcome.CANCELLED and (row.fail_reason or "").startswith("replaced")
+
+
 def _is_asked_for(row: RunRecord) -> bool:
-    if row.outcome is Outcome.CANCELLED:
-        return (row.fail_reason or "").startswith("replaced")
-    return row.outcome is Outcome.SKIPPED and REASON_KINDS.get(row.skip_reason or "") is ReasonKind.ASKED_FOR
+    is_skip = row.outcome is Outcome.SKIPPED
+    return _is_replaced(row) or (is_skip and REASON_KINDS.get(row.skip_reason or "") is ReasonKind.ASKED_FOR)
 
 
 def _name_cause(row: RunRecord) -> str:
@@ -367,16 +485,20 @@ def _name_cause(row: RunRecord) -> str:
 
 
 def _is_alike(one: Series, other: Series) -> bool:
-    if (one.job, one.standing, one.cause) != (other.job, other.standing, other.cause):
+    if _name_kind(one) != _name_kind(other):
         return False
     if one.blocked_by is None or other.blocked_by is None:
         return one.blocked_by is other.blocked_by
     return _is_alike(one.blocked_by, other.blocked_by)
 
 
+def _name_kind(series: Series) -> object:
+    root = series.left_out_with
+    return series.job, series.standing, series.cause, series.is_repaired, root and (root.job, root.cause)
+
+
 def _join(earlier: Series, later: Series) -> Series:
     root, next_root = earlier.blocked_by, later.blocked_by
     if root is not None and next_root is not None and next_root.first > root.last:
         root = _join(root, next_root)
-    count = earlier.count + later.count
-    return Series(later.job, later.standing, later.cause, earlier.first, later.last, count, later.row, root)
+    return replace(later, first=earlier.first, count=earlier.count + later.count, blocked_by=root)

@@ -180,9 +180,9 @@ REASON_TEXTS: Final[Mapping[str, str]] = MappingProxyType({reason.value: reason.
 def because(reason: str, detail: str | None = None) -> str:
     """Return the clause that explains a reason code, or a generic one if the code is unknown.
 
-    ``detail`` is an admission rule's explanation. It replaces a clause that only says that a rule has decided.
+    ``detail`` is the explanation of an admission rule or a pause. It replaces a clause that says less.
     """
-    if detail and reason in (Reason.WAITING, Reason.NOT_ADMITTED, Reason.MISSED_BY_RULE, STUCK):
+    if detail and reason in (Reason.WAITING, Reason.NOT_ADMITTED, Reason.MISSED_BY_RULE, Reason.PAUSED, STUCK):
         return detail
     clause = REASON_TEXTS.get(reason, "for a reason that this version of cronstable does not know")
     return f"{clause}: {detail}" if detail else clause

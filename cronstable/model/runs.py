@@ -127,7 +127,7 @@ class RunRecord:
     ``skipped_until``, ``skipped_count``: the last time and the number of the occurrences that a gap row stands for.
     ``sorts_at``: replaces ``finished_at`` in the order of rows, if a wrong clock dated the row. It is not stored.
     ``cancelled_by``: the label of the caller who cancelled the run.
-    ``skip_detail``: the reason of an admission rule or of an operator for the skip, in words.
+    ``skip_detail``: the reason of an admission rule or of an operator for the skip or the confirmation, in words.
     ``param_values``: all parameters as the run had them, including the defaults. Rows from before 2.3 lack them.
     ``raw_output``: (stream, text) pairs with secrets, only if the job asks for unmasked output. It is not stored.
     ``line_key``: an opaque text that identifies the command of a crontab job, whose name may pass to another line.
@@ -175,6 +175,11 @@ class RunRecord:
     def missed(self) -> bool:
         """True for a skip that nobody asked for."""
         return self.outcome is Outcome.SKIPPED and is_missed(self.skip_reason)
+
+    @property
+    def confirmed(self) -> bool:
+        """True for the row in which an operator says that an interrupted run has succeeded. Nothing ran for it."""
+        return self.outcome is Outcome.SUCCESS and self.skip_detail is not None
 
     @property
     def interrupted(self) -> bool:

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime, tzinfo
 from typing import Final, TypeAlias
 
-from cronstable.model.account import Series
+from cronstable.model.account import Series, is_dropped, judge_row
 from cronstable.model.decision import STUCK, UNSTORED, Reason, because
 from cronstable.model.hooks import Alert
 from cronstable.model.output import DISCARDED, explain_missing_output, is_shortened
@@ -53,7 +53,7 @@ def _name_alert(record: RunRecord, alert: Alert) -> str:
     is_first = alert.kind == "failing"
     if record.skip_reason == STUCK:
         return "is stuck" if is_first else "has not succeeded since it got stuck"
-    if record.outcome is Outcome.SKIPPED:
+    if record.outcome is Outcome.SKIPPED or is_dropped(record):
         runs = format_count(max(record.occurrences, alert.streak), "run")
         return f"missed {runs}" if is_first else "has not succeeded since it missed a run"
     if record.interrupted:
@@ -67,13 +67,15 @@ def _count_undone(alert: Alert) -> str:
 
 
 def describe_missed(record: RunRecord, zone: tzinfo | None = UTC) -> str:
-    """Return the reason of an alert about a skip."""
+    """Return the reason of an alert about a skip, or about a run that was replaced."""
     if record.skip_reason == STUCK:
         return record.skip_detail or STUCK
     first, last = (_format_time(at, zone) for at in (record.key.scheduled_at, record.skipped_until))
     due = f"at {first}" if last in ("", first) else f"from {first} to {last}"
     runs, reason = format_count(record.occurrences, "run"), record.skip_reason
-    return f"missed {runs}, due {due}: {because(reason or '', record.skip_detail)} ({reason})"
+    if reason is None:
+        return f"missed {runs}, due {due}: {record.fail_text}, because its concurrencyPolicy is Replace"
+    return f"missed {runs}, due {due}: {because(reason, record.skip_detail)} ({reason})"
 
 
 def format_message(report: Report, reason: str, stdout: str | None, stderr: str | None) -> str:
@@ -94,7 +96,7 @@ def format_message(report: Report, reason: str, stdout: str | None, stderr: str 
 
 def _list_cause(report: Report, reason: str, stderr: str | None) -> Iterator[_Line]:
     record = report.record
-    if report.alert is not None and record.missed:
+    if report.alert is not None and (record.missed or is_dropped(record)):
         reason = describe_missed(record, report.job.schedule.zone)
     yield "reason", _LOST_NODE_TEXTS.get(reason, reason)
     if record.outcome is Outcome.FAILURE and stderr:
@@ -122,13 +124,17 @@ def _list_advice(report: Report) -> Iterator[_Line]:
         yield from (("to look", f"cronstable logs {name}"), ("to end it", f"cronstable cancel {name}"))
     elif is_final and record.key.scheduled_at is not None:
         at = _format_time(record.key.scheduled_at, job.schedule.zone)
-        may_have_run = record.outcome is Outcome.UNKNOWN or record.skip_reason == Reason.FATE_UNKNOWN
-        needs_force = may_have_run and not job.options.rerun_unfinished
-        if needs_force:
-            yield "check first", "the run may have succeeded, so repeating it needs --force"
-        yield "to repair", f"cronstable rerun {name} --scheduled-at {at}{' --force' if needs_force else ''}"
+        needs_force = judge_row(record).may_have_run and not job.options.rerun_unfinished
+        yield from _list_repair(name, at, "to repair", needs_force=needs_force)
         if record.occurrences > 1:
             yield "to list all", f"cronstable audit {name} --from {at}"
+
+
+def _list_repair(name: str, at: str, label: str, *, needs_force: bool) -> Iterator[_Line]:
+    if needs_force:
+        yield "check first", "the run may have succeeded, so repeating it needs --force"
+        yield "if it has succeeded", f"cronstable dismiss {name} --scheduled-at {at} --succeeded"
+    yield label, f"cronstable rerun {name} --scheduled-at {at}{' --force' if needs_force else ''}"
 
 
 def _list_streak(report: Report) -> Iterator[_Line]:
@@ -170,6 +176,8 @@ def _format_recovery(report: Report, alert: Alert) -> str:
         return f"{name} runs again, but {_count_undone(alert)}.\n{_join_lines([*lines, ('details', report.url or '')])}"
     if record.skip_reason == Reason.DISMISSED:
         return f"{record.key.started_by} has dismissed the work of {name} that was not done: {record.skip_detail}"
+    if record.confirmed:
+        return f"{record.key.started_by} has confirmed that {name} has succeeded: {record.skip_detail}"
     failures = format_count(alert.streak, "failure")
     return f"{name} has recovered after {failures} since {_format_time(alert.since, zone)}."
 
@@ -180,11 +188,8 @@ def _list_undone(series: Series, zone: tzinfo | None) -> Iterator[_Line]:
     times = first if series.count == 1 else f"{format_count(series.count, 'occurrence')} from {first} to {last}"
     yield "not done", f"{series.job}, {times}: {series.text}"
     if series.blocked_by is None:
-        name, force = shlex.quote(series.job), " --force" if series.may_have_run else ""
-        if force:
-            yield "check first", "the run may have succeeded, so repeating it needs --force"
-        label = "to repair" if series.count == 1 else "to repair the first"
-        yield label, f"cronstable rerun {name} --scheduled-at {first}{force}"
+        name, label = shlex.quote(series.job), "to repair" if series.count == 1 else "to repair the first"
+        yield from _list_repair(name, first, label, needs_force=series.may_have_run)
         span = f"--scheduled-at {first}" if series.count == 1 else f"--from {first} --to {last}"
         yield "to give up", f"cronstable dismiss {name} {span} --reason WHY"
 

@@ -8,11 +8,13 @@ from cronstable.daemon.phases import Phases
 from cronstable.engine.advisers import Advisers
 from cronstable.engine.journal.observer import RunObserver
 from cronstable_builtin.audit.dismissing import Dismissing
+from cronstable_builtin.audit.drops import DroppedOccurrences
 from cronstable_builtin.audit.histories import ClusterHistories
 from cronstable_builtin.audit.own_history import OwnHistory
 from cronstable_builtin.audit.rules.messages import AskHistory
 from cronstable_builtin.audit.undone import UndoneList
 from cronstable_builtin.audit.undone_watch import UndoneWatch
+from cronstable_builtin.audit.versions import JobVersions
 from cronstable_builtin.cluster_view.feature import ClusterViewFeature
 
 
@@ -20,12 +22,19 @@ class AuditFeature:
     """The components that read the past of jobs, and keep the list of undone occurrences."""
 
     def __init__(self, core: Components, view: ClusterViewFeature) -> None:
+        self._versions = JobVersions(
+            current=core.current,
+            gate=core.gate,
+            cluster=core.cluster_manager,
+            state=core.state_client,
+            clock=core.clock,
+        )
         self._build_histories(core, view)
-        self.undone_list = UndoneList(current=core.current, gate=core.gate, history=core.run_history)
+        self.undone_list = UndoneList(current=core.current, versions=self._versions, history=core.run_history)
         view.replica.observers.append(self.undone_list)
         self._undone_watch = UndoneWatch(
             current=core.current,
-            gate=core.gate,
+            versions=self._versions,
             undone=self.undone_list,
             histories=self.cluster_histories,
             alerts=core.alerts,
@@ -33,15 +42,20 @@ class AuditFeature:
             clock=core.clock,
             log=core.log,
         )
+        self._versions.watchers += (self.undone_list.load, self._undone_watch.load)
+        self._drops = DroppedOccurrences(
+            gate=core.gate, scopes=core.job_scopes, versions=self._versions, observers=core.observers, log=core.log
+        )
         self.dismissing = Dismissing(
             current=core.current,
-            gate=core.gate,
+            versions=self._versions,
             state=core.state_client,
             history=core.run_history,
             journal=core.journal,
             undone=self.undone_list,
             runs=view.shared_runs,
             histories=self.cluster_histories,
+            calls=view.leader_calls,
             clock=core.clock,
         )
 
@@ -50,7 +64,7 @@ class AuditFeature:
             current=core.current,
             state=core.state_client,
             history=core.run_history,
-            gate=core.gate,
+            versions=self._versions,
             due=core.due_queue,
             snapshots=core.job_set_snapshots,
             active=core.active_runs,
@@ -63,7 +77,7 @@ class AuditFeature:
             current=core.current,
             state=core.state_client,
             scopes=core.job_scopes,
-            gate=core.gate,
+            versions=self._versions,
             snapshots=core.job_set_snapshots,
             catch_up=core.catch_up,
             own=view.own_work,
@@ -76,14 +90,15 @@ class AuditFeature:
 
     @feature_hook
     def list_observers(self) -> list[RunObserver]:
-        return [self.undone_list]
+        return [self.undone_list, self._drops]
 
     @feature_hook
     def list_phases(self) -> Phases:
         return Phases(
             service_loops=[self._undone_watch.run],
-            on_load=[self.undone_list.load, self._undone_watch.load],
-            scheduling_loops=[self._undone_watch.plan],
+            on_load=[self._versions.load, self.undone_list.load, self._undone_watch.load],
+            on_leadership_change=[self._versions.follow_leader],
+            scheduling_loops=[self._versions.run, self._versions.follow_store, self._undone_watch.plan],
         )
 
     @feature_hook

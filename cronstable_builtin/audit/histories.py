@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace as replace_fields
 from typing import Final, Literal
 
 import anyio
@@ -13,7 +14,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from cronstable.config.current import Current
-from cronstable.engine.gate.gate import Gate
 from cronstable.engine.missed.catch_up import CatchUp
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.missed.rules.job_snapshot import identify_job
@@ -25,10 +25,14 @@ from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.cluster_runs import Member
 from cronstable.model.fingerprint import identify_schedule
 from cronstable.model.job import ConcurrencyPolicy, Job, OnMissed
-from cronstable.model.runs import RunRecord, merge_rows
+from cronstable.model.results import is_done
+from cronstable.model.runs import merge_rows
 from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS, ClusterRuns, PeerExchange
 from cronstable_builtin.audit.own_history import OwnHistory, ReachedRows
 from cronstable_builtin.audit.rules.messages import AskHistory, HistoryPage, HistoryPart
+from cronstable_builtin.audit.rules.nodes import NodeShare, divide
+from cronstable_builtin.audit.rules.versions import JobVersion
+from cronstable_builtin.audit.versions import JobVersions
 from cronstable_builtin.cluster_view.own_work import OwnWork
 from cronstable_builtin.cluster_view.rules.merging import ROWS_KEPT
 from cronstable_builtin.cluster_view.rules.messages import decode, describe_error, encode
@@ -53,6 +57,14 @@ class _Reading(Struct):
     problems: list[str] = []
 
 
+class _Link(Struct, frozen=True):
+    """A version of a history, the ``names`` of the jobs that it needs, and the list that is its field ``parents``."""
+
+    child: JobHistory
+    names: Sequence[str]
+    parents: list[JobHistory]
+
+
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class ClusterHistories:
     """Implements ``cronstable.api.Histories``, which documents the method."""
@@ -60,7 +72,7 @@ class ClusterHistories:
     _current: Current
     _state: StateClient
     _scopes: JobScopes
-    _gate: Gate
+    _versions: JobVersions
     _snapshots: JobSetSnapshots
     _catch_up: CatchUp
     _own: OwnWork
@@ -70,46 +82,64 @@ class ClusterHistories:
     _exchange: Callable[[], PeerExchange | None]
     _clock: Clock
 
-    async def read(self, jobs: Sequence[str], since: EpochSeconds, limit: int = MAX_HISTORY_ROWS) -> list[JobHistory]:
-        known = self._gate.configured
-        wanted = await self._read_jobs([known[name] for name in jobs if name in known], since, limit)
-        if limit >= MAX_HISTORY_ROWS:
-            await self._add_ancestors(wanted)
-        return [history for history, _ in wanted]
+    async def list_removed(self) -> list[str]:
+        await self._versions.refresh()
+        return [each.job for each in self._versions.index.list_removed(self._current.jobs)]
 
-    async def _add_ancestors(self, children: list[tuple[JobHistory, list[JobHistory]]]) -> None:
-        """Fill the list of parents of each history with a skip by an admission rule, one generation at a time."""
-        known, rules = self._gate.configured, self._current.config.rules
+    async def read(
+        self,
+        jobs: Sequence[str],
+        since: EpochSeconds,
+        limit: int = MAX_HISTORY_ROWS,
+        *,
+        peer_timeout: Seconds | None = None,
+    ) -> list[JobHistory]:
+        """A peer that takes longer than ``peer_timeout`` counts as one that cannot be asked."""
+        await self._versions.wait_current()
+        links: list[_Link] = []
+        wanted = await self._read_jobs(jobs, AskHistory((), since, limit), peer_timeout, links)
+        if limit >= MAX_HISTORY_ROWS:
+            await self._add_ancestors(links, since, peer_timeout)
+        return wanted
+
+    async def _add_ancestors(self, links: list[_Link], since: EpochSeconds, peer_timeout: Seconds | None) -> None:
+        """Fill the lists of parents that a skip or an edit calls for, one generation at a time."""
         read: dict[str, list[JobHistory]] = {}
         reach: dict[str, EpochSeconds] = {}
-        while children:
+        while children := [(link, first) for link in links if (first := _find_first_need(link, since)) is not None]:
             links, missing = [], dict[str, EpochSeconds]()
-            for child, parents in children:
-                if (first := _find_first_skip(child.rows)) is None:
-                    continue
-                names = {name: None for scope in rules.scopes.get(child.job.name, ()) for name in scope.required}
-                links.append((child, parents, names))
-                for name in filter(known.__contains__, names):
-                    since = _find_reach(known[name], first)
-                    if since < reach.get(name, math.inf):
-                        reach[name] = missing[name] = since
-            children = await self._read_jobs([known[name] for name in missing], min(missing.values(), default=0))
-            read |= {name: [each for each, _ in children if each.job.name == name] for name in missing}
-            for child, parents, names in links:
-                parents += (each for name in names for each in read.get(name, ()) if each.node in (None, child.node))
+            for link, first in children:
+                for parent in filter(None, map(self._versions.find_job, link.names)):
+                    if (start := self._find_reach(parent, first)) < reach.get(parent.name, math.inf):
+                        reach[parent.name] = missing[parent.name] = start
+            request = AskHistory((), min(missing.values(), default=0), MAX_HISTORY_ROWS)
+            found = await self._read_jobs(list(missing), request, peer_timeout, links)
+            read |= {name: [each for each in found if each.job.name == name] for name in missing}
+            for link, _ in children:
+                candidates = (each for name in link.names for each in read.get(name, ()))
+                link.parents.extend(each for each in candidates if each.node in (None, link.child.node))
+
+    def _find_reach(self, parent: Job, child_time: EpochSeconds) -> EpochSeconds:
+        """Return how far back to read a parent. Under an unknown schedule, its time may be a little earlier."""
+        former = (each for each in self._versions.index.list_former(parent.name) if child_time <= (each.until or 0))
+        schedule = next((self._versions.make_job(each) for each in former), parent).schedule
+        newest = schedule.prev_before(child_time + 1) or child_time
+        return schedule.prev_before(newest) or newest
 
     async def _read_jobs(
-        self, jobs: Sequence[Job], since: EpochSeconds, limit: int = MAX_HISTORY_ROWS
-    ) -> list[tuple[JobHistory, list[JobHistory]]]:
-        """Return the histories, each with the list that is its field ``parents``."""
-        if not jobs:
+        self, names: Sequence[str], request: AskHistory, peer_timeout: Seconds | None, links: list[_Link]
+    ) -> list[JobHistory]:
+        """Return the histories of the jobs that are known, and add the ``links`` to their parents."""
+        if not (jobs := [*filter(None, map(self._versions.find_job, names))]):
             return []
         members = {each.name: each for each in self._runs.list_members()}
         reading = _Reading(self._runs.version, members, {job.name: {} for job in jobs})
-        await self._read_own(jobs, since, limit, reading)
+        if not self._versions.is_read:
+            reading.problems.append("the state store does not answer")
+        await self._read_own(jobs, request.since, request.limit, reading)
         coverage = self._runs.get_coverage()
         if coverage.source == "peers":
-            await self._ask_peers(jobs, AskHistory(tuple(reading.found), since, limit), reading)
+            await self._ask_peers(jobs, replace(request, jobs=tuple(reading.found)), peer_timeout, reading)
         elif coverage.source == "none":
             reading.problems.append(coverage.note or "")
         elif per_node := [job for job in jobs if self._is_per_node(job, reading)]:
@@ -117,9 +147,8 @@ class ClusterHistories:
         histories = []
         for job in jobs:
             await anyio.lowlevel.checkpoint()
-            for node in self._list_nodes(job, reading) if self._is_per_node(job, reading) else [None]:
-                parents: list[JobHistory] = []
-                histories.append((self._combine(job, node, reading, parents), parents))
+            for node, share in self._divide(job, reading):
+                histories.append(self._add_versions(self._combine(job, node, share, reading), share, reading, links))
         return histories
 
     # -- reading ------------------------------------------------------------------------------------------------------
@@ -149,7 +178,9 @@ class ClusterHistories:
                 found = reading.found[job.name]
                 found[node] = replace(found[self._replica.node], rows=(), due_after=since)
 
-    async def _ask_peers(self, jobs: Sequence[Job], request: AskHistory, reading: _Reading) -> None:
+    async def _ask_peers(
+        self, jobs: Sequence[Job], request: AskHistory, timeout: Seconds | None, reading: _Reading
+    ) -> None:
         exchange, view = self._exchange(), self._own.get_view()
         reached = () if exchange is None else exchange.list_peers()
 
@@ -157,8 +188,9 @@ class ClusterHistories:
             try:
                 if exchange is None or node not in reached:
                     raise OSError("it is not in contact")
-                parts = await _fetch(exchange, node, request)
-                found = [await _parse_part(job, node, part) for job, part in zip(jobs, parts, strict=True)]
+                with anyio.fail_after(timeout):
+                    parts = await _fetch(exchange, node, request)
+                found = [await self._parse_part(job, node, part) for job, part in zip(jobs, parts, strict=True)]
             except (OSError, ValueError) as error:
                 problem = f"{node} cannot be asked for its runs: {describe_error(error)}"
                 found = [ReachedRows(problem=problem)] * len(jobs)
@@ -172,6 +204,16 @@ class ClusterHistories:
         if view is not None and view.lease is None and view.cluster_size > len(nodes) + 1:
             reading.problems.append("a node cannot be asked for its runs: it has never been in contact")
 
+    async def _parse_part(self, job: Job, node: str, part: HistoryPart) -> ReachedRows:
+        await anyio.lowlevel.checkpoint()  # The rows of many jobs at once would delay the start of runs.
+        rows = [row for data in part.rows if (row := decode_run(job.name, data)) is not None]
+        complete_after = -math.inf if part.complete_after is None else part.complete_after
+        if not part.schedule and (former := self._versions.index.list_former(job.name)):
+            complete_after = former[-1].until or 0  # The peer does not know this name, but may have run the job.
+        due_after = part.due_after if part.schedule == identify_schedule(job) else None
+        problem = part.problem and f"{node}: {part.problem}"
+        return ReachedRows(rows, complete_after, due_after, part.is_volatile, problem, part.edited_at)
+
     # -- combining ----------------------------------------------------------------------------------------------------
 
     def _is_per_node(self, job: Job, reading: _Reading) -> bool:
@@ -180,34 +222,81 @@ class ClusterHistories:
             return False
         return self._current.config.cluster is not None or sum(m.status == "up" for m in reading.members.values()) > 1
 
-    def _list_nodes(self, job: Job, reading: _Reading) -> list[str]:
-        with_rows = {row.node for each in reading.found[job.name].values() for row in each.rows if row.node}
-        return sorted(with_rows | set(filter(job.options.runs_on, reading.members))) or [self._replica.node]
-
-    def _combine(self, job: Job, node: str | None, reading: _Reading, parents: list[JobHistory]) -> JobHistory:
+    def _divide(self, job: Job, reading: _Reading) -> Iterable[tuple[str | None, NodeShare]]:
+        """Return the job's rows by node, or under None if they are one history."""
         found = reading.found[job.name]
         rows = [row for each in found.values() for row in each.rows]
         # A run may have ended while the other jobs were read.
         changed = [place for name, place in self._replica.table.list_changed(reading.version) if name == job.name]
-        rows += (row for place in changed for row in self._replica.table.get_rows(job.name, place)[-ROWS_KEPT:])
-        own = merge_rows(len(rows), (row for row in rows if node in (None, row.node)))
+        late = [row for place in changed for row in self._replica.table.get_rows(job.name, place)[-ROWS_KEPT:]]
+        rows += self._versions.index.select_rows(job.name, job.name, late)
+        if not self._is_per_node(job, reading):
+            return [(None, NodeShare(rows, -math.inf, math.inf))]
+        nodes = sorted({row.node for row in rows if row.node} | set(filter(job.options.runs_on, reading.members)))
+        starts = {node: (found[node].due_after if node in found else None) or math.inf for node in nodes}
+        if not starts and job.options.on_nodes:
+            starts = {job.options.on_nodes[0]: self._versions.index.get_start(job.name) or math.inf}
+        members = (each for each in reading.members.values() if each.status != "stopped")
+        left = starts.keys() - {each.name for each in members if job.options.runs_on(each.name)}
+        return divide(job, rows, starts or {self._replica.node: math.inf}, left).items()
+
+    def _combine(self, job: Job, node: str | None, share: NodeShare, reading: _Reading) -> JobHistory:
+        found = reading.found[job.name]
+        own = merge_rows(len(share.rows), share.rows)
         sources = [each for name, each in sorted(found.items()) if node in (None, name)]
+        if not sources and self._state.shared:
+            sources = [replace(found[self._replica.node], due_after=None)]
         problems = [*reading.problems, *(each.problem for each in sources if each.problem)]
         first = min((each for each in sources if each.due_after is not None), key=_get_due_after, default=None)
+        due_after = math.inf if first is None else _get_due_after(first)
+        if first is None and node is not None and job.options.on_nodes and job.options.enabled:
+            # The node has left, and may not have seen the last edit.
+            due_after = max(share.after, self._versions.index.get_start(job.name) or math.inf)
         active = dict(self._list_active(job, node, reading, {row.key.run_id for row in own}))
-        has_left = node is not None and (node not in reading.members or reading.members[node].status == "stopped")
         return JobHistory(
             job,
             own,
             node,
             active,
-            parents,
-            due_after=math.inf if first is None else _get_due_after(first),
-            due_until=max((row.key.scheduled_at or 0 for row in own), default=0) if has_left else math.inf,
+            due_after=due_after,
+            due_until=share.until,
             complete_after=math.inf if problems else max((each.complete_after for each in sources), default=math.inf),
             settled_until=self._find_settled_time(job, active),
             origin=_name_origin(job, first),
             problems=tuple(dict.fromkeys(problems)),
+            needs_each=job.name in self._versions.counted,
+        )
+
+    def _add_versions(self, history: JobHistory, share: NodeShare, reading: _Reading, links: list[_Link]) -> JobHistory:
+        """Return the history with its former versions. That of a removed job is its last version."""
+        name, former = history.job.name, None
+        versions = list(self._versions.index.list_former(name))
+        if versions:
+            # A node that was down has seen the edit later than the others.
+            seen = (each.edited_at or 0 for each in reading.found[name].values())
+            until = min((at for at in seen if at > versions[-1].since), default=versions[-1].until)
+            versions[-1] = replace(versions[-1], until=until)
+        for version in versions:
+            former = _link(self._make_former(history, version, share), former, version.parents, links)
+        if former is not None and name not in self._current.jobs:
+            return former
+        scopes = self._current.config.rules.scopes.get(name, ())
+        return _link(history, former, [*dict.fromkeys(each for scope in scopes for each in scope.required)], links)
+
+    def _make_former(self, history: JobHistory, version: JobVersion, share: NodeShare) -> JobHistory:
+        job, until = self._versions.make_job(version), version.until or 0
+        # A job that ran on one node at a time was due on none of them in particular.
+        is_due = job.options.enabled and (
+            history.node is None or (is_every_node(job) and job.options.runs_on(history.node))
+        )
+        return replace_fields(
+            history,
+            job=job,
+            due_after=max(version.since, share.after) if is_due else math.inf,
+            due_until=min(until, share.until),
+            in_force_until=until,
+            needs_each=version.needs_each,
+            origin="restart" if history.origin == "restart" else "new" if job.options.enabled else "disabled",
         )
 
     def _list_active(
@@ -251,14 +340,6 @@ async def _fetch(exchange: PeerExchange, node: str, request: AskHistory) -> list
     raise ValueError("its answer does not end")
 
 
-async def _parse_part(job: Job, node: str, part: HistoryPart) -> ReachedRows:
-    await anyio.lowlevel.checkpoint()  # The rows of many jobs at once would delay the start of runs.
-    rows = [row for data in part.rows if (row := decode_run(job.name, data)) is not None]
-    complete_after = -math.inf if part.complete_after is None else part.complete_after
-    due_after = part.due_after if part.schedule == identify_schedule(job) else None
-    return ReachedRows(rows, complete_after, due_after, part.is_volatile, part.problem and f"{node}: {part.problem}")
-
-
 def _get_due_after(history: ReachedRows) -> EpochSeconds:
     return history.due_after or 0
 
@@ -269,11 +350,17 @@ def _name_origin(job: Job, first: ReachedRows | None) -> Literal["new", "restart
     return "restart" if first is not None and first.is_volatile else "new"
 
 
-def _find_first_skip(rows: Sequence[RunRecord]) -> EpochSeconds | None:
-    return min((at for row in rows if row.skip_reason in RULED_OUT and (at := row.key.scheduled_at)), default=None)
+def _link(history: JobHistory, former: JobHistory | None, names: Sequence[str], links: list[_Link]) -> JobHistory:
+    """Return the history with ``former``, and with an empty list of parents that a new one of the ``links`` names."""
+    parents: list[JobHistory] = []
+    linked = replace_fields(history, former=former, parents=parents)
+    if names:
+        links.append(_Link(linked, names, parents))
+    return linked
 
 
-def _find_reach(parent: Job, child_time: EpochSeconds) -> EpochSeconds:
-    """Return how far back a parent must be read. Under an earlier schedule, its time may have been a little earlier."""
-    newest = parent.schedule.prev_before(child_time + 1) or child_time
-    return parent.schedule.prev_before(newest) or newest
+def _find_first_need(link: _Link, since: EpochSeconds) -> EpochSeconds | None:
+    """Return the first time for which a job needs its parents: for a skip, or for a repair after an edit."""
+    child, edited = link.child, -math.inf if link.child.former is None else link.child.former.in_force_until
+    rows = (row for row in child.rows if row.skip_reason in RULED_OUT or (since <= edited and not is_done(row)))
+    return min((at for row in rows if (at := row.key.scheduled_at) and at <= child.in_force_until), default=None)

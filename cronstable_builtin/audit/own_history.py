@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
@@ -12,7 +13,6 @@ from msgspec import Struct
 
 from cronstable.config.current import Current
 from cronstable.cron.counting import count_occurrences
-from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.missed.job_snapshots import JobSetSnapshots
 from cronstable.engine.occurrences.due import DueQueue
@@ -27,6 +27,7 @@ from cronstable.model.runs import RunRecord
 from cronstable.plugin.contract.cluster_runs import MAX_HISTORY_ROWS
 from cronstable.plugin.contract.system import Threads
 from cronstable_builtin.audit.rules.messages import AskHistory, HistoryPage, HistoryPart
+from cronstable_builtin.audit.versions import JobVersions
 from cronstable_builtin.cluster_view.rules.merging import ROWS_KEPT
 from cronstable_builtin.cluster_view.rules.messages import PAGE_BYTES, encode, take_page
 from cronstable_builtin.cluster_view.runs.replica import Replica
@@ -46,6 +47,7 @@ class ReachedRows(Struct, frozen=True):
     """The rows of a job that one node can reach. ``JobHistory`` explains the two times.
 
     ``due_after`` is None if the node does not schedule the job. With ``is_volatile``, a restart has lost older rows.
+    ``edited_at`` is when the node saw the job's last edit or its removal.
     """
 
     rows: Sequence[RunRecord] = ()
@@ -53,6 +55,7 @@ class ReachedRows(Struct, frozen=True):
     due_after: EpochSeconds | None = None
     is_volatile: bool = False
     problem: str | None = None
+    edited_at: EpochSeconds | None = None
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -62,7 +65,7 @@ class OwnHistory:
     _current: Current
     _state: StateClient
     _history: RunHistory
-    _gate: Gate
+    _versions: JobVersions
     _due: DueQueue
     _snapshots: JobSetSnapshots
     _active: ActiveRuns
@@ -71,25 +74,56 @@ class OwnHistory:
     _clock: Clock
 
     async def read(self, job: Job, since: EpochSeconds, limit: int) -> ReachedRows:
-        """Return the job's rows back to ``since``, but only the newest ``limit`` stored ones."""
-        stored = await self._read_stored(job, since, limit) if self._state.configured else []
+        """Return the job's rows back to ``since``, but only the newest ``limit`` stored ones of each name."""
+        stored, earlier = await self._read_names(job, since, limit) if self._state.configured else ([], [])
         self._active.ends.flush(job.name)
         # An older failure in memory may have outlived the row of its repair.
         first = stored[0].order if stored and self._state.shared else -math.inf
-        rows = [*(stored or ()), *(row for row in self._replica.table.list_newest(job.name) if row.order >= first)]
+        recent = [row for row in self._replica.table.list_newest(job.name) if row.order >= first]
+        rows = [*(stored or ()), *earlier, *self._versions.index.select_rows(job.name, job.name, recent)]
         due_after = self._find_start(job) if job.name in self._due else None
         if stored is None:
             return ReachedRows(rows, math.inf, due_after, problem="the state store does not answer")
         if due_after is not None and self._state.shared and len(stored) < limit:
             due_after = self._skip_rollout(due_after, stored)
-        if not self._state.configured:
-            own = self._replica.table.get_rows(job.name, self._replica.node)
-            stored = [own[-ROWS_KEPT]] if len(own) >= ROWS_KEPT else []
-        # Nothing says whether rows before the first were trimmed, because `maxRunsPerJob` may have been lower.
-        oldest = max((row.order for row in stored[:LATE_ROWS]), default=-math.inf)
+        former = self._versions.index.list_former(job.name)
+        edited_at = former[-1].until if former else None
+        oldest = self._find_oldest(job, stored if len(stored) >= min(limit, self._kept) else [*earlier, *stored])
         if self._state.is_lasting:
-            return ReachedRows(rows, oldest, due_after)
-        return ReachedRows(rows, max(oldest, self._due.since), due_after, self._due.is_original(job.name))
+            return ReachedRows(rows, oldest, due_after, edited_at=edited_at)
+        is_volatile = self._due.is_original(job.name)
+        return ReachedRows(rows, max(oldest, self._due.since), due_after, is_volatile, edited_at=edited_at)
+
+    @property
+    def _kept(self) -> float:
+        return (None if self._state.policy is None else self._state.policy.max_runs_per_job) or math.inf
+
+    def _find_oldest(self, job: Job, stored: Sequence[RunRecord]) -> float:
+        """Return the time up to which rows may be gone. The store does not say that, and its limit may have changed."""
+        former = self._versions.index.list_former(job.name)
+        if not stored:
+            own = () if self._state.configured else self._replica.table.get_rows(job.name, self._replica.node)
+            oldest = own[-ROWS_KEPT].order if len(own) >= ROWS_KEPT else -math.inf
+            # The memory and garbage collection drop the rows of a name that is no longer in use.
+            dropped = (each.until or 0 for each in former if each.former_name or job.name not in self._current.jobs)
+            return max([oldest, *dropped])
+        start = former[0].since if former else self._versions.index.get_start(job.name)
+        schedule, first = (self._versions.make_job(former[0]) if former else job).schedule, stored[0].key
+        if start and first.scheduled_at == schedule.next_after(start) and not (first.attempt or first.started_by):
+            return start  # The job's very first row is still there.
+        return max(row.order for row in stored[:LATE_ROWS])
+
+    async def _read_names(
+        self, job: Job, since: EpochSeconds, limit: int
+    ) -> tuple[Sequence[RunRecord] | None, Sequence[RunRecord]]:
+        """Return the stored rows under the job's name, and those under its former names. The first may be None."""
+        index, found = self._versions.index, []
+        names = (each.former_name for each in index.list_former(job.name) if (each.until or 0) + ROLLOUT_TIME >= since)
+        for name in dict.fromkeys((job.name, *filter(None, names))):
+            if (rows := await self._read_stored(replace(job, name=name), since, limit)) is None:
+                return None, ()
+            found.append(index.select_rows(job.name, name, self._current.lines.group(name, rows).get(name, ())))
+        return found[0], [row for rows in found[1:] for row in rows]
 
     async def _read_stored(self, job: Job, since: EpochSeconds, limit: int) -> Sequence[RunRecord] | None:
         now = self._clock.now().wall
@@ -113,15 +147,10 @@ class OwnHistory:
 
     def _skip_rollout(self, due_after: EpochSeconds, stored: Sequence[RunRecord]) -> EpochSeconds:
         """Let a new job begin with its first row. This node may have loaded it before the leader did."""
-        kept = None if self._state.policy is None else self._state.policy.max_runs_per_job
         first = min((at for row in stored if (at := row.key.scheduled_at) is not None), default=due_after)
         if any(row.key.scheduled_at == first and row.skip_reason == Reason.FATE_UNKNOWN for row in stored):
             return due_after  # The account needs the real start, to tell a new cluster from a lost leader.
-        return (
-            first - 1
-            if due_after < first <= due_after + ROLLOUT_TIME and len(stored) < (kept or math.inf)
-            else due_after
-        )
+        return first - 1 if due_after < first <= due_after + ROLLOUT_TIME and len(stored) < self._kept else due_after
 
     def _find_start(self, job: Job) -> EpochSeconds:
         """Return since when the job has had its schedule. A crontab's line may have got its name from another."""
@@ -130,6 +159,7 @@ class OwnHistory:
 
     async def answer(self, request: AskHistory) -> HistoryPage:
         """Return the rows of the first jobs that a peer asks for, as many as fit into a message."""
+        await self._versions.wait_current()
         parts: list[HistoryPart] = []
         room, deadline = PAGE_BYTES, self._clock.now().boot + ANSWER_TIME
         for name in request.jobs:
@@ -142,12 +172,14 @@ class OwnHistory:
 
     async def _describe(self, name: str, request: AskHistory, skip: int, room: int) -> tuple[HistoryPart, bool]:
         """Return a job's rows after the newest ``skip``, and whether older ones did not fit into ``room`` bytes."""
-        if (job := self._gate.configured.get(name)) is None:
+        if (job := self._versions.find_job(name)) is None:
             return HistoryPart(), False
         found = await self.read(job, request.since, max(1, min(request.limit, MAX_HISTORY_ROWS)))
         wanted = (row for row in found.rows if max(row.finished_at, row.key.nominal_time or 0) >= request.since)
         newest = sorted(wanted, key=lambda row: -row.order)[skip:]
         rows, more = take_page((dict(encode_run(row, self._replica.node)) for row in newest), room)
-        complete_after = found.complete_after if math.isfinite(found.complete_after) else None
-        times = complete_after, found.due_after
-        return HistoryPart(rows, *times, identify_schedule(job), found.is_volatile, found.problem), more
+        complete_after = (
+            None if found.complete_after == -math.inf else min(found.complete_after, self._clock.now().wall)
+        )
+        facts = identify_schedule(job), found.is_volatile, found.problem, found.edited_at
+        return HistoryPart(rows, complete_after, found.due_after, *facts), more

@@ -11,7 +11,6 @@ from attrs import define
 
 from cronstable.config.current import Current
 from cronstable.engine.advisers import UndoneAdviser
-from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.state.history import RunHistory
 from cronstable.model.account import RULED_OUT, Series
@@ -19,7 +18,8 @@ from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import Reason
 from cronstable.model.runs import RunRecord
 from cronstable.system.wakeup import EventWakeup
-from cronstable_builtin.audit.rules.undone import list_counted, may_leave_undone
+from cronstable_builtin.audit.rules.undone import may_leave_undone
+from cronstable_builtin.audit.versions import JobVersions
 from cronstable_builtin.cluster_view.runs.replica import ReplicaObserver
 
 READ_TIMEOUT: Final[Seconds] = 30.0
@@ -35,7 +35,7 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
     """The undone occurrences of the ``counted`` jobs. ``UndoneWatch`` takes the requests, and reads the histories."""
 
     _current: Current
-    _gate: Gate
+    _versions: JobVersions
     _history: RunHistory
 
     def __attrs_post_init__(self) -> None:
@@ -55,7 +55,7 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
     def load(self) -> None:
         """Follow a new configuration."""
         rules, before = self._current.config.rules, self.counted
-        self.counted = dict.fromkeys(list_counted(self._gate.configured, rules))
+        self.counted = self._versions.counted
         self.unread = {name for name in self.counted if name in self.unread or name not in before}
         self._blocking = set(rules.list_required(self.counted))
         self._found = {name: found for name, found in self._found.items() if name in self.counted}
@@ -86,6 +86,10 @@ class UndoneList(RunObserver, ReplicaObserver, UndoneAdviser):
 
     def is_tracked(self, job: str) -> bool:
         return job in self.counted or job in self._blocking
+
+    def list_kept_names(self) -> list[str]:
+        index = self._versions.index
+        return [each.stored_name for job in self._history.with_undone for each in index.list_former(job)]
 
     def list_for_alert(self, job: str) -> tuple[Series, ...]:
         found = list(self.list_own(job))

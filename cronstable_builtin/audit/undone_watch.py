@@ -10,7 +10,6 @@ from typing import Final
 from attrs import define
 
 from cronstable.config.current import Current
-from cronstable.engine.gate.gate import Gate
 from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.engine.reporting.alerts import Alerts
 from cronstable.model.account import JobHistory, Series
@@ -22,6 +21,7 @@ from cronstable.system.wakeup import EventWakeup
 from cronstable_builtin.audit.own_history import PARSE_TIMEOUT, ROWS_ON_THE_LOOP
 from cronstable_builtin.audit.rules.undone import find_reach, is_trimmed, update_undone
 from cronstable_builtin.audit.undone import UndoneList
+from cronstable_builtin.audit.versions import JobVersions
 
 FIRST_PAUSE: Final[Seconds] = 5.0
 MAX_PAUSE: Final[Seconds] = 900.0
@@ -35,7 +35,7 @@ class UndoneWatch:
     """Reads each counted job's history once, and then only back to a row that can change what is undone."""
 
     _current: Current
-    _gate: Gate
+    _versions: JobVersions
     _undone: UndoneList
     _histories: Histories
     _alerts: Alerts
@@ -91,7 +91,7 @@ class UndoneWatch:
             await self._undone.requested.wait()
 
     async def _read(self, name: str, since: EpochSeconds) -> None:
-        if (job := self._gate.configured.get(name)) is None:
+        if (job := self._versions.find_job(name)) is None:
             return
         known, now = self._undone.get(name), int(self._clock.now().wall)
         if name in self._undone.counted:

@@ -52,6 +52,7 @@ from cronstable_builtin.control.idempotent_starts import IdempotentStarts
 from cronstable_builtin.control.pausing import Pausing
 from cronstable_builtin.control.pool_permits import PoolPermits
 from cronstable_builtin.monitors.pinned_jobs import PinnedJobs
+from cronstable_builtin.repairs.confirming import Confirming
 from cronstable_builtin.repairs.repairs import Repairs
 from cronstable_builtin.repairs.rerunning import Rerunning
 
@@ -70,6 +71,7 @@ class Commands(RunObserver, CommandAdviser):
     _repairs: Repairs
     _rerunning: Rerunning
     _dismissing: Dismissing
+    _confirming: Confirming
     _pausing: Pausing
     _draining: Draining
     _cancelling: Cancelling
@@ -92,7 +94,7 @@ class Commands(RunObserver, CommandAdviser):
         elif isinstance(command, RerunOccurrence):
             outcome = await self._rerunning.do(command, by.label)
         elif isinstance(command, DismissOccurrences):
-            outcome = await self._dismissing.do(command, by.label)
+            outcome = await (self._confirming if command.succeeded else self._dismissing).do(command, by.label)
         elif isinstance(command, CancelRun):
             outcome = await self._cancelling.cancel(command, by.label)
         elif isinstance(command, Pause | Resume | PauseJobs | ResumeJobs):
@@ -204,7 +206,8 @@ def _describe_command(command: Command) -> str:
         case RerunOccurrence(job, _, force):
             return f"{'forced ' if force else ''}rerun of job {job}"
         case DismissOccurrences(job, _, _, reason):
-            return f'dismissal of job {job} with the reason "{reason[:MAX_REASON]}"'
+            kind = "confirmation" if command.succeeded else "dismissal"
+            return f'{kind} of job {job} with the reason "{reason[:MAX_REASON]}"'
         case CancelRun(job, all_nodes):
             return f"cancellation of job {job}{' on all nodes' if all_nodes else ''}"
         case Pause() | PauseJobs():

@@ -50,6 +50,7 @@ class ControlFeature:
             repairs=repairs.repairs,
             rerunning=repairs.rerunning,
             dismissing=audit.dismissing,
+            confirming=repairs.confirming,
             pausing=_build_pausing(core, view),
             draining=_build_draining(core, view),
             cancelling=_build_cancelling(core, view),

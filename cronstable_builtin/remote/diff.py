@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
@@ -16,7 +18,9 @@ from cronstable.cron.exclusions import NamedCalendar
 from cronstable.model.definition import Definition, define_calendars, definitions, get_default, seal, sealing_key
 from cronstable.model.fingerprint import REDACTED
 from cronstable.model.job import JOB_KEYS, InId, Job, Json
+from cronstable.model.printable import format_count
 from cronstable_builtin.remote.client import NodeClient, to_rows
+from cronstable_builtin.remote.history.period import DAY, Query, fetch_period
 from cronstable_builtin.remote.node_options import EPILOG, node_options
 
 if TYPE_CHECKING:
@@ -25,6 +29,10 @@ if TYPE_CHECKING:
 DIFFERENT: Final = 3
 """The exit code for a difference."""
 MAX_DATES_SHOWN: Final = 10
+AUDITED_SECONDS: Final = 7 * DAY
+MAX_NAMES_ASKED: Final = 20
+"""With more edited jobs, the audit of all is fetched, because a request has little room for names."""
+_DUE_KEYS: Final = frozenset({"schedule", "timezone", "utc", "except", "after", "onNodes", "clusterPolicy", "enabled"})
 
 
 _Path = tuple[str, ...]
@@ -76,7 +84,8 @@ def diff_command(path: str, node: NodeClient, as_json: bool) -> int:
     and position in CONFIG. Values of variables and secrets are never shown. They are compared only if the token has
     the scope `control`. Otherwise the output counts the jobs that could not be fully compared. A calendar
     is shown with the dates that it gains and loses. A warning names each pending retry that the edit would end,
-    each history that it would hide, and each new job that lacks the alerts of the others.
+    each history that it would hide, the work that it would leave not done, and each new job that lacks the alerts of
+    the others.
 
     \b
     cronstable diff ./cronstable.yaml --url http://node-a:8080
@@ -91,6 +100,7 @@ def diff_command(path: str, node: NodeClient, as_json: bool) -> int:
     difference = compare(running, config.jobs, configured, node.token, config.calendars)
     locator = KeyLocator(config.section_files)
     losses = [*_list_losses(difference, node.get_rows("/jobs"))] if difference.removed or difference.changed else []
+    losses += _list_left_behind(node, difference)
     losses += _list_unreported(difference.added, config.jobs)
     if as_json:
         ids = {"running": running.get("job_set_id"), "configured": configured}
@@ -110,7 +120,24 @@ def _list_losses(difference: Difference, entries: Iterable[Mapping[str, Json]]) 
         if isinstance(retry := entry.get("retry"), dict) and (name in changed or name in difference.removed):
             yield f"{name}: the edit ends its pending retry {retry.get('attempt')}, so the failure becomes permanent"
         if name in difference.removed and entry.get("last_run"):
-            yield f"{name}: the edit hides its history; under a new name, no occurrence counts as done"
+            yield f"{name}: the edit hides its history from all commands but `audit`"
+
+
+def _list_left_behind(node: NodeClient, difference: Difference) -> Iterator[str]:
+    """Yield a warning for each job with work that is not done, if the edit removes or moves the job."""
+    moved = (job.name for job, changes in difference.changed if any(each.path[0] in _DUE_KEYS for each in changes))
+    if not (names := {*difference.removed, *moved}):
+        return
+    query: Query = [("job", name) for name in sorted(names)] if len(names) <= MAX_NAMES_ASKED else []
+    account, counts = fetch_period(node, "/audit", [*query, ("since", AUDITED_SECONDS)]), Counter[str]()
+    for older in to_rows([account.get("older")]):
+        account = fetch_period(node, "/audit", [*query, ("from", str(older.get("first")))])
+    for entry in to_rows(account.get("jobs")):
+        counts[str(entry.get("name"))] += count if isinstance(count := entry.get("not_done"), int) else 0
+    for name in sorted(name for name in names if counts[name]):
+        work, since = format_count(counts[name], "occurrence"), account.get("from")
+        remedy = f"repair or dismiss that first; see `cronstable audit {shlex.quote(name)} --from {since}`"
+        yield f"{name}: the edit leaves {work} behind as not done; {remedy}"
 
 
 def _list_unreported(added: Sequence[Job], jobs: Sequence[Job]) -> Iterator[str]:

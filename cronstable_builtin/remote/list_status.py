@@ -49,7 +49,7 @@ from cronstable_builtin.remote.waiting import (
 Row = Mapping[str, Json]
 
 _STATES: Final = {
-    "stuck": BAD, "failed": BAD, "interrupted": BAD, "missed": BAD, "undone": BAD, "retrying": BAD, "blocked": BAD,
+    "stuck": BAD, "failed": BAD, "interrupted": BAD, "missed": BAD, "not done": BAD, "retrying": BAD, "blocked": BAD,
     "running": BUSY, "waiting": BUSY, "ok": GOOD, "cancelled": WARNING, "unknown": WARNING, "paused": WARNING,
     "skipped": DIM, "not known here": DIM, "no run yet": DIM, "disabled": DIM,
 }  # fmt: skip
@@ -57,6 +57,7 @@ _STATES: Final = {
 _OUTCOME_STATES: Final = {"success": "ok", "failure": "failed"}
 _TROUBLE: Final = ("stuck", "failing", "missed", "undone", "retrying", "blocked")
 """The values of a job's health that need a person."""
+_WORDS: Final = {"undone": "not done"}
 _STATUS_STACK: Final = ("NOTE", "TOOK", "EXIT")
 """The columns of ``status`` that move below their row first on a narrow terminal."""
 _STATUS_OPTIONAL: Final = ("TOOK", "EXIT")
@@ -241,7 +242,9 @@ def _get_state(entry: Row) -> str:
     last = entry.get("last_run")
     if (health := entry.get("health")) in _TROUBLE:
         is_failure = _get_shown_run(entry).get("outcome") == "failure"
-        return str(health) if health != "failing" else "failed" if is_failure else "interrupted"
+        return (
+            _WORDS.get(str(health), str(health)) if health != "failing" else "failed" if is_failure else "interrupted"
+        )
     if entry.get("running") or entry.get("running_on"):
         return "running"
     if entry.get("enabled") is False:
@@ -374,7 +377,9 @@ def _format_note(entry: Row, run: Row, now: float) -> str:
         notes.append(retry)
     if (waiting := to_rows(entry.get("waiting", []))) and entry.get("health") != "stuck":
         notes.append(format_waiting(waiting, now))
-    elif run.get("skip_detail"):
+    elif run.get("skip_detail") and run.get("outcome") == "success":
+        notes.append(f"confirmed by {run.get('started_by')}: {run['skip_detail']}")
+    elif run.get("skip_detail") and run.get("skip_reason") != "paused":
         notes.append(explain_reason(run.get("skip_reason"), run["skip_detail"]))
     elif run.get("skip_reason"):
         count = run.get("skipped_count")
@@ -394,7 +399,7 @@ def _format_summary(summary: Row) -> list[Cell]:
         counts = {**counts, **{key: health.get(key) for key in _TROUBLE}}
     keys = ("running", "waiting", *_TROUBLE, "paused", "disabled")
     notes = {"running": f" ({counts['active_runs']} runs)"} if counts.get("active_runs") else {}
-    words = ", ".join(f"{counts[key]} {key}{notes.get(key, '')}" for key in keys if counts.get(key))
+    words = ", ".join(f"{counts[key]} {_WORDS.get(key, key)}{notes.get(key, '')}" for key in keys if counts.get(key))
     total = format_count(counts.get("total", 0), "job")
     lines = [_format_nodes(nodes, summary) for nodes in to_rows([summary.get("nodes")])]
     lines += [Cell(f"{summary.get('node_name')}: {total}{f', {words}' if words else ''}", "bold")]

@@ -9,15 +9,20 @@ from cronstable.engine.advisers import Advisers
 from cronstable.engine.journal.observer import RunObserver
 from cronstable_builtin.audit.feature import AuditFeature
 from cronstable_builtin.cluster_view.feature import ClusterViewFeature
+from cronstable_builtin.repairs.confirming import Confirming
 from cronstable_builtin.repairs.late_successes import LateSuccesses
 from cronstable_builtin.repairs.repairs import Repairs
 from cronstable_builtin.repairs.rerunning import Rerunning
+from cronstable_builtin.repairs.standings import Standings
 
 
 class RepairsFeature:
-    """The components that check manual runs against retries, and repeat past occurrences."""
+    """The components that check manual runs against retries, and repeat or confirm past occurrences."""
 
     def __init__(self, core: Components, view: ClusterViewFeature, audit: AuditFeature) -> None:
+        standings = Standings(
+            current=core.current, histories=audit.cluster_histories, undone=audit.undone_list, clock=core.clock
+        )
         self.repairs = Repairs(
             tasks=core.tasks,
             current=core.current,
@@ -30,6 +35,7 @@ class RepairsFeature:
             lookups=core.status_lookups,
             runs=view.shared_runs,
             undone=audit.undone_list,
+            standings=standings,
             status_exchange=view.status_exchange,
             calls=view.leader_calls,
             clock=core.clock,
@@ -42,8 +48,8 @@ class RepairsFeature:
             lookups=core.status_lookups,
             retries=core.retries,
             repairs=self.repairs,
-            runs=view.shared_runs,
-            histories=audit.cluster_histories,
+            standings=standings,
+            history=core.run_history,
             undone=audit.undone_list,
             dispatcher=core.dispatcher,
             calls=view.leader_calls,
@@ -59,10 +65,24 @@ class RepairsFeature:
             state=core.state_client,
             winners=core.winners,
             occurrences=core.occurrence_lookup,
+            standings=standings,
             rerunning=self.rerunning,
             journal=core.journal,
             clock=core.clock,
             log=core.log,
+        )
+        self.confirming = Confirming(
+            current=core.current,
+            dismissing=audit.dismissing,
+            journal=core.journal,
+            history=core.run_history,
+            undone=audit.undone_list,
+            repairs=self.repairs,
+            rerunning=self.rerunning,
+            alerts=core.alerts,
+            reports=core.reports,
+            ids=core.ids,
+            clock=core.clock,
         )
 
     @feature_hook

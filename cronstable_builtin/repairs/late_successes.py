@@ -18,15 +18,18 @@ from cronstable.engine.journal.journal import Journal
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.winners import Winners
+from cronstable.model.account import JobHistory
 from cronstable.model.admission import ParentOccurrence
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Reason
 from cronstable.model.job import Job
 from cronstable.model.results import find_result, is_done
-from cronstable.model.runs import Outcome, RunKey, RunRecord
+from cronstable.model.runs import LATE_SUCCESS, Outcome, RunKey, RunRecord
+from cronstable.plugin.contract.commands import Rerun
 from cronstable_builtin.repairs.rerunning import Rerunning
-from cronstable_builtin.repairs.rules.reruns import list_occurrences
+from cronstable_builtin.repairs.rules.reruns import list_descendants, list_occurrences
+from cronstable_builtin.repairs.standings import Standings
 
 PAUSE: Final[Seconds] = 2.0
 """The pause before each look at the history. Skips that are already decided get their rows in that time."""
@@ -50,6 +53,7 @@ class LateSuccesses(RunObserver):
     _state: StateClient
     _winners: Winners
     _occurrences: OccurrenceReader
+    _standings: Standings
     _rerunning: Rerunning
     _journal: Journal
     _clock: Clock
@@ -94,8 +98,14 @@ class LateSuccesses(RunObserver):
                 self._record_miss(RunKey("", name, time, skipped[name, time].key.attempt), parent)
             handled |= missed
             wanted = skipped.keys() - missed
-            if wanted and await self._rerunning.repeat_skipped(parent, at, wanted):
+            if wanted and await self._repeat(parent, at, wanted):
                 handled |= wanted
+
+    async def _repeat(self, parent: str, at: EpochSeconds, wanted: Container[ParentOccurrence]) -> bool:
+        def is_wanted(rerun: Rerun) -> bool:
+            return (rerun.job, rerun.scheduled_at) in wanted
+
+        return await self._rerunning.repeat_skipped(parent, at, LATE_SUCCESS, is_wanted) is not None
 
     async def _read_skips(
         self, parent: str, at: EpochSeconds, handled: Container[ParentOccurrence]
@@ -116,8 +126,9 @@ class LateSuccesses(RunObserver):
         if parent not in jobs:
             return {}
         names = {parent, *(name for name in rules.list_blocked(parent) if name in jobs and self._may_run(jobs[name]))}
-        results = {}
-        for name, time in list_occurrences(jobs, rules, parent, at, int(self._claims.wall)):
+        children, results = list_descendants(jobs, rules, parent), {}
+        histories = {parent: JobHistory(jobs[parent], ()), **await self._standings.read(list(children), at)}
+        for name, time in list_occurrences(histories, children, (parent, at), int(self._claims.wall)):
             if name in names:
                 if (rows := await self._occurrences.read_rows(jobs[name], time, is_thorough=True)) is None:
                     return None

@@ -36,10 +36,13 @@ from cronstable_builtin.audit.undone import UndoneList
 from cronstable_builtin.cluster_view.statuses.leader_calls import ANSWER_TIMEOUT, LeaderCalls
 from cronstable_builtin.cluster_view.statuses.status_exchange import StatusExchange
 from cronstable_builtin.repairs.rules.repairs import (
+    STORE_AWAY,
     AskHold,
     PastWork,
     UnfinishedWork,
     WorkFacts,
+    add_series,
+    explain_dismissed,
     explain_interrupted,
     explain_repeat,
     explain_retrying,
@@ -47,6 +50,7 @@ from cronstable_builtin.repairs.rules.repairs import (
     point_to_rerun,
     sum_up_work,
 )
+from cronstable_builtin.repairs.standings import Standings
 
 REPORT_TRIES: Final = 60
 """How often a success is sent to a leader that does not answer. The tries take about ten minutes."""
@@ -82,6 +86,7 @@ class Repairs(RunObserver, RetryAdviser):
     _lookups: StatusLookups
     _runs: ClusterRuns
     _undone: UndoneList
+    _standings: Standings
     _status_exchange: StatusExchange
     _calls: LeaderCalls
     _clock: Clock
@@ -113,11 +118,13 @@ class Repairs(RunObserver, RetryAdviser):
         request = AskHold(job.name, run_id, at, attempt.params, tuple(sorted(command.params)), takes_time=at is None)
         self._hold(job, request)
         found, is_asked = await self._find(job, request)
+        if at is not None and job.schedule.timed and not attempt.params:
+            found = await self._add_standing(job, at, found, is_named=bool(command.params))
         if (refusal := explain_retrying(found)) and not (command.force or request.takes_time):
             return Refused(refusal, admission="wait")
         if command.once and (refusal := explain_repeat(found)):
             return Refused(refusal, repeats=True)
-        if not command.force and (refusal := explain_interrupted(found)):
+        if not command.force and (refusal := explain_dismissed(found) or explain_interrupted(found)):
             return Refused(refusal, admission="skip")
         if found.has_retry:
             self._retries.covered.add(run_id)
@@ -130,6 +137,14 @@ class Repairs(RunObserver, RetryAdviser):
             return Checked(None, warning)
         self._hold(job, AskHold(job.name, run_id, found.at, attempt.params))
         return Checked(found.at, warning)
+
+    async def _add_standing(self, job: Job, at: EpochSeconds, found: WorkFacts, *, is_named: bool) -> WorkFacts:
+        """Add what the audit knows of the occurrence. With ``is_named`` parameters, its runs may be other work."""
+        try:
+            series = None if found.unchecked == STORE_AWAY else await self._standings.judge(job.name, at)
+        except TimeoutError:
+            return replace(found, unchecked="whether that time was dismissed, because the daemon is too busy")
+        return found if series is None else add_series(job, found, series, is_named=is_named)
 
     def _hold(self, job: Job, request: AskHold) -> None:
         self._holds[request.run_id] = request
@@ -168,14 +183,18 @@ class Repairs(RunObserver, RetryAdviser):
             self._reporting.add(run_id)
             self._tasks.start_soon(self._report, record)
 
+    async def tell_leader(self, success: RunRecord) -> bool:
+        """Send a success to the node that starts the job's children. Return False if it has not answered."""
+        report = ReportSuccess(success.key.job, dict(encode_run(success, self._current.node)))
+        try:
+            return await self._calls.ask(report, bool, outlasts_stop=True)
+        except OSError:
+            return False
+
     async def _report(self, record: RunRecord) -> None:
-        report = ReportSuccess(record.key.job, dict(encode_run(record, self._current.node)))
         for _ in range(REPORT_TRIES):
-            try:
-                await self._calls.ask(report, bool, outlasts_stop=True)
+            if await self.tell_leader(record):
                 break
-            except OSError:
-                continue
         self._reporting.remove(record.key.run_id)
         self.release(record.key.run_id)
 

@@ -7,11 +7,10 @@ adds each attempt once. An occurrence with a pending retry gets no further attem
 from __future__ import annotations
 
 import logging
-from collections.abc import Collection, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from typing import Final
 
-import anyio
 from attrs import define
 from msgspec import Struct
 
@@ -25,30 +24,42 @@ from cronstable.engine.gate.gate import Gate
 from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.engine.retry.retries import Retries
 from cronstable.engine.retry.rules.policy import read_retry_policy
+from cronstable.engine.state.history import RunHistory
+from cronstable.model.account import JobHistory, Series
 from cronstable.model.admission import OccurrenceStatus, ParentOccurrence
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
 from cronstable.model.decision import Verdict
 from cronstable.model.job import Job
-from cronstable.model.results import name_occurrence
-from cronstable.model.runs import LATE_SUCCESS, MAX_LABEL, RunRecord
-from cronstable.plugin.contract.cluster_runs import ClusterRuns, Histories
+from cronstable.model.results import is_done, name_occurrence
+from cronstable.model.runs import MAX_LABEL, RunRecord
 from cronstable.plugin.contract.commands import CommandOutcome, Done, NoSuchJob, Refused, Rerun, RerunOccurrence
 from cronstable_builtin.audit.undone import UndoneList
 from cronstable_builtin.cluster_view.statuses.leader_calls import LeaderCalls
+from cronstable_builtin.repairs.planned_reruns import (
+    PlannedRerun,
+    add_standing,
+    choose_status,
+    explain_refusal,
+    split_spared,
+)
 from cronstable_builtin.repairs.repairs import Repairs
 from cronstable_builtin.repairs.rules.reruns import (
     MAX_RERUNS,
     explain_pending,
-    explain_refusal,
+    find_series,
+    list_descendants,
     list_occurrences,
     select_trusted,
 )
+from cronstable_builtin.repairs.standings import Standings
 
 LOG_TIMEOUT: Final[Seconds] = 5.0
-PEER_TIMEOUT: Final[Seconds] = 2.0
 CHECK_INTERVAL: Final[Seconds] = 0.02
 _RESULTS: Final = frozenset(OccurrenceStatus) - {OccurrenceStatus.UNKNOWN, OccurrenceStatus.PENDING}
+_TOO_MANY: Final = (
+    f"it would repeat more than {MAX_RERUNS} occurrences; start a manual run for that time, and backfill the later jobs"
+)
 
 
 class AskPlan(Struct, frozen=True, tag="plan"):
@@ -78,6 +89,7 @@ class RerunPlan(Struct, frozen=True, omit_defaults=True):
     refusal: str | None = None
     is_temporary: bool = False
     needs_force: bool = False  # the request would be accepted with ``force``
+    spared: tuple[Rerun, ...] = ()
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -91,8 +103,8 @@ class Rerunning:
     _lookups: StatusLookups
     _retries: Retries
     _repairs: Repairs
-    _runs: ClusterRuns
-    _histories: Histories
+    _standings: Standings
+    _history: RunHistory
     _undone: UndoneList
     _dispatcher: Dispatcher
     _calls: LeaderCalls
@@ -112,7 +124,8 @@ class Rerunning:
         except OSError as error:
             return Refused(f"nothing is repeated, because {error}", temporary=True)
         if command.dry_run and plan.reruns:
-            return Done(reruns=plan.reruns, message=plan.refusal, repeats=plan.needs_force)
+            return Done(reruns=plan.reruns, message=plan.refusal, repeats=plan.needs_force, spared=plan.spared)
+        spared = plan.spared
         if plan.refusal is None:
             try:
                 plan = await self._ask(job, AskRerun(plan.reruns, by[:MAX_LABEL]))
@@ -120,24 +133,25 @@ class Rerunning:
                 return Refused(f"the rerun is not confirmed, because {error}; it may still take effect", temporary=True)
         if plan.refusal is not None:
             return Refused(plan.refusal, temporary=plan.is_temporary, repeats=plan.needs_force)
-        return Done(reruns=plan.reruns)
+        return Done(reruns=plan.reruns, spared=spared)
 
-    async def repeat_skipped(self, parent: str, at: EpochSeconds, wanted: Collection[ParentOccurrence]) -> bool:
-        """Repeat the ``wanted`` descendants of a successful occurrence, if they are still skipped.
+    async def repeat_skipped(
+        self, parent: str, at: EpochSeconds, by: str, is_wanted: Callable[[Rerun], bool]
+    ) -> tuple[Rerun, ...] | None:
+        """Repeat the wanted descendants of a successful occurrence that are still skipped, and return them.
 
-        Return False if the leader does not know of the success yet, or has not confirmed the attempts.
+        Return None if the leader does not know of the success yet, or has not confirmed the attempts.
         """
         if (job := self._gate.jobs.get(parent)) is None:
-            return False
+            return None
         try:
-            reruns = (await self._ask(job, AskPlan(parent, at, force=True))).reruns
+            reruns = (await self._ask(job, AskPlan(parent, at, force=False))).reruns
             if not reruns or reruns[0].status is not OccurrenceStatus.SUCCESS:
-                return False
-            skipped = (each for each in reruns if each.status is OccurrenceStatus.SKIPPED)
-            chosen = tuple(each for each in skipped if (each.job, each.scheduled_at) in wanted)
-            return not chosen or (await self._ask(job, AskRerun(chosen, LATE_SUCCESS))).refusal is None
+                return None
+            chosen = tuple(each for each in reruns if each.status is OccurrenceStatus.SKIPPED and is_wanted(each))
+            return chosen if not chosen or (await self._ask(job, AskRerun(chosen, by))).refusal is None else None
         except OSError:
-            return False
+            return None
 
     async def _ask(self, job: Job, request: AskPlan | AskRerun) -> RerunPlan:
         """Pass a request to the node that starts the job's occurrences. Raise ``OSError`` without an answer."""
@@ -152,71 +166,80 @@ class Rerunning:
         jobs, now = self._gate.jobs, int(self._claims.wall)
         if (job := jobs.get(request.job)) is None:
             return RerunPlan(refusal="the leader does not know the job")
+        is_claimed, children = (
+            self._claims.needs_claim(job),
+            list_descendants(jobs, self._current.config.rules, job.name),
+        )
+        if len(children) > MAX_RERUNS:
+            return RerunPlan(refusal=_TOO_MANY)
+        await self._repairs.refresh(job.name)
         if isinstance(at := await self._choose_time(job, request.scheduled_at, now), RerunPlan):
             return at
-        await self._repairs.refresh(job.name)
-        found = list_occurrences(jobs, self._current.config.rules, job.name, at, now)
-        if len(found) > MAX_RERUNS:
-            remedy = "start a manual run for that time, and backfill the later jobs"
-            return RerunPlan(refusal=f"it would repeat more than {MAX_RERUNS} occurrences; {remedy}")
-        is_claimed = self._claims.needs_claim(job)
+        histories = await self._read(jobs, list(children), at)
+        if len(found := list_occurrences(histories, children, (job.name, at), now)) > MAX_RERUNS:
+            return RerunPlan(refusal=_TOO_MANY)
         wanted = [(name, time) for name, time in found if self._claims.needs_claim(jobs[name]) == is_claimed]
-        if (reruns := await self._describe_all(jobs, wanted)) is None:
+        if (planned := await self._describe_all(jobs, histories, wanted)) is None:
             return RerunPlan(refusal="nothing is repeated, because the state store does not answer", is_temporary=True)
         if is_claimed and self._claims.open_log is None:
             raise OSError("the leader has changed")
-        return self._check(job, reruns, force=request.force)
+        repeated, spared = split_spared(planned, found, self._current.config.rules, force=request.force)
+        return self._check(repeated, spared, force=request.force)
+
+    async def _read(self, jobs: Mapping[str, Job], names: Sequence[str], since: EpochSeconds) -> dict[str, JobHistory]:
+        found = await self._standings.read(names, since)
+        return {name: found.get(name) or JobHistory(jobs[name], ()) for name in names}
 
     async def _choose_time(self, job: Job, wanted: EpochSeconds | None, now: int) -> EpochSeconds | RerunPlan:
         """Return the occurrence to repeat, by default the newest, or a refusal if ``wanted`` is no past occurrence."""
-        at = _find_newest(job, now if wanted is None else min(now, wanted))
+        at = _find_newest(job, until := now if wanted is None else min(now, wanted))
+        if at is not None and wanted == at:
+            return at
+        history = (await self._read({job.name: job}, [job.name], until))[job.name]
+        if wanted is not None and wanted <= now and await self._was_due(job, history, wanted):
+            return wanted
+        if (former := history.former) is not None and (at or 0) <= former.in_force_until:
+            edited = min(until, int(former.in_force_until))
+            at = _find_newest(history.get_version(edited).job, edited) or at
         if at is None:
             return RerunPlan(refusal="the job has no such past occurrence; start it as a manual run")
-        if wanted is None or wanted == at:
+        if wanted is None:
             return at
-        if await self._was_due(job, wanted):
-            return wanted
         hint = f"the last one before it is {format_scheduled_at(at)}"
         return RerunPlan(refusal=f"that time is no past occurrence of the job; {hint}")
 
+    async def _was_due(self, job: Job, history: JobHistory, at: EpochSeconds) -> bool:
+        """Return True if the history or the claim log knows a time, which may be one of an earlier schedule."""
+        if find_series(history, at) is not None:
+            return True
+        endings = await self._lookups.read_endings(job, [at])
+        return endings is not None and endings[0].status in _RESULTS
+
     async def _describe_all(
-        self, jobs: Mapping[str, Job], occurrences: Sequence[tuple[str, EpochSeconds]]
-    ) -> tuple[Rerun, ...] | None:
+        self, jobs: Mapping[str, Job], histories: Mapping[str, JobHistory], occurrences: Sequence[ParentOccurrence]
+    ) -> list[PlannedRerun] | None:
         """Return the attempt that would repeat each occurrence, or None if the state store does not answer."""
         by_job: dict[str, list[EpochSeconds]] = {}
         for name, time in occurrences:
             by_job.setdefault(name, []).append(time)
-        reruns: dict[tuple[str, EpochSeconds], Rerun] = {}
-        peer_rows = await self._read_peers(list(by_job), min(time for _, time in occurrences))
+        planned: dict[ParentOccurrence, PlannedRerun] = {}
         for name, times in by_job.items():
-            if (endings := await self._lookups.read_endings(jobs[name], times, peer_rows.get(name, ()))) is None:
+            rows = select_trusted(histories[name], self._undone.list_own(name))
+            if (endings := await self._lookups.read_endings(jobs[name], times, rows)) is None:
                 return None
             for time, ending in zip(times, endings, strict=True):
-                reruns[name, time] = self._describe(jobs[name], time, ending)
-        return tuple(reruns[each] for each in occurrences)
+                series = find_series(histories[name], time)
+                planned[name, time] = PlannedRerun(jobs[name], self._describe(jobs[name], time, ending, series), series)
+        return [planned[each] for each in occurrences]
 
-    async def _read_peers(self, names: Sequence[str], since: EpochSeconds) -> dict[str, list[RunRecord]]:
-        """Return the rows of the whole cluster by job, if its nodes share no store."""
-        if self._runs.get_coverage().source == "peers":
-            with suppress(TimeoutError), anyio.fail_after(PEER_TIMEOUT):
-                found = (each for each in await self._histories.read(names, since) if each.node is None)
-                return {each.job.name: select_trusted(each, self._undone.list_own(each.job.name)) for each in found}
-        return {}
-
-    def _check(self, job: Job, reruns: tuple[Rerun, ...], *, force: bool) -> RerunPlan:
+    def _check(self, planned: Sequence[PlannedRerun], left: Sequence[PlannedRerun], *, force: bool) -> RerunPlan:
         """Return the plan, with a refusal if the occurrences may not be repeated in their present state."""
-        statuses = [(each.job, each.scheduled_at, each.status) for each in reruns]
-        if self._has_free_retry(reruns[0]) or (refusal := explain_refusal(job, statuses, force=force)) is None:
-            return RerunPlan(reruns, self._check_gate(job))
-        return RerunPlan(reruns, refusal, needs_force=explain_refusal(job, statuses, force=True) is None)
+        reruns, spared = tuple(each.rerun for each in planned), tuple(each.rerun for each in left)
+        if self._has_free_retry(reruns[0]) or (refusal := explain_refusal(planned, force=force)) is None:
+            return RerunPlan(reruns, self._check_gate(planned[0].job), spared=spared)
+        return RerunPlan(reruns, refusal, needs_force=explain_refusal(planned, force=True) is None, spared=spared)
 
-    async def _was_due(self, job: Job, at: EpochSeconds) -> bool:
-        """Return True if a time has a result, which it may have from an earlier schedule."""
-        peer_rows = await self._read_peers([job.name], at)
-        endings = await self._lookups.read_endings(job, [at], peer_rows.get(job.name, ()))
-        return endings is not None and endings[0].status in _RESULTS
-
-    def _describe(self, job: Job, at: EpochSeconds, ending: OccurrenceEnd) -> Rerun:
+    def _describe(self, job: Job, at: EpochSeconds, ending: OccurrenceEnd, series: Series | None) -> Rerun:
         """Return the attempt that would repeat an occurrence. A pending retry is that attempt."""
         work, attempt = name_occurrence(job.name, at), read_retry_policy(job.options.raw).begin_round(ending.attempt)
         if self._repairs.is_running(work):
@@ -225,7 +248,8 @@ class Rerunning:
             retry = self._retries.pending[job.name]
             detail = ending.detail or f"retry {retry.attempt} is due at {format_scheduled_at(int(retry.at))}"
             return Rerun(job.name, at, waiting, OccurrenceStatus.PENDING, detail)
-        return Rerun(job.name, at, attempt, ending.status, ending.detail)
+        rerun = Rerun(job.name, at, attempt, choose_status(job, ending.status, series), ending.detail)
+        return rerun if series is None or ending.status is OccurrenceStatus.PENDING else add_standing(rerun, series)
 
     def _has_free_retry(self, rerun: Rerun) -> bool:
         """Return True if the attempt is a pending retry that no manual run holds."""
@@ -244,9 +268,39 @@ class Rerunning:
         endings = await self._lookups.read_endings(job, [named.scheduled_at]) or ()
         return any(each.status is OccurrenceStatus.SUCCESS and each.attempt < named.attempt for each in endings)
 
+    async def _pass_on_results(self, reruns: Sequence[Rerun]) -> None:
+        """Give the admission rules the results of the parents that are not repeated, as the audit knows them.
+
+        The rules may remember a failure that a manual run on another node has repaired. They also find no row that is
+        under a former name or in a peer's store, so that is stored once more.
+        """
+        jobs, rules, repeated = self._gate.jobs, self._current.config.rules, {each.job for each in reruns}
+        needs = {(name, each.scheduled_at): None for each in reruns for name in rules.list_parents(each.job)}
+        for name, child_time in (each for each in needs if each[0] in jobs and each[0] not in repeated):
+            if (row := await self._find_result(jobs[name], child_time)) is None:
+                continue
+            for ending in await self._lookups.read_endings(jobs[name], [row.key.nominal_time or 0]) or ():
+                is_done_here = ending.status is OccurrenceStatus.SUCCESS
+                if ending.status is OccurrenceStatus.UNKNOWN or (is_done(row) and not is_done_here):
+                    self._history.store(row)
+                    self._history.merge(name, [row])
+                    await self._history.wait_stored(LOG_TIMEOUT)
+            if is_done(row):
+                self._admissions.on_recorded(row)
+
+    async def _find_result(self, parent: Job, child_time: EpochSeconds) -> RunRecord | None:
+        """Return the run that decides the occurrence for which a child waits, under the parent's present name."""
+        at = _find_newest(parent, child_time) or child_time
+        history = (await self._read({parent.name: parent}, [parent.name], at))[parent.name]
+        series = find_series(history, _find_newest(history.get_version(child_time).job, child_time) or at)
+        if series is None or series.row is None or not series.row.key.run_id:
+            return None
+        return replace(series.row, key=replace(series.row.key, job=parent.name))
+
     async def _add(self, request: AskRerun) -> RerunPlan:
         if request.reruns and await self._has_succeeded_since(request.reruns[0]):
             return RerunPlan(refusal="nothing is repeated, because a manual run has just succeeded")
+        await self._pass_on_results(request.reruns)
         jobs = self._gate.jobs
         if not request.reruns or any(each.job not in jobs for each in request.reruns):
             return RerunPlan(refusal="nothing is repeated, because the jobs have just changed", is_temporary=True)

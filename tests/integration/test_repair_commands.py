@@ -125,5 +125,6 @@ def test_a_dismissal_covers_what_is_undone_and_can_be_rerun(shop):
     assert (code, "nothing is dismissed" in said) == (1, True)
     assert "sent by hand" in shop.send("runs", "users")[1]
     shop.breaks("users", 0).unlink()
-    shop.send(*rerun, NIGHTS[0])
+    assert "was given up" in shop.send(*rerun, NIGHTS[0])[1]
+    shop.send(*rerun, NIGHTS[0], "--force")
     assert shop.list_done("users") == [1, 0]

@@ -69,9 +69,9 @@ CHAIN = (job("invoice"), job("charge", after=["invoice"]), job("page", after=[{"
 
 
 @asynccontextmanager
-async def running(setup, *jobs, failures=(), kept=None, **keys):
+async def running(setup, *jobs, failures=(), kept=None, setups=SETUPS, **keys):
     """Yield the fleet and the node to ask. In a cluster, that is the follower ``b``."""
-    fleet = Cluster(*jobs, at=DUE - 30, **SETUPS[setup], **keys)
+    fleet = Cluster(*jobs, at=DUE - 30, **setups[setup], **keys)
     fleet.timing = LeaseTiming.for_ttl(15)
     fleet.failures, fleet.state_keys = failures, MappingProxyType({"maxRunsPerJob": kept} if kept else {})
     async with fleet.running():

@@ -247,7 +247,8 @@ async def test_a_dismissal_is_a_row_and_can_be_followed_by_a_rerun_and_another(s
 
         fleet.script = lambda process: setattr(process, "exit_code", int(process.at == FRIDAY))
         await anyio.sleep(5)
-        await fleet.nodes[0].do(RerunOccurrence("invoice", FRIDAY))
+        assert (await fleet.nodes[0].do(RerunOccurrence("invoice", FRIDAY))).repeats
+        await fleet.nodes[0].do(RerunOccurrence("invoice", FRIDAY, force=True))
         await fleet.wait_until(190)
         assert await judge(fleet) == [("undone", 1), ("undone", 1)]
         await node.do(dismiss())
@@ -343,7 +344,8 @@ async def test_repeating_an_interrupted_run_needs_force_and_its_alert_says_so(se
         node = await interrupt(fleet)
         assert list_alerts(fleet) == ["was interrupted"]
         assert get_text(fleet).startswith("reason: interrupted: its node went down, and the run has no known result\n")
-        assert "may have succeeded, so repeating it needs --force\nto repair: cronstable rerun " in get_text(fleet)
+        assert "may have succeeded, so repeating it needs --force\nif it has succeeded: " in get_text(fleet)
+        assert "08:01:00+00:00 --succeeded\nto repair: cronstable rerun " in get_text(fleet)
         assert "08:01:00+00:00 --force\n" in get_text(fleet)
         refused = await node.do(command)
         assert isinstance(refused, Refused)

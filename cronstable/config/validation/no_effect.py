@@ -11,7 +11,16 @@ from cronstable.config.jobs import JobCollector
 from cronstable.config.merge import Layer
 from cronstable.config.report_sections import parse_notifier_settings
 from cronstable.model.finding import KeyPath, Problem, Severity
-from cronstable.model.job import RETRY_DEFAULTS, ClusterPolicy, Job, JobOptions, Json, OnLeaseLost, OnMissed
+from cronstable.model.job import (
+    RETRY_DEFAULTS,
+    ClusterPolicy,
+    ConcurrencyPolicy,
+    Job,
+    JobOptions,
+    Json,
+    OnLeaseLost,
+    OnMissed,
+)
 from cronstable.plugin.manager import Plugins
 
 _HOOKS: Final = ("onFailure", "onPermanentFailure", "onSuccess", "onLate", "alert")
@@ -198,11 +207,24 @@ def check_jobs(job_set: JobCollector, jobs: Sequence[Job], sections: Collection[
             matching = (group for group in groups.values() if check.applies(group[0]))
             found = [job for group in matching if _find_layer(job_set, group[0], problem.path) for job in group]
             _report(job_set, problem, found, jobs, in_defaults=check.in_defaults)
+    _check_dropping_policies(job_set, jobs)
     _check_process_defaults(job_set, jobs)
     _check_reports(job_set, jobs, plugins)
     for layer in job_set.list_unused_defaults() if job_set.by_name else ():
         hint = "move it to the files of the jobs, or `include` a file with only `defaults` in each of them"
         job_set.report_once(layer, _advise((), "`defaults` has no effect, because no job inherits it", hint))
+
+
+def _check_dropping_policies(job_set: JobCollector, jobs: Sequence[Job]) -> None:
+    """Report the policies that drop an occurrence, although ``onMissed: run-all`` asks for each."""
+    for job in (job for job in jobs if job.options.on_missed is OnMissed.RUN_ALL and job.schedule.timed):
+        policy, path = job.options.concurrency_policy, ("concurrencyPolicy",)
+        if policy in (ConcurrencyPolicy.FORBID, ConcurrencyPolicy.REPLACE) and (
+            layer := _find_layer(job_set, job, path)
+        ):
+            message = f"`{policy.value}` drops an occurrence when runs overlap, but `onMissed: run-all` needs each"
+            hint = "write `concurrencyPolicy: Queue` in that job, which lets the occurrence wait"
+            job_set.report_once(layer, _advise(path, message, hint))
 
 
 def _check_process_defaults(job_set: JobCollector, jobs: Sequence[Job]) -> None:

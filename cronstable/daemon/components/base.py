@@ -133,6 +133,7 @@ def build_history(parts: Components, deps: Dependencies) -> None:
         current=parts.current,
         recent=parts.recent_runs,
         store_row=parts.outbox.add_row,
+        explain_pause=parts.pauses.explain,
         observers=parts.observers,
         clock=parts.clock,
         log=parts.log,
@@ -167,7 +168,9 @@ def build_storage(parts: Components, deps: Dependencies) -> None:
     parts.counters = Counters(
         current=parts.current, state=parts.state_client, counts=parts.metrics_collector, clock=parts.clock
     )
-    parts.manifests = Manifests(current=parts.current, state=parts.state_client, clock=parts.clock)
+    parts.manifests = Manifests(
+        current=parts.current, state=parts.state_client, advisers=parts.advisers, clock=parts.clock
+    )
     parts.garbage_collector = GarbageCollector(
         state=parts.state_client, clock=parts.clock, rng=deps.seams.rng, log=parts.log
     )

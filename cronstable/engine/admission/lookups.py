@@ -20,9 +20,9 @@ from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.journal import Journal
 from cronstable.model.admission import OccurrenceStatus, ParentOccurrence
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
-from cronstable.model.decision import Reason, because
+from cronstable.model.decision import because
 from cronstable.model.job import Job
-from cronstable.model.results import find_interrupted, find_result, name_occurrence, select_rows, stands_for
+from cronstable.model.results import find_result, name_occurrence, select_rows, stands_for
 from cronstable.model.runs import Outcome, RunRecord
 
 POLL_INTERVAL: Final[Seconds] = 0.5
@@ -228,13 +228,8 @@ class StatusLookups:
             # A manual run has succeeded. The last attempt may have no row.
             return OccurrenceEnd(OccurrenceStatus.SUCCESS, last, None)
         status = OccurrenceStatus.UNKNOWN if result is None or result.attempt < last else STATUSES[result.outcome]
-        if status is not OccurrenceStatus.SUCCESS and (run := find_interrupted(rows, at)) and not run.key.scheduled_at:
-            # A manual run may have done the work.
-            return OccurrenceEnd(OccurrenceStatus.INTERRUPTED, last, None)
-        if row is None or status is not OccurrenceStatus.SKIPPED:
-            return OccurrenceEnd(status, last, None)
-        is_doubtful = row.skip_reason == Reason.FATE_UNKNOWN and not job.options.rerun_unfinished
-        return OccurrenceEnd(OccurrenceStatus.UNKNOWN if is_doubtful else status, last, explain_skip(row))
+        is_skip = status is OccurrenceStatus.SKIPPED
+        return OccurrenceEnd(status, last, explain_skip(row) if row is not None and is_skip else None)
 
     def _explain_wait(self, name: str, at: EpochSeconds) -> str | None:
         """Return why an attempt of the occurrence waits for an admission rule, or None if none does."""

@@ -95,6 +95,13 @@ class Pauses:
             return None
         return Decision(Verdict.SKIP, Reason.PAUSED, MappingProxyType({"until": pause.until, "note": pause.note}))
 
+    def explain(self, name: str, at: EpochSeconds) -> str | None:
+        """Return who has paused a job for the time ``at``, and why. Return None unless its latest pause says so."""
+        pause = self.active.get(name)
+        if pause is None or not (pause.by or pause.note) or not (pause.since or 0) - 1 <= at < pause.until:
+            return None
+        return f"paused{pause.by and f' by {pause.by}'}{pause.note and f' ({pause.note})'}"
+
     def covers(self, job: Job, at: EpochSeconds) -> bool:
         """Return True if a current or past pause covers the time ``at``."""
         pause = self.active.get(job.name)

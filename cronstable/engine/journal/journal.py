@@ -29,6 +29,7 @@ class Journal:
     _current: Current
     recent: RecentRuns
     _store_row: Callable[[RunRecord], None]
+    _explain_pause: Callable[[str, EpochSeconds], str | None]
     _observers: Observers
     _clock: Clock
     _log: logging.Logger
@@ -81,7 +82,9 @@ class Journal:
         return row
 
     def add_row(self, record: RunRecord) -> None:
-        """Add a row to the history of its job."""
+        """Add a row to the history of its job. The skip of a pause gets who has asked for it."""
+        if record.skip_reason == Reason.PAUSED and (at := record.key.scheduled_at) is not None:
+            record = replace(record, skip_detail=self._explain_pause(record.key.job, at))
         self.recent.add(record)
         self.publish_row(record)
 

@@ -9,6 +9,7 @@ from typing import Final, Protocol
 import anyio
 
 from cronstable.config.current import Current
+from cronstable.engine.advisers import Advisers
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.rules.counters import (
     SHARD_COUNT,
@@ -115,10 +116,14 @@ class Counters:
 
 
 class Manifests:
-    """Stores this node's job names every six hours, so that garbage collection can recognize removed jobs."""
+    """Stores this node's job names every six hours, so that garbage collection can recognize removed jobs.
 
-    def __init__(self, *, state: StateClient, current: Current, clock: Clock) -> None:
+    The name of a removed or renamed job stays among them while it has work that is not done.
+    """
+
+    def __init__(self, *, state: StateClient, current: Current, advisers: Advisers, clock: Clock) -> None:
         self._state = state
+        self._advisers = advisers
         self._clock = clock
         self._current = current
 
@@ -132,7 +137,7 @@ class Manifests:
     def write(self) -> None:
         """Write one manifest, split into as many records as it needs."""
         config, node, now = self._current.config, self._current.node, self._clock.now().wall
-        names = sorted(job.name for job in config.jobs)
+        names = sorted({*self._current.jobs, *self._advisers.undone.list_kept_names()})
         pieces = [names[i : i + NAMES_PER_RECORD] for i in range(0, len(names), NAMES_PER_RECORD)] or [[]]
         policy = self._state.policy
         keep = count_manifests_to_keep(policy.gc_grace if policy is not None else None) * len(pieces)

@@ -136,6 +136,9 @@ class Histories(Protocol):
         ``TimeoutError``.
         """
 
+    async def list_removed(self) -> Sequence[str]:
+        """Return the sorted names of the jobs that an edit has removed within a year. ``read`` accepts them too."""
+
 
 class PeerExchange(Protocol):
     """Carries opaque messages of up to 256 KiB between authenticated nodes.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Literal, TypeAlias
 
-from cronstable.model.account import Series
+from cronstable.model.account import Series, Standing
 from cronstable.model.admission import OccurrenceStatus
 from cronstable.model.cluster_runs import CancelReport
 
@@ -29,8 +29,8 @@ class StartRun:
     is refused.
 
     ``force`` starts the job even if an admission rule objects, for example because a pool is full. It also
-    starts a time whose retry is active, or whose run was interrupted. ``once`` refuses a time that has succeeded or is
-    in progress, in place of a warning.
+    starts a time that was dismissed, whose retry is active, or whose run was interrupted. ``once`` refuses a time that
+    has succeeded or is in progress, in place of a warning.
     """
 
     job: str
@@ -45,9 +45,10 @@ class StartRun:
 class RerunOccurrence:
     """A command to repeat an occurrence of a job, and the occurrences of its descendants that depend on it.
 
-    ``scheduled_at`` is a Unix time, by default the job's newest. Without ``force``, an occurrence that has or may have
-    succeeded is refused. ``dry_run`` only lists the occurrences with their statuses, even while they are in progress.
-    If the occurrence has a pending retry, that retry starts now.
+    ``scheduled_at`` is a Unix time, by default the job's newest. Without ``force``, an occurrence is refused if it was
+    dismissed, or has or may have succeeded, and such a descendant is not repeated. ``dry_run`` only lists the
+    occurrences with their statuses, even while they are in progress. If the occurrence has a pending retry, that retry
+    starts now.
     """
 
     job: str
@@ -61,6 +62,7 @@ class Rerun:
     """An occurrence that a ``RerunOccurrence`` covers. ``attempt`` is the number of the attempt that repeats it.
 
     ``status`` is the occurrence's status before the command. ``detail`` says what it waits for, or why it was skipped.
+    ``standing`` and ``text`` are those of its ``Series``, or None if the history does not know the occurrence.
     """
 
     job: str
@@ -68,6 +70,8 @@ class Rerun:
     attempt: int
     status: OccurrenceStatus
     detail: str | None = field(default=None, repr=False, compare=False)
+    standing: Standing | None = field(default=None, repr=False, compare=False)
+    text: str | None = field(default=None, repr=False, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,6 +79,9 @@ class DismissOccurrences:
     """A command to give up a job's occurrences from the Unix time ``first`` to ``last`` that are not done.
 
     The history records the sender and the ``reason``. ``dry_run`` only lists the occurrences.
+
+    With ``succeeded``, the sender confirms that one occurrence whose result is unknown has done its work. It then
+    counts as done, and the descendants that were skipped for it start. That needs no ``reason``.
     """
 
     job: str
@@ -82,6 +89,7 @@ class DismissOccurrences:
     last: int
     reason: str
     dry_run: bool = False
+    succeeded: bool = field(default=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,10 +189,12 @@ class Done:
     ``detail`` is their number. ``message`` describes the result for people. After a start, it is a warning.
 
     After a ``RerunOccurrence``, ``reruns`` lists the occurrences, the named one first. In a dry run, ``message`` says
-    why the command would be refused, and ``repeats`` is as in ``Refused``.
+    why the command would be refused, and ``repeats`` is as in ``Refused``. ``spared`` lists the descendants that are
+    not repeated, because they were dismissed, or have or may have succeeded.
 
     After ``DismissOccurrences``, ``dismissed`` lists the occurrences as they were before, and ``message`` is a warning.
-    ``blocked`` names the descendants that need the job. Their skips for these occurrences are given up too.
+    ``blocked`` names the descendants that need the job. Their skips for these occurrences are given up too. After a
+    confirmation, ``reruns`` lists those that start instead.
     """
 
     detail: str | int | None = None
@@ -197,6 +207,7 @@ class Done:
     repeats: bool = field(default=False, repr=False)
     dismissed: tuple[Series, ...] = field(default=(), repr=False)
     blocked: tuple[str, ...] = field(default=(), repr=False)
+    spared: tuple[Rerun, ...] = field(default=(), repr=False)
 
 
 @dataclass(frozen=True, slots=True)

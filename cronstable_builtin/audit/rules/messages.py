@@ -22,7 +22,10 @@ class AskHistory(Struct, frozen=True, tag="history"):
 
 
 class HistoryPart(Struct, frozen=True, omit_defaults=True):
-    """The ``rows`` of a job, newest first. ``schedule`` identifies the schedule that it has had since ``due_after``."""
+    """The ``rows`` of a job, newest first. ``schedule`` identifies the schedule that it has had since ``due_after``.
+
+    ``edited_at``: when the node saw the job's last edit or its removal.
+    """
 
     rows: tuple[dict[str, Any], ...] = ()
     complete_after: float | None = None
@@ -30,6 +33,7 @@ class HistoryPart(Struct, frozen=True, omit_defaults=True):
     schedule: str = ""
     is_volatile: bool = False
     problem: str | None = None
+    edited_at: EpochSeconds | None = None
 
 
 class HistoryPage(Struct, frozen=True):

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
-from typing import Final
+from typing import Any, Final
 
-from cronstable.model.account import NO_HISTORY, JobHistory, Series, Standing
+from cronstable.model.account import NO_HISTORY, JobHistory, Series, Standing, is_dropped
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import REASON_KINDS, Reason, ReasonKind
 from cronstable.model.job import Job, OnMissed
@@ -35,7 +35,7 @@ def list_counted(jobs: Mapping[str, Job], rules: JobRules) -> list[str]:
 
 def may_leave_undone(row: RunRecord) -> bool:
     """Return False for a row that cannot make an occurrence undone, such as a success or the skip of a pause."""
-    if row.outcome is not Outcome.SKIPPED:
+    if row.outcome is not Outcome.SKIPPED or is_dropped(row):
         return row.outcome is not Outcome.SUCCESS
     kind = REASON_KINDS.get(row.skip_reason or "")
     return row.skip_reason == Reason.NOT_ADMITTED or kind not in (ReasonKind.ASKED_FOR, ReasonKind.NOT_HERE)
@@ -62,13 +62,15 @@ def update_undone(history: JobHistory, known: Sequence[Series], since: EpochSeco
     if not (touched or any(map(may_leave_undone, history.rows))):
         return list(known)
     first = min([since, *(each.first for each in touched)])
-    found = replace(recall(history, touched), active={}).judge(first, now)
+    found = _replace_all(recall(history, touched), active={}).judge(first, now)
     settled = min([history.settled_until, *history.active])
     hole = max((each.last for each in found if each.cause == NO_HISTORY and each.first < settled), default=0)
     undone = list(known[: len(known) - len(touched)])
     for each in found:
         if each.row is None or each.standing not in _UNSETTLED:
             continue
+        if each.cause == Reason.SLOT_HELD and each.first in history.active:
+            continue  # The node that holds the slot runs this occurrence.
         is_new = each.standing is Standing.NOT_DONE and each.row.finished_at > hole
         if is_new or any(old.first <= each.last and each.first <= old.last for old in touched):
             undone.append(replace(each, standing=Standing.NOT_DONE))
@@ -95,7 +97,12 @@ def recall(history: JobHistory, known: Iterable[Series]) -> JobHistory:
         # Without its own row, a child's parents are not read. Its skip would then count as asked for.
         reason = Reason.MISSED_BY_RULE if _needs_parents(series) and series.last not in times else row.skip_reason
         rows.append(replace(row, key=key, skip_reason=reason, skipped_until=series.last, skipped_count=series.count))
-    return replace(history, rows=rows)
+    return _replace_all(history, rows=rows)
+
+
+def _replace_all(history: JobHistory, **changes: Any) -> JobHistory:
+    """Change a history and its former versions."""
+    return replace(history, former=history.former and _replace_all(history.former, **changes), **changes)
 
 
 def _needs_parents(series: Series) -> bool:

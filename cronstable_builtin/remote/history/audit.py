@@ -5,13 +5,15 @@ from __future__ import annotations
 import os
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
+from datetime import tzinfo
 from typing import Final, TypeAlias
 
 import click
 
 from cronstable.cli.registry import FAILED, OK
-from cronstable.cli.terminal import format_time, is_terminal, sanitize, show_json
+from cronstable.cli.terminal import convert_times, format_time, sanitize, show_json
 from cronstable.model.job import Json
+from cronstable.model.printable import format_count
 from cronstable_builtin.remote.client import NodeClient, NodeError, to_rows
 from cronstable_builtin.remote.history.period import (
     Bound,
@@ -21,6 +23,7 @@ from cronstable_builtin.remote.history.period import (
     period_options,
 )
 from cronstable_builtin.remote.node_options import EPILOG, JOB, node_options
+from cronstable_builtin.remote.start_options import read_time
 from cronstable_builtin.remote.time_of_day import find_zone
 
 Row: TypeAlias = Mapping[str, Json]
@@ -28,9 +31,16 @@ Row: TypeAlias = Mapping[str, Json]
 INCOMPLETE: Final = 3
 """The exit code if nothing is known to be undone, but the account has holes."""
 MAX_NAMES: Final = 5
+MAX_LEFT_OUT: Final = 10
+SAME_EDIT: Final = 3600
+"""Histories that begin for one reason within so many seconds share a line."""
 _COUNTS: Final = {"due": "due", "done": "done", "left_out": "left out on purpose", "not_done": "not done"}
 _RARE_COUNTS: Final = {"open": "still open", "unknown": "unknown"}
-_REMEDIES: Final = {"trimmed": "raise `state.maxRunsPerJob`", "restart": "add a `state` section"}
+_REMEDIES: Final = {
+    "trimmed": "raise `state.maxRunsPerJob`",
+    "restart": "add a `state` section",
+    "edited": "check that work by hand",
+}
 """The ends of a history that may hide undone work."""
 
 
@@ -59,6 +69,8 @@ def audit_command(
     cronstable audit --since 7d
     cronstable audit 'billing-*' --from 2026-11-01 --to 2026-11-30 --json
 
+    Without --until, the older occurrences of jobs with `onMissed: run-all` count too.
+
     Exit code: 0 if nothing is left to do, 1 if something is not done or the request fails, 2 for wrong usage, 3 if
     some occurrences are unknown because rows are gone or cannot be read.
     """
@@ -72,9 +84,10 @@ def audit_command(
     if as_json:
         show_json(account)
     else:
-        for line in format_account(account, _list_node_options(context.params, node), is_until_now=last is None):
+        options = _list_node_options(context.params, node)
+        for line in format_account(account, patterns, options, is_until_now=last is None):
             click.echo(line)
-    if account["not_done"]:
+    if account["not_done"] or account.get("older"):
         return FAILED
     return INCOMPLETE if account.get("problems") or (_lacks_rows(account) and not allow_short_history) else OK
 
@@ -99,8 +112,10 @@ def _list_node_options(given: Mapping[str, object], node: NodeClient) -> dict[st
     return options
 
 
-def format_account(account: Row, options: Mapping[str, str], *, is_until_now: bool) -> Iterator[str]:
-    """Yield the totals, a line for each undone series, and what the account lacks. Repairs get the ``options``."""
+def format_account(
+    account: Row, patterns: Sequence[str], options: Mapping[str, str], *, is_until_now: bool
+) -> Iterator[str]:
+    """Yield the totals, what is not done or left out, and what the account lacks. Commands get the ``options``."""
     zone = find_common_zone(to_rows(account.get("jobs")))
     end = "now" if is_until_now else format_time(account.get("to"), zone)
     words = _COUNTS | {key: text for key, text in _RARE_COUNTS.items() if account[key]}
@@ -109,24 +124,53 @@ def format_account(account: Row, options: Mapping[str, str], *, is_until_now: bo
     yield from _format_undone(to_rows(account.get("undone")), options)
     if account.get("truncated"):
         yield "only the newest series of each job are listed; an earlier --to shows the others"
-    for (reason, begins, text), names in _group_beginnings(account).items():
-        more = f" and {len(names) - MAX_NAMES:,} more" if len(names) > MAX_NAMES else ""
-        start = "" if begins is None else f"the history begins at {format_time(begins, zone)}: "
-        remedy = f"; {_REMEDIES[reason]}" if reason in _REMEDIES else ""
-        yield sanitize(f"{', '.join(names[:MAX_NAMES])}{more}: {start}{text}{remedy}")
+    for older in to_rows([account.get("older")]):
+        count = f"{older['count']:,} older occurrences are" if older["count"] != 1 else "1 older occurrence is"
+        yield click.style(f"{count} still not done", fg="red", bold=True)
+        command = ["cronstable", "audit", "--from", str(older.get("first")), *(["--", *patterns] if patterns else [])]
+        yield _format_command(shlex.join(command), {"here": True}, options)
+    yield from _format_left_out(to_rows(account.get("omitted")))
+    yield from _format_beginnings(account, zone)
     for problem in problems if isinstance(problems := account.get("problems"), list) else ():
         yield click.style(f"the account is incomplete: {sanitize(problem)}", fg="red")
 
 
-def _group_beginnings(account: Row) -> dict[tuple[str, str | None, str], list[str]]:
-    """Return the jobs whose history does not cover the period, by the reason, its time and its text."""
-    groups: dict[tuple[str, str | None, str], list[str]] = {}
-    for entry in to_rows(account.get("jobs")):
-        for history in to_rows([entry.get("history")]):
-            begins = at if isinstance(at := history.get("begins"), str) else None
-            key = (str(history.get("reason")), begins, str(history.get("text")))
-            groups.setdefault(key, []).append(_name(entry.get("name"), entry.get("node")))
-    return groups
+def _format_beginnings(account: Row, zone: tzinfo | None) -> Iterator[str]:
+    """Yield a line for each group of jobs whose history does not cover the period."""
+    found = [(entry, each) for entry in to_rows(account.get("jobs")) for each in to_rows([entry.get("history")])]
+    groups: list[tuple[Row, list[str]]] = []
+    for entry, history in sorted(found, key=lambda pair: (str(pair[1].get("text")), str(pair[1].get("begins")))):
+        if not groups or not _is_same_beginning(groups[-1][0], history):
+            groups.append((history, []))
+        groups[-1][1].append(_name(entry.get("name"), entry.get("node")))
+    for first, names in ((first, sorted(names)) for first, names in groups):
+        more = f" and {len(names) - MAX_NAMES:,} more" if len(names) > MAX_NAMES else ""
+        start = (
+            "" if (begins := first.get("begins")) is None else f"the history begins at {format_time(begins, zone)}: "
+        )
+        text, reason = str(first.get("text")), str(first.get("reason"))
+        if reason == "new" and text.endswith(" then"):
+            start, text = "", f"{text.removesuffix(' then')} at {format_time(begins, zone)}"
+        remedy = f"; {_REMEDIES[reason]}" if reason in _REMEDIES else ""
+        yield sanitize(f"{', '.join(names[:MAX_NAMES])}{more}: {start}{text}{remedy}")
+
+
+def _is_same_beginning(first: Row, other: Row) -> bool:
+    distance = (read_time(other.get("begins")) or 0) - (read_time(first.get("begins")) or 0)
+    return first.get("text") == other.get("text") and distance <= (SAME_EDIT if first.get("reason") == "new" else 0)
+
+
+def _format_left_out(rows: Sequence[Row]) -> Iterator[str]:
+    """Yield which occurrences were left out on purpose, and why. Children are counted with their ancestor."""
+    roots = {(row.get("job"), row.get("text")) for row in rows if row.get("with") is None}
+    shown = [row for row in rows if (row.get("with"), row.get("text")) not in roots]
+    for row in shown[-MAX_LEFT_OUT:]:
+        children = sum((each.get("with"), each.get("text")) == (row.get("job"), row.get("text")) for each in rows)
+        cause = f"{row['with']}: {row.get('text')}" if row.get("with") else row.get("text")
+        end = f", with {children} {'child' if children == 1 else 'children'}" if children else ""
+        yield f"left out: {_name(row.get('job'), row.get('node'))}  {_format_times(row)}  {sanitize(cause)}{end}"
+    if len(shown) > MAX_LEFT_OUT:
+        yield f"left out: {format_count(len(shown) - MAX_LEFT_OUT, 'earlier line')} more; --json has all"
 
 
 def _name(job: Json, node: Json) -> str:
@@ -134,20 +178,31 @@ def _name(job: Json, node: Json) -> str:
 
 
 def _format_undone(undone: Sequence[Row], options: Mapping[str, str]) -> Iterator[str]:
-    """Yield each series with its cause and repair. A terminal gets the repair on a line of its own."""
+    """Yield each series with its cause, and its repair on a line of its own."""
     names = [_name(row.get("job"), row.get("node")) for row in undone]
     width, printed = min(40, max(map(len, names), default=0)), set[str]()
     for name, row in zip(names, undone, strict=True):
         repair = next(iter(to_rows([row.get("repair")])), {})
-        command = _format_command(repair, options)
-        is_shown, facts = command in printed, [row.get("text")]
+        command = _format_command(repair.get("command"), repair, options)
+        is_shown, facts = command in printed, [convert_times(str(row.get("text")), find_zone(row))]
         printed.add(command)
+        if row.get("error"):
+            facts[0] += f" ({row['error']})"
         if isinstance(blocks := row.get("blocks"), list) and blocks:
             facts.append(f"blocks {', '.join(map(str, blocks))}")
-        facts.append(f"the repair of {repair.get('job')} also repairs it" if is_shown else repair.get("note"))
-        cause = sanitize("; ".join(str(each) for each in facts if each))
-        line = f"{click.style(name.ljust(width), fg='red', bold=True)}  {_format_times(row)}  {cause}"
-        yield line if is_shown else f"{line}\n    {command}" if is_terminal() else f"{line}   {command}"
+        facts.append(
+            f"the repair of {repair.get('job')} also repairs it" if is_shown else str(repair.get("note") or "")
+        )
+        cause = sanitize("; ".join(filter(None, facts)))
+        yield f"{click.style(name.ljust(width), fg='red', bold=True)}  {_format_times(row)}  {cause}"
+        if not is_shown and repair.get("confirm"):
+            yield from (
+                "  if it has succeeded:",
+                _format_command(repair["confirm"], repair, options),
+                "  if it has not:",
+            )
+        if not is_shown:
+            yield command
 
 
 def _format_times(row: Row) -> str:
@@ -155,12 +210,12 @@ def _format_times(row: Row) -> str:
     return first if row.get("count") == 1 else f"{first} to {last} ({row.get('count'):,} occurrences)"
 
 
-def _format_command(repair: Row, options: Mapping[str, str]) -> str:
-    """Return the repair with the options that reach the right node."""
-    words = shlex.split(str(repair.get("command")))
+def _format_command(command: Json, repair: Row, options: Mapping[str, str]) -> str:
+    """Return the line of a command, with the options that reach the node of the ``repair``."""
+    words = shlex.split(str(command))
     if not repair.get("here"):
         address = {} if repair.get("address") else {"--url": f"URL-OF-{repair['node']}"}
         options = address | {name: value for name, value in options.items() if name == "--token-file"}
     end = words.index("--") if "--" in words else len(words)
     text = shlex.join([*words[:end], *(word for pair in options.items() for word in pair), *words[end:]])
-    return text if text.isprintable() else sanitize(text)
+    return f"    {text if text.isprintable() else sanitize(text)}"

@@ -21,10 +21,11 @@ from cronstable.system.clock import SystemClock
 from cronstable_builtin.remote.client import NodeClient, NodeError, build_job_path
 from cronstable_builtin.remote.node_options import EPILOG, JOB, node_options
 from cronstable_builtin.remote.param_options import check_params, param_options, read_params
+from cronstable_builtin.remote.repair.backfill_account import Account, Judged
 from cronstable_builtin.remote.repair.backfill_driver import Backfill, BackfillPlan, Event, Step
-from cronstable_builtin.remote.repair.backfill_plan import MAX_OCCURRENCES, Left, PastRuns, Planner
-from cronstable_builtin.remote.repair.backfill_rules import Row, SeenRuns, find_beginning, find_horizon
-from cronstable_builtin.remote.start_options import list_occurrences, read_node_time
+from cronstable_builtin.remote.repair.backfill_plan import MAX_OCCURRENCES, Left, PastRuns, Planner, Times
+from cronstable_builtin.remote.repair.backfill_rules import Row, SeenRuns, find_horizon
+from cronstable_builtin.remote.start_options import LAST_TIME, read_node_time
 from cronstable_builtin.remote.time_of_day import choose_shown_zone, get_job_zone, parse_moment
 
 MAX_PARALLEL: Final = 100
@@ -67,7 +68,7 @@ class NodeTimer:
 @click.option("--dry-run", is_flag=True, help="List the occurrences, and start nothing.")
 @click.option("--keep-going", is_flag=True, help="Do not stop at a failure.")
 @click.option("--with-children", is_flag=True, help="Then backfill the jobs that come after JOB, in order.")
-@click.option("--force", is_flag=True, help="Also run times that may have succeeded, or whose parent has not.")
+@click.option("--force", is_flag=True, help="Also run times that were dismissed, may have succeeded, or lack a parent.")
 def backfill_command(
     job: str,
     node: NodeClient,
@@ -86,8 +87,8 @@ def backfill_command(
     T is a time such as 2026-11-30T02:30:00Z, a date, or 02:30 for today. The last two are in the job's time zone. The
     range may hold 5,000 occurrences. The same command continues after a failure or Ctrl-C. It needs a state store.
 
-    Without --force, it leaves out a time whose parent has not succeeded, one that is interrupted or fate-unknown,
-    and one that has succeeded under an earlier schedule. It starts no run on a drained node.
+    The audit says which times were due, and which are done. Without --force, a time is left out if it was dismissed,
+    may have succeeded, or has a parent that has not succeeded. No run starts on a drained node.
 
     \b
     cronstable backfill export --from 2026-11-01 --to 2026-11-30 --dry-run
@@ -100,17 +101,18 @@ def backfill_command(
     has_own_params = bool(check_params(node, entry, params))
     if with_children and has_own_params:
         raise click.UsageError("no job follows a run with parameters of its own; leave out -p or --with-children")
-    times = _list_times(node, job, entry, (first, last), timer.now())
+    span = _parse_range(entry, (first, last), timer.now())
     planner, options = Planner(node, timer.now(), force=force), _Options(parallel, dry_run, keep_going, force)
+    times = _list_times(planner.open_account(job), span, choose_shown_zone(entry))
     history = planner.read(job, tuple(sorted(params.items())))
-    codes = [_fill(node, planner, history, times, options, timer, checks_parents=not force)]
+    codes = [_fill(node, planner, history, times, options, timer, is_named=True)]
     for child, due in planner.list_descendants(job, times) if times and not has_own_params else ():
         if INTERRUPTED in codes or (with_children and STOPPED in codes):
             break
         if with_children and len(due) <= MAX_OCCURRENCES:
-            codes.append(_fill(node, planner, planner.read(child), due, options, timer, checks_parents=True))
+            codes.append(_fill(node, planner, planner.read(child), due, options, timer, is_named=False))
             continue
-        left = planner.find_left(planner.read(child), due, checks_parents=True)
+        left = planner.find_left(planner.read(child), due, is_named=False)
         if left.count:
             remedy = "backfill it in shorter ranges" if with_children else "--with-children runs them"
             _note(f"{child} comes after {job}, and has {_count(left.count)} left; {remedy}")
@@ -122,25 +124,26 @@ def _fill(
     node: NodeClient,
     planner: Planner,
     history: PastRuns,
-    times: Sequence[EpochSeconds],
+    times: Times,
     options: _Options,
     timer: NodeTimer,
     *,
-    checks_parents: bool,
+    is_named: bool,
 ) -> int:
     """Run the ``times`` of one job that are left. Return an exit code or ``STOPPED``."""
     job, rows, kept, evidence = history.name, history.rows, history.kept, history.evidence
-    left, zone = planner.find_left(history, times, checks_parents=checks_parents), choose_shown_zone(history.entry)
-    todo, horizon, beginning = left.todo, find_horizon(rows, kept), find_beginning(rows)
-    if not options.force and (unknown := [at for at in todo if at <= horizon or at < beginning]):
+    left, zone = planner.find_left(history, times, is_named=is_named), choose_shown_zone(history.entry)
+    todo, horizon = left.todo, find_horizon(rows, kept)
+    if not options.force and (unknown := sorted({*left.too_old, *(at for at in todo if at <= horizon)})):
         raise click.ClickException(_explain_too_old(unknown, kept if unknown[0] <= horizon else None, zone))
-    succeeded = sum(evidence.get_success(at) is not None for at in times)
-    _note(f"{job}: {_count(len(times))} in the range, {succeeded} succeeded, {left.count} left")
+    _note(
+        f"{job}: {_count(len(times) - len(left.covered))} in the range, {left.succeeded} succeeded, {left.count} left"
+    )
     _explain_left_out(left, zone, can_force=not options.force)
     code = FAILED if left.count > len(todo) and not options.dry_run else OK
     if not todo:
         return code
-    if times[0] <= find_horizon(rows, kept, len(todo)):
+    if min(times) <= find_horizon(rows, kept, len(todo)):
         _warn(
             f"the history keeps {kept} rows, and will not cover this range; continuing after a stop then needs "
             "--force, which may repeat a scheduled run that has succeeded"
@@ -154,26 +157,29 @@ def _fill(
     if options.dry_run:
         planner.planned[job] = {*todo}
         for at in todo:
-            click.echo(f"{_format_time(at, zone)}  {_describe_state(evidence, at, timer.now())}")
+            click.echo(f"{_format_time(at, zone)}  {_describe_state(evidence, at, times[at], timer.now())}")
         return code
     if history.entry.get("enabled") is False:
         raise NodeError(f"{node.label}: the job is disabled")
-    forced = frozenset(filter(evidence.is_interrupted, todo) if options.force else ())
     can_drain = "clusterPolicy" in history.entry
-    plan = BackfillPlan(job, parallel, policy != "Allow", options.keep_going, horizon, can_drain, forced)
+    plan = BackfillPlan(
+        job, parallel, policy != "Allow", options.keep_going, horizon, can_drain, frozenset(left.forced)
+    )
     return _execute(job, Backfill(node, plan, evidence, timer), todo, zone) or code
 
 
 def _explain_left_out(left: Left, zone: tzinfo | None, *, can_force: bool) -> None:
     if left.covered:
         _warn(
-            f"{_name_times(left.covered, zone)} left out, because the job has succeeded at other times in the same "
-            "periods, as under an earlier schedule or zone; --force runs them"
+            f"{_name_times(left.covered, zone)} left out, because the job was due at other times then, "
+            "under an earlier schedule or zone; --force runs them"
         )
-    if left.interrupted:
+    if left.dismissed:
+        _warn(f"{_name_times(left.dismissed, zone)} left out as dismissed; to run that, name the job and use --force")
+    if left.doubtful:
         _warn(
-            f"{_name_times(left.interrupted, zone)} left out, because an interrupted run may have succeeded, "
-            "as may a time that is fate-unknown; check its work, and use --force if it is not done"
+            f"{_name_times(left.doubtful, zone)} left out, because an interrupted run may have succeeded, as may a "
+            "time that is fate-unknown or has no record; check its work, and use --force if it is not done"
         )
     for why in dict.fromkeys(left.blocked.values()):
         times = [at for at, each in left.blocked.items() if each == why]
@@ -190,17 +196,23 @@ def _name_times(times: Sequence[EpochSeconds], zone: tzinfo | None) -> str:
     return f"{first} is" if len(times) == 1 else f"{_count(len(times))} from {first} to {last} are"
 
 
-def _list_times(node: NodeClient, job: str, entry: Row, bounds: tuple[str, str], now: float) -> list[EpochSeconds]:
-    """Return the past occurrences of the range."""
+def _parse_range(entry: Row, bounds: tuple[str, str], now: float) -> tuple[EpochSeconds, EpochSeconds]:
+    """Return the first and the last second of the range."""
     zone, shown = get_job_zone(entry), choose_shown_zone(entry)
     first, last = _parse_span(bounds[0], now, zone)[0], _parse_span(bounds[1], now, zone)[1] - 1
     if last < first:
         raise click.UsageError("--to is before --from")
     if first > now:
         raise click.ClickException(f"{_format_time(first, shown)} is in the future; only past occurrences can be run")
-    times = list_occurrences(node, job, first, min(last, int(now)), MAX_OCCURRENCES + 1)
-    if len(times) > MAX_OCCURRENCES:
-        end = _format_time(times[MAX_OCCURRENCES - 1], shown)
+    if not 0 < first <= LAST_TIME:
+        raise click.UsageError("a time must be after 1970-01-01T00:00:00Z and before 2100")
+    return first, last
+
+
+def _list_times(account: Account, span: tuple[EpochSeconds, EpochSeconds], zone: tzinfo | None) -> Times:
+    """Return the past occurrences of the range."""
+    if len(times := account.fetch(*span, MAX_OCCURRENCES + 1)) > MAX_OCCURRENCES:
+        end = _format_time([*times][MAX_OCCURRENCES - 1], zone)
         raise click.ClickException(f"the range has more than {MAX_OCCURRENCES:,} occurrences; begin with --to {end}")
     return times
 
@@ -220,9 +232,11 @@ def _explain_too_old(unknown: Sequence[EpochSeconds], kept: int | None, zone: tz
     )
 
 
-def _describe_state(evidence: SeenRuns, at: EpochSeconds, now: float) -> str:
+def _describe_state(evidence: SeenRuns, at: EpochSeconds, judged: Judged, now: float) -> str:
     if evidence.get_running(at) is not None or evidence.expects_retry(at, now):
         return "would wait: already in progress"
+    if judged.standing is not None and not evidence.params:
+        return f"would run: {sanitize(judged.text)}"
     latest = evidence.get_latest(at)
     return f"would run: {'no run yet' if latest is None else sanitize(latest.row.get('outcome'))}"
 

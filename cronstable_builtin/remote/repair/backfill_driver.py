@@ -68,7 +68,7 @@ class Event(Struct, frozen=True):
 class BackfillPlan(Struct, frozen=True):
     """How to run ``job``. ``exclusive``: start only while it is idle. ``horizon``: see ``find_horizon``.
 
-    ``forced``: the times that are started although their run was interrupted.
+    ``forced``: the times that are started although they were dismissed, or their run was interrupted.
     """
 
     job: str

@@ -1,31 +1,32 @@
-"""Finds out what a backfill has to do for a job, and for the jobs that come after it."""
+"""Finds out from the audit what a backfill has to do for a job, and for the jobs that come after it."""
 
 from __future__ import annotations
 
-from bisect import bisect_right
 from collections.abc import Iterator, Mapping, Sequence
 from graphlib import CycleError, TopologicalSorter
 from http import HTTPStatus
-from itertools import pairwise
-from typing import Final
+from typing import Final, TypeAlias
 
 from msgspec import Struct
 
 from cronstable.cli.terminal import sanitize
 from cronstable.engine.retry.rules.policy import read_retry_policy
+from cronstable.model.account import NO_HISTORY, Standing
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import Json
-from cronstable.model.results import is_done
-from cronstable.model.runs import Outcome, Params
+from cronstable.model.runs import INTERRUPTED, Outcome, Params
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeError, build_job_path, to_rows
 from cronstable_builtin.remote.param_options import read_param_options
+from cronstable_builtin.remote.repair.backfill_account import OTHER_SCHEDULE, Account, Judged
 from cronstable_builtin.remote.repair.backfill_driver import MAX_ROWS, fetch_rows
-from cronstable_builtin.remote.repair.backfill_rules import Row, SeenRuns, find_covered
-from cronstable_builtin.remote.start_options import LAST_TIME, list_occurrences
-from cronstable_builtin.remote.time_of_day import get_job_zone
+from cronstable_builtin.remote.repair.backfill_rules import Row, SeenRuns
 
 MAX_OCCURRENCES: Final = 5000
 """The most occurrences in a range. Each run takes an idempotency key, and a store holds about 9,000."""
+NEEDLESS: Final = "needless"
+
+Times: TypeAlias = Mapping[EpochSeconds, Judged]
+"""The times of a job in a range, oldest first."""
 
 
 class PastRuns(Struct, frozen=True):
@@ -39,22 +40,27 @@ class PastRuns(Struct, frozen=True):
     evidence: SeenRuns
 
 
-class Left(Struct, frozen=True):
+class Left(Struct):
     """The times of a range that have not succeeded, and that no parent's success has made needless.
 
-    ``covered``: they have succeeded under an earlier schedule. ``blocked``: each with a parent that has not succeeded.
-    ``interrupted``: their last run was interrupted, or their fate is unknown, so they may have succeeded.
+    ``covered``: the job had another schedule then. ``blocked``: each with a parent that has not succeeded.
+    ``doubtful``: they may have succeeded. ``too_old``: those of ``todo`` that are older than the history.
+    ``forced``: those of ``todo`` that the daemon starts only by force.
     """
 
-    todo: list[EpochSeconds]
-    covered: list[EpochSeconds]
-    blocked: dict[EpochSeconds, str]
-    interrupted: list[EpochSeconds]
+    succeeded: int = 0
+    todo: list[EpochSeconds] = []
+    covered: list[EpochSeconds] = []
+    blocked: dict[EpochSeconds, str] = {}
+    doubtful: list[EpochSeconds] = []
+    dismissed: list[EpochSeconds] = []
+    too_old: list[EpochSeconds] = []
+    forced: set[EpochSeconds] = set()
 
     @property
     def count(self) -> int:
         """The number of times that are not known to be done."""
-        return len(self.todo) + len(self.blocked) + len(self.interrupted)
+        return len(self.todo) + len(self.blocked) + len(self.doubtful)
 
 
 class Planner:
@@ -64,7 +70,6 @@ class Planner:
         self._node = node
         self._now = now
         self._force = force
-        self._histories: dict[str, PastRuns] = {}
         self._needless: dict[str, set[EpochSeconds]] = {}
         self.planned: dict[str, set[EpochSeconds]] = {}
         """The times of each job that count as successes, because a dry run would have run them."""
@@ -80,8 +85,7 @@ class Planner:
         evidence = SeenRuns(read_param_options(entry).mask_params(params), defaults, read_retry_policy(keys))
         evidence.values = params
         evidence.add(entry, rows, self._now)
-        history = self._histories[job] = PastRuns(job, entry, keys, rows, kept, evidence)
-        return history
+        return PastRuns(job, entry, keys, rows, kept, evidence)
 
     def _read_rows(self, job: str, entry: Row) -> tuple[Sequence[Row], int | None]:
         node = self._node
@@ -103,68 +107,58 @@ class Planner:
         if "runs_source" in entry and state.get("topology") != "shared" and not self._force:
             raise NodeError(
                 f"{node.label} does not share its state store, so it may not know what has succeeded on other nodes; "
-                "--force goes by the history of this node"
+                "--force goes by the history that this node can reach"
             )
         kept = state.get("max_runs_per_job")
         return rows, min(kept, MAX_ROWS) if isinstance(kept, int) else MAX_ROWS if has_more else None
 
-    def find_left(self, job: PastRuns, times: Sequence[EpochSeconds], *, checks_parents: bool) -> Left:
-        """Sort the ``times`` of a job that have not succeeded."""
-        open_times = [at for at in times if job.evidence.get_success(at) is None]
-        covered = set() if self._force or not open_times else self._find_covered(job, times) & {*open_times}
-        open_times = [at for at in open_times if at not in covered]
-        blocked, needless = dict[EpochSeconds, str](), self._needless.setdefault(job.name, set())
-        for name, when in _list_parents(job) if checks_parents and open_times else ():
-            unmet, made_needless = self._check_parent(name, when, open_times)
-            needless.update(made_needless)
-            for at in unmet:
-                blocked.setdefault(at, f"its parent {name} has not {'failed' if when == 'failure' else 'succeeded'}")
-        blocked = {at: why for at, why in sorted(blocked.items()) if at not in needless}
-        todo = [at for at in open_times if at not in blocked and at not in needless]
-        interrupted = self._find_interrupted(job, todo)
-        return Left([at for at in todo if at not in interrupted], sorted(covered), blocked, sorted(interrupted))
+    def open_account(self, job: str) -> Account:
+        """Return the job's account as it is now."""
+        return Account(self._node, job, self._now)
 
-    def _find_interrupted(self, job: PastRuns, times: Sequence[EpochSeconds]) -> set[EpochSeconds]:
-        """Return the times that only ``force`` repeats."""
-        is_allowed = self._force or job.keys.get("onUnfinishedClaim") == "rerun"
-        return set() if is_allowed else set(filter(job.evidence.may_have_succeeded, times))
+    def find_left(self, job: PastRuns, times: Times, *, is_named: bool) -> Left:
+        """Sort the ``times`` of a job by the audit's judgement. Force skips the parents only if it ``is_named``."""
+        left, needless = Left(), self._needless.setdefault(job.name, set())
+        parents = (
+            [] if is_named and self._force else [(*each, self.open_account(each[0])) for each in _list_parents(job)]
+        )
+        for at, judged in times.items():
+            is_dismissed = judged.dismissed and job.evidence.is_scheduled_work
+            is_interrupted, may_have_run = _find_doubt(job, at, judged)
+            if _is_done(job, at, judged):
+                left.succeeded += 1
+            elif judged.cause == OTHER_SCHEDULE and not self._force:
+                left.covered.append(at)
+            elif is_dismissed and not (self._force and (is_named or not judged.has_own_dismissal)):
+                left.dismissed.append(at)
+            elif (unmet := self._check_parents(parents, at)) == NEEDLESS:
+                needless.add(at)
+            elif unmet is not None:
+                left.blocked[at] = unmet
+            elif may_have_run and not self._force:
+                left.doubtful.append(at)
+            else:
+                left.todo.append(at)
+                left.too_old += [at] if judged.cause == NO_HISTORY else []
+                left.forced |= {at} if self._force and (is_dismissed or is_interrupted) else set()
+        return left
 
-    def _check_parent(
-        self, name: str, when: str, times: Sequence[EpochSeconds]
-    ) -> tuple[list[EpochSeconds], list[EpochSeconds]]:
-        """Return the ``times`` at which the parent lacks the result ``when``, and those that it makes needless."""
-        parent = self._histories.get(name) or self.read(name)
-        planned, needless_for_parent = self.planned.get(name, set()), self._needless.get(name, set())
-        known = sorted({*parent.evidence.list_times(), *planned, *needless_for_parent})
-        unmet, needless = [], []
-        for at in times:
-            due = self._find_parent_time(name, known, at)
-            result = None if due is None else parent.evidence.get_result(due)
-            has_succeeded = is_done(result) or due in planned
-            has_failed = result is not None and result.outcome in (Outcome.FAILURE, Outcome.UNKNOWN)
-            if (when == "failure" and has_succeeded) or due in needless_for_parent:
-                needless.append(at)
-            elif not (has_failed if when == "failure" else has_succeeded):
-                unmet.append(at)
-        return unmet, needless
+    def _check_parents(self, parents: Sequence[tuple[str, str, Account]], at: EpochSeconds) -> str | None:
+        """Return why a time must not run yet, ``NEEDLESS`` if it never has to, or None."""
+        unmet = None
+        for name, when, account in parents:
+            due, judged = account.find_newest(at) or (None, None)
+            has_succeeded = (judged is not None and judged.standing is Standing.DONE) or due in self.planned.get(
+                name, ()
+            )
+            has_failed = judged is not None and judged.cause in (Outcome.FAILURE, INTERRUPTED)
+            if (when == "failure" and has_succeeded) or due in self._needless.get(name, ()):
+                return NEEDLESS
+            if not (has_failed if when == "failure" else has_succeeded):
+                unmet = unmet or f"its parent {name} has not {'failed' if when == 'failure' else 'succeeded'}"
+        return unmet
 
-    def _find_parent_time(self, name: str, known: Sequence[EpochSeconds], at: EpochSeconds) -> EpochSeconds | None:
-        """Return the parent's newest occurrence at or before ``at``, or None if it has no row."""
-        if not (index := bisect_right(known, at)):
-            return None
-        due = known[index - 1]
-        return due if due == at or not list_occurrences(self._node, name, due + 1, at, 1) else None
-
-    def _find_covered(self, job: PastRuns, times: Sequence[EpochSeconds]) -> set[EpochSeconds]:
-        """Return the times whose period has succeeded at another time. The schedule is read around them for that."""
-        later = list_occurrences(self._node, job.name, times[-1] + 1, LAST_TIME, 2)
-        ahead = [*times, *later]
-        reach = max((after - before for before, after in pairwise(ahead)), default=0)
-        first = max(1, times[0] - reach)
-        earlier = list_occurrences(self._node, job.name, first, times[0] - 1, MAX_OCCURRENCES) if reach else []
-        return find_covered(job.evidence, [*earlier, *ahead], first, get_job_zone(job.entry))
-
-    def list_descendants(self, job: str, times: Sequence[EpochSeconds]) -> Iterator[tuple[str, list[EpochSeconds]]]:
+    def list_descendants(self, job: str, times: Times) -> Iterator[tuple[str, Times]]:
         """Yield the enabled jobs that come after ``job``, parents first, each with its times that wait for ``times``.
 
         A list is cut after one more than ``MAX_OCCURRENCES``.
@@ -179,14 +173,30 @@ class Planner:
         for name in order:
             if name != job and (own := [spans[parent] for parent in parents.get(name, ()) if parent in spans]):
                 first, last = min(span[0] for span in own), max(span[1] for span in own)
-                if found := list_occurrences(self._node, name, first, last, MAX_OCCURRENCES + 1):
+                if found := self.open_account(name).fetch(first, last, MAX_OCCURRENCES + 1):
                     spans[name] = self._find_span(name, found)
                     yield name, found
 
-    def _find_span(self, job: str, times: Sequence[EpochSeconds]) -> tuple[EpochSeconds, EpochSeconds]:
+    def _find_span(self, job: str, times: Times) -> tuple[EpochSeconds, EpochSeconds]:
         """Return the past time in which one of the ``times`` is the job's newest occurrence."""
-        following = list_occurrences(self._node, job, times[-1] + 1, LAST_TIME, 1)
-        return times[0], min([int(self._now), *(at - 1 for at in following)])
+        following = self.open_account(job).find_next(max(times))
+        return min(times), int(self._now) if following is None else following - 1
+
+
+def _is_done(job: PastRuns, at: EpochSeconds, judged: Judged) -> bool:
+    """The audit judges the work of the schedule. Runs with named parameters, or for other times, are not in it."""
+    if job.evidence.params or judged.standing is None:
+        return job.evidence.get_success(at) is not None
+    return judged.standing is Standing.DONE
+
+
+def _find_doubt(job: PastRuns, at: EpochSeconds, judged: Judged) -> tuple[bool, bool]:
+    """Return whether a time's run was interrupted, and whether it may have succeeded. A job may be safe to repeat."""
+    if job.keys.get("onUnfinishedClaim") == "rerun":
+        return False, False
+    is_judged = job.evidence.is_scheduled_work and judged.standing is not None
+    is_interrupted = judged.cause == INTERRUPTED if is_judged else job.evidence.is_interrupted(at)
+    return is_interrupted, is_interrupted or (is_judged and judged.may_have_run and judged.cause != NO_HISTORY)
 
 
 def _list_parents(job: PastRuns) -> Iterator[tuple[str, str]]:

@@ -1,14 +1,11 @@
-"""Decides from the API's documents which occurrences a backfill still has to run. See docs/jobs/manual-runs.md."""
+"""Keeps what a backfill has seen of the runs that it starts or waits for. See docs/design/repairs.md."""
 
 from __future__ import annotations
 
 import hashlib
 import json
 import math
-from bisect import bisect_left
 from collections.abc import Iterable, Mapping, Sequence
-from datetime import datetime, tzinfo
-from itertools import pairwise
 from typing import Final, TypeAlias
 
 from msgspec import Struct
@@ -16,7 +13,6 @@ from msgspec.structs import replace
 
 from cronstable.engine.retry.rules.policy import RetryPolicy
 from cronstable.model.clock import EpochSeconds, Seconds
-from cronstable.model.decision import Reason
 from cronstable.model.decoding import decode_as
 from cronstable.model.job import Json
 from cronstable.model.results import find_result, is_done, select_rows
@@ -30,7 +26,6 @@ SETTLE_TIME: Final[Seconds] = 3.0
 """How long a start may take to show in the documents of every node."""
 HANDOVER_TIME: Final[Seconds] = 100.0
 """How late a retry may start after it has moved to another node."""
-SHORTEST_DAY: Final[Seconds] = 23 * 3600
 
 
 class Run(Struct, frozen=True):
@@ -54,16 +49,6 @@ def find_horizon(rows: Sequence[Row], kept: int | None, added: int = 0) -> float
     return (read_time(left[-1].get("finished_at")) or math.inf) if left else math.inf
 
 
-def find_beginning(rows: Sequence[Row]) -> float:
-    """Return the earliest time that a row is for, or -inf if the schedule has left no row yet.
-
-    The job may have run before that time without this store.
-    """
-    times = [at for row in rows if (at := read_time(row.get("scheduled_at"))) is not None]
-    is_scheduled = any(row.get("scheduled_at") and row.get("trigger") not in ("manual", "retry") for row in rows)
-    return min(times) if times and is_scheduled else -math.inf
-
-
 class SeenRuns:
     """What a backfill has seen of a job's runs with its parameters. It remembers rows that the history has dropped.
 
@@ -79,9 +64,6 @@ class SeenRuns:
         self._finished: dict[str, Run] = {}  # by run id
         self._latest: dict[EpochSeconds, Run] = {}
         self._rows: dict[EpochSeconds, dict[str, RunRecord]] = {}  # by time and run id
-        self.skipped: set[EpochSeconds] = set()
-        """The first and the last time of each row of skips."""
-        self._doubtful: set[tuple[EpochSeconds, EpochSeconds]] = set()  # the same for `fate-unknown`, in pairs
         self._running: dict[EpochSeconds, str] = {}
         self._scheduled_start = -math.inf  # the latest scheduled start, which ends earlier retry sequences
         self._retry_seen_at: dict[int, float] = {}  # by attempt
@@ -94,10 +76,7 @@ class SeenRuns:
         for row in (*to_rows(entry.get("running_on")), *rows):
             run_id, attempt, at = row.get("run_id"), row.get("attempt"), read_time(row.get("scheduled_at"))
             if not (isinstance(run_id, str) and isinstance(attempt, int)):
-                # A skip or a gap. Its occurrences have not succeeded, like those without any row.
-                if at is not None and row.get("outcome") == "skipped":
-                    self._add_skip(row, int(at))
-                continue
+                continue  # A skip is no run.
             if row.get("trigger") in ("schedule", "catchup"):
                 self._scheduled_start = max(self._scheduled_start, read_time(row.get("started_at")) or -math.inf)
             run = Run(run_id, attempt, read_time(row.get("finished_at")) or math.inf, row)
@@ -105,12 +84,6 @@ class SeenRuns:
                 self._finished[run.id] = run
             if at is not None:
                 self._add_run(run, int(at))
-
-    def _add_skip(self, row: Row, first: EpochSeconds) -> None:
-        last = int(read_time(row.get("skipped_until")) or first)
-        self.skipped |= {first, last}
-        if row.get("skip_reason") == Reason.FATE_UNKNOWN:
-            self._doubtful.add((first, last))
 
     def _add_run(self, run: Run, at: EpochSeconds) -> None:
         if not select_rows([record := _to_record(run, at)], at, self.params, self._defaults):
@@ -121,6 +94,11 @@ class SeenRuns:
         self._rows.setdefault(at, {})[run.id] = record
         if run.finished_at >= self._latest.get(at, run).finished_at:
             self._latest[at] = run
+
+    @property
+    def is_scheduled_work(self) -> bool:
+        """True unless the caller has named other values than the defaults."""
+        return dict(self.params).items() <= dict(self._defaults).items()
 
     @property
     def is_busy(self) -> bool:
@@ -143,32 +121,17 @@ class SeenRuns:
 
     def get_success(self, at: EpochSeconds) -> Run | None:
         """Return a successful run of the occurrence."""
-        result = self.get_result(at)
+        result = find_result(self._rows.get(at, {}).values(), at, self.params, self._defaults)
         return self._finished[result.key.run_id] if result is not None and is_done(result) else None
-
-    def get_result(self, at: EpochSeconds) -> RunRecord | None:
-        """Return the run that says how the occurrence has ended."""
-        return find_result(self._rows.get(at, {}).values(), at, self.params, self._defaults)
 
     def is_interrupted(self, at: EpochSeconds) -> bool:
         """Return True if the occurrence's last run has no known result, so that it may have succeeded."""
         return at in self._latest and self._latest[at].row.get("outcome") == Outcome.UNKNOWN
 
-    def may_have_succeeded(self, at: EpochSeconds) -> bool:
-        """Return True if the occurrence was interrupted, or has no run and an unknown fate."""
-        if at in self._latest:
-            return self.is_interrupted(at)
-        return any(first <= at <= last for first, last in self._doubtful)
-
-    def list_times(self) -> Iterable[EpochSeconds]:
-        """Return the times that have a finished run."""
-        return self._rows
-
     def find_wait(self, at: EpochSeconds) -> str | None:
         """Return what a scheduled attempt of the occurrence waits for, or None."""
         waiting = (row for row in to_rows(self._entry.get("waiting")) if read_time(row.get("scheduled_at")) == at)
-        is_scheduled = dict(self.params).items() <= dict(self._defaults).items()
-        return next((str(row.get("detail")) for row in waiting if is_scheduled), None)
+        return next((str(row.get("detail")) for row in waiting if self.is_scheduled_work), None)
 
     def get_latest(self, at: EpochSeconds) -> Run | None:
         """Return the run of the occurrence that ended last."""
@@ -214,29 +177,3 @@ def _to_record(run: Run, at: EpochSeconds) -> RunRecord:
     key = RunKey(run.id, "", scheduled_at, run.attempt, trigger, at, params)
     outcome = decode_as(Outcome, run.row.get("outcome")) or Outcome.UNKNOWN
     return RunRecord(key, outcome, None, None, run.finished_at, None, param_values=values)
-
-
-def find_covered(
-    seen: SeenRuns, times: Sequence[EpochSeconds], first: EpochSeconds, zone: tzinfo | None
-) -> set[EpochSeconds]:
-    """Return the ``times`` without a row whose period has succeeded under another schedule.
-
-    ``times`` are all of the present schedule from ``first`` on. A time is covered if the nearest row at another time
-    is a success within half a period. In a daily schedule, a success on the same date covers it too.
-    """
-    present = set(times)
-    others = sorted(at for at in {*seen.list_times(), *seen.skipped} - present if first <= at <= times[-1])
-    old_period = min((after - before for before, after in pairwise(others)), default=0)
-    dates = {datetime.fromtimestamp(at, zone).date() for at in others if seen.get_success(at)}
-    covered: set[EpochSeconds] = set()
-    for index, at in enumerate(times if others else ()):
-        if seen.get_latest(at) is not None or at in seen.skipped:
-            continue
-        period = min((abs(at - each) for each in times[max(0, index - 1) : index + 2] if each != at), default=0)
-        place = bisect_left(others, at)
-        # Of two rows at the same distance, a success counts.
-        nearest = min(others[max(0, place - 1) : place + 1], key=lambda old: (abs(old - at), not seen.get_success(old)))
-        is_near = seen.get_success(nearest) is not None and 2 * abs(nearest - at) <= max(period, old_period)
-        if is_near or (period >= SHORTEST_DAY and datetime.fromtimestamp(at, zone).date() in dates):
-            covered.add(at)
-    return covered

@@ -1,9 +1,12 @@
-"""``cronstable dismiss``, which gives up occurrences that are not done."""
+"""``cronstable dismiss``, which gives up occurrences that are not done, or confirms that one has succeeded."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from datetime import UTC, datetime, tzinfo
+from http import HTTPStatus
+from typing import Final
 
 import click
 
@@ -11,11 +14,14 @@ from cronstable.cli.schedule_tools import format_rfc3339
 from cronstable.cli.terminal import sanitize, show_json
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
-from cronstable_builtin.remote.client import NodeClient, build_job_path, to_rows
+from cronstable_builtin.remote.client import ErrorResponse, NodeClient, build_job_path, to_rows
+from cronstable_builtin.remote.history.period import DAY, fetch_period
 from cronstable_builtin.remote.node_options import EPILOG, JOB, node_options
 from cronstable_builtin.remote.overlap import can_ask
 from cronstable_builtin.remote.start_options import read_node_time, read_time, resolve_moment
 from cronstable_builtin.remote.time_of_day import get_job_zone, parse_moment
+
+YEAR: Final = 365 * DAY
 
 
 @click.command("dismiss", epilog=EPILOG)
@@ -25,6 +31,7 @@ from cronstable_builtin.remote.time_of_day import get_job_zone, parse_moment
 @click.option("--from", "first", metavar="T", help="The start of a range.")
 @click.option("--to", "last", metavar="T", help="The end of the range, which is included.")
 @click.option("--reason", metavar="TEXT", default="", help="Why the work is given up. The history keeps it.")
+@click.option("--succeeded", is_flag=True, help="Confirm that an interrupted run has done its work.")
 @click.option("--dry-run", is_flag=True, help="List the occurrences, and dismiss nothing.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask first.")
 @click.option("--json", "as_json", is_flag=True, help="Print the response as JSON.")
@@ -35,6 +42,7 @@ def dismiss_command(
     first: str | None,
     last: str | None,
     reason: str,
+    succeeded: bool,
     dry_run: bool,
     yes: bool,
     as_json: bool,
@@ -42,32 +50,40 @@ def dismiss_command(
     """Give up occurrences of JOB that are not done, so that they are no incident any more.
 
     The history records who did so and why. Children that were skipped for these occurrences are given up too. Nothing
-    is started, and `cronstable rerun` can still repeat them. A terminal lists the occurrences and asks first.
+    is started, and only --force of another command can still start them. A terminal lists them and asks first.
+
+    With --succeeded, one occurrence whose result is unknown counts as done instead, and its children start.
 
     T is a time such as 2026-11-30T02:30:00Z, a date, or 02:30 for today. The last two are in the job's time zone.
 
     \b
     cronstable dismiss invoice --scheduled-at 2026-11-27 --reason "billed by hand"
     cronstable dismiss export --from 2026-11-01 --to 2026-11-30 --reason lost
+    cronstable dismiss charge --scheduled-at 2026-11-27 --succeeded
 
-    Exit code: 0 on success, 1 if the request fails or nothing is undone at that time, 2 for wrong usage.
+    Exit code: 0 on success, 1 if the request fails or finds nothing that is not done, 2 for wrong usage.
     """
     if (when is None) == (first is None) or (first is None) != (last is None):
         raise click.UsageError("give either --scheduled-at, or --from and --to")
-    if not (reason.strip() or dry_run):
+    if succeeded and when is None:
+        raise click.UsageError("--succeeded needs --scheduled-at")
+    if not (reason.strip() or dry_run or succeeded):
         raise click.UsageError("say with --reason why the work is given up")
-    entry, now, path = node.get(build_job_path(job)), read_node_time(node), build_job_path(job, "/dismiss")
+    entry, now, path = _fetch_job(node, job), read_node_time(node), build_job_path(job, "/dismiss")
     zone = get_job_zone(entry)
-    if when is not None:
+    if when is not None and entry.get("removed"):
+        begin, end = _parse_range(when, when, now, zone)
+    elif when is not None:
         begin = end = resolve_moment(node, job, entry, parse_moment(when), now)[0]
     else:
         begin, end = _parse_range(first or "", last or "", now, zone)
     body: dict[str, Json] = {"from": format_rfc3339(begin), "to": format_rfc3339(end), "reason": reason}
+    body |= {"succeeded": True} if succeeded else {}
     if not (dry_run or yes) and can_ask():
         plan = node.post(path, body | {"dryRun": True})
         click.echo(_format(plan, zone), err=True)
-        if not click.confirm("Dismiss?", err=True):
-            raise click.ClickException("nothing was dismissed")
+        if not click.confirm("Confirm?" if succeeded else "Dismiss?", err=True):
+            raise click.ClickException(f"nothing was {'confirmed' if succeeded else 'dismissed'}")
         # A newer occurrence may have failed during the question.
         body["to"] = to_rows(plan.get("dismissed"))[-1].get("last")
     response = node.post(path, body | {"dryRun": dry_run})
@@ -77,6 +93,19 @@ def dismiss_command(
         click.echo(_format(response, zone))
     if warning := response.get("warning"):
         click.echo(f"cronstable: warning: {sanitize(warning)}", err=True)
+
+
+def _fetch_job(node: NodeClient, job: str) -> Mapping[str, Json]:
+    """Return the job's entry. For a removed job, only the audit has one."""
+    try:
+        return node.get(build_job_path(job))
+    except ErrorResponse as error:
+        if error.status != HTTPStatus.NOT_FOUND:
+            raise
+        with suppress(ErrorResponse):
+            entries = to_rows(fetch_period(node, "/audit", [("job", job), ("since", YEAR)]).get("jobs"))
+            return next((each for each in entries if each.get("name") == job), {"removed": True})
+        raise
 
 
 def _parse_range(first: str, last: str, now: float, zone: tzinfo | None) -> tuple[int, int]:
@@ -90,12 +119,18 @@ def _parse_range(first: str, last: str, now: float, zone: tzinfo | None) -> tupl
 def _format(document: Mapping[str, Json], zone: tzinfo | None) -> str:
     count, is_plan = document.get("count"), document.get("dry_run")
     total = format_count(count if isinstance(count, int) else 0, "occurrence")
-    lines = [f"{'would dismiss' if is_plan else 'dismissed'} {total} of {document.get('job')}:"]
+    is_confirmation = "started" in document
+    verbs = ("would confirm", "confirmed") if is_confirmation else ("would dismiss", "dismissed")
+    lines = [f"{verbs[not is_plan]} {total} of {document.get('job')}:"]
     for row in to_rows(document.get("dismissed")):
         first, last = (_format_time(row.get(key), zone) for key in ("first", "last"))
         lines.append(f"  {first if first == last else f'{first} to {last}'} ({row.get('text')})")
-    if isinstance(blocks := document.get("blocks"), list) and blocks:
-        lines.append(f"descendants that were skipped for that time are given up too: {', '.join(map(str, blocks))}")
+    blocks = ", ".join(map(str, names)) if isinstance(names := document.get("blocks"), list) else ""
+    if started := ", ".join(dict.fromkeys(str(row.get("job")) for row in to_rows(document.get("started")))):
+        lines.append(f"starting {started}")
+    elif blocks and (is_plan or not is_confirmation):
+        effect = "then start" if is_confirmation else "are given up too"
+        lines.append(f"descendants that were skipped for that time {effect}: {blocks}")
     return "\n".join(map(sanitize, lines))
 
 

@@ -40,7 +40,7 @@ MAX_FAILURES: Final = 20
 @node_options
 @click.option("--scheduled-at", "when", metavar="T", help="Repeat the occurrence of this time, not the newest.")
 @click.option("--dry-run", is_flag=True, help="List the occurrences, and repeat nothing.")
-@click.option("--force", is_flag=True, help="Also repeat an occurrence that has or may have succeeded.")
+@click.option("--force", is_flag=True, help="Also repeat what was dismissed, or has or may have succeeded.")
 @click.option("--wait", is_flag=True, help="Wait until all have ended, and print how.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask first.")
 @click.option("--json", "as_json", is_flag=True, help="Print the response as JSON, or with --wait the last statuses.")
@@ -50,8 +50,8 @@ def rerun_command(
     """Repeat the newest occurrence of JOB, and then the jobs that come after it.
 
     The leader starts each as a further attempt of its occurrence, in order and within its pool. If the occurrence has a
-    pending retry, that retry starts now. Otherwise the command is refused while one of them is in progress. A terminal
-    lists the occurrences and asks first.
+    pending retry, that retry starts now. Otherwise the command is refused while one of them is in progress. A
+    descendant that was dismissed or has succeeded is not repeated. A terminal lists the occurrences and asks first.
 
     T is a time such as 2026-11-30T02:30:00Z, or 02:30 for today in the job's time zone.
 
@@ -100,22 +100,15 @@ def rerun_command(
 
 
 def _list_undone(rows: Sequence[Mapping[str, Json]]) -> list[Mapping[str, Json]]:
-    """Return the occurrences that have not succeeded. A descendant that only a success has ruled out is done."""
-    undone, harmless = [], set[str]()
-    for index, row in enumerate(rows):
-        causes = str(row["detail"]).split(", ") if row.get("detail") else []
-        is_needless = all(cause in harmless or cause.endswith(" succeeded") for cause in causes)
-        if index and row.get("status") == "skipped" and is_needless:
-            harmless.add(f"{row.get('job')} was skipped")
-        elif row.get("status") != "success":
-            undone.append(row)
-    return undone
+    """Return the occurrences that have not succeeded. A descendant that the audit counts as left out needs nothing."""
+    needed = (row for index, row in enumerate(rows) if not index or row.get("standing") != "left_out")
+    return [row for row in needed if row.get("status") != "success"]
 
 
 def _wait_for_ends(node: NodeClient, path: str, response: Mapping[str, Json], zone: tzinfo | None) -> dict[str, Json]:
     """Return the statuses of the repeated occurrences once none is pending. Only the leader is sure to know them."""
     body: dict[str, Json] = {"scheduledAt": _get_time(response), "dryRun": True}
-    names, pause, failures = {_name(row) for row in _list_rows(response)}, MIN_POLL, 0
+    names, pause, failures = [_name(row) for row in _list_rows(response)], MIN_POLL, 0
     said = None
     while True:
         threading.Event().wait(pause)
@@ -128,7 +121,8 @@ def _wait_for_ends(node: NodeClient, path: str, response: Mapping[str, Json], zo
             if is_final or failures > MAX_FAILURES:
                 raise NodeError(f"{error.message}; the repeated occurrences go on") from None
             continue
-        failures, rows = 0, [row for row in _list_rows(plan) if _name(row) in names]
+        found = {_name(row): row for row in (*_list_rows(plan), *to_rows(plan.get("spared")))}
+        failures, rows = 0, [found[name] for name in names if name in found]
         if all(row.get("status") != "pending" for row in rows):
             ends: list[Json] = [{key: value for key, value in row.items() if key != "attempt"} for row in rows]
             return {"job": plan.get("job"), "occurrences": ends}
@@ -152,6 +146,8 @@ def _name(row: Mapping[str, Json], zone: tzinfo | None = UTC) -> str:
 
 
 def _describe_status(row: Mapping[str, Json]) -> str:
+    if row.get("text") and row.get("status") != "success":
+        return sanitize(row["text"])
     return sanitize(f"{row.get('status')}: {row['detail']}" if row.get("detail") else row.get("status"))
 
 
@@ -161,5 +157,6 @@ def _show(document: dict[str, Json], action: str, zone: tzinfo | None, *, as_jso
         return
     rows = _list_rows(document)
     heading = "the rerun covers" if document.get("refusal") else action
-    lines = (f"  {_name(row, zone)} ({_describe_status(row)})" for row in rows)
+    lines = [f"  {_name(row, zone)} ({_describe_status(row)})" for row in rows]
+    lines += (f"not repeated: {_name(row, zone)} ({_describe_status(row)})" for row in to_rows(document.get("spared")))
     click.echo("\n".join([f"{heading} {format_count(len(rows), 'occurrence')}:", *lines]), err=err)

@@ -12,8 +12,9 @@ from msgspec.structs import replace
 from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.model.account import JobHistory, Series, Standing
 from cronstable.model.clock import EpochSeconds
+from cronstable.model.job import Job
 from cronstable.model.results import is_done, stands_for
-from cronstable.model.runs import Params, RunKey, RunRecord
+from cronstable.model.runs import INTERRUPTED, Params, RunKey, RunRecord
 
 STORE_AWAY: Final = "whether that time has succeeded, because the state store does not answer"
 NO_HISTORY: Final = "whether that time has succeeded on another node, because the nodes share no state store"
@@ -51,6 +52,7 @@ class WorkFacts(Struct, frozen=True, omit_defaults=True):
     ``has_retry``: a retry waits. ``is_retrying``: one is active. ``is_open``: another run waits or is active.
     ``success``: the id of the run that has done the work. ``skip``: why an admission rule has skipped it.
     ``unchecked``: what could not be found out, and why. ``interrupted``: the id of a run that may have done the work.
+    ``dismissal``: how an operator has given the work up.
     """
 
     at: EpochSeconds | None
@@ -61,6 +63,7 @@ class WorkFacts(Struct, frozen=True, omit_defaults=True):
     skip: str | None = None
     unchecked: str | None = None
     interrupted: str | None = None
+    dismissal: str | None = None
 
     def merge(self, own: WorkFacts) -> WorkFacts:
         """Add to the leader's facts what only the asking node may know, which are its own runs."""
@@ -113,6 +116,25 @@ def _explain_unchecked(unfinished: UnfinishedWork, past: PastWork) -> str | None
         return STORE_AWAY
     is_known = unfinished.has_waiting_retry or is_done(past.result)
     return NO_HISTORY if past.lacks_other_nodes and not is_known else None
+
+
+def add_series(job: Job, found: WorkFacts, series: Series, *, is_named: bool) -> WorkFacts:
+    """Add the audit's standing, which also knows dismissals, the peers' stores and the job's former names."""
+    if series.is_dismissed:
+        return replace(found, dismissal=(series.left_out_with or series).text)
+    if is_named or series.row is None or found.has_retry:
+        return found
+    if series.standing is Standing.DONE:
+        return replace(found, success=found.success or series.row.key.run_id, skip=None)
+    is_doubtful = series.cause == INTERRUPTED and not job.options.rerun_unfinished
+    return replace(found, interrupted=found.interrupted or series.row.key.run_id) if is_doubtful else found
+
+
+def explain_dismissed(found: WorkFacts) -> str | None:
+    """Return the refusal of a manual run for a time that was given up, or None."""
+    if found.dismissal is None:
+        return None
+    return f"not started: {_name(found)} was given up ({found.dismissal}); force the start to do it after all"
 
 
 def explain_retrying(found: WorkFacts) -> str | None:

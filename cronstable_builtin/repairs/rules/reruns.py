@@ -1,14 +1,14 @@
-"""Which occurrences a rerun covers, and when it is refused."""
+"""Which occurrences a rerun covers, and which rows it trusts."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from graphlib import CycleError, TopologicalSorter
-from typing import Final, TypeAlias
+from typing import Final
 
 from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.model.account import JobHistory, Series
-from cronstable.model.admission import OccurrenceStatus
+from cronstable.model.admission import ParentOccurrence
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.job import ConcurrencyPolicy, Job
 from cronstable.model.job_rules import JobRules
@@ -18,44 +18,72 @@ from cronstable.model.runs import RunRecord
 MAX_RERUNS: Final = 200
 """The most occurrences that one command repeats."""
 
-_Occurrence: TypeAlias = tuple[str, EpochSeconds, OccurrenceStatus]
+
+def list_descendants(jobs: Mapping[str, Job], rules: JobRules, name: str) -> dict[str, list[str]]:
+    """Return the enabled children of a job, and those of each of its descendants."""
+    children: dict[str, list[str]] = {}
+    for child in (each for each in rules.scopes if each in jobs and jobs[each].options.enabled):
+        for parent in dict.fromkeys(rules.list_parents(child)):
+            children.setdefault(parent, []).append(child)
+    found = {name: children.get(name, [])}
+    for parent in (queue := [name]):
+        queue += (new := [child for child in found[parent] if child not in found])
+        found |= {child: children.get(child, []) for child in new}
+    return found
 
 
 def list_occurrences(
-    jobs: Mapping[str, Job], rules: JobRules, name: str, at: EpochSeconds, now: EpochSeconds
-) -> list[tuple[str, EpochSeconds]]:
-    """Return an occurrence and the past ones that depend on it, parents first. Stop soon after ``MAX_RERUNS``.
+    histories: Mapping[str, JobHistory],
+    children: Mapping[str, Sequence[str]],
+    root: ParentOccurrence,
+    now: EpochSeconds,
+) -> dict[ParentOccurrence, list[ParentOccurrence]]:
+    """Return an occurrence and the past ones that depend on it, parents first, each with its parents among them.
 
-    An occurrence of a child depends on each parent's newest occurrence at or before its own time.
+    An occurrence of a child depends on each parent's newest occurrence at or before its own time. The times are those
+    that the jobs had then. The search stops soon after ``MAX_RERUNS``.
     """
-    children: dict[str, list[str]] = {}
-    for child, scopes in rules.scopes.items():
-        for parent in {parent: None for scope in scopes for parent in scope.parents}:
-            children.setdefault(parent, []).append(child)
-    found: dict[tuple[str, EpochSeconds], list[tuple[str, EpochSeconds]]] = {(name, at): []}  # with their parents
-    queue = [(name, at)]
-    for parent, since in queue:
-        following = jobs[parent].schedule.next_after(since)
-        until = now if following is None else min(now, following - 1)
-        for child in (each for each in children.get(parent, ()) if each in jobs and jobs[each].options.enabled):
-            for time in _list_times(jobs[child], since, until):
+    found: dict[ParentOccurrence, list[ParentOccurrence]] = {root: []}
+    for parent, since in (queue := [root]):
+        following = _list_times(histories[parent], since + 1, now, 1, like=since)
+        until = following[0] - 1 if following else now
+        for child in filter(histories.__contains__, children[parent]):
+            for time in _choose_times(histories[child], since, until):
                 if (child, time) not in found:
                     queue.append((child, time))
                 found.setdefault((child, time), []).append((parent, since))
             if len(found) > MAX_RERUNS:
-                return queue
+                return found
     try:
-        return list(TopologicalSorter(found).static_order())
+        return {each: found[each] for each in TopologicalSorter(found).static_order()}
     except CycleError:  # Only a third party's rule can have one.
-        return queue
+        return found
 
 
-def _list_times(job: Job, first: EpochSeconds, last: EpochSeconds) -> Sequence[EpochSeconds]:
+def _list_times(
+    history: JobHistory, first: EpochSeconds, last: EpochSeconds, limit: int, *, like: EpochSeconds
+) -> Sequence[EpochSeconds]:
+    """Return the job's oldest times in a range. If its history does not know the time ``like``, the schedule counts."""
+    version = history.get_version(like)
+    known = [each.first for each in history.judge_each(first, last, limit)]
+    schedule = version.job.schedule if version.job.schedule.timed else history.job.schedule
+    if version.due_after < like or any(schedule.next_after(at - 1) != at for at in known):
+        return known
+    return schedule.fires(first - 1, last, limit)
+
+
+def _choose_times(history: JobHistory, first: EpochSeconds, last: EpochSeconds) -> Sequence[EpochSeconds]:
     """Return the times to repeat. They would start together, so a job that cannot overlap gets only its newest."""
-    if job.options.concurrency_policy is ConcurrencyPolicy.ALLOW:
-        return job.schedule.fires(first - 1, last, MAX_RERUNS)
-    newest = job.schedule.prev_before(last + 1)
-    return () if newest is None or newest < first else (newest,)
+    times = _list_times(history, first, last, MAX_RERUNS, like=first)
+    if history.job.options.concurrency_policy is ConcurrencyPolicy.ALLOW:
+        return times
+    is_cut = len(times) == MAX_RERUNS
+    return [history.get_version(last).job.schedule.prev_before(last + 1) or times[-1]] if is_cut else times[-1:]
+
+
+def find_series(history: JobHistory, at: EpochSeconds) -> Series | None:
+    """Return what has become of an occurrence, or None if the history does not know it."""
+    return next(iter(history.judge(at, at)), None)
 
 
 def select_trusted(history: JobHistory, undone: Sequence[Series]) -> list[RunRecord]:
@@ -69,33 +97,6 @@ def select_trusted(history: JobHistory, undone: Sequence[Series]) -> list[RunRec
         return any(each.first <= (row.key.nominal_time or 0) <= each.last for each in undone)
 
     return [row for row in history.rows if not history.problems or is_done(row) or is_undone(row)]
-
-
-def needs_force(job: Job, status: OccurrenceStatus) -> bool:
-    """Return True if an occurrence has or may have succeeded, and the job is not known to be safe to repeat."""
-    if status is OccurrenceStatus.INTERRUPTED:
-        return not job.options.rerun_unfinished
-    return status in (OccurrenceStatus.SUCCESS, OccurrenceStatus.UNKNOWN)
-
-
-def explain_refusal(job: Job, statuses: Sequence[_Occurrence], *, force: bool) -> str | None:
-    """Return why these occurrences may not be repeated, or None. The one that the operator named comes first."""
-    for name, at, status in statuses:
-        if status is OccurrenceStatus.PENDING:
-            return explain_pending(name, at)
-    name, at, status = statuses[0]
-    if force or not needs_force(job, status):
-        return None
-    if status is OccurrenceStatus.INTERRUPTED:
-        remedy = "check its work, and force the rerun (--force) if it is not done"
-        return f"{name} for {format_scheduled_at(at)} was interrupted, so it may have succeeded; {remedy}"
-    left = [each for each in statuses[1:] if each[2] is not OccurrenceStatus.SUCCESS]
-    if status is OccurrenceStatus.SUCCESS and left:
-        parent, child = (f"{each} for {format_scheduled_at(time)}" for each, time, _ in (statuses[0], left[0]))
-        return f"{parent} has succeeded, but {child} has not; name that job, or force the rerun"
-    fact = "has succeeded" if status is OccurrenceStatus.SUCCESS else "has no known result, so it may have succeeded"
-    manual = "" if status is OccurrenceStatus.SUCCESS else "; if the run that failed was manual, use `cronstable run`"
-    return f"{name} for {format_scheduled_at(at)} {fact}; name a job and a time that failed, or force the rerun{manual}"
 
 
 def explain_pending(name: str, at: EpochSeconds) -> str:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter
+from dataclasses import replace as replace_fields
 from functools import cached_property
 from typing import Final, Literal, TypeAlias
 
@@ -24,12 +26,12 @@ from cronstable.api import (
     Series,
     Trigger,
 )
+from cronstable_builtin.web.documents.account.period import describe_undone
+from cronstable_builtin.web.documents.account.repairs import RepairAdvisor
 from cronstable_builtin.web.documents.admission import find_retries, find_waiting
 from cronstable_builtin.web.documents.as_json import SPREAD, describe_run, format_time
-from cronstable_builtin.web.documents.audit import describe_undone
 from cronstable_builtin.web.documents.cluster_runs import get_coverage, get_job_runs, list_members
-from cronstable_builtin.web.documents.removed_jobs import add_removed, is_on_other_node
-from cronstable_builtin.web.documents.repairs import RepairAdvisor
+from cronstable_builtin.web.documents.removed_jobs import add_removed, describe_removal, is_on_other_node
 
 HealthName: TypeAlias = Literal["stuck", "retrying", "failing", "missed", "undone", "blocked", "running", "ok"]
 
@@ -83,6 +85,8 @@ class HealthJudge:
         """Return the job's worst condition. A new run does not hide a failure until it has succeeded."""
         runs = get_job_runs(self._snapshot, job, self._node)
         trouble = self._find_trouble(job, runs) if job.options.enabled or is_on_other_node(job) else None
+        if describe_removal(job) and trouble is None and (undone := self._list_undone(job)):
+            trouble = JobHealth("undone", undone[0][1].row)
         if job.options.on_nodes and job.options.enabled and not any(map(job.options.runs_on, self._nodes or ())):
             note = f"no node that matches {', '.join(job.options.on_nodes)} is up"
             trouble = trouble if self._nodes is None else replace(trouble or JobHealth("blocked"), note=note)
@@ -181,9 +185,10 @@ def _describe_series(snapshot: HostSnapshot, advisor: RepairAdvisor, job: Job, u
     items: list[Json] = []
     for node, series in undone[:LISTED_SERIES]:
         root = None if series.blocked_by is None else snapshot.jobs.get(series.blocked_by.job)
-        if root is not None or series.blocked_by is None:  # A reload may just have removed the ancestor.
-            history = JobHistory(job, (), node, parents=() if root is None else [JobHistory(root, (), node)])
-            items.append(describe_undone(advisor, history, series))
+        parents = () if root is None or describe_removal(root) else [JobHistory(root, (), node)]
+        history = JobHistory(job, (), node, parents=parents, in_force_until=0 if describe_removal(job) else math.inf)
+        # A reload may just have removed the ancestor.
+        items.append(describe_undone(advisor, history, series if parents else replace_fields(series, blocked_by=None)))
     return {"count": sum(series.count for _, series in undone), "series": items}
 
 

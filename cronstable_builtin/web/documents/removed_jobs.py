@@ -1,6 +1,6 @@
 """Stands in for the jobs that a reload has removed or renamed while they were running.
 
-A failing job that only another node has gets a stand-in too.
+A stand-in also shows a removed job with work that is not done, and a failing job that only another node has.
 """
 
 from __future__ import annotations
@@ -33,6 +33,7 @@ def add_removed(snapshot: HostSnapshot, *, own_only: bool = False) -> HostSnapsh
     """Return the snapshot with a stand-in for each removed job that is running, on any node or on this one."""
     added = {name: make_stand_in(name) for name in list_removed(snapshot) if name in snapshot.live or not own_only}
     if (runs := snapshot.cluster_runs) is not None and not own_only:
+        added |= {name: make_stand_in(name) for name in snapshot.undone if name not in snapshot.jobs}
         for name in (name for each in snapshot.different_jobs for name in each.only_there if name not in snapshot.jobs):
             job = Job(name, "", _NO_SCHEDULE, _OTHER_NODE_OPTIONS)
             if (last := runs.get_job(job).last) is not None and (last.failing or last.run.interrupted):

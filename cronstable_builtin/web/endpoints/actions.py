@@ -14,6 +14,7 @@ from cronstable.api import (
     Job,
     Json,
     OccurrenceStatus,
+    Rerun,
     RunFinished,
     Series,
     Shutdown,
@@ -108,21 +109,22 @@ class ActionEndpoints:
     async def _rerun(self, request: web.Request) -> web.Response:
         command = await parse_rerun(request)
         done = await self._context.run_command(request, command)
-        occurrences: list[Json] = [
+        notes: dict[str, Json] = {
+            "spared": [*map(_describe_rerun, done.spared)],
+            "refusal": done.message,
+            "repeats": done.repeats,
+            "warning": _warn_of_repeats(done),
+        }
+        return respond_json(
             {
-                "job": each.job,
-                "scheduled_at": format_time(each.scheduled_at),
-                "attempt": each.attempt,
-                "status": each.status.value,
-                **({"detail": each.detail} if each.detail else {}),
+                "job": command.job,
+                "dry_run": command.dry_run,
+                "occurrences": [*map(_describe_rerun, done.reruns)],
+                **{name: note for name, note in notes.items() if note},
             }
-            for each in done.reruns
-        ]
-        texts: dict[str, Json] = {"refusal": done.message, "repeats": done.repeats, "warning": _warn_of_repeats(done)}
-        notes = {name: text for name, text in texts.items() if text}
-        return respond_json({"job": command.job, "dry_run": command.dry_run, "occurrences": occurrences, **notes})
+        )
 
-    @post("/jobs/{name}/dismiss", "Give up undone occurrences", "Dismissed", 400, 404, 409, 503, body="Dismiss")
+    @post("/jobs/{name}/dismiss", "Give up or confirm occurrences", "Dismissed", 400, 404, 409, 503, body="Dismiss")
     async def _dismiss(self, request: web.Request) -> web.Response:
         command = await parse_dismissal(request)
         done = await self._context.run_command(request, command)
@@ -133,6 +135,7 @@ class ActionEndpoints:
                 "count": sum(each.count for each in done.dismissed),
                 "dismissed": [*map(_describe_dismissed, done.dismissed)],
                 "blocks": [*done.blocked],
+                **({"started": [*map(_describe_rerun, done.reruns)]} if command.succeeded else {}),
                 **_add_warning({}, done),
             }
         )
@@ -147,6 +150,17 @@ def _add_warning(overlap: dict[str, Json], done: Done) -> dict[str, Json]:
     """Add the daemon's warning about a start to the fields that warn of an overlap."""
     text = "; ".join(str(each) for each in (overlap.get("warning"), done.message) if each)
     return overlap | {"warning": text} if text else overlap
+
+
+def _describe_rerun(rerun: Rerun) -> Json:
+    known: dict[str, Json] = {"detail": rerun.detail, "standing": rerun.standing, "text": rerun.text}
+    return {
+        "job": rerun.job,
+        "scheduled_at": format_time(rerun.scheduled_at),
+        "attempt": rerun.attempt,
+        "status": rerun.status.value,
+        **{name: str(value) for name, value in known.items() if value},
+    }
 
 
 def _describe_dismissed(series: Series) -> Json:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
+from contextlib import aclosing, suppress
 from fnmatch import fnmatchcase
 from functools import partial
 from itertools import pairwise
@@ -13,8 +14,8 @@ from typing import Final
 import anyio
 from aiohttp import web
 
-from cronstable.api import HostSnapshot, JobHistory
-from cronstable_builtin.web.documents.audit import AuditDocument
+from cronstable.api import JobHistory, RunLogs, RunRecord
+from cronstable_builtin.web.documents.account.period import AuditDocument, AuditRequest
 from cronstable_builtin.web.documents.run_list import OUTCOMES, Position, RunFilter, RunListDocument
 from cronstable_builtin.web.server.context import MAX_RUNS, NODE, RENDER_TIMEOUT, ApiContext
 from cronstable_builtin.web.server.responses import fail, parse_limit, parse_number, parse_time
@@ -24,6 +25,7 @@ DAY: Final = 86_400
 MAX_DAYS: Final = 366
 MAX_CUTS: Final = 200
 MAX_CELLS: Final = 200_000
+MAX_EACH: Final = 10_000
 DEFAULT_LIMIT: Final = 100
 MAX_LIMIT: Final = 1000
 JOBS_PER_READ: Final = 25
@@ -31,6 +33,11 @@ JOBS_PER_READ: Final = 25
 READ_TIMEOUT: Final = 240.0
 """Seconds that a request may take, including its wait for others, before it fails with 504."""
 READS_AT_ONCE: Final = 2
+ERRORS_READ: Final = 20
+"""The most failures whose last line of stderr an audit shows. It waits ``ERROR_TIMEOUT`` seconds for all of them."""
+ERROR_TIMEOUT: Final = 2.0
+ERROR_LINES: Final = 50
+MAX_ERROR_LENGTH: Final = 300
 
 _TEXT: Final = {"type": "string"}
 _SINCE: Final = "Begin so many seconds before now"
@@ -43,6 +50,9 @@ _OF_AUDIT: Final = (
     Query("since", _SINCE, {"type": "integer", "minimum": 1, "maximum": MAX_DAYS * DAY}),
     Query("without", "Leave out the job with this name", _TEXT),
     Query("cuts", "Add cells, which begin at these comma-separated Unix seconds", _TEXT),
+    Query(
+        "each", "List up to N single occurrences of each job", {"type": "integer", "minimum": 1, "maximum": MAX_EACH}
+    ),
 )
 _FILTERS: Final = (
     Query("since", _SINCE, {"type": "integer", "minimum": 1, "maximum": 999_999_999}),
@@ -64,15 +74,28 @@ class PeriodEndpoints:
     @get("/audit", "Say which occurrences of a period are done", "Audit", 400, 404, 504, query=(*_PERIOD, *_OF_AUDIT))
     async def _get_audit(self, request: web.Request) -> web.Response:
         first, last = _parse_period(request, self._context.wall, DAY)
-        if last - first >= MAX_DAYS * DAY:
+        cuts, each = _parse_cuts(request), parse_number(request, "each", 1, MAX_EACH)
+        if last - first >= MAX_DAYS * DAY and each is None:
             fail(400, f"an audit covers at most {MAX_DAYS} days; choose a shorter period")
-        names, cuts = _select_jobs(request, self._context.host.snapshot()), _parse_cuts(request)
-        names = [name for name in names if name != request.query.get("without")]
-        if cuts is not None and len(names) * (len(cuts) + 1) > MAX_CELLS:
+        names = [name for name in await self._select_with_removed(request) if name != request.query.get("without")]
+        if len(names) * max(0 if cuts is None else len(cuts) + 1, each or 0) > MAX_CELLS:
             fail(400, f"that would be more than {MAX_CELLS} cells; name fewer jobs or cuts")
-        document = AuditDocument(await self._context.refresh_runs(), first, last, cuts)
+        snapshot = await self._context.refresh_runs()
+        document = AuditDocument(snapshot, AuditRequest(first, last, cuts, each))
         await self._read(names, first, MAX_RUNS, document.add)
+        is_for_people = cuts is None and each is None
+        if is_for_people and "to" not in request.query and first > (year := max(0, last - (MAX_DAYS - 1) * DAY)):
+            await self._read([*document.needing_each], year, MAX_RUNS, partial(document.add_older, year))
+        if is_for_people and snapshot.run_logs is not None:
+            document.errors = await _read_errors(snapshot.run_logs, document.list_failures()[:ERRORS_READ])
         return await self._context.respond_from_thread(document.describe)
+
+    async def _select_with_removed(self, request: web.Request) -> list[str]:
+        """Return the jobs that the request names. Removed ones are looked up unless it only names configured ones."""
+        snapshot, patterns = self._context.host.snapshot(), request.query.getall("job", ())
+        is_exact = patterns and all(pattern in snapshot.jobs for pattern in patterns)
+        removed = () if is_exact or snapshot.histories is None else await snapshot.histories.list_removed()
+        return _select_jobs(request, dict.fromkeys((*snapshot.jobs, *removed)))
 
     @get("/runs", "List the runs and skips of all jobs", "RunList", 400, 404, 504, query=(*_PERIOD, *_FILTERS))
     async def _get_runs(self, request: web.Request) -> web.Response:
@@ -87,7 +110,7 @@ class PeriodEndpoints:
         )
         limit = min(parse_limit(request) or DEFAULT_LIMIT, MAX_LIMIT)
         snapshot = await self._context.refresh_runs()
-        names, document = _select_jobs(request, snapshot), RunListDocument(snapshot, wanted, limit)
+        names, document = _select_jobs(request, snapshot.jobs), RunListDocument(snapshot, wanted, limit)
         # Twice the limit leaves room for rows that are stored twice or late.
         await self._read(names, first, MAX_RUNS if wanted.may_skip_newest else 2 * limit + 2, document.add)
         document.add_running(self._context.host.snapshot(), names)
@@ -107,15 +130,34 @@ class PeriodEndpoints:
                     await host.threads.run(partial(add, found), timeout=RENDER_TIMEOUT, lane="web")
 
 
-def _select_jobs(request: web.Request, snapshot: HostSnapshot) -> list[str]:
-    """Return the jobs that the request names, in the order of the configuration, or fail with 404."""
+async def _read_errors(logs: RunLogs, failures: Sequence[RunRecord]) -> dict[str, str]:
+    """Return the last line of stderr of each failure whose output is at hand, by run id."""
+    errors: dict[str, str] = {}
+
+    async def read(row: RunRecord) -> None:
+        with suppress(OSError):
+            log = await logs.open(row.key.job, row.key.run_id, row.node)
+            async with aclosing(log.read(max(0, log.total - ERROR_LINES), "")) as pages:
+                async for page in pages:
+                    lines = (line.text.strip() for line in page if line.stream == "stderr")
+                    errors.update((row.key.run_id, text[:MAX_ERROR_LENGTH]) for text in lines if text)
+
+    with anyio.move_on_after(ERROR_TIMEOUT):
+        async with anyio.create_task_group() as tasks:
+            for row in failures:
+                tasks.start_soon(read, row)
+    return errors
+
+
+def _select_jobs(request: web.Request, jobs: Collection[str]) -> list[str]:
+    """Return those of the ``jobs`` that the request names, in their order, or fail with 404."""
     chosen: set[str] = set()
     for pattern in (patterns := dict.fromkeys(request.query.getall("job", ()))):
-        found = [pattern] if pattern in snapshot.jobs else [n for n in snapshot.jobs if fnmatchcase(n, pattern)]
+        found = [pattern] if pattern in jobs else [n for n in jobs if fnmatchcase(n, pattern)]
         if not found:
             fail(404, f"no job matches {pattern[:200]!r}")
         chosen.update(found)
-    return [name for name in snapshot.jobs if name in chosen or not patterns]
+    return [name for name in jobs if name in chosen or not patterns]
 
 
 def _parse_period(request: web.Request, now: float, default_length: int | None) -> tuple[int, int]:

@@ -133,7 +133,7 @@ def group_by_former_node(names: Iterable[str], former: set[str], manifests: Iter
 def _list_names(node: str, jobs: set[str]) -> list[str]:
     """Return the names of the streams and documents that a node with these jobs writes for itself."""
     return [
-        *(make_stream_name(prefix, node) for prefix in ("manifests", "roster/node")),
+        *(make_stream_name(prefix, node) for prefix in ("manifests", "roster/node", "roster/versions")),
         *(make_stream_name("counters", node, str(shard)) for shard in range(SHARD_COUNT)),
         *(make_stream_name("catchup", job, node) for job in jobs),
         *(make_stream_name("alerts/node", node, job) for job in jobs),

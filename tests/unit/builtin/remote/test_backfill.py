@@ -1,5 +1,6 @@
 """``backfill`` and ``run --scheduled-at`` against a node that lives on virtual time."""
 
+from dataclasses import replace
 from datetime import UTC, datetime
 from types import SimpleNamespace
 from urllib.parse import parse_qsl, urlsplit
@@ -9,13 +10,16 @@ import pytest
 from click.testing import CliRunner
 
 from cronstable.cron.expression import Schedule
+from cronstable.model.account import JobHistory
 from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
 from cronstable_builtin.remote import node_options, time_of_day
 from cronstable_builtin.remote.client import ConnectionLost, ErrorResponse
 from cronstable_builtin.remote.repair import backfill
 from cronstable_builtin.remote.run import run_command
 from cronstable_builtin.web.documents import planning
+from cronstable_builtin.web.documents.account.occurrences import describe_occurrences
 from cronstable_builtin.web.documents.as_json import describe_key, describe_runs, format_time
+from tests.daemons import make_job
 
 HOUR = 3600
 START = int(datetime(2027, 1, 15, tzinfo=UTC).timestamp())
@@ -53,9 +57,17 @@ class FakeNode:
     def add_row(self, hour, outcome="success", trigger=Trigger.SCHEDULE, params=(), **fields):
         at = int(START + hour * HOUR)
         key = RunKey("" if outcome == "skipped" else f"old{len(self.rows)}", "a", at, 0, trigger, None, params)
+        key = replace(key, scheduled_at=None, requested_for=at) if trigger is Trigger.MANUAL else key
         self.rows.append(RunRecord(key, Outcome(outcome), 0, at, at + 1, 1, **fields))
 
-    def get(self, path):
+    def make_history(self):
+        """The job has had its schedule only since the present, so that only rows count."""
+        job = replace(make_job("a", raw={"params": {"R": {"default": "eu"}}}), schedule=self.schedule)
+        active = {key.nominal_time: "running" for _, key in self.runs if not key.params}
+        kept = (self.state or {}).get("max_runs_per_job", 20)
+        return JobHistory(job, self.rows[-kept:], active=active, due_after=self.time)
+
+    def get(self, path, timeout=None):
         url = urlsplit(path)
         query = dict(parse_qsl(url.query))
         at = int(datetime.fromisoformat(query.get("after", query.get("at", "2000-01-01T00:00Z"))).timestamp())
@@ -64,6 +76,9 @@ class FakeNode:
                 return {"generated_at": format_time(self.time)}
             case "/state" if self.state is not None:
                 return self.state
+            case "/audit":
+                times = (int(query[name]) for name in ("from", "to", "each"))
+                return {"jobs": [{"occurrences": describe_occurrences(self.make_history(), *times)}]}
             case "/schedule/preview":
                 return planning.preview(self.schedule, at, int(query["count"]))
             case "/schedule/why":
@@ -152,13 +167,13 @@ def test_an_interrupted_time_needs_force_unless_the_job_is_safe_to_repeat(node, 
 
 
 @pytest.mark.parametrize("is_safe", [False, True])
-def test_an_unknown_fate_needs_force_until_a_run_has_settled_it(node, is_safe):
+def test_an_unknown_fate_needs_force_even_after_a_manual_run_has_failed(node, is_safe):
     node.keys = {"onUnfinishedClaim": "rerun"} if is_safe else {}
     node.add_row(0, "failure")
     node.add_row(1, "skipped", skip_reason="fate-unknown", skipped_until=START + 3 * HOUR, skipped_count=3)
     node.add_row(2, "failure", trigger=Trigger.MANUAL)
     result = fill(last="04:00")
-    assert (result.return_value, node.starts) == ((0, [0, 1, 2, 3, 4]) if is_safe else (1, [0, 2, 4]))
+    assert (result.return_value, node.starts) == ((0, [0, 1, 2, 3, 4]) if is_safe else (1, [0, 4]))
     assert ("fate-unknown" in result.stderr) != is_safe
     assert (fill("--force", last="04:00").return_value, sorted(node.starts), node.forced) == (0, [0, 1, 2, 3, 4], [])
 
@@ -242,24 +257,23 @@ def test_dates_are_whole_days_in_the_zone_of_the_job(node):
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "zone", "starts"),
+    ("new", "zone"),
     [
-        (2.5, "45 2 * * *", "UTC", [-69.25]),
-        (2.5, "15 2 * * *", "UTC", [-69.75]),
-        (2.5, "30 2 * * *", "Europe/Berlin", [-70.5]),
-        (2.5, "30 2 * * *", "America/New_York", []),
-        (2.5, "0 23 * * *", "UTC", []),
+        ("45 2 * * *", "UTC"),
+        ("15 2 * * *", "UTC"),
+        ("30 2 * * *", "Europe/Berlin"),
+        ("30 2 * * *", "America/New_York"),
+        ("0 23 * * *", "UTC"),
     ],
 )
-@pytest.mark.parametrize("hole", ["failure", "skipped", None])
-def test_only_the_hole_is_filled_after_the_job_was_moved(node, old, new, zone, starts, hole):
+@pytest.mark.parametrize("hole", ["failure", "skipped"])
+def test_only_the_hole_is_filled_after_the_job_was_moved_and_at_its_old_time(node, new, zone, hole):
     node.schedule, node.entry["timezone"] = Schedule.parse(new, job_name="a", zone=ZoneInfo(zone)), zone
     for day in range(-7, 1):
-        if day != -3 or hole:
-            node.add_row(day * 24 + old, hole if day == -3 else "success")
+        node.add_row(day * 24 + 2.5, hole if day == -3 else "success")
     result = fill(first="2027-01-10", last="2027-01-14")
-    assert (result.return_value, node.starts, "earlier schedule" in result.stderr) == (0, starts, True)
-    assert (fill("--force", first="2027-01-10", last="2027-01-14").return_value, len(node.starts)) == (0, 5)
+    assert (result.return_value, node.starts, "earlier schedule" in result.stderr) == (0, [-69.5], True)
+    assert (fill("--force", first="2027-01-10", last="2027-01-14").return_value, len(node.starts)) == (0, 6)
 
 
 def test_a_new_default_neither_repeats_the_past_nor_counts_for_it(node):

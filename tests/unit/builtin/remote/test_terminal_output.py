@@ -40,7 +40,7 @@ def send(monkeypatch):
         monkeypatch.setattr(NodeClient, "get_rows", get)
         monkeypatch.setattr(NodeClient, "post", get)
         monkeypatch.setattr(node_options, "select_node", lambda url, **_: create_client(url or "http://127.0.0.1:1"))
-        for module in (terminal, time_of_day, list_status, audit, runs, rerun):
+        for module in (terminal, time_of_day, list_status, runs, rerun):
             monkeypatch.setattr(module, "is_terminal", lambda: columns is not None)
         result = CliRunner().invoke(command, line.split(), env={"COLUMNS": str(columns or 80)}, standalone_mode=False)
         return result.return_value, result.stdout or str(result.exception)

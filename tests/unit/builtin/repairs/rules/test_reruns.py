@@ -3,10 +3,11 @@
 import pytest
 
 from cronstable.engine.retry.rules.policy import RetryPolicy
+from cronstable.model.account import JobHistory
 from cronstable.model.admission import AppliedRule, RuleScope
 from cronstable.model.job import ConcurrencyPolicy
 from cronstable.model.job_rules import JobRules
-from cronstable_builtin.repairs.rules.reruns import MAX_RERUNS, list_occurrences
+from cronstable_builtin.repairs.rules.reruns import MAX_RERUNS, list_descendants, list_occurrences
 from tests.daemons import DUE, make_job
 
 HOURLY = "0 * * * *"
@@ -16,7 +17,9 @@ def cover(now, *children):
     """Return what a rerun of the hourly job ``a`` covers. Each child is a job and the names of its parents."""
     jobs = {job.name: job for job in (make_job("a", HOURLY), *(job for job, _ in children))}
     rules = JobRules({job.name: [AppliedRule("", None, RuleScope(tuple(parents)))] for job, parents in children})
-    return [(name, at - DUE) for name, at in list_occurrences(jobs, rules, "a", DUE, DUE + now)]
+    histories = {name: JobHistory(job, ()) for name, job in jobs.items()}
+    found = list_occurrences(histories, list_descendants(jobs, rules, "a"), ("a", DUE), DUE + now)
+    return [(name, at - DUE) for name, at in found]
 
 
 def test_each_occurrence_comes_once_and_after_all_its_parents():

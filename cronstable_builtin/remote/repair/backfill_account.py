@@ -1,0 +1,85 @@
+"""Fetches the audit's judgement of each occurrence that a backfill may run."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from typing import Final
+
+from msgspec import Struct
+
+from cronstable.cli.schedule_tools import format_rfc3339
+from cronstable.model.account import DISMISSED, Standing
+from cronstable.model.clock import EpochSeconds
+from cronstable.model.decoding import decode_as
+from cronstable_builtin.remote.client import NodeClient, NodeError, to_rows
+from cronstable_builtin.remote.history.period import fetch_period
+from cronstable_builtin.remote.node_options import build_query
+from cronstable_builtin.remote.start_options import read_time
+
+OTHER_SCHEDULE: Final = "other-schedule"
+PAGE: Final = 1000
+_RANKS: Final = {standing: rank for rank, standing in enumerate([*Standing, None])}
+
+
+class Judged(Struct, frozen=True):
+    """An item of ``occurrences`` in GET /audit. ``standing`` is None for a time at which the job was not due."""
+
+    standing: Standing | None
+    cause: str
+    text: str
+    may_have_run: bool
+    dismissed: bool
+
+    @property
+    def has_own_dismissal(self) -> bool:
+        """True if the dismissal names this job, and not an ancestor."""
+        return self.cause == DISMISSED
+
+
+class Account:
+    """The occurrences of one job, up to the node's time ``now``."""
+
+    def __init__(self, node: NodeClient, job: str, now: float) -> None:
+        self._node, self._job, self._now = node, job, int(now)
+        self._page: list[tuple[EpochSeconds, Judged]] = []
+        self._page_span = (0, -1)
+
+    def fetch(self, first: EpochSeconds, last: EpochSeconds, limit: int) -> dict[EpochSeconds, Judged]:
+        """Return the oldest ``limit`` times of a range. If several nodes run the job, the best standing counts."""
+        if first > (last := min(last, self._now)):
+            return {}
+        document = fetch_period(
+            self._node, "/audit", [("job", self._job), ("from", first), ("to", last), ("each", limit)]
+        )
+        found: dict[EpochSeconds, Judged] = {}
+        for entry in to_rows(document.get("jobs")):
+            if "occurrences" not in entry:
+                raise NodeError(
+                    f"{self._node.label} is too old for this command; upgrade it, or use its own `cronstable`"
+                )
+            for row in to_rows(entry["occurrences"]):
+                at, judged = int(read_time(row.get("scheduled_at")) or 0), decode_as(Judged, row)
+                if judged is not None and _RANKS[judged.standing] <= _RANKS[found.get(at, judged).standing]:
+                    found[at] = judged
+        return dict(sorted(found.items())[:limit])
+
+    def find_newest(self, until: EpochSeconds) -> tuple[EpochSeconds, Judged] | None:
+        """Return the newest occurrence at or before a time. Ask for ascending times, which share requests."""
+        if not self._page_span[0] <= until <= self._page_span[1]:
+            # Under an earlier schedule, it may be older than the newest time of the present one.
+            first = self._find_previous(self._find_previous(until + 1))
+            found = self.fetch(first, self._now, PAGE)
+            self._page = [(at, each) for at, each in found.items() if each.cause != OTHER_SCHEDULE]
+            self._page_span = (until, max(found) if len(found) == PAGE else self._now)
+        index = bisect_right(self._page, until, key=lambda pair: pair[0])
+        return self._page[index - 1] if index else None
+
+    def find_next(self, after: EpochSeconds) -> EpochSeconds | None:
+        """Return the first past occurrence after a time."""
+        return next(
+            (at for at, each in self.fetch(after + 1, self._now, PAGE).items() if each.cause != OTHER_SCHEDULE), None
+        )
+
+    def _find_previous(self, before: EpochSeconds) -> EpochSeconds:
+        answer = self._node.get(f"/schedule/why{build_query(job=self._job, at=format_rfc3339(before))}")
+        return next((int(read_time(row.get("at")) or before) for row in to_rows([answer.get("previous")])), before - 1)

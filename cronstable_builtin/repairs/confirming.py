@@ -1,0 +1,91 @@
+"""Records an operator's word that an occurrence with an unknown result has succeeded, and starts its children."""
+
+from __future__ import annotations
+
+import anyio
+from attrs import define
+
+from cronstable.config.current import Current
+from cronstable.engine.journal.journal import Journal
+from cronstable.engine.occurrences.ids import format_scheduled_at
+from cronstable.engine.reporting.alerts import Alerts
+from cronstable.engine.reporting.reports import Reports
+from cronstable.engine.state.history import RunHistory
+from cronstable.model.account import Standing
+from cronstable.model.clock import Clock
+from cronstable.model.job import Job
+from cronstable.model.runs import MAX_LABEL, RunRecord
+from cronstable.plugin.contract.commands import CommandOutcome, DismissOccurrences, Done, Refused, Rerun
+from cronstable.plugin.contract.notifier import Report
+from cronstable.plugin.contract.system import Ids
+from cronstable_builtin.audit.dismissing import NAMED_JOBS, STORE_TIMEOUT, Dismissing, UndoneWork
+from cronstable_builtin.audit.rules.dismissals import make_confirmation
+from cronstable_builtin.audit.undone import UndoneList
+from cronstable_builtin.repairs.repairs import Repairs
+from cronstable_builtin.repairs.rerunning import Rerunning
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class Confirming:
+    """Executes ``DismissOccurrences`` with ``succeeded``, on the node that receives it."""
+
+    _current: Current
+    _dismissing: Dismissing
+    _journal: Journal
+    _history: RunHistory
+    _undone: UndoneList
+    _repairs: Repairs
+    _rerunning: Rerunning
+    _alerts: Alerts
+    _reports: Reports
+    _ids: Ids
+    _clock: Clock
+
+    def __attrs_post_init__(self) -> None:
+        self._lock = anyio.Lock()
+
+    async def do(self, command: DismissOccurrences, by: str) -> CommandOutcome:
+        """Return once the row is stored, and the children wait or run."""
+        async with self._lock:
+            if not isinstance(found := await self._dismissing.find_undone(command), UndoneWork):
+                return found
+            series, warnings = found.series[0], [*found.warnings]
+            if not series.may_have_run:
+                subject = f"{command.job} for {format_scheduled_at(series.first)}"
+                return Refused(f"nothing is confirmed, because the result of {subject} is known ({series.text})")
+            children, reruns = self._current.config.rules.list_blocked(command.job), tuple[Rerun, ...]()
+            if command.dry_run:
+                return Done(dismissed=(series,), blocked=children, message="; ".join(warnings) or None)
+            row = make_confirmation(series, found.node, by, command.reason, self._clock.now().wall, self._ids.token(8))
+            self._journal.add_row(row)
+        if not await self._history.wait_stored(STORE_TIMEOUT):
+            warnings.append("the state store has not taken the confirmation yet, so a restart may lose it")
+        if (job := self._current.jobs.get(command.job)) is not None:
+            started = await self._start_children(row, series.first, by, has_children=bool(children))
+            reruns = started or ()
+            if left := [name for name in children if all(each.job != name for each in reruns)]:
+                cause = "the leader has not answered" if started is None else "they were not skipped for it"
+                warnings.append(f"not started, because {cause}: {', '.join(left[:NAMED_JOBS])}; see `cronstable audit`")
+            await self._end_incident(job, row, series.first)
+        return Done(dismissed=(series,), blocked=children, reruns=reruns, message="; ".join(warnings) or None)
+
+    async def _start_children(
+        self, row: RunRecord, at: int, by: str, *, has_children: bool
+    ) -> tuple[Rerun, ...] | None:
+        """Return the descendants that start, or None if the leader has not answered."""
+        if not has_children:
+            return ()
+        if not await self._repairs.tell_leader(row):
+            return None
+        return await self._rerunning.repeat_skipped(row.key.job, at, by[:MAX_LABEL], _is_owed)
+
+    async def _end_incident(self, job: Job, row: RunRecord, at: int) -> None:
+        """End the job's alert and its pages. Its ``onSuccess`` hook is not sent, because nothing has run."""
+        await self._undone.read([job.name], at)
+        report = Report("onSuccess", job, row, self._current.hostname)
+        self._alerts.on_report(report)
+        self._reports.close_incidents(report, self._reports.pages.close(row))
+
+
+def _is_owed(rerun: Rerun) -> bool:
+    return rerun.standing is not Standing.LEFT_OUT

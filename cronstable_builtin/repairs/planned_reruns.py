@@ -1,0 +1,127 @@
+"""Decides from their standings which occurrences a rerun repeats, and when it is refused."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from msgspec import Struct
+
+from cronstable.engine.occurrences.ids import format_scheduled_at
+from cronstable.model.account import DISMISSED, Series, Standing
+from cronstable.model.admission import OccurrenceStatus, ParentOccurrence
+from cronstable.model.job import Job
+from cronstable.model.job_rules import JobRules
+from cronstable.model.runs import INTERRUPTED
+from cronstable.plugin.contract.commands import Rerun
+from cronstable_builtin.repairs.rules.reruns import explain_pending
+
+
+class PlannedRerun(Struct, frozen=True):
+    """The attempt that would repeat an occurrence, and what the audit says of that occurrence."""
+
+    job: Job
+    rerun: Rerun
+    series: Series | None
+
+    @property
+    def is_dismissed(self) -> bool:
+        """True if an operator has given it up, or an ancestor."""
+        return self.series is not None and self.series.is_dismissed
+
+    @property
+    def is_in_doubt(self) -> bool:
+        """True if it may have succeeded, and the job is not known to be safe to repeat."""
+        if self.rerun.status is OccurrenceStatus.INTERRUPTED:
+            return not self.job.options.rerun_unfinished
+        return self.rerun.status is OccurrenceStatus.UNKNOWN
+
+    @property
+    def key(self) -> ParentOccurrence:
+        """The job's name and the time."""
+        return self.rerun.job, self.rerun.scheduled_at
+
+    @property
+    def label(self) -> str:
+        """The occurrence in words."""
+        return f"{self.rerun.job} for {format_scheduled_at(self.rerun.scheduled_at)}"
+
+
+def choose_status(job: Job, known: OccurrenceStatus, series: Series | None) -> OccurrenceStatus:
+    """Return an occurrence's status. ``known`` is that of its last attempt, which the claim log may know alone."""
+    if series is None or known in (OccurrenceStatus.PENDING, OccurrenceStatus.SUCCESS) or not series.may_have_run:
+        return known
+    if series.cause == INTERRUPTED:
+        return known if known is OccurrenceStatus.UNKNOWN else OccurrenceStatus.INTERRUPTED
+    is_doubtful = series.row is not None and known is OccurrenceStatus.SKIPPED and not job.options.rerun_unfinished
+    return OccurrenceStatus.UNKNOWN if is_doubtful else known
+
+
+def add_standing(rerun: Rerun, series: Series) -> Rerun:
+    """Return the rerun with what the audit says, unless the last attempt's result has no row yet."""
+    if (series.standing is Standing.DONE) != (rerun.status is OccurrenceStatus.SUCCESS):
+        return rerun
+    return replace(rerun, standing=series.standing, text=series.text)
+
+
+def split_spared(
+    planned: Sequence[PlannedRerun],
+    parents: Mapping[ParentOccurrence, Sequence[ParentOccurrence]],
+    rules: JobRules,
+    *,
+    force: bool,
+) -> tuple[list[PlannedRerun], list[PlannedRerun]]:
+    """Return the occurrences that a rerun of the first repeats, and the descendants that it spares.
+
+    A dismissal of a descendant always stands. ``force`` repeats one that has or may have succeeded, except if the first
+    needs that force itself for being in doubt. A child that follows any end of its parent, such as a clean-up, follows
+    the repeated one too. A descendant that would only be skipped again is spared.
+    """
+    root, repeated, spared = planned[0], {planned[0].key: planned[0]}, list[PlannedRerun]()
+    repeats_all = force and not root.is_in_doubt
+    without_result: set[ParentOccurrence] = set()
+    for each in planned[1:]:
+        status, own = each.rerun.status, parents[each.key]
+        required = {name for scope in rules.scopes.get(each.job.name, ()) for name in scope.required}
+        has_own_dismissal = each.series is not None and each.series.cause == DISMISSED
+        is_given_up = has_own_dismissal or (each.is_dismissed and not root.is_dismissed)
+        is_blocked = status is OccurrenceStatus.SKIPPED and not without_result.isdisjoint(own)
+        may_have_run = status is OccurrenceStatus.INTERRUPTED and each.is_in_doubt
+        if is_given_up or is_blocked or (may_have_run and not repeats_all):
+            without_result.add(each.key)
+        follows = repeats_all or any(parent in repeated and parent[0] not in required for parent in own)
+        is_spared = each.key in without_result or (status is OccurrenceStatus.SUCCESS and not follows)
+        if is_spared and status is not OccurrenceStatus.PENDING:
+            spared.append(each)
+        else:
+            repeated[each.key] = each
+    return list(repeated.values()), spared
+
+
+def explain_refusal(planned: Sequence[PlannedRerun], *, force: bool) -> str | None:
+    """Return why these occurrences may not be repeated, or None. The one that the operator named comes first."""
+    for each in planned:
+        if each.rerun.status is OccurrenceStatus.PENDING:
+            return explain_pending(each.rerun.job, each.rerun.scheduled_at)
+    root, status = planned[0], planned[0].rerun.status
+    if force:
+        return None
+    if root.series is not None and root.is_dismissed:
+        dismissal = (root.series.left_out_with or root.series).text
+        return f"{root.label} was given up ({dismissal}); force the rerun (--force) to do it after all"
+    if status is OccurrenceStatus.SUCCESS:
+        left = [each for each in planned[1:] if each.rerun.status is not OccurrenceStatus.SUCCESS]
+        if left:
+            return f"{root.label} has succeeded, but {left[0].label} has not; name that job, or force the rerun"
+        return f"{root.label} has succeeded; name a job and a time that failed, or force the rerun"
+    if not root.is_in_doubt:
+        return None
+    remedy = "check its work; then confirm it (dismiss --succeeded), or force the rerun (--force)"
+    if status is OccurrenceStatus.INTERRUPTED:
+        return f"{root.label} was interrupted, so it may have succeeded; {remedy}"
+    if root.rerun.standing is Standing.NOT_DONE:
+        return f"{root.label} was missed, but it may have succeeded; {remedy}"
+    remedy = (
+        "name a job and a time that failed, or force the rerun; if the run that failed was manual, use `cronstable run`"
+    )
+    return f"{root.label} has no known result, so it may have succeeded; {remedy}"

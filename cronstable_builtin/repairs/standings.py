@@ -1,0 +1,51 @@
+"""Gives the commands the histories from which they judge an occurrence, as the audit does."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from typing import Final
+
+from attrs import define
+
+from cronstable.config.current import Current
+from cronstable.model.account import JobHistory, Series
+from cronstable.model.clock import Clock, EpochSeconds, Seconds
+from cronstable_builtin.audit.histories import ClusterHistories
+from cronstable_builtin.audit.rules.undone import recall
+from cronstable_builtin.audit.undone import UndoneList
+from cronstable_builtin.repairs.rules.reruns import find_series
+
+PEER_TIMEOUT: Final[Seconds] = 2.0
+
+
+@define(kw_only=True, eq=False, repr=False, slots=False)
+class Standings:
+    """Both methods raise ``TimeoutError`` if the daemon is too busy."""
+
+    _current: Current
+    _histories: ClusterHistories
+    _undone: UndoneList
+    _clock: Clock
+
+    async def read(self, names: Sequence[str], since: EpochSeconds) -> dict[str, JobHistory]:
+        """Return for each job the history that a start on this node for the time ``since`` would add to."""
+        found: dict[str, list[JobHistory]] = {}
+        for history in await self._histories.read(names, since, peer_timeout=PEER_TIMEOUT):
+            # A job with ``onNodes`` may have had another node at that time.
+            if history.node in (None, self._current.node) or history.job.options.on_nodes:
+                found.setdefault(history.job.name, []).append(history)
+        return {name: self._choose(histories, since) for name, histories in found.items()}
+
+    async def judge(self, name: str, at: EpochSeconds) -> Series | None:
+        """Return what has become of an occurrence, or None if the history does not know it."""
+        history = (await self.read([name], at)).get(name)
+        undone = () if history is None else self._undone.get(name).get(history.node, ())
+        return None if history is None else find_series(recall(history, undone), at)
+
+    def _choose(self, histories: Sequence[JobHistory], since: EpochSeconds) -> JobHistory:
+        def rank(history: JobHistory) -> tuple[float, bool]:
+            found = history.judge_each(since, int(self._clock.now().wall), 1)
+            return found[0].first if found else math.inf, history.node != self._current.node
+
+        return histories[0] if len(histories) == 1 else min(histories, key=rank)

@@ -1,0 +1,41 @@
+"""The single occurrences of GET /audit, from which ``backfill`` plans."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from cronstable.api import JobHistory, Json, Series, Standing
+from cronstable_builtin.web.documents.as_json import format_time
+
+
+def describe_occurrences(history: JobHistory, first: int, last: int, limit: int) -> Json:
+    """Return the oldest ``limit`` times of a period: the occurrences, and the other times of the present schedule."""
+    known = {each.first: _describe(each) for each in history.judge_each(first, last, limit)}
+    others = [at for at in history.job.schedule.fires(first - 1, last, limit) if at not in known]
+    found = known | dict(_explain_others(history, others))
+    return [{"scheduled_at": format_time(at), **found[at]} for at in sorted(found)[:limit]]
+
+
+def _describe(series: Series) -> dict[str, Json]:
+    return {
+        "standing": series.standing.value,
+        "cause": str(series.cause),
+        "text": series.text,
+        "may_have_run": series.may_have_run and series.standing is not Standing.OPEN,
+        "dismissed": series.is_dismissed,
+    }
+
+
+def _explain_others(history: JobHistory, times: Sequence[int]) -> Iterator[tuple[int, dict[str, Json]]]:
+    """Say why each of these times of the present schedule was no occurrence."""
+    schedule = history.job.schedule
+    scheduled = [at for row in history.rows if (at := row.key.scheduled_at) is not None] if times else []
+    beginning, has_moved = min(scheduled, default=0), any(schedule.next_after(at - 1) != at for at in scheduled)
+    for at in times:
+        if at < beginning:
+            cause, text = "no-history", "the history does not reach back that far"
+        elif has_moved and at <= history.due_after:
+            cause, text = "other-schedule", "the job had another schedule then"
+        else:
+            cause, text = "not-due", "no run yet"
+        yield at, {"standing": None, "cause": cause, "text": text, "may_have_run": False, "dismissed": False}

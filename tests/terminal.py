@@ -1,0 +1,111 @@
+"""Runs the real command line against daemons on virtual time. Requests reach the web API without a socket.
+
+A command runs in a thread. The event loop stands still until the command sends a request, sleeps or ends.
+"""
+
+import io
+import json
+import queue
+import re
+import shlex
+import threading
+from contextlib import redirect_stderr, redirect_stdout
+from functools import partial
+from types import SimpleNamespace
+from typing import NamedTuple
+from unittest.mock import patch
+from urllib.parse import parse_qsl, unquote, urlsplit
+
+import anyio
+from multidict import CIMultiDict, MultiDict
+
+from cronstable.cli.main import run
+from cronstable_builtin.remote import node_options
+from cronstable_builtin.remote.client import NodeClient
+from cronstable_builtin.remote.repair import backfill, rerun
+from cronstable_builtin.web.server.app import Api
+from cronstable_builtin.web.server.auth import AccessControl
+from cronstable_builtin.web.server.responses import ApiError
+from cronstable_builtin.web.server.tls_contexts import TlsContexts
+from cronstable_builtin.web.settings import WebSettings
+from tests.audits import check_document
+
+
+class Result(NamedTuple):
+    code: int
+    text: str
+
+    @property
+    def commands(self):
+        """The commands that stand on lines of their own."""
+        return re.findall(r"^    cronstable (.*)", self.text, re.MULTILINE)
+
+
+async def type_in(node, line):
+    """Run `cronstable LINE` against a node. ``--url URL-OF-NAME``, as the audit prints it, selects another."""
+    wishes, answers, output = queue.Queue(), queue.Queue(), io.StringIO()
+
+    def await_on_loop(call, *arguments):
+        wishes.put(partial(call, *arguments))
+        return answers.get()
+
+    def select_node(*, url, **_):
+        name = node.name if url is None else url.removeprefix("URL-OF-")
+        chosen = [each for each in node.fleet.nodes if each.name == name][-1]
+
+        class Client(NodeClient):
+            def _exchange(self, method, path, body=b"", timeout=None, accept=None, key=None):
+                return await_on_loop(_request, chosen, method, path, body, key)
+
+        return Client(name, None)
+
+    def work():
+        try:
+            codes.append(run(shlex.split(line)))
+        finally:
+            wishes.put(None)
+
+    codes, sleep = [], partial(await_on_loop, anyio.sleep)
+    timer = SimpleNamespace(now=lambda: node.clock.now().wall, sleep=sleep)
+    with (
+        patch.object(node_options, "select_node", select_node),
+        patch.object(backfill, "NodeTimer", lambda _: timer),
+        patch.object(rerun, "threading", SimpleNamespace(Event=lambda: SimpleNamespace(wait=sleep))),
+        redirect_stdout(output),
+        redirect_stderr(output),
+    ):
+        threading.Thread(target=work, daemon=True).start()
+        while (wish := wishes.get()) is not None:
+            answers.put(await wish())
+    return Result(codes[0], output.getvalue())
+
+
+async def _request(node, method, path, body, key):
+    if not hasattr(node, "api"):
+        node.api = Api(
+            node.host, WebSettings(listen=()), AccessControl((), (), node.clock, node.host.log), TlsContexts()
+        )
+    url = urlsplit(path)
+    matches = (
+        (each, re.fullmatch(each.path.replace("{name}", "(?P<name>[^/]+)"), url.path)) for each in node.api.routes
+    )
+    route, match = next(pair for pair in matches if pair[1] and pair[0].method == method)
+
+    async def read():
+        return body
+
+    request = SimpleNamespace(
+        query=MultiDict(parse_qsl(url.query)),
+        match_info={name: unquote(value) for name, value in match.groupdict().items()},
+        headers=CIMultiDict({"Accept": "application/json"} | ({} if key is None else {"Idempotency-Key": key})),
+        if_none_match=None,
+        remote=None,
+        path=url.path,
+        read=read,
+    )
+    try:
+        response = await route.endpoint(request)
+    except ApiError as error:
+        return error.status, json.dumps({"error": error.reason, **(error.fields or {})}).encode()
+    check_document(route.response, json.loads(response.body))
+    return response.status, response.body

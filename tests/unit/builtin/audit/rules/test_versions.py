@@ -1,0 +1,82 @@
+"""What the stored versions say of an edit."""
+
+from dataclasses import replace
+
+import pytest
+
+from cronstable.api import Outcome, RunKey, RunRecord
+from cronstable.config.zones import find_zone
+from cronstable.engine.state.rules.records import MAX_RECORD_BYTES, decode, encode
+from cronstable.model.admission import AppliedRule, RuleScope
+from cronstable.model.job_rules import JobRules
+from cronstable_builtin.audit.rules.versions import (
+    KEPT_SECONDS,
+    MAX_FORMER_VERSIONS,
+    VersionIndex,
+    apply_edit,
+    decode_versions,
+    describe_jobs,
+    encode_versions,
+)
+from tests.daemons import make_job
+
+
+def load(known, at, *specs, counted=()):
+    """Each of the ``specs`` is a job, or a text with a name, a command and parents. Return what is stored."""
+    jobs, rules = {}, {}
+    for spec in specs:
+        name, command, *parents = spec.split() if isinstance(spec, str) else (spec.name, None)
+        jobs[name] = replace(make_job(name), command=command) if command else spec
+        rules[name] = [AppliedRule("", None, RuleScope(tuple(parents), required=tuple(parents)))]
+    versions = apply_edit(known, describe_jobs(jobs, JobRules(rules), counted), jobs, at)
+    raw = encode(encode_versions(versions, at))
+    assert len(raw) < MAX_RECORD_BYTES
+    return decode_versions(decode(raw))
+
+
+def bill(name, customer):
+    return make_job(name, environment=(("CUSTOMER", customer),))
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "renames"),
+    [
+        (["a x"], ["b x"], {"a": "b"}),
+        (["a x"], ["b y"], {}),
+        (["a x"], ["b x", "c x"], {}),
+        (["a x", "b x"], ["c x"], {}),
+        (["a x", "c z a"], ["b y", "c z b"], {"a": "b"}),
+        (["a x", "b y a", "c z b"], ["d v", "e w d", "c z e"], {"a": "d", "b": "e"}),
+        (["a x", "b y a"], ["a x", "c z a"], {}),
+        ([bill("a", "1")], [bill("b", "1")], {"a": "b"}),
+        ([bill("a", "1")], [bill("b", "2")], {}),
+    ],
+)
+def test_a_rename_is_a_single_job_with_the_same_work_or_the_same_children(before, after, renames):
+    versions = load(load([], 10, *before), 20, *after)
+    assert {each.former_name: each.job for each in versions if each.former_name} == renames
+
+
+def test_only_an_edit_that_changes_the_account_begins_a_version():
+    first = load([], 10, "a x")
+    assert [(each.since, each.until) for each in load(first, 20, "a y")] == [(10, None)]
+    (old,) = VersionIndex(load(first, 20, make_job("a", "5 4 * * *")), 20).list_former("a")
+    assert (old.since, old.until, old.make_job((), find_zone).schedule.text) == (10, 20, "* * * * *")
+    assert VersionIndex(load(first, 9999, make_job("a", "5 4 * * *")), 20).list_former("a") == ()
+
+
+def test_a_new_job_with_a_former_name_does_not_get_the_rows_of_the_renamed_one():
+    index = VersionIndex(load(load(load([], 10, "a x"), 20, "b x"), 30, "b x", "a y"), 30)
+    old, new = (RunRecord(RunKey(str(at), "a", at), Outcome.FAILURE, 1, at, at, 0) for at in (15, 35))
+    assert [index.select_rows(job, "a", [old, new]) for job in "ab"] == [[new], [old]]
+
+
+def test_the_record_stays_within_its_limits_and_keeps_the_jobs_that_need_each_occurrence():
+    versions = load([], 0, "gone x")
+    for at in range(1, 2 * MAX_FORMER_VERSIONS):
+        versions = load(versions, at, make_job("a", f"{at} * * * *"))
+    assert len(VersionIndex(versions, 99).list_former("a")) == MAX_FORMER_VERSIONS
+    assert [each.job for each in load(versions, KEPT_SECONDS + 99, make_job("a", f"{at} * * * *"))] == ["a"]
+    names = [f"{'é' * 80}{number}" for number in range(3000)]
+    kept = {each.job for each in load([], 0, *(f"{name} x" for name in names), counted={names[-1]})}
+    assert (names[-1] in kept, 1000 < len(kept) < 3000) == (True, True)
