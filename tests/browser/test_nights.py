@@ -2,6 +2,7 @@
 
 import json
 import re
+import signal
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -103,6 +104,48 @@ def test_the_first_screen_shows_friday_and_two_clicks_repair_it(nights, open_pag
     assert nights.list_steps(chain) == [*STEPS]
     expect(friday).to_have_count(0)
     expect(page.locator("#incident-count")).to_have_text("1")
+    expect(page.get_by_role("group", name="Not done").get_by_role("heading")).to_have_text("3 occurrences are not done")
+    expect(page.locator('[data-filter="undone"] b')).to_have_text("3")
+    page.goto(f"{nights.follower.url}#/timeline")
+    expect(nights.find_cell(page, f"{chain}-mail")).to_have_class("fate f-repaired")
+    expect(page.locator(".totals")).to_contain_text(", 3 not done")
+
+
+def test_an_interrupted_charge_is_confirmed_and_its_chain_goes_on(tmp_path_factory, tmp_path, free_ports, open_page):
+    night = (datetime.now(UTC) - timedelta(hours=12)).replace(second=0, microsecond=0)
+    hold = f"until test -e {tmp_path}/end; do sleep 0.1; done"
+    jobs = [
+        {"name": "z-charge", "command": f"echo charge >> {tmp_path}/done; {hold}", "onMissed": "run-all"},
+        {"name": "a-mail", "command": f"echo mail >> {tmp_path}/done", "after": "z-charge"},
+        {"name": "m-other", "command": "true"},
+    ]
+    with running_daemons(tmp_path_factory, free_ports) as start:
+        node = start(*(job | {"schedule": f"{night:%M %H} * * *"} for job in jobs), state={"path": f"{tmp_path}/state"})
+        node.wait_until_ready()
+        node.request("POST", "jobs/z-charge/rerun", {"force": True})
+        node.wait_for("jobs/a-mail", lambda job: job and job.get("waiting") and (tmp_path / "done").exists())
+        node.wait_for("state", lambda state: not state["pending_writes"])
+        node.signal(signal.SIGKILL)
+        node.process.wait(60)
+        (tmp_path / "end").touch()
+        node.start()
+        node.wait_for("jobs/a-mail", lambda job: job and job.get("undone"))
+        page = open_page(node.url)
+        series = page.get_by_role("group", name="Not done").locator(".series")
+        expect(series.get_by_role("button")).to_contain_text(["It succeeded…", "Rerun", "Dismiss…"])
+        expect(series.locator(".primary")).to_have_count(0)
+        series.get_by_role("button", name="It succeeded").click()
+        expect(page.get_by_role("dialog")).to_contain_text("then starts: a-mail.")
+        page.get_by_label("What you have checked").fill(HOSTILE)
+        confirm(page, "It succeeded")
+        node.wait_for("audit", lambda audit: audit["done"] == 2)
+        expect(series).to_have_count(0)
+        expect(page.locator(".c-name .name")).to_have_text(["m-other", "z-charge", "a-mail"])
+        page.goto(f"{node.url}#/timeline")
+        page.locator('[data-job="z-charge"] .f-repaired').click()
+        expect(page.get_by_role("group", name="This occurrence")).to_contain_text("confirmed by anonymous")
+        assert ((tmp_path / "done").read_text().split(), injected(page)) == (["charge", "mail"], [None, 0])
+        page.close()  # It would outlive its node.
 
 
 def test_an_incident_is_dismissed_with_a_reason(nights, open_page):
@@ -143,7 +186,7 @@ def test_the_grid_shows_a_chain_in_its_order_and_a_cell_opens_its_run(nights, op
     fates = {"seen-invoice": "failed", "seen-charge": "blocked", "seen-mail": "blocked"}
     for job, fate in fates.items():
         expect(nights.find_cell(page, job)).to_have_class(f"fate f-{fate}")
-        expect(nights.find_cell(page, job, 2)).to_have_class("fate f-done")
+        expect(nights.find_cell(page, job, 2)).to_have_class("fate f-repaired")  # `play` uses reruns.
         expect(page.locator(f'[data-job="{job}"] .fate').first).to_have_class("fate f-unknown")
     nights.find_cell(page, "seen-invoice").click()
     [failure] = nights.follower.get("runs?job=seen-invoice&outcome=failure")["runs"]

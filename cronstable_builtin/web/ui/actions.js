@@ -2,7 +2,17 @@
 
 import { jobPath } from "./api.js";
 import { auditPath } from "./audit/periods.js";
-import { askCancel, askDismiss, askForce, askOverlap, askPause, askRepeat, askRerun, askRun } from "./dialogs.js";
+import {
+  askCancel,
+  askConfirm,
+  askDismiss,
+  askForce,
+  askOverlap,
+  askPause,
+  askRepeat,
+  askRerun,
+  askRun,
+} from "./dialogs.js";
 import { h, renderButton, renderIcon } from "./dom.js";
 import { capitalize, formatCount, formatExit } from "./format.js";
 import { canCancel } from "./health.js";
@@ -108,6 +118,23 @@ export class JobActions {
     const text = `Dismissed ${formatCount(response.count, "occurrence")} of ${name}`;
     if (response.warning) showToast(`${text}: ${response.warning}`, "doubt");
     else showToast(text);
+  }
+
+  /** Record that the occurrence of `job` at the time `at` has succeeded, although its result is unknown. */
+  async confirm({ job: name, at, node = null }) {
+    if (this.#isRefused() || this.#isElsewhere(name, node)) return;
+    const path = jobPath(name, "/dismiss");
+    const send = (text, body) =>
+      showProgress(text, this.#model.act([name], path, { scheduledAt: at, succeeded: true, ...body }));
+    const plan = await send(`Looking up ${name}…`, { dryRun: true });
+    if (plan.error) return showFailure(name, plan.error);
+    const answer = await askConfirm(name, plan.response, this.#model.caller?.label);
+    if (!answer) return;
+    const { response, error } = await send(`Confirming ${name}…`, answer);
+    if (error) return showFailure(name, error);
+    for (const child of response.blocks) this.#model.invalidate(child);
+    if (response.warning) showToast(`Confirmed ${name}: ${response.warning}`, "doubt");
+    else showToast(`Confirmed ${name}`);
   }
 
   /** Return true, and say so, if an occurrence of a job that runs on every node belongs to another node. */

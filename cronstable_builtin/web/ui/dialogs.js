@@ -121,14 +121,15 @@ export function askForce(name, refusal) {
 }
 
 /** Ask whether to repeat the occurrences of a dry run. With `repeats`, the first has or may have succeeded. */
-export function askRerun(name, { occurrences, warning, repeats: mustForce }) {
+export function askRerun(name, { occurrences, spared = [], warning, repeats: mustForce }) {
   const [first, ...later] = occurrences;
-  const describe = ({ job, scheduled_at: at, status, detail }) => [
+  const describe = ({ job, scheduled_at: at, status, detail, text }) => [
     `${job} for `,
     renderTime(at),
-    ` (${detail ? `${status}: ${detail}` : status})`,
+    ` (${text ?? (detail ? `${status}: ${detail}` : status)})`,
   ];
-  const fact = first.status === "success" ? "It has already succeeded." : "It may already have succeeded.";
+  const doubt = first.standing === "left_out" ? "It was dismissed." : "It may already have succeeded.";
+  const fact = first.status === "success" ? "It has already succeeded." : doubt;
   const body = [
     h("p", {}, first.status === "pending" ? "The retry starts now: " : "This runs again: ", describe(first)),
     h("p", {}, later.length ? "These follow in order:" : "No other job follows it."),
@@ -139,6 +140,7 @@ export function askRerun(name, { occurrences, warning, repeats: mustForce }) {
           later.map((each) => h("li", {}, describe(each))),
         )
       : null,
+    spared.map((each) => h("p", { class: "dim" }, "Not repeated: ", describe(each))),
     warning ? h("p", { class: "error" }, `${capitalize(warning)}.`) : null,
     mustForce ? renderForce(fact) : null,
   ];
@@ -155,7 +157,7 @@ export function askDismiss(name, { dismissed, count, blocks, warning }, who) {
   const more = dismissed.length - MAX_LISTED_SERIES;
   const props = { id: "dismiss-reason", autofocus: true, required: true, maxlength: 300, autocomplete: "off" };
   const reason = h("input", { ...props, pattern: ".*\\S.*", "aria-describedby": "dismiss-help" });
-  const record = `The history keeps the reason${who ? `, under the name ${who}` : ""}. You can still rerun the work later.`;
+  const record = `The history keeps the reason${who ? `, under the name ${who}` : ""}. A forced rerun can still do the work.`;
   return showDialog({
     title: `Dismiss ${formatCount(count, "occurrence")} of ${name}?`,
     body: [
@@ -169,6 +171,24 @@ export function askDismiss(name, { dismissed, count, blocks, warning }, who) {
     ],
     yes: "Dismiss",
     answer: () => reason.value.trim() || null,
+  });
+}
+
+/** Ask whether the occurrence of a dry run has succeeded. `who` is the user's label. Resolves to {reason}, or null. */
+export function askConfirm(name, { dismissed: [{ first, text }], blocks, warning }, who) {
+  const reason = h("input", { id: "confirm-reason", autofocus: true, maxlength: 300, autocomplete: "off" });
+  return showDialog({
+    title: `Has ${name} succeeded?`,
+    body: [
+      h("p", {}, renderTime(first, formatOccurrence(first)), ` (${text})`),
+      h("p", {}, `Confirm only if you have checked its work. It then counts as done${who ? `, in the name of ${who}` : ""}.`),
+      blocks.length ? h("p", {}, `What was skipped for it then starts: ${blocks.join(", ")}.`) : null,
+      warning ? h("p", { class: "error" }, `${capitalize(warning)}.`) : null,
+      h("label", { for: "confirm-reason" }, "What you have checked (optional)"),
+      reason,
+    ],
+    yes: "It succeeded",
+    answer: () => ({ reason: reason.value.trim() }),
   });
 }
 

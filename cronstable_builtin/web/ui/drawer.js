@@ -41,7 +41,7 @@ export class Drawer {
   #remoteChanged = false;
   #showsAllRelatives = false;
 
-  /** `actions` holds the callbacks run, rerun, repair, dismiss, cancel, pause, resume, show and close. */
+  /** `actions` holds the callbacks run, rerun, repair, dismiss, confirm, cancel, pause, resume, show and close. */
   constructor(element, model, api, actions) {
     this.#element = element;
     this.#model = model;

@@ -46,7 +46,6 @@ export function assess(job) {
 
 /** Return a job's place in the default order: incidents, running, late or blocked, waiting, and then the rest. */
 export function rank(job) {
-  if (job.state === "undone" && job.undone?.series.every((series) => series.blocked_by)) return 0.5; // after its cause
   if (job.incident || job.undone || job.health_note || job.state === "retrying") return 0;
   if (job.state === "running") return job.slow || job.late ? 1 : 2;
   if (job.late || job.state === "blocked") return 3;
@@ -118,7 +117,8 @@ export function nameAttempt({ attempt, trigger, run_id: runId, started_by: start
 }
 
 /** Return who started, cancelled or dismissed the run of a row, such as ["started by ops"]. */
-export function listPeople({ started_by: starter, cancelled_by: canceller, skip_reason: reason }) {
-  const verb = reason === "dismissed" ? "dismissed" : "started";
+export function listPeople({ started_by: starter, cancelled_by: canceller, skip_reason: reason, ...row }) {
+  const isConfirmed = row.outcome === "success" && row.skip_detail;
+  const verb = reason === "dismissed" ? "dismissed" : isConfirmed ? "confirmed" : "started";
   return [starter && `${verb} by ${starter}`, canceller && `cancelled by ${canceller}`].filter(Boolean);
 }

@@ -140,7 +140,7 @@ export class IncidentsView {
     this.#incidents = this.#model.incidents
       .map((job) => createIncident(job, this.#model.listUndone(job), this.#output.get(job.name)))
       .sort((a, b) => getPlace(a) - getPlace(b) || Date.parse(b.since) - Date.parse(a.since));
-    setText(this.verdict, summarize(this.#incidents));
+    setText(this.verdict, summarize(this.#incidents, this.#model.countUndone()));
     this.copy.hidden = !this.#incidents.length;
     this.more.hidden = this.#incidents.length <= this.#limit;
     this.#drawCards(this.#incidents.slice(0, this.#limit));
@@ -212,7 +212,9 @@ export class IncidentsView {
     const isListed = series.some((each) => each.first <= at && at <= each.last);
     const node = this.#model.jobs.get(name).nodes ? last.node : null;
     const dismiss = () => this.#actions.dismiss({ job: name, first: at, last: last.skipped_until ?? at, node });
+    const confirm = () => this.#actions.confirm({ job: name, at, node });
     const repairs = [
+      at && last.outcome === "unknown" && !last.params ? renderButton("ok", "It succeeded…", confirm, guard) : null,
       renderButton("again", at ? "Rerun" : "Run now", () => this.#actions.rerun(name, last), guard),
       at && !retry && !last.params ? renderButton(null, "Dismiss…", dismiss, guard) : null,
     ];
@@ -228,7 +230,7 @@ export class IncidentsView {
   }
 
   async #copy() {
-    const text = formatMarkdown(this.#incidents, this.#model.summary);
+    const text = formatMarkdown(this.#incidents, this.#model.summary, this.#model.countUndone());
     try {
       await navigator.clipboard.writeText(text);
       setText(this.copy.lastChild, "Copied");
@@ -292,10 +294,9 @@ function renderErrorLine(output) {
   return h("code", { class: "block error-line" }, text);
 }
 
-/** Summarize the incidents in one line. */
-function summarize(incidents) {
+/** Summarize the incidents in one line. `count` occurrences are not done. */
+function summarize(incidents, count) {
   const failing = incidents.filter((incident) => !incident.isUndone);
-  const count = incidents.flatMap((incident) => incident.series).reduce((sum, each) => sum + each.count, 0);
   const undone = count && describeUndoneCount(count);
   if (!failing.length) return undone || "No failing jobs.";
   const since = formatShortTime(Math.min(...failing.map((incident) => Date.parse(incident.since))));
@@ -312,7 +313,7 @@ export function mergeOutput(incidents) {
 }
 
 /** Format the incidents as Markdown. */
-export function formatMarkdown(incidents, summary) {
+export function formatMarkdown(incidents, summary, undone) {
   const cell = (text) =>
     String(text ?? "")
       .replace(/\s+/g, " ")
@@ -335,7 +336,7 @@ export function formatMarkdown(incidents, summary) {
     return `| ${cells.map(cell).join(" | ")} |`;
   });
   return [
-    `**${cell(summarize(incidents))}**`,
+    `**${cell(summarize(incidents, undone))}**`,
     "",
     `Seen on ${cell(summary?.node_name ?? "a node")} at ${formatTime(now(), "UTC")}.`,
     "",

@@ -30,6 +30,7 @@ const actions = {
   rerun: (name, earlier) => commands.rerun(name, earlier),
   repair: (series) => commands.repair(series),
   dismiss: (series) => commands.dismiss(series),
+  confirm: (occurrence) => commands.confirm(occurrence),
   cancel: (name) => commands.cancel(name),
   pause: (...names) => commands.pause(...names),
   resume: (...names) => commands.resume(...names),

@@ -137,6 +137,11 @@ export class Model extends EventTarget {
     return job.undone?.series.filter(({ blocked_by: root }) => !root || !isListed(root)) ?? [];
   }
 
+  /** Return the number of occurrences that are not done, including those of skipped children. */
+  countUndone() {
+    return [...this.jobs.values()].reduce((sum, job) => sum + (job.undone?.count ?? 0), 0);
+  }
+
   /** Return the descendants of a job that pass `test`, nearest first. The search ends at one that does not. */
   listDescendants(name, test) {
     const candidates = [...this.jobs.values()].filter((job) => job.parents && test(job));

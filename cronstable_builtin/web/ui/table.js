@@ -1,6 +1,7 @@
 // The Jobs view: filters, search and the job table.
 
 import { setOptions } from "./address.js";
+import { listChains } from "./audit/cells.js";
 import { renderUndoneSummary } from "./audit/undone.js";
 import { renderSparkline } from "./charts.js";
 import {
@@ -252,12 +253,11 @@ export class JobsView {
   #arrange() {
     const terms = this.#query.trim().toLowerCase().split(/\s+/).filter(Boolean);
     const [, , predicate] = FILTERS.find(([name]) => name === this.#filter);
-    const compare = COLUMNS.find(([by]) => by === this.#sort.by)[2];
     const pool = this.#getChosenPool();
     const isFound = (job) =>
       pool === null ? terms.every((word) => getSearchText(job).includes(word)) : job.pools?.includes(pool);
     const matching = [...this.#model.jobs.values()].filter((job) => predicate(job) && isFound(job));
-    matching.sort((a, b) => (this.#sort.down ? -1 : 1) * compare(a, b) || compareNames(a.name, b.name));
+    sortJobs(matching, this.#sort);
     this.#order = matching.map((job) => ({ key: job.name }));
     this.table.setAttribute("aria-rowcount", matching.length + 1);
     this.#drawCounts();
@@ -307,7 +307,7 @@ export class JobsView {
     if (!this.pills.children.length) this.pills.append(...FILTERS.map((filter, i) => this.#renderPill(filter, i)));
     const hasRules = jobs.some((job) => job.parents || job.pools);
     FILTERS.forEach(([name, , predicate], index) => {
-      const count = jobs.filter(predicate).length;
+      const count = name === "undone" ? this.#model.countUndone() : jobs.filter(predicate).length;
       const pill = this.pills.children[index];
       setText(pill.lastChild, this.#model.version ? String(count) : "");
       pill.classList.toggle("some", count > 0);
@@ -516,4 +516,21 @@ function getSearchText(job) {
   const { name, description, command, runner, schedule, schedule_words: words } = job;
   job.searchText ??= [name, description, command, runner, schedule, words].join("\n").toLowerCase();
   return job.searchText;
+}
+
+/** Sort jobs by a column. In the order by state, a chain stays together at the place of its most urgent job. */
+function sortJobs(jobs, { by, down }) {
+  const compare = COLUMNS.find(([column]) => column === by)[2];
+  const parents = new Set(by === "state" ? jobs.flatMap((job) => job.parents ?? []) : []);
+  const places = new Map();
+  for (const chain of listChains(jobs.filter((job) => parents.size && (job.parents || parents.has(job.name))))) {
+    const [urgent] = chain.map(({ job }) => job).sort(compare);
+    chain.forEach(({ job }, index) => places.set(job, { urgent, head: chain[0].job, index }));
+  }
+  const placed = jobs.map((job) => ({ job, ...(places.get(job) ?? { urgent: job, head: job, index: 0 }) }));
+  placed.sort(
+    (a, b) =>
+      (down ? -1 : 1) * compare(a.urgent, b.urgent) || compareNames(a.head.name, b.head.name) || a.index - b.index,
+  );
+  placed.forEach(({ job }, index) => (jobs[index] = job));
 }

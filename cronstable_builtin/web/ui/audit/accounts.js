@@ -5,7 +5,7 @@ import { auditPath } from "./periods.js";
 /** The standings of GET /audit, from the best to the worst. */
 export const STANDINGS = ["done", "left_out", "open", "unknown", "not_done"];
 
-const COUNTS = ["due", ...STANDINGS];
+const COUNTS = ["due", "repaired", ...STANDINGS];
 const MAX_JOBS_PER_REQUEST = 50;
 const MAX_QUERY_LENGTH = 5_000; // the node takes a request line of 8 KiB
 const TIMEOUT_MS = 60_000;

@@ -7,6 +7,7 @@ import { getDate } from "./periods.js";
 /** The icon and the legend's text for each look of a cell. */
 const FATES = {
   done: ["ok", "done"],
+  repaired: ["again", "repaired"],
   failed: ["failed", "failed or cancelled"],
   interrupted: ["unknown", "interrupted"],
   missed: ["alert", "missed"],
@@ -69,14 +70,17 @@ export function renderCell(account, index, start) {
     return h("div", { ...props, class: `fate f-${isUnknown ? "unknown" : "none"}`, "aria-label": label, title: label });
   }
   const { standing, cause, due, node, text, scheduled_at: at } = cell;
-  const fate = BY_STANDING[standing] ?? BY_CAUSE[cause] ?? "missed";
+  // Work that was left out on purpose is no trouble, so it does not hide the successes beside it.
+  const shown = standing === "left_out" && cell.done ? "done" : standing;
+  const fate = shown === "done" && cell.repaired ? "repaired" : (BY_STANDING[shown] ?? BY_CAUSE[cause] ?? "missed");
   const counts = listCounts(cell).map(([, words]) => words);
   const lines = [`${formatOccurrence(at)}${node ? ` on ${node}` : ""}: ${text}`, due > 1 && counts.join(", ")];
+  if (cell.repaired) lines.push(due > 1 ? `${cell.repaired} repaired by hand` : "repaired by hand");
   // The node counts no occurrence from before its restart, although some may have been due.
   const isPartial = fate === "done" && isUnknown && history.reason === "restart";
   const label = [...lines, isPartial && doubt].filter(Boolean).join("\n");
   const data = { at, run: cell.run_id ?? "", ...(isPartial && { partial: "" }) };
-  const share = cell[standing] < due ? `${cell[standing]} of ${due}` : `${due}×`;
+  const share = cell[shown] < due ? `${cell[shown]} of ${due}` : `${due}×`;
   const [icon] = FATES[fate];
   return h(
     "div",

@@ -2,7 +2,7 @@
 
 import { parseAddress, setOptions } from "../address.js";
 import { h, renderButton, renderIcon, renderLink, setChildren, setText, updateTree } from "../dom.js";
-import { capitalize, formatCount, formatTime, isUtc, now, renderTime } from "../format.js";
+import { capitalize, formatCount, formatOccurrence, formatTime, isUtc, now, renderTime } from "../format.js";
 import { VirtualList } from "../rows.js";
 import { Accounts } from "./accounts.js";
 import {
@@ -223,9 +223,12 @@ export class TimelineView {
     const describe = ({ at, leader }) =>
       h("li", {}, renderTime(at), leader === null ? " no leader" : ` ${leader} leads`);
     const items = changes.slice(-MAX_LISTED_CHANGES).reverse().map(describe);
+    // The node keeps the changes only in its memory.
+    const [{ at: oldest } = {}] = this.#leaders;
+    const since = Date.parse(oldest) > edges[0] && ` that this node has seen since ${formatOccurrence(oldest)}`;
     this.leaders.hidden = !changes.length;
     updateTree(this.leaders, [
-      h("summary", {}, renderLeaderMark(), ` ${formatCount(changes.length, "change")} of leader`),
+      h("summary", {}, renderLeaderMark(), ` ${formatCount(changes.length, "change")} of leader`, since),
       h("ol", { class: "transitions", "aria-label": "Leadership changes" }, items),
     ]);
   }

@@ -10,16 +10,13 @@ const MAX_BLOCKED_NAMES = 6;
 export function renderUndoneSummary(model, actions) {
   const all = [...model.jobs.values()].flatMap((job) => model.listUndone(job));
   if (!all.length) return [];
-  const count = all.reduce((sum, series) => sum + series.count, 0);
   const newest = all.sort((a, b) => Date.parse(b.last) - Date.parse(a.last)).slice(0, MAX_SUMMARY_SERIES);
-  const blocked = [...model.jobs.values()].reduce((sum, job) => sum + (job.undone?.count ?? 0), -count);
-  const rest = blocked > 0 && h("span", { class: "dim" }, `and ${count === 1 ? "blocks" : "block"} ${blocked} more`);
   const more = all.length > newest.length && renderLink("Show all", () => actions.navigate("incidents"));
   return [
     h(
       "div",
       { class: "undone", role: "group", "aria-label": "Not done" },
-      h("header", {}, h("h2", {}, renderIcon("warn"), describeUndoneCount(count)), rest, more),
+      h("header", {}, h("h2", {}, renderIcon("warn"), describeUndoneCount(model.countUndone())), more),
       newest.map((series) => renderSeries(series, model, actions, { withName: true })),
     ),
   ];
@@ -51,7 +48,8 @@ export function renderSeries(series, model, actions, { withName = false, withCom
     isOpen ? null : `${capitalize(text)}.`,
     root && `It needs a rerun of ${root.job}.`,
     blocked.length && `Blocks ${formatNames(blocked)}.`,
-    repair.force && "It may have succeeded, so check before you repeat it.",
+    (repair.force || repair.confirm) && "It may have succeeded, so check before you repeat it.",
+    repair.action === "dismiss" && `${capitalize(repair.note)}.`,
   ];
   const when = [times ?? renderDue(series, first), node && ` on ${node}`];
   const heading = isOpen ? h("b", { class: "error" }, "Not done", node && ` on ${node}`) : [name, when];
@@ -76,19 +74,22 @@ export function renderSeries(series, model, actions, { withName = false, withCom
   );
 }
 
-/** Return Rerun and Dismiss, or a link to the node that has to get those commands. */
+/** Return the buttons of a series, or a link to the node that has to get their commands. */
 function renderRepairs(series, model, actions) {
-  const { node, address } = series.repair;
+  const { action, confirm, job, from, node, address } = series.repair;
   if (node && node !== model.summary?.node_name) {
     const text = `Repair it on ${node}`;
     return /^https?:\/\//.test(address) ? h("a", { href: `${address}/${location.hash}` }, text) : renderDim(text);
   }
   const guard = { "aria-disabled": model.refused && "true", title: model.refused };
   const verb = series.count > 1 ? "Rerun the first" : "Rerun";
+  // Only a person's check can choose between a confirmation and a rerun, so neither is the primary button.
+  const look = confirm ? guard : { ...guard, class: "primary" };
   return [
-    renderButton("again", verb, () => actions.repair(series), { ...guard, class: "primary" }),
-    renderButton(null, "Dismiss…", () => actions.dismiss(series), guard),
-  ];
+    confirm && renderButton("ok", "It succeeded…", () => actions.confirm({ job, at: from, node }), guard),
+    action !== "dismiss" && renderButton("again", verb, () => actions.repair(series), look),
+    renderButton(null, "Dismiss…", () => actions.dismiss({ ...series, node }), guard),
+  ].filter(Boolean);
 }
 
 /** Return a scheduled time, followed by the time on the job's own clock if that differs. */
