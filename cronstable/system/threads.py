@@ -6,12 +6,12 @@ hangs in one of them keeps the process from exiting.
 
 from __future__ import annotations
 
+import _thread
 import asyncio
-import queue
-import threading
-from _thread import start_new_thread
+import sys
+from _queue import Empty, SimpleQueue
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
 import anyio
 from msgspec import Struct
@@ -33,6 +33,16 @@ PROMPT_REPLACEMENTS = 16
 MAX_REPLACEMENTS = 256
 
 
+def _find_unpatched(name: str) -> Any:
+    """Return a function of ``_thread``. A program that opens a store may use gevent, whose threads are greenlets."""
+    monkey = sys.modules.get("gevent.monkey")
+    return getattr(_thread, name) if monkey is None else monkey.get_original("_thread", name)
+
+
+start_new_thread: Final = _find_unpatched("start_new_thread")
+allocate_lock: Final = _find_unpatched("allocate_lock")
+
+
 class _Call(Struct, eq=False):
     """A queued call. ``run`` is cleared when the caller stops waiting, which frees the memory that it refers to."""
 
@@ -49,8 +59,8 @@ class _Lane:
         self._workers = workers
         self._linger = linger
         self._max_replaced = max_replaced
-        self._calls: queue.SimpleQueue[_Call] = queue.SimpleQueue()
-        self._lock = threading.Lock()
+        self._calls: SimpleQueue[_Call] = SimpleQueue()  # gevent replaces the class in ``queue``
+        self._lock = allocate_lock()
         self._alive = 0  # without replaced threads
         self._idle = 0
         self._running: set[_Call] = set()
@@ -92,7 +102,7 @@ class _Lane:
                 self._idle += 1
             try:
                 call: _Call | None = self._calls.get(timeout=self._linger)
-            except queue.Empty:
+            except Empty:
                 call = None
             with self._lock:
                 self._idle -= 1

@@ -19,6 +19,7 @@ from cronstable_once.call import Call
 from cronstable_once.claim import INTERRUPTED, Result, Run
 from cronstable_once.records import Outcome
 from cronstable_once.request import Request, build_request
+from cronstable_once.threads import require_real_threads, wait_for
 from cronstable_once.times import DEFAULT_TOLERANCE
 
 P = ParamSpec("P")
@@ -32,10 +33,12 @@ class Once:
     """Runs work in only one of the processes that call it for a scheduled time.
 
     ``config`` is a file or directory with a ``state`` section. It is read here, and ``InvalidSettings`` is raised if it
-    cannot be used. Each call has its own connection, so threads and forked processes can share this object.
+    cannot be used. Each call has its own thread and connection, so threads, greenlets and forked processes can share
+    this object. A process that eventlet has patched cannot have such a thread, and gets a ``RuntimeError``.
     """
 
     def __init__(self, config: str | os.PathLike[str]) -> None:
+        require_real_threads()
         self._configured = ConfiguredStore(config)
 
     def __call__(
@@ -110,9 +113,9 @@ class Guard:
         call = Call(self._request, self._configured)
         call.start()
         try:
-            run = call.decision.result()
+            run = wait_for(call.decision)
         except BaseException:
-            call.finish(INTERRUPTED).result()
+            wait_for(call.finish(INTERRUPTED))
             raise
         _entered.set((*_entered.get(), (self, call)))
         return run
@@ -120,7 +123,7 @@ class Guard:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        self._leave().finish(_to_result(error)).result()
+        wait_for(self._leave().finish(_to_result(error)))
 
     async def __aenter__(self) -> Run | None:
         call = Call(self._request, self._configured)
