@@ -10,6 +10,7 @@ from cronstable.cron.expression import Schedule as Schedule
 from cronstable.cron.expression import ScheduleError as ScheduleError
 from cronstable.cron.forms import parse_schedule as parse_schedule
 from cronstable.cron.forms import parse_schedule_text as parse_schedule_text
+from cronstable.cron.lengths import parse_seconds as parse_seconds
 from cronstable.model.account import JobHistory as JobHistory
 from cronstable.model.account import Series as Series
 from cronstable.model.account import Standing as Standing
