@@ -1,4 +1,4 @@
-"""Eight processes with skewed clocks race for each occurrence of a job, and some are killed.
+"""Eight servers with skewed clocks race for each occurrence of a job, and some are killed.
 
 Arguments: the configuration, the first scheduled time, the number of occurrences and the share of random kills. It
 prints one JSON list per event. The processes are forked, because starting Python would take most of the CPU time.
@@ -9,13 +9,14 @@ import multiprocessing
 import os
 import random
 import signal
+import socket
 import sys
 import time
 from multiprocessing.connection import wait
 
 from cronstable_once import Once
 
-SKEWS = (-28, -5, 0, 0, 1, 10, 21, 28)
+SKEWS = (-5, -1, 0, 0, 1, 10, 28, 50)
 """Seconds by which each process's clock is past the scheduled minute when it calls."""
 
 config, first, count, share = sys.argv[1], int(sys.argv[2]), int(sys.argv[3]), float(sys.argv[4])
@@ -36,6 +37,7 @@ def work():
 
 
 def serve(pipe, skew):
+    socket.gethostname = lambda: f"server-{os.getpid()}"
     while at := pipe.recv():
         time.time = lambda: at + skew
         work()

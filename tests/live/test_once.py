@@ -7,10 +7,11 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from datetime import datetime
 from pathlib import Path
 
+import httpx
 import pytest
 import yaml
 
@@ -68,6 +69,21 @@ def test_eight_processes_start_each_occurrence_once_or_list_it_as_lost(config, c
     print(Counter((outcome, at in started) for at, outcome in outcomes.items() if at < first + 60 * count), len(killed))
 
 
+@contextmanager
+def run_gunicorn(directory, *options):
+    """Serve the ``app.py`` of a directory on the Unix socket ``socket`` there."""
+    environ = {**os.environ, "HOME": str(directory), "XDG_RUNTIME_DIR": str(directory)}
+    command = [sys.executable, "-m", "gunicorn", *options, "--timeout", "200", "--bind", "unix:socket", "app"]
+    with subprocess.Popen(command, cwd=directory, env=environ, start_new_session=True) as server:
+        try:
+            yield
+            server.terminate()
+            server.wait(200)
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(server.pid, signal.SIGKILL)
+
+
 APPLICATION = """
 import os
 from apscheduler.schedulers.background import BackgroundScheduler
@@ -110,22 +126,59 @@ def test_four_gunicorn_workers_run_each_occurrence_once_while_they_are_replaced(
         known = len(read_starts())
         waiting(lambda: len(read_starts()) > known, 200, "another start")
 
-    options = ["--workers", "4", "--timeout", "200", "--bind", "unix:socket", "app"]
-    environ = {**os.environ, "HOME": str(memory_path), "XDG_RUNTIME_DIR": str(memory_path)}
-    command = [sys.executable, "-m", "gunicorn", *options]
-    with subprocess.Popen(command, cwd=memory_path, env=environ, start_new_session=True) as server:
-        try:
-            wait_for_start(4)
-            for count, pid in enumerate(list_workers(), 5):
-                os.kill(pid, signal.SIGTERM if count % 2 else signal.SIGKILL)
-                wait_for_start(count)
-            server.terminate()
-            server.wait(200)
-        finally:
-            with suppress(ProcessLookupError):
-                os.killpg(server.pid, signal.SIGKILL)
+    with run_gunicorn(memory_path, "--workers", "4"):
+        wait_for_start(4)
+        for count, pid in enumerate(list_workers(), 5):
+            os.kill(pid, signal.SIGTERM if count % 2 else signal.SIGKILL)
+            wait_for_start(count)
     times, outcomes = [at for at, _ in read_starts()], list_outcomes(config, "invoices")
     assert len(times) == len(set(times))
     assert {at for at, outcome in outcomes.items() if outcome == "success"} <= set(times) <= set(outcomes)
     assert "success" in outcomes.values()
     print(sorted(outcomes.items()), read_starts())
+
+
+GEVENT_APPLICATION = """
+import asyncio, json, os, time
+from datetime import UTC, datetime
+from apscheduler.schedulers.background import BackgroundScheduler
+from cronstable_once import Once
+
+once, active = Once("once.yaml"), {}
+
+
+def has_event_loop():
+    # Django refuses each query if this is true.
+    return asyncio._get_running_loop() is not None
+
+
+def work():
+    active[once.current.name] = has_event_loop()
+    while not os.path.exists("finish"):
+        time.sleep(0.01)
+    del active[once.current.name]
+
+
+def application(environ, start_response):
+    if environ["PATH_INFO"] == "/start":
+        scheduler = BackgroundScheduler(timezone="UTC", job_defaults={"misfire_grace_time": None})
+        for name in ("backup", "invoices"):
+            scheduler.add_job(once(name, scheduled_at=datetime(2026, 1, 5, tzinfo=UTC), no_overlap=True)(work))
+        scheduler.start()
+    start_response("200 OK", [])
+    return [json.dumps({"request": has_event_loop(), **active}).encode()]
+"""
+
+
+@pytest.mark.parametrize("options", [[], ["--preload"]], ids=["plain", "preload"])
+def test_a_gevent_worker_runs_two_jobs_and_serves_requests_meanwhile(config, memory_path, waiting, options):
+    (memory_path / "app.py").write_text(GEVENT_APPLICATION)
+    client = httpx.Client(transport=httpx.HTTPTransport(uds="socket", retries=10), base_url="http://app", timeout=200)
+    with run_gunicorn(memory_path, "--worker-class", "gevent", *options), client:
+        waiting((memory_path / "socket").exists, 200, "gunicorn")
+        client.get("/start")
+        waiting(lambda: len(client.get("/").json()) == 3, 200, "both jobs")
+        assert client.get("/").json() == {"request": False, "backup": False, "invoices": False}
+        (memory_path / "finish").touch()
+        for name in ("backup", "invoices"):
+            waiting(lambda name=name: list(list_outcomes(config, name).values()) == ["success"], 200, "the result")

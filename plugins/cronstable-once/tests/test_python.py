@@ -9,6 +9,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing
 from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
 
 import pytest
 from cronstable_once import CallRefused, Once
@@ -52,7 +53,7 @@ def test_a_function_runs_once_and_keeps_its_signature(once, list_results):
 def test_the_time_is_read_at_each_call_and_not_when_decorating(once):
     far = (datetime.now(UTC) + timedelta(hours=12)).hour
     guarded = once("job", schedule=f"0 {far} * * *", timezone="UTC")(list)
-    with pytest.raises(CallRefused, match="from any time"):
+    with pytest.raises(CallRefused, match="after a time of"):
         guarded()
     with once("job", schedule="* * * * *") as run:
         assert run.scheduled_at.second == 0
@@ -70,6 +71,15 @@ def test_an_exception_passes_and_only_its_type_is_stored(once, list_results, err
     with pytest.raises(type(error)), once("job", scheduled_at=AT):
         raise error
     assert list_results() == [result]
+
+
+def test_a_retry_of_a_failed_time_raises(once, list_results):
+    guarded = once("job", scheduled_at=AT, tolerance="1h")(lambda: 1 / 0)
+    with pytest.raises(ZeroDivisionError):
+        guarded()
+    with pytest.raises(CallRefused, match=r"on this server has failed \(ZeroDivisionError\)"):
+        guarded()
+    assert list_results() == [("failure", "ZeroDivisionError")]
 
 
 def test_threads_share_one_context_manager(once):
@@ -129,6 +139,13 @@ def test_an_unusable_store_raises_unless_the_work_runs_anyway(once, config, monk
     assert once("job", scheduled_at=AT, run_anyway=True)(lambda: 7)() == 7
 
 
+def test_eventlet_is_refused_at_once(once, config, monkeypatch):
+    monkeypatch.setitem(sys.modules, "eventlet.patcher", SimpleNamespace(is_monkey_patched={"thread"}.__contains__))
+    for action in (lambda: Once(config), once("job", scheduled_at=AT)(pytest.fail)):
+        with pytest.raises(RuntimeError, match=r"eventlet .* use gevent or threads"):
+            action()
+
+
 def test_mistakes_are_found_before_the_first_call(once, tmp_path):
     with pytest.raises(InvalidSettings, match="cannot be read"):
         Once(tmp_path / "missing.yaml")
@@ -183,4 +200,56 @@ def test_the_process_that_has_won_stores_the_result(config, list_results, script
     command = [sys.executable, "-c", script, config]
     done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
     assert (done.returncode, done.stdout) == (0, "won None\n"), done.stderr
+    assert list_results() == [("success", None)]
+
+
+GREENLETS = """
+import asyncio, os, sys
+from datetime import datetime
+from gevent import monkey
+
+if sys.argv[2] != "after the imports":
+    monkey.patch_all(thread=sys.argv[2] == "first")
+import gevent.event, gevent.thread
+from cronstable_once import Once
+from cronstable_once.threads import run_in_thread, wait_for
+
+once, at = Once(sys.argv[1]), datetime(2026, 1, 5)
+if sys.argv[2] == "after the imports":
+    monkey.patch_all()
+inside = {name: gevent.event.Event() for name in ("job", "other")}
+
+def work(name):
+    inside[name].set()
+    gevent.wait(list(inside.values()))
+    assert asyncio._get_running_loop() is None
+    return once.current.name
+
+jobs = [gevent.spawn(once(name, scheduled_at=at)(work), name) for name in inside]
+print(*(job.get() for job in jobs))
+descriptors = len(os.listdir("/dev/fd"))
+print({once("job", scheduled_at=at)(list)() for _ in range(3)}, len(os.listdir("/dev/fd")) - descriptors)
+
+# A thread's last act is to release a lock for which the application waits, as after a message to the log.
+lock = gevent.thread.allocate_lock()
+
+def hold_lock():
+    with lock:
+        while not lock.linkcount():
+            gevent.sleep(0.001)
+
+holder = run_in_thread(hold_lock)
+while not lock.locked():
+    gevent.sleep(0.001)
+with lock:
+    wait_for(holder)
+"""
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("patch", ["first", "after the imports", "without threads"])
+def test_greenlets_run_jobs_side_by_side_and_see_no_event_loop(config, list_results, patch):
+    command = [sys.executable, "-W", "ignore", "-c", GREENLETS, config, patch]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    assert (done.returncode, done.stdout, done.stderr) == (0, "job other\n{None} 0\n", "")
     assert list_results() == [("success", None)]

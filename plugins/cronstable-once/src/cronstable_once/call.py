@@ -11,10 +11,11 @@ from contextlib import aclosing
 import anyio
 
 from cronstable.api import ConfiguredStore
-from cronstable_once.claim import Claim, Result, Run, log
+from cronstable_once.caller import identify_caller
+from cronstable_once.claim import Result, Run, log, make_call
 from cronstable_once.documents import Documents
 from cronstable_once.request import Request
-from cronstable_once.threads import PlainThreads, create_future, run_in_thread
+from cronstable_once.threads import PlainThreads, create_future, run_in_thread, run_loop
 
 
 class _HeldWarnings(logging.Handler):
@@ -47,23 +48,24 @@ class Call:
         self.decision: Future[Run | None] = create_future()
         self._result: Future[Result] = create_future()
         self._closed: Future[None] = create_future()
-        self._pid = os.getpid()
+        self._request = request
+        self._configured = configured
+        self._caller = identify_caller(configured)
         self._warnings = _HeldWarnings()
         store_log = logging.Logger(log.name)
         store_log.addHandler(self._warnings)
         self._documents = Documents(configured, store_log)
-        self._claim = Claim(request, configured.clock.now().wall, configured, self._documents)
 
     def start(self) -> None:
         """Begin to claim the occurrence."""
-        run_in_thread(lambda: anyio.run(self._serve)).add_done_callback(self._close)
+        run_in_thread(lambda: run_loop(self._serve)).add_done_callback(self._close)
 
     def finish(self, result: Result) -> Future[None]:
         """Report the end of the work, or give up before it. The future is done when the store is closed.
 
         In a process that the work has forked, this does nothing, because the record belongs to the parent.
         """
-        if os.getpid() != self._pid:
+        if os.getpid() != self._caller.pid:
             done: Future[None] = Future()
             done.set_result(None)
             return done
@@ -95,6 +97,6 @@ class Call:
                 # A result before the decision means that the caller has given up.
                 result.add_done_callback(lambda _: None if self.decision.done() else scope.cancel())
                 try:
-                    await self._claim.run(work)
+                    await make_call(self._request, self._caller, self._configured, self._documents, work)
                 finally:
                     result.cancel()

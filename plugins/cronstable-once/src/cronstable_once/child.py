@@ -24,11 +24,10 @@ from cronstable.api import Seconds
 FORWARDED: Final = tuple(
     signal.Signals[f"SIG{name}"] for name in ("HUP", "INT", "QUIT", "TERM", "USR1", "USR2", "ALRM")
 )
-GROUP_DELAY: Final[Seconds] = 0.1
-"""How long a sender may take to reach the other processes. systemd and timeout(1) signal the main process first."""
 NOT_FOUND: Final = 127
 NOT_EXECUTABLE: Final = 126
 _PR_SET_PDEATHSIG: Final = 1
+_PR_SET_CHILD_SUBREAPER: Final = 36
 
 
 class Signals:
@@ -63,6 +62,11 @@ class GroupProbe:
 
     def __init__(self) -> None:
         self._process = self._spawn()
+
+    @property
+    def pid(self) -> int | None:
+        """The probe's process, which is not part of the work."""
+        return None if self._process is None else self._process.pid
 
     def take_received(self) -> set[int]:
         """Return the signals that the group has received since the last call."""
@@ -148,10 +152,16 @@ def spawn(
     return start("/bin/sh", ["sh", path, *arguments[1:]])
 
 
+def adopt_orphans() -> None:
+    """Become the parent of each descendant whose own parent exits, so that none is lost from sight."""
+    if (prctl := _find_prctl()) is not None:
+        prctl(_PR_SET_CHILD_SUBREAPER, ctypes.c_ulong(1))
+
+
 def _prepare_death_signal() -> Callable[[], None] | None:
     """Return a function that makes a child die with this process. Without this process, it has no lease or record."""
-    prctl, parent = getattr(ctypes.CDLL(None), "prctl", None), os.getpid()
-    if prctl is None or sys.platform != "linux":
+    prctl, parent = _find_prctl(), os.getpid()
+    if prctl is None:
         return None
 
     def prepare() -> None:
@@ -162,22 +172,8 @@ def _prepare_death_signal() -> Callable[[], None] | None:
     return prepare
 
 
-def supervise(process: subprocess.Popen[bytes], signals: Signals, probe: GroupProbe) -> int:
-    """Forward signals until the command ends. Return its exit code, or -N after signal N."""
-    while (code := process.poll()) is None:
-        if not (received := signals.wait(None)):
-            continue
-        with suppress(subprocess.TimeoutExpired):
-            return process.wait(GROUP_DELAY)
-        received += signals.wait(0)
-        delivered = probe.take_received()
-        # A command that has changed its user may refuse signals from this process.
-        with suppress(ProcessLookupError, PermissionError):
-            is_in_group = os.getpgid(process.pid) == os.getpgrp()
-            for number in dict.fromkeys(received):
-                if number not in delivered or not is_in_group:
-                    process.send_signal(number)
-    return code
+def _find_prctl() -> Callable[..., int] | None:
+    return getattr(ctypes.CDLL(None), "prctl", None) if sys.platform == "linux" else None
 
 
 def pass_on_end(code: int) -> int:

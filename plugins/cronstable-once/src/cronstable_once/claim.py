@@ -5,9 +5,8 @@ from __future__ import annotations
 import hashlib
 import logging
 import math
-import os
-import socket
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Final
@@ -18,10 +17,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from cronstable.api import ConfiguredStore, Seconds, StoreUnavailable
+from cronstable_once.caller import Caller, record_refusal
 from cronstable_once.documents import PATIENCE, Documents
 from cronstable_once.records import Head, Holder, Outcome, Record, Shard, locate_head, locate_shard
 from cronstable_once.request import Request
-from cronstable_once.times import CallRefused, format_time
+from cronstable_once.times import CallRefused, Occurrence, format_time
 
 RENEWALS_PER_TTL: Final = 6
 WATCH_INTERVAL: Final[Seconds] = 0.5
@@ -58,14 +58,49 @@ INTERRUPTED: Final = Result(Outcome.NOT_STARTED, "interrupted before the start")
 Work = Callable[[Run], Awaitable[Result]]
 
 
-class Claim:
-    """One call for the occurrence that is due at ``now``. The constructor raises ``CallRefused`` if there is none."""
+async def make_call(
+    request: Request, caller: Caller, configured: ConfiguredStore, documents: Documents, work: Work
+) -> None:
+    """Await ``work`` if this call wins. Raise ``StoreUnavailable`` or ``CallRefused`` only before its start."""
+    undone = None
+    try:
+        occurrence = request.find_occurrence(caller.called_at, await _read_known_zone(request, documents))
+        # A time that is named and refused may have run, so its refusal is listed at the time of the call.
+        undone = occurrence.at if request.scheduled_at is None else None
+        claim = _Claim(request, occurrence, caller, configured, documents)
+        await claim.run(work)
+    except CallRefused as error:
+        await record_refusal(documents, request.name, caller, str(error), undone)
+        raise
+    await claim.refuse_retry()
 
-    def __init__(self, request: Request, now: float, configured: ConfiguredStore, documents: Documents) -> None:
+
+async def _read_known_zone(request: Request, documents: Documents) -> str | None:
+    """Return the zone of the job's latest call, if this call has several to choose from."""
+    if len(request.schedules) > 1:
+        # The claim waits for a store that is away, and reports it.
+        with suppress(StoreUnavailable):
+            latest = (await documents.read(locate_head(request.name), Head, patience=0.0)).latest
+            return None if latest is None else latest.zone
+    return None
+
+
+class _Claim:
+    """One call for one occurrence."""
+
+    def __init__(
+        self,
+        request: Request,
+        occurrence: Occurrence,
+        caller: Caller,
+        configured: ConfiguredStore,
+        documents: Documents,
+    ) -> None:
         self._request = request
+        self._occurrence = occurrence
+        self._caller = caller
         self._clock = configured.clock
         self._documents = documents
-        self._occurrence = occurrence = request.find_occurrence(now)
         self._is_named = request.scheduled_at is not None
         self._head = locate_head(request.name)
         self._shard = locate_shard(request.name, occurrence.at)
@@ -73,20 +108,21 @@ class Claim:
         self._record = Record(
             scheduled_at=occurrence.at,
             run_id=configured.ids.token(12),
-            node=socket.gethostname(),
-            pid=os.getpid(),
+            node=caller.node,
+            pid=caller.pid,
             outcome=Outcome.RUNNING,
-            started_at=round(now, 3),
-            renewed_at=round(now, 3),
+            started_at=round(caller.called_at, 3),
+            renewed_at=round(caller.called_at, 3),
             ttl=configured.slot_ttl,
             schedule=occurrence.schedule,
             zone=occurrence.zone,
         )
         self._result: Result | None = None  # what to store at the end; None while the store has no record of this call
+        self._winner: Record | None = None  # the record of the call that this one has lost to
         self._told: set[str] = set()
 
     async def run(self, work: Work) -> None:
-        """Await ``work`` if this call wins. Raise ``StoreUnavailable`` or ``CallRefused`` only before its start."""
+        """Claim the occurrence, and await ``work`` if that succeeds."""
         refusal = None
         try:
             async with anyio.create_task_group() as tasks:
@@ -102,6 +138,23 @@ class Claim:
                 await self._store_result()
         if refusal is not None:
             raise refusal
+
+    async def refuse_retry(self) -> None:
+        """Raise ``CallRefused`` if this call has lost to a run of its own server that has failed or is lost.
+
+        The call is then probably a scheduler's retry, which would take a loser's silence for a success.
+        """
+        record, caller = self._winner, self._caller
+        if record is None or record.node != caller.node:
+            return
+        if record.outcome == Outcome.RUNNING and not _is_surely_active(record, caller):
+            record = await self._watch(record)
+        if record is not None and record.outcome in (Outcome.FAILURE, Outcome.LOST):
+            end = f"failed ({record.detail})" if record.outcome == Outcome.FAILURE else "ended without a result"
+            raise CallRefused(
+                f"the run of {format_time(record.scheduled_at)} on this server has {end}, and a time starts only "
+                "once; retry inside the work, or run the work directly"
+            )
 
     async def _admit(self, tasks: TaskGroup) -> bool:
         """Return True if the work may start. The record is renewed from the claim on."""
@@ -124,7 +177,9 @@ class Claim:
     async def _claim(self) -> bool:
         """Create the occurrence's record. Return False if another call has."""
         documents, at, is_named = self._documents, self._occurrence.at, self._is_named
-        if (await documents.read(self._shard, Shard)).is_taken(at, is_named=is_named):
+        shard = await documents.read(self._shard, Shard)
+        if shard.is_taken(at, is_named=is_named):
+            self._winner = shard.find(at)
             return False
         if self._occurrence.schedule is not None:
             node = self._record.node
@@ -135,7 +190,7 @@ class Claim:
         shard = await documents.change(self._shard, Shard, lambda shard: shard.claim(self._record, is_named=is_named))
         stored = shard.find(at)
         if stored is None or stored.run_id != self._record.run_id:
-            self._result = None
+            self._result, self._winner = None, stored
         return self._result is not None
 
     async def _take_lease(self) -> bool:
@@ -143,35 +198,45 @@ class Claim:
         me = Holder(self._occurrence.at, self._record.run_id)
         head = await self._documents.read(self._head, Head)
         while head.holder != me:
-            if head.holder is not None and (active := await self._watch(head.holder)) is not None:
-                detail = f"the run of {format_time(active.scheduled_at)} on {active.node} was still active"
-                self._result = Result(Outcome.SKIPPED, detail)
-                self._warn("skipped", detail)
+            if head.holder is not None and not await self._is_released(head.holder):
                 return False
             head = await self._hand_over(head.holder, me)
         self._record = replace(self._record, fence=head.fence)
         return True
 
+    async def _is_released(self, holder: Holder) -> bool:
+        """Return True if the holder's run has ended or is lost. Otherwise skip this occurrence."""
+        shard = await self._documents.read(locate_shard(self._request.name, holder.scheduled_at), Shard)
+        record = shard.find(holder.scheduled_at)
+        if record is None or record.run_id != holder.run_id or record.outcome != Outcome.RUNNING:
+            return True
+        run = f"the run of {format_time(record.scheduled_at)} on {record.node}"
+        outcome = None if (watched := await self._watch(record)) is None else watched.outcome
+        if outcome == Outcome.RUNNING:
+            self._result = Result(Outcome.SKIPPED, f"{run} was still active")
+            self._warn("skipped", self._result.detail)
+        elif outcome == Outcome.LOST:
+            self._warn("took over the lease", f"{run} is lost")
+        return outcome != Outcome.RUNNING
+
     async def _hand_over(self, previous: Holder | None, me: Holder) -> Head:
         return await self._documents.change(self._head, Head, lambda head: head.hand_over(previous, me))
 
-    async def _watch(self, holder: Holder) -> Record | None:
-        """Return the holder's record once it is renewed. Return None if its run has ended, or stays silent for its ttl.
+    async def _watch(self, running: Record) -> Record | None:
+        """Return a running record once it changes, or None if it is gone. Mark it as lost if it stays for its ttl.
 
         This compares no clocks. It counts answered reads, so an outage of the store does not count as silence.
         """
-        name = locate_shard(self._request.name, holder.scheduled_at)
-        first = _find_running(await self._documents.read(name, Shard), holder)
-        if first is None:
-            return None
-        for _ in range(math.ceil(first.ttl / WATCH_INTERVAL)):
+        name = locate_shard(self._request.name, running.scheduled_at)
+        for _ in range(math.ceil(running.ttl / WATCH_INTERVAL)):
             await self._clock.sleep(WATCH_INTERVAL)
-            if (current := _find_running(await self._documents.read(name, Shard), holder)) != first:
-                return current
-        current = _find_running(await self._documents.change(name, Shard, lambda shard: shard.mark_lost(first)), holder)
-        if current is None:
-            self._warn("took over the lease", f"the run of {format_time(first.scheduled_at)} on {first.node} is lost")
-        return current
+            shard = await self._documents.read(name, Shard)
+            if shard.find(running.scheduled_at) != running:
+                break
+        else:
+            shard = await self._documents.change(name, Shard, lambda shard: shard.mark_lost(running))
+        current = shard.find(running.scheduled_at)
+        return current if current is not None and current.run_id == running.run_id else None
 
     async def _perform(self, work: Work) -> None:
         start, name, at = self._clock.now(), self._request.name, self._occurrence.at
@@ -221,7 +286,10 @@ class Claim:
             log.warning("%s: %s: %s", self._title, event, cause)
 
 
-def _find_running(shard: Shard, holder: Holder) -> Record | None:
-    record = shard.find(holder.scheduled_at)
-    is_running = record is not None and record.run_id == holder.run_id and record.outcome == Outcome.RUNNING
-    return record if is_running else None
+def _is_surely_active(record: Record, caller: Caller) -> bool:
+    """Return True if a running record of the caller's server has a live process. Otherwise only its renewals tell.
+
+    A restarted container gets the same pid again, and containers that share a host name do not see each other's pids.
+    """
+    is_fresh = caller.called_at - record.renewed_at < record.ttl
+    return is_fresh and record.pid != caller.pid and caller.is_alive(record.pid)

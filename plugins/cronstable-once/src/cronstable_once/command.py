@@ -20,6 +20,7 @@ import msgspec
 from cronstable.api import ConfiguredStore, InvalidSettings, StoreUnavailable
 from cronstable_once import child
 from cronstable_once.call import Call
+from cronstable_once.caller import identify_caller, record_refusal
 from cronstable_once.claim import INTERRUPTED, Result, Run, log
 from cronstable_once.documents import Documents
 from cronstable_once.listing import Row, format_table, read_rows
@@ -71,13 +72,13 @@ def _parse_time(context: click.Context, parameter: click.Parameter, text: str | 
 )
 @click.option("--schedule", metavar="CRON", help="The schedule on which this command is called.")
 @click.option("--scheduled-at", metavar="TIME", callback=_parse_time, help="The scheduled time, in ISO 8601.")
-@click.option("--timezone", metavar="ZONE", help="The zone of the schedule.  [default: the host's]")
+@click.option("--timezone", metavar="ZONE", help="The zone of the schedule.  [default: CRON_TZ, TZ or the host's]")
 @click.option(
     "--tolerance",
-    metavar="SECONDS",
-    type=float,
-    default=DEFAULT_TOLERANCE,
-    help=f"Refuse a call that is further from any scheduled time.  [default: {DEFAULT_TOLERANCE:g}]",
+    metavar="LENGTH",
+    default=f"{DEFAULT_TOLERANCE:g}",
+    show_default=True,
+    help="How late a call may be, in seconds or such as 1h.",
 )
 @click.option("--no-overlap", is_flag=True, help="Skip the time while an earlier run is active on any server.")
 @click.option("--run-anyway", is_flag=True, help="Run if the store cannot be used. Every server may then do so.")
@@ -90,7 +91,8 @@ def once_command(
     """Run COMMAND on only one of the servers that make this call for the same scheduled time.
 
     The winner exits as COMMAND does. The others print nothing and exit with 0. If nothing can run, the exit code is 75
-    for a store that cannot be used, 78 for a wrong configuration or time, and 2 for wrong usage.
+    for a store that cannot be used, 78 for a wrong configuration or time or for the retry of a failed time, and 2 for
+    wrong usage.
     """
     if is_listing:
         if command:
@@ -103,7 +105,12 @@ def once_command(
     if name is None or not command:
         raise click.UsageError('write a name, a schedule and a command: NAME --schedule "0 2 * * *" -- COMMAND')
     with _report_wrong_usage():
-        request = build_request(name, **call)
+        name = normalize_name(name)
+        try:
+            request = build_request(name, **call)
+        except ValueError as error:
+            _leave_refusal(config, name, str(error), None)
+            raise
     # Garbage collection would take a quarter of a loser's CPU time, most of it at the exit.
     gc.disable()
     atexit.register(gc.freeze)
@@ -138,6 +145,21 @@ def _route_messages() -> None:
     log.addHandler(_StderrHandler())
 
 
+def _leave_refusal(config: str, name: str, detail: str, request: Request | None) -> None:
+    """Record a call that ends before its claim, if the configuration and the store allow it."""
+
+    async def record(configured: ConfiguredStore) -> None:
+        caller, at = identify_caller(configured), None
+        with suppress(CallRefused):
+            at = None if request is None else request.find_occurrence(caller.called_at).at
+        unheard = logging.Logger(log.name, logging.CRITICAL)  # only a winner reports the store's warnings
+        async with aclosing(Documents(configured, unheard)) as documents:
+            await record_refusal(documents, name, caller, detail, at)
+
+    with suppress(InvalidSettings):
+        anyio.run(record, ConfiguredStore(config))
+
+
 def _list(configured: ConfiguredStore, name: str | None, limit: int | None, as_json: bool) -> int:
     count = limit or (DEFAULT_LIMIT if name else 1)
 
@@ -159,8 +181,10 @@ def _run(request: Request, config: str, command: Sequence[str]) -> int:
         # A server that lacks the program leaves the occurrence to the others.
         path = child.find_program(command[0])
     except OSError as error:
+        _leave_refusal(config, request.name, f"the program cannot start: {error.strerror}", request)
         return _report_failed_start(command, error)
-    call, signals = Call(request, ConfiguredStore(config)), child.Signals()
+    configured = ConfiguredStore(config)
+    call, signals = Call(request, configured), child.Signals()
     call.decision.add_done_callback(lambda _: signals.wake())
     call.start()
     received: list[int] = []
@@ -169,7 +193,11 @@ def _run(request: Request, config: str, command: Sequence[str]) -> int:
     if not received and call.decision.result() is None:
         return 0
     gc.enable()
+    # A loser does not pay for importing psutil.
+    from cronstable_once.supervisor import Supervisor
+
     with closing(child.GroupProbe()) as probe:
+        supervisor = Supervisor(signals, probe, configured.clock)
         if received := received or signals.wait(0):
             code, result = -received[0], INTERRUPTED
         else:
@@ -180,7 +208,7 @@ def _run(request: Request, config: str, command: Sequence[str]) -> int:
             except OSError as error:
                 code, result = _report_failed_start(command, error), Result(Outcome.NOT_STARTED, error.strerror)
             else:
-                code = child.supervise(process, signals, probe)
+                code = supervisor.wait(process)
                 result = _to_result(code)
     call.finish(result).result()
     return child.pass_on_end(code)

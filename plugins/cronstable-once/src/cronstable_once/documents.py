@@ -43,9 +43,9 @@ class Documents:
         """Return the names of the documents that begin with ``prefix``."""
         return await self._retry(lambda store: store.documents(prefix), PATIENCE)
 
-    async def read(self, name: str, kind: type[D]) -> D:
+    async def read(self, name: str, kind: type[D], patience: Seconds = PATIENCE) -> D:
         """Return a document."""
-        return await self.change(name, kind, lambda stored: stored)
+        return await self.change(name, kind, lambda stored: stored, patience)
 
     async def change(self, name: str, kind: type[D], apply: Callable[[D], D], patience: Seconds = PATIENCE) -> D:
         """Replace a document with the result of ``apply`` atomically, and return that result.

@@ -8,7 +8,7 @@ import inspect
 import os
 from collections.abc import Callable, Coroutine
 from contextvars import ContextVar
-from datetime import datetime
+from datetime import datetime, timedelta
 from types import TracebackType
 from typing import Any, Final, ParamSpec, TypeVar, overload
 
@@ -48,14 +48,15 @@ class Once:
         schedule: str | None = None,
         scheduled_at: datetime | None = None,
         timezone: str | None = None,
-        tolerance: float = DEFAULT_TOLERANCE,
+        tolerance: float | str | timedelta = DEFAULT_TOLERANCE,
         no_overlap: bool = False,
         run_anyway: bool = False,
     ) -> Guard:
         """Return a decorator and context manager for the job ``name``. Raise ``ValueError`` for a wrong argument.
 
         The arguments are those of ``cronstable once``. A call raises ``StoreUnavailable`` if the store cannot decide,
-        and ``CallRefused`` if no scheduled time is safe to start. The work has not run in either case.
+        and ``CallRefused`` if no scheduled time is safe to start, or if the time has already failed on this server.
+        The call has not run the work in either case.
         """
         request = build_request(
             name,

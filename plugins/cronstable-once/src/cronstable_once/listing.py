@@ -1,21 +1,35 @@
-"""Lists the stored occurrences of jobs, together with the scheduled times that no server has called for."""
+"""Lists the stored occurrences and refusals of jobs, and the scheduled times that no server has called for."""
 
 from __future__ import annotations
 
-import os
+import heapq
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import islice, takewhile
+from itertools import groupby, islice, takewhile
 from typing import Final
 
 from msgspec import Struct
 
-from cronstable.api import Seconds, find_local_zone, find_zone
+from cronstable.api import Schedule, Seconds
 from cronstable_once.documents import Documents
-from cronstable_once.records import PREFIX, SHARDS, Outcome, Record, Shard, locate_job, parse_shard_name
-from cronstable_once.times import format_time, read_schedule
+from cronstable_once.lines import are_separate_lines, is_repetition, restore_schedule
+from cronstable_once.records import (
+    PREFIX,
+    SHARDS,
+    Outcome,
+    Record,
+    Refusal,
+    Refusals,
+    Shard,
+    locate_job,
+    locate_refusals,
+    parse_document_name,
+)
+from cronstable_once.times import format_time, locate
 
 MISSED_AFTER: Final[Seconds] = 60.0
 """A scheduled time without a record is listed once it is this old."""
+REMOVED_AFTER: Final = 10
+"""A line counts as removed once it has missed this many times in a row, if other calls of its job have come since."""
 
 
 class Row(Struct, frozen=True):
@@ -36,39 +50,75 @@ class Row(Struct, frozen=True):
 
 
 async def read_rows(documents: Documents, name: str | None, now: float, limit: int) -> list[Row]:
-    """Return the newest ``limit`` occurrences of the job ``name``, or of each job."""
+    """Return the newest ``limit`` rows of the job ``name``, or of each job."""
     jobs: dict[str, dict[int, Shard]] = {}
+    refusals: dict[str, Sequence[Refusal]] = {}
     for document in await documents.list_names(PREFIX if name is None else locate_job(name)):
-        if (parsed := parse_shard_name(document)) is not None:
-            jobs.setdefault(parsed[0], {})[parsed[1]] = await documents.read(document, Shard)
-    return [row for job, shards in sorted(jobs.items()) for row in islice(_iterate_rows(job, shards, now), limit)]
+        job, number = parse_document_name(document)
+        shards = jobs.setdefault(job, {})
+        if number is not None:
+            shards[number] = await documents.read(document, Shard)
+        elif document == locate_refusals(job):
+            refusals[job] = (await documents.read(document, Refusals)).calls
+    return [row for job in sorted(jobs) for row in _list_rows(job, jobs[job], refusals.get(job, ()), now, limit)]
 
 
-def _iterate_rows(job: str, shards: Mapping[int, Shard], now: float) -> Iterator[Row]:
-    records = [record for shard in shards.values() for record in shard.records]
-    later = None
-    for record in sorted(records, key=lambda record: record.scheduled_at, reverse=True):
-        gap = _iterate_gap(job, record, later, now)
-        for at in takewhile(lambda at: not shards.get(at % SHARDS, Shard()).has_dropped(at), gap):
-            yield Row(job, format_time(at), Outcome.MISSED, detail="no server has called for it")
-        yield _to_row(job, record, now)
-        later = record
+def _list_rows(job: str, shards: Mapping[int, Shard], refusals: Sequence[Refusal], now: float, limit: int) -> list[Row]:
+    """Return the newest rows. A record replaces the refusal of its time, and either replaces ``missed``."""
+    records = sorted((each for shard in shards.values() for each in shard.records), key=lambda each: each.scheduled_at)
+    recorded = {record.scheduled_at for record in records}
+    explained = recorded | {refusal.scheduled_at for refusal in refusals}
+    gaps = (
+        takewhile(lambda at: not shards.get(at % SHARDS, Shard()).has_dropped(at), _iterate_gap(records, index, now))
+        for index in range(len(records))
+    )
+    missed = (at for at, _ in groupby(heapq.merge(*gaps, reverse=True)) if at not in explained)
+    rows = [_to_refused_row(job, each) for each in reversed(refusals) if each.scheduled_at not in recorded]
+    rows += [_to_row(job, record, now) for record in records[-limit:]]
+    for at in islice(missed, limit):
+        rows.append(Row(job, format_time(at), Outcome.MISSED, detail="no server has called for it"))
+    return sorted(rows, key=lambda row: row.scheduled_at, reverse=True)[:limit]
 
 
-def _iterate_gap(job: str, record: Record, later: Record | None, now: float) -> Iterator[int]:
-    """Yield the times of the record's schedule between it and the ``later`` record, newest first."""
+def _iterate_gap(records: Sequence[Record], index: int, now: float) -> Iterator[int]:
+    """Yield the times of a record's line from there to the next record that continues the line, newest first."""
+    record, later = records[index], records[index + 1 :]
     if record.schedule is None:
         return
-    # A host's zone can lack a name. This server then probably has the same one.
-    zone = find_zone(record.zone or "") or find_local_zone(os.environ)
-    schedule = read_schedule(record.schedule, job, zone)
-    at = schedule.prev_before(int(now - MISSED_AFTER) if later is None else later.scheduled_at)
-    if at is not None and later is not None and schedule.next_after(at) != later.scheduled_at:
-        # The schedule has changed, and the later record takes the place of this time.
-        at = schedule.prev_before(at)
+    line = restore_schedule(record.schedule, record.zone)
+    successor = next((each for each in later if _continues(line, each)), None)
+    if successor is None:
+        at = line.prev_before(int(now - MISSED_AFTER))
+        if later and at is not None:
+            at = max(line.fires(record.scheduled_at, at, REMOVED_AFTER), default=None)
+    else:
+        at = line.prev_before(successor.scheduled_at)
+        if at is not None and at > record.scheduled_at and _takes_place(successor, line, at):
+            at = line.prev_before(at)
     while at is not None and at > record.scheduled_at:
         yield at
-        at = schedule.prev_before(at)
+        at = line.prev_before(at)
+
+
+def _continues(line: Schedule, record: Record) -> bool:
+    """Return True if the record is of this line, or of an edit of it."""
+    if record.schedule is None:
+        return False
+    if record.schedule == line.text:
+        return True
+    return not are_separate_lines(line, restore_schedule(record.schedule, record.zone), record.scheduled_at)
+
+
+def _takes_place(record: Record, line: Schedule, at: int) -> bool:
+    """Return True if the record stands for the time ``at`` of ``line``, which an edit has moved."""
+    assert record.schedule is not None
+    edited = restore_schedule(record.schedule, record.zone)
+    return is_repetition(locate([line], at), locate([edited], record.scheduled_at))
+
+
+def _to_refused_row(job: str, refusal: Refusal) -> Row:
+    at = refusal.called_at if refusal.scheduled_at is None else refusal.scheduled_at
+    return Row(job, format_time(at), Outcome.REFUSED, refusal.node, refusal.pid, detail=refusal.detail)
 
 
 def _to_row(job: str, record: Record, now: float) -> Row:

@@ -1,7 +1,8 @@
 """The stored documents of a job, and the pure changes to them. Each change is safe to apply twice.
 
 A job has one ``Head`` and up to ``SHARDS`` shards. A shard holds the records of some scheduled times, and the newest
-time that it has dropped. So one compare-and-swap claims a time, and a dropped time is never claimed again.
+time that it has dropped. So one compare-and-swap claims a time, and a dropped time is never claimed again. The job's
+``Refusals`` are apart from the shards, so that they claim nothing and push out no record.
 """
 
 from __future__ import annotations
@@ -14,7 +15,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from cronstable.api import Seconds
-from cronstable_once.times import CallRefused, Occurrence, format_time, is_repetition
+from cronstable_once.lines import explain_repetition, is_repetition
+from cronstable_once.times import CallRefused, Occurrence, format_time
 
 PREFIX: Final = "once/"
 SHARDS: Final = 127
@@ -22,10 +24,11 @@ SHARDS: Final = 127
 RECORDS_PER_SHARD: Final = 8
 KEEP_RUNNING: Final[Seconds] = 86_400.0
 """A running record is not dropped for this long after its last renewal."""
+KEPT_REFUSALS: Final = 100
 
 
 class Outcome(StrEnum):
-    """The state of an occurrence. ``missed`` is never stored."""
+    """The state of an occurrence. ``missed`` and ``refused`` are only listed, and no ``Record`` has them."""
 
     RUNNING = "running"
     SUCCESS = "success"
@@ -34,6 +37,7 @@ class Outcome(StrEnum):
     SKIPPED = "skipped"
     NOT_STARTED = "not-started"
     MISSED = "missed"
+    REFUSED = "refused"
 
 
 class Record(Struct, frozen=True, kw_only=True, omit_defaults=True, rename="camel"):
@@ -140,10 +144,7 @@ class Head(Struct, frozen=True, omit_defaults=True):
         if latest is not None and (occurrence.at == latest.at or (is_named and occurrence.at < latest.at)):
             return self
         if latest is not None and not is_named and is_repetition(latest, occurrence):
-            raise CallRefused(
-                f"{occurrence.describe()} would repeat {latest.describe()}, which {self.node} has called for; "
-                "give all servers the same schedule and time zone, or name the scheduled time to run it too"
-            )
+            raise CallRefused(explain_repetition(latest, occurrence, self.node))
         return replace(self, latest=occurrence, node=node)
 
     def hand_over(self, previous: Holder | None, holder: Holder) -> Head:
@@ -156,6 +157,34 @@ class Head(Struct, frozen=True, omit_defaults=True):
         return replace(self, holder=holder, fence=max(self.fence + 1, holder.scheduled_at))
 
 
+class Refusal(Struct, frozen=True, omit_defaults=True, rename="camel"):
+    """A call that could not start the work. ``scheduled_at`` is the time that it has left undone, if that is known."""
+
+    called_at: int
+    node: str
+    pid: int
+    detail: str
+    scheduled_at: int | None = None
+
+    def is_like(self, other: Refusal) -> bool:
+        """Return True if both tell the same, as the refusals of several servers for one time do."""
+        if self.scheduled_at is not None:
+            return self.scheduled_at == other.scheduled_at
+        return (self.called_at, self.detail) == (other.called_at, other.detail)
+
+
+class Refusals(Struct, frozen=True, omit_defaults=True):
+    """The latest refusals of a job, oldest first."""
+
+    calls: tuple[Refusal, ...] = ()
+
+    def add(self, refusal: Refusal) -> Refusals:
+        """Add ``refusal`` unless one like it is there, and drop the oldest."""
+        if any(map(refusal.is_like, self.calls)):
+            return self
+        return Refusals((*self.calls, refusal)[-KEPT_REFUSALS:])
+
+
 def locate_job(name: str) -> str:
     """Return the prefix of a job's documents."""
     return f"{PREFIX}{name.replace('%', '%25').replace('/', '%2F')}/"
@@ -166,12 +195,17 @@ def locate_head(name: str) -> str:
     return f"{locate_job(name)}head"
 
 
+def locate_refusals(name: str) -> str:
+    """Return the document name of a job's ``Refusals``."""
+    return f"{locate_job(name)}refusals"
+
+
 def locate_shard(name: str, at: int) -> str:
     """Return the document name of the shard for the scheduled time ``at``."""
     return f"{locate_job(name)}{at % SHARDS}"
 
 
-def parse_shard_name(document: str) -> tuple[str, int] | None:
-    """Return the job and the number of a shard's document, or None for another document."""
+def parse_document_name(document: str) -> tuple[str, int | None]:
+    """Return the job of a document, and its number if it is a shard."""
     job, _, number = document.removeprefix(PREFIX).partition("/")
-    return (unquote(job), int(number)) if number.isdecimal() else None
+    return unquote(job), int(number) if number.isdecimal() else None

@@ -5,33 +5,39 @@ from __future__ import annotations
 import math
 import os
 import unicodedata
-from datetime import datetime, tzinfo
+from datetime import datetime, timedelta, tzinfo
 from typing import Final
 
 from msgspec import Struct
 
-from cronstable.api import Schedule, Seconds, find_local_zone, find_zone, is_printable
-from cronstable_once.times import Occurrence, check_time, choose_time, locate, read_schedule
+from cronstable.api import Schedule, Seconds, find_local_zone, find_zone, is_printable, parse_seconds
+from cronstable_once.times import Occurrence, check_occurrence, choose_occurrence, read_schedule
 
 MAX_NAME: Final = 128
 
 
 class Request(Struct, frozen=True):
-    """The arguments of a call. It has a ``schedule``, a ``scheduled_at``, or both."""
+    """The arguments of a call. It has a schedule, a ``scheduled_at``, or both.
+
+    ``schedules`` has the schedule in each zone that the caller's scheduler may use, the most likely one first. A
+    call that names its time has only one zone.
+    """
 
     name: str
-    schedule: Schedule | None
+    schedules: tuple[Schedule, ...]
     scheduled_at: int | None
     tolerance: Seconds
     no_overlap: bool
     run_anyway: bool
 
-    def find_occurrence(self, now: float) -> Occurrence:
-        """Return the occurrence that a call at ``now`` stands for, or raise ``CallRefused``."""
+    def find_occurrence(self, now: float, known_zone: str | None = None) -> Occurrence:
+        """Return the occurrence that a call at ``now`` stands for, or raise ``CallRefused``.
+
+        ``known_zone`` is the zone of the job's latest call. It decides if several zones fit.
+        """
         if self.scheduled_at is not None:
-            return locate(self.schedule, check_time(self.schedule, self.scheduled_at, now, self.tolerance))
-        assert self.schedule is not None
-        return locate(self.schedule, choose_time(self.schedule, now, self.tolerance))
+            return check_occurrence(self.schedules, self.scheduled_at, now)
+        return choose_occurrence(self.schedules, now, self.tolerance, known_zone)
 
 
 def build_request(
@@ -40,7 +46,7 @@ def build_request(
     schedule: str | None,
     scheduled_at: datetime | None,
     timezone: str | None,
-    tolerance: Seconds,
+    tolerance: Seconds | str | timedelta,
     no_overlap: bool,
     run_anyway: bool,
 ) -> Request:
@@ -48,12 +54,11 @@ def build_request(
     name = normalize_name(name)
     if schedule is None and scheduled_at is None:
         raise ValueError("give the schedule on which this is called, or the scheduled time")
-    if not 0 < tolerance < math.inf:
-        raise ValueError(f"the tolerance must be a positive number of seconds, not {tolerance:g}")
     zone = _choose_zone(timezone)
-    parsed = None if schedule is None else read_schedule(schedule, name, zone)
+    zones = _list_possible_zones(zone) if timezone is None and scheduled_at is None else [zone]
+    schedules = () if schedule is None else tuple(read_schedule(schedule, name, each) for each in zones)
     at = None if scheduled_at is None else _to_unix_time(scheduled_at, zone)
-    return Request(name, parsed, at, tolerance, no_overlap, run_anyway)
+    return Request(name, schedules, at, _read_tolerance(tolerance), no_overlap, run_anyway)
 
 
 def normalize_name(name: str) -> str:
@@ -71,6 +76,24 @@ def _choose_zone(name: str | None) -> tzinfo:
     if zone is None:
         raise ValueError(f"the time zone {name!r} is unknown; name one such as Europe/Berlin or UTC")
     return zone
+
+
+def _list_possible_zones(own: tzinfo) -> list[tzinfo]:
+    """Return the zones in which a scheduler may have fired the call: ``CRON_TZ``, the process's own and the host's.
+
+    A command cannot tell which. Most crons ignore a crontab's ``TZ`` and some its ``CRON_TZ``, but all pass both on.
+    """
+    zones = (find_zone(os.environ.get("CRON_TZ", "")), own, find_local_zone({}))
+    return list({str(zone): zone for zone in zones if zone is not None}.values())
+
+
+def _read_tolerance(tolerance: Seconds | str | timedelta) -> Seconds:
+    seconds = tolerance.total_seconds() if isinstance(tolerance, timedelta) else parse_seconds(str(tolerance))
+    if seconds is None or not 0 < seconds < math.inf:
+        raise ValueError(
+            f"the tolerance must be a positive number of seconds or a length such as 30m or 1h, not {tolerance!r}"
+        )
+    return seconds
 
 
 def _to_unix_time(moment: datetime, zone: tzinfo) -> int:

@@ -7,17 +7,20 @@ running in all other greenlets, where Django then refuses queries. A busy greenl
 from __future__ import annotations
 
 import _thread
+import asyncio
 import os
 import sys
 import threading
 from _queue import Empty, SimpleQueue
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from importlib import import_module
 from types import ModuleType
 from typing import Any, Final, TypeVar
+
+import anyio
 
 from cronstable.api import Seconds
 
@@ -27,6 +30,8 @@ EXIT_POLLS: Final = 5000
 EXIT_POLL_INTERVAL: Final = 0.001
 HUB_TIMER: Final[Seconds] = 60.0
 """gevent reports a deadlock if all greenlets wait without a timer."""
+HUB_LINGER: Final[Seconds] = 0.1
+"""How long a thread's hub runs on. It has to wake the waiters of the locks that it has released, such as a log's."""
 
 _ending: Final[deque[int]] = deque(maxlen=64)
 """The system's IDs of the latest threads that have finished their work."""
@@ -69,12 +74,9 @@ def run_in_thread(function: Callable[[], T]) -> Future[T]:
     def run() -> None:
         try:
             try:
-                result = function()
+                result = function() if gevent is None else _call_with_hub(gevent, function)
             finally:
                 _ending.append(threading.get_native_id())
-                if gevent is not None:
-                    # Patched sockets give this thread a hub, whose descriptors would stay open.
-                    gevent.get_hub().destroy(destroy_loop=True)
         except BaseException as error:  # noqa: BLE001  # the future passes it on
             future.set_exception(error)
         else:
@@ -83,8 +85,28 @@ def run_in_thread(function: Callable[[], T]) -> Future[T]:
     if gevent is None:
         threading.Thread(target=run, name="cronstable-once", daemon=True).start()
     else:
+        # Two threads deadlock in gevent's imports if both create the first hub.
+        gevent.get_hub()
         gevent.monkey.get_original("_thread", "start_new_thread")(run, ())
     return future
+
+
+def run_loop(function: Callable[[], Awaitable[T]]) -> T:
+    """Await ``function`` in a new event loop of this thread. Under gevent, the thread's hub runs while it waits."""
+    if _find_gevent() is None:
+        return anyio.run(function)
+    selector = import_module("gevent.selectors").GeventSelector()
+    return anyio.run(function, backend_options={"loop_factory": lambda: asyncio.SelectorEventLoop(selector)})
+
+
+def _call_with_hub(gevent: ModuleType, function: Callable[[], T]) -> T:
+    """Give this thread a hub while it calls ``function``, and close the hub's descriptors afterwards."""
+    hub = gevent.get_hub()
+    try:
+        return function()
+    finally:
+        gevent.sleep(HUB_LINGER)
+        hub.destroy(destroy_loop=True)
 
 
 def _find_gevent() -> ModuleType | None:

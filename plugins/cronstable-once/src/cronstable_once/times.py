@@ -1,17 +1,23 @@
-"""Decides which scheduled time a call stands for, and whether two servers disagree about the schedule."""
+"""Decides which scheduled time a call stands for."""
 
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 from datetime import UTC, datetime, tzinfo
 from typing import Final
 
 from msgspec import Struct
 
 from cronstable.api import Schedule, ScheduleError, Seconds, parse_schedule_text
+from cronstable_once.causes import guess_cause, suggest_seven_columns
 
 DEFAULT_TOLERANCE: Final[Seconds] = 600.0
 """This is less than the smallest difference between two time zones, which is 15 minutes."""
+MAX_SKEW: Final[Seconds] = 60.0
+"""How far the clocks of a scheduler and its call may differ. No call may be earlier than this."""
+SKEW_SHARE: Final = 0.1
+"""A call may be early by only this share of the interval. Otherwise it is a late call for the time before."""
 
 
 class CallRefused(Exception):
@@ -26,11 +32,6 @@ class Occurrence(Struct, frozen=True):
     zone: str | None = None
     before: int | None = None
     after: int | None = None
-
-    def measure_gap(self, toward: int) -> float:
-        """Return the seconds to the neighbouring scheduled time on the side of ``toward``."""
-        neighbour = self.after if toward > self.at else self.before
-        return math.inf if neighbour is None else abs(neighbour - self.at)
 
     def describe(self) -> str:
         """Return the time with its schedule and zone, for a message."""
@@ -47,7 +48,8 @@ def read_schedule(text: str, name: str, zone: tzinfo) -> Schedule:
     try:
         schedule = parse_schedule_text(text, job_name=name, zone=zone)
     except ScheduleError as error:
-        raise ValueError(f"{error}; {error.hint}" if error.hint else str(error)) from None
+        hint = suggest_seven_columns(text) or error.hint
+        raise ValueError(f"{error}; {hint}" if hint else str(error)) from None
     if schedule.reboot or not schedule.timed or schedule.never_fires:
         raise ValueError(f"the schedule {text!r} does not name times that all servers share; write a cron expression")
     if schedule.is_hashed:
@@ -58,55 +60,72 @@ def read_schedule(text: str, name: str, zone: tzinfo) -> Schedule:
     return schedule
 
 
-def choose_time(schedule: Schedule, now: float, tolerance: Seconds) -> int:
-    """Return the scheduled time that is nearest to a call at ``now``, or raise ``CallRefused``."""
+def choose_occurrence(
+    schedules: Sequence[Schedule], now: float, tolerance: Seconds, known_zone: str | None
+) -> Occurrence:
+    """Return the occurrence that a call at ``now`` stands for, or raise ``CallRefused``.
+
+    ``schedules`` is one schedule in each zone that the scheduler may use. A zone in which the call is on time comes
+    first, and then the ``known_zone`` of the job's latest call.
+    """
+    ranked = sorted(schedules, key=lambda schedule: str(schedule.zone) != known_zone)
+    matches = [(at, schedule) for schedule in ranked if (at := _match_time(schedule, now, tolerance)) is not None]
+    if not matches:
+        raise CallRefused(_explain_mismatch(schedules, now, tolerance))
+    chosen = next((at for at, _ in matches if now - at <= MAX_SKEW), matches[0][0])
+    return locate([schedule for at, schedule in matches if at == chosen], chosen)
+
+
+def check_occurrence(schedules: Sequence[Schedule], at: int, now: float) -> Occurrence:
+    """Return the occurrence that the caller has named. Raise ``CallRefused`` if it is not scheduled or not yet due."""
+    if at > now + MAX_SKEW:
+        raise CallRefused(
+            f"{format_time(at)} is in the future, and starting it now would skip it then; call again when it is due"
+        )
+    if any(schedule.next_after(at - 1) != at for schedule in schedules):
+        raise CallRefused(
+            f"{_format_local(at, schedules[0].zone)} is not a time of {_describe_near(schedules, at)}; "
+            "name one of those, or give the time zone of the schedule"
+        )
+    return locate(schedules, at)
+
+
+def locate(schedules: Sequence[Schedule], at: int) -> Occurrence:
+    """Return the occurrence at ``at``, which is a time of all ``schedules``. The next call may be for any of them."""
+    if not schedules:
+        return Occurrence(at)
+    before = max((time for each in schedules if (time := each.prev_before(at)) is not None), default=None)
+    after = min((time for each in schedules if (time := each.next_after(at)) is not None), default=None)
+    return Occurrence(at, schedules[0].text, str(schedules[0].zone), before, after)
+
+
+def _match_time(schedule: Schedule, now: float, tolerance: Seconds) -> int | None:
+    """Return the latest time that is due, allowing for skew, or None if the call is too late for it."""
     before, after = schedule.prev_before(math.floor(now) + 1), schedule.next_after(math.floor(now))
-    late = math.inf if before is None else now - before
-    early = math.inf if after is None else after - now
-    is_late = before is not None and late <= tolerance + _measure_clock_change(schedule.zone, before, now)
-    if after is not None and early <= tolerance and (early < late or not is_late):
-        return after
-    if before is not None and is_late:
+    if after is not None:
+        interval = math.inf if before is None else after - before
+        if after - now <= min(MAX_SKEW, SKEW_SHARE * interval, tolerance):
+            return after
+    if before is not None and now - before <= tolerance + _measure_clock_change(schedule.zone, before, now):
         return before
-    times = " and ".join(_format_local(at, schedule.zone) for at in (before, after) if at is not None)
-    raise CallRefused(
-        f"it is {_format_local(now, schedule.zone)}, which is more than {tolerance:g} s from any time of "
-        f"{schedule.text!r} in {schedule.zone} (nearest: {times}); "
-        "correct the schedule or the time zone, or name the scheduled time"
+    return None
+
+
+def _explain_mismatch(schedules: Sequence[Schedule], now: float, tolerance: Seconds) -> str:
+    schedule = schedules[0]
+    cause = guess_cause(schedule, lambda shift: _match_time(schedule, now + shift, MAX_SKEW) is not None)
+    return (
+        f"it is {_format_local(now, schedule.zone)}, which is not within {tolerance:g} s after a time of "
+        f"{_describe_near(schedules, math.floor(now))}; {cause}"
     )
 
 
-def check_time(schedule: Schedule | None, at: int, now: float, tolerance: Seconds) -> int:
-    """Return ``at``, which the caller has named. Raise ``CallRefused`` if it is not scheduled or not yet due."""
-    if at > now + tolerance:
-        raise CallRefused(f"{format_time(at)} is in the future, and starting it now would skip it then")
-    if schedule is not None and schedule.next_after(at - 1) != at:
-        nearest = (schedule.prev_before(at), schedule.next_after(at))
-        times = " and ".join(_format_local(each, schedule.zone) for each in nearest if each is not None)
-        raise CallRefused(
-            f"{_format_local(at, schedule.zone)} is not a time of {schedule.text!r} in {schedule.zone} "
-            f"(nearest: {times})"
-        )
-    return at
-
-
-def locate(schedule: Schedule | None, at: int) -> Occurrence:
-    """Return the occurrence of ``schedule`` at the time ``at``."""
-    if schedule is None:
-        return Occurrence(at)
-    return Occurrence(at, schedule.text, str(schedule.zone), schedule.prev_before(at), schedule.next_after(at))
-
-
-def is_repetition(latest: Occurrence, new: Occurrence) -> bool:
-    """Return True if ``new`` is probably ``latest`` again, as a server with another schedule or zone sees it.
-
-    That is so if it is at most half an interval from ``latest``. Two times of one schedule are a whole interval apart.
-    The shorter of the two intervals counts, so that an edit from daily to hourly takes effect at once.
-    """
-    interval = latest.measure_gap(new.at)
-    if new.schedule != latest.schedule:
-        interval = min(interval, new.measure_gap(latest.at))
-    return 0 < abs(new.at - latest.at) <= interval / 2 < math.inf
+def _describe_near(schedules: Sequence[Schedule], at: int) -> str:
+    """Return the schedule with its zones, and its times around ``at`` in the first zone."""
+    first, zones = schedules[0], " or ".join(str(schedule.zone) for schedule in schedules)
+    nearest = (first.prev_before(at + 1), first.next_after(at))
+    times = " and ".join(_format_local(each, first.zone) for each in nearest if each is not None)
+    return f"{first.text!r} in {zones} (nearest: {times})"
 
 
 def _measure_clock_change(zone: tzinfo, scheduled: int, now: float) -> Seconds:
