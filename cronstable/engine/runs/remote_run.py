@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Callable
 from functools import partial
 from typing import Final
@@ -139,9 +140,9 @@ class RemoteRun:
         supervisor = RunSupervisor(runner, request, host.clock, self._sink, self._secrets, host.log, END_TIMEOUT)
         end = await supervisor.follow(handle, left)
         note = "" if end else f"; {job.runner} did not confirm the end, so the run may still be going"
-        if supervisor.timed_out:
-            reason = describe_timeout(job.options.execution_timeout or 0)
-            result = RunVerdict(Outcome.FAILURE, EXECUTION_TIMEOUT, reason + note)
+        duration, limit = None if end is None else end.duration, job.options.execution_timeout or 0
+        if supervisor.timed_out and (duration is None or duration > limit):
+            result = RunVerdict(Outcome.FAILURE, EXECUTION_TIMEOUT, describe_timeout(limit) + note)
         elif end is None or cancellation.requested:
             result = RunVerdict(Outcome.CANCELLED, None if end is None else end.exit_code, cancellation.reason + note)
             if end is None and not is_interruption(cancellation.reason):
@@ -152,7 +153,8 @@ class RemoteRun:
             self._lost.add(request.key.run_id, partial(self._recheck, started))
         else:
             result = supervisor.judge(end)
-        return supervisor.make_record(result, started)
+        record = supervisor.make_record(result, started)
+        return record if duration is None else dataclasses.replace(record, duration=duration)
 
     async def _recheck(self, started: Instant) -> RunRecord | None:
         """Return the real record of a lost run, or None if it is still lost."""

@@ -66,6 +66,7 @@ class RunSupervisor:
         self._captures = {stream: capture(self._mask.apply) for stream in streams}
         self._unmasked = {stream: capture(self._mask.params.apply) for stream in streams if needs_raw_output(options)}
         self._lines = 0
+        self._only_notice: str | None = None  # the stream to which only the host has written
         self._kill_at: float | None = None
         self.timed_out = False
 
@@ -79,6 +80,8 @@ class RunSupervisor:
         else:
             end = await self._follow_with_tasks(handle, timeout)
         self._finish_output()
+        if end is not None and end.missing_output and self._captures:
+            self._note_missing_output(end.missing_output)
         if self._lines or (end is not None and end.failure):
             await self._mask.refresh(0)
         if end is not None and end.failure and (failure := self._mask.apply(end.failure)) != end.failure:
@@ -100,7 +103,7 @@ class RunSupervisor:
     def judge(self, end: RunEnd, detail: str | None = None) -> RunVerdict:
         """Apply the job's ``failsWhen``. ``detail`` is added to the reason, and always fails the run."""
         # A log store captures stdout too, which must fail no job.
-        judged = ("stderr",) if self._options.is_stdout_implied else ("stdout", "stderr")
+        judged = ({"stderr"} if self._options.is_stdout_implied else {"stdout", "stderr"}) - {self._only_notice}
         produced = [stream for stream, capture in self._captures.items() if capture.produced and stream in judged]
         reason = end.failure or find_fail_reason(self._options.fails_when, end.exit_code, produced, detail)
         outcome = Outcome.SUCCESS if reason is None else Outcome.FAILURE
@@ -172,6 +175,14 @@ class RunSupervisor:
             now, is_private = self._clock.now().wall, bool(self._mask.unreadable)
             self._sink.write(LineBatch(key, stream, prefix, self._lines + 1, texts, now, is_private))
             self._lines += len(texts)
+
+    def _note_missing_output(self, cause: str) -> None:
+        """End the output with a line that ``failsWhen`` does not count."""
+        stream, line = [*self._captures][-1], f"[... output may be missing: {cause} ...]\n".encode()
+        self._only_notice = None if self._captures[stream].produced else stream
+        self._forward(stream, self._captures[stream].feed(line))
+        if stream in self._unmasked:
+            self._unmasked[stream].feed(line)
 
     def _finish_output(self) -> None:
         for capture in self._unmasked.values():

@@ -48,12 +48,17 @@ class RunEnd:
     ``retry_after`` is the least delay before a retry, as the engine asked for it. ``maximumDelay`` limits it.
     ``lost`` is True if the engine has no result and the failure is only presumed. The host then repeats ``follow`` on
     the same ``Runner`` for a day. The first end that is not lost corrects the history.
+    ``duration`` is the engine's measure of a run that has ended by itself, and not through ``cancel``. If it is within
+    ``executionTimeout``, the run has not timed out, even if its output took longer to read.
+    ``missing_output`` says why output may be missing. It becomes the log's last line, and does not fail the run.
     """
 
     exit_code: int = 0
     failure: str | None = None
     retry_after: Seconds | None = None
     lost: bool = False
+    duration: Seconds | None = field(default=None, compare=False)
+    missing_output: str | None = None
 
 
 class StartRefused(Exception):
