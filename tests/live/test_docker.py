@@ -1,4 +1,4 @@
-"""A real daemon runs jobs on a real Podman, through a timeout, a restart and a retry."""
+"""A real daemon runs jobs on a real Docker, through a timeout, a restart and a retry."""
 
 import json
 import runpy
@@ -21,18 +21,18 @@ exit $((3 - 3 * CRONSTABLE_ATTEMPT))
 
 
 @pytest.fixture
-def podman():
-    with ENGINES["run_podman"]() as podman:
-        podman.add_image()
-        podman.add_container("app")
-        yield podman
+def docker():
+    with ENGINES["run_engine"]("Docker") as docker:
+        docker.add_image()
+        docker.add_container("app")
+        yield docker
 
 
 @contextmanager
-def run_daemon(podman, folder):
+def run_daemon(docker, folder):
     with (folder / "log").open("ab") as log:
         command = [sys.executable, "-m", "cronstable", "-c", str(folder / "jobs.yaml")]
-        daemon = subprocess.Popen(command, env=podman.environ, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        daemon = subprocess.Popen(command, env=docker.environ, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
     try:
         yield
         daemon.send_signal(signal.SIGTERM)
@@ -42,12 +42,12 @@ def run_daemon(podman, folder):
         daemon.wait()
 
 
-def test_a_restarted_daemon_records_the_runs_and_leaves_nothing_behind(podman, tmp_path, waiting):
+def test_a_restarted_daemon_records_the_runs_and_leaves_nothing_behind(docker, tmp_path, waiting):
     def wait_for_log(text):
         waiting(lambda: text in (tmp_path / "log").read_text(), 120, text)
 
     (shared := tmp_path / "shared").mkdir()
-    container = {"image": podman.image, "network_mode": "none", "pull_policy": "never", "command": BACKUP}
+    container = {"image": docker.image, "network_mode": "none", "pull_policy": "never", "command": BACKUP}
     jobs = [
         {
             "name": "backup",
@@ -64,16 +64,16 @@ def test_a_restarted_daemon_records_the_runs_and_leaves_nothing_behind(podman, t
     ]
     config = {"jobs": [job | {"schedule": "@reboot"} for job in jobs], "state": {"path": str(tmp_path / "state")}}
     (tmp_path / "jobs.yaml").write_text(json.dumps(config))
-    with run_daemon(podman, tmp_path):
+    with run_daemon(docker, tmp_path):
         wait_for_log("try 0 with [redacted]")
         wait_for_log("timed out")
-        assert podman.list_commands("app") == ["/bin/sleep 9999"]
-        assert podman.api.get("/volumes").json()["Volumes"]
+        assert docker.list_commands("app") == ["/bin/sleep 9999"]
+        assert docker.api.get("/volumes").json()["Volumes"]
     (shared / "go").touch()
-    with run_daemon(podman, tmp_path):
+    with run_daemon(docker, tmp_path):
         wait_for_log("exit 3")
         wait_for_log("try 1 with [redacted]")
-        waiting(lambda: podman.list_containers().keys() == {"app"}, 120, "the removal of the containers")
-        waiting(lambda: not podman.api.get("/volumes").json()["Volumes"], 120, "the removal of the volumes")
+        waiting(lambda: docker.list_containers().keys() == {"app"}, 120, "the removal of the containers")
+        waiting(lambda: not docker.api.get("/volumes").json()["Volumes"], 120, "the removal of the volumes")
     written = [tmp_path / "log", *(path for path in (tmp_path / "state").rglob("*") if path.is_file())]
     assert [path for path in written if b"hunter2" in path.read_bytes()] == []

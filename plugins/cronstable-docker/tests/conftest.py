@@ -20,10 +20,11 @@ NUMBERS = itertools.count()
 
 
 class Clock:
-    """Real time, which a test can move forward."""
+    """Real time, which a test can move forward. ``sleeps`` has the length of each wait, which shows a poll."""
 
     def __init__(self):
         self.skipped, self.moved = 0.0, anyio.Event()
+        self.sleeps = set()
 
     def now(self):
         return Instant(time.time() + self.skipped, anyio.current_time() + self.skipped)
@@ -34,6 +35,7 @@ class Clock:
         self.moved = anyio.Event()
 
     async def sleep(self, seconds):
+        self.sleeps.add(seconds)
         until = self.now().boot + seconds
         while (left := until - self.now().boot) > 0:
             with anyio.move_on_after(left):

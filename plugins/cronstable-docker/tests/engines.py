@@ -1,6 +1,7 @@
-"""A Podman of the tests' own, with one image, and a registry on the loopback interface."""
+"""A Docker and a Podman of the tests' own, each with one image, and a registry on their loopback interface."""
 
 import base64
+import ctypes
 import gzip
 import hashlib
 import io
@@ -13,6 +14,7 @@ import tarfile
 import tempfile
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -22,9 +24,10 @@ import psutil
 import pytest
 
 IMAGE = "localhost/box:1"
-INSTALL = "apt-get install podman runc busybox-static"
-PROGRAMS = ("sh", "sleep", "cat", "setsid", "env", "id", "su", "rm", "ps", "touch")
-CONFIG = """
+INSTALL_PODMAN = "apt-get install podman runc busybox-static"
+INSTALL_DOCKER = "as root, run .ci/install-docker FOLDER, and put its usr/bin and usr/sbin on PATH"
+PROGRAMS = ("sh", "sleep", "cat", "setsid", "env", "id", "su", "rm", "ps", "touch", "ls", "seq", "nc")
+PODMAN_CONFIG = """
 [containers]
 netns = "none"
 default_ulimits = ["nofile=1024:1024", "nproc=1024:1024"]
@@ -33,6 +36,24 @@ tmp_dir = "{folder}/tmp"
 lock_type = "file"
 [network]
 network_config_dir = "{folder}/networks"
+"""
+CONTAINERD_CONFIG = """
+version = 2
+root = "/run/containerd-root"
+state = "/run/containerd"
+disabled_plugins = ["io.containerd.grpc.v1.cri", "io.containerd.internal.v1.opt"]
+"""
+# The first process of Docker's namespaces. Each line of its input starts the engine, and the end of its input ends
+# every process and mount in them. With an empty /run, nothing in there can reach an engine of the machine.
+DOCKER_SCRIPT = """
+set -e
+mount -t tmpfs none /run
+ip link set lo up
+containerd --config containerd.toml &
+while read -r _; do
+  rm -f /run/docker.pid
+  (dockerd --config-file daemon.json --containerd /run/containerd/containerd.sock || touch failed) &
+done
 """
 
 
@@ -59,61 +80,56 @@ def build_layer():
     return layer.getvalue()
 
 
-class Podman:
-    """A service whose socket, storage and configuration are all in one temporary folder."""
+class PrivateEngine:
+    """An engine whose socket and configuration are in a temporary folder."""
 
     image = IMAGE
 
     def __init__(self, folder):
         self.folder, self.socket = folder, folder / "engine.sock"
-        (folder / "containers.conf").write_text(CONFIG.format(folder=folder))
-        (folder / "registries.conf").write_text('[[registry]]\nlocation = "127.0.0.1"\ninsecure = true\n')
-        (folder / "auth.json").write_text("{}")
         self.environ = {
-            "PATH": os.environ["PATH"],
+            "PATH": os.environ["PATH"] + ":/usr/sbin",
             "HOME": str(folder),
             "DOCKER_HOST": f"unix://{self.socket}",
             "DOCKER_CONFIG": str(folder),
-            "CONTAINERS_CONF": str(folder / "containers.conf"),
-            "CONTAINERS_REGISTRIES_CONF": str(folder / "registries.conf"),
-            "REGISTRY_AUTH_FILE": str(folder / "auth.json"),
         }
-        self.command = ["podman", "--root", folder / "root", "--runroot", folder / "run", "--storage-driver", "vfs"]
-        self.command += ["--cgroup-manager", "cgroupfs", "--events-backend", "file", "--runtime", "runc"]
         transport = httpx.HTTPTransport(uds=str(self.socket), limits=httpx.Limits(max_keepalive_connections=0))
-        self.api = httpx.Client(transport=transport, base_url="http://podman/v1.41", timeout=120, trust_env=False)
+        self.api = httpx.Client(transport=transport, base_url="http://engine", timeout=120, trust_env=False)
         self.service = None
 
     def run(self, *arguments, stdin=b""):
         options = {"env": self.environ, "cwd": self.folder, "capture_output": True, "timeout": 120}
         return subprocess.run([*self.command, *arguments], input=stdin, check=False, **options)
 
-    def start(self):
-        command = [*self.command, "system", "service", "--time", "0", f"unix://{self.socket}"]
-        quiet = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.DEVNULL)
-        self.service = subprocess.Popen(command, env=self.environ, cwd=self.folder, **quiet)
-        wait_for(self._answers, "Podman's socket")
+    def require(self, *programs):
+        if missing := [name for name in programs if not shutil.which(name, path=self.environ["PATH"])]:
+            pytest.skip(f"{self.name} lacks {', '.join(missing)}: {self.install}")
 
-    def _answers(self):
-        if self.service.poll() is not None:
-            pytest.skip(f"Podman cannot run here; as root: {INSTALL}")
-        with socket.socket(socket.AF_UNIX) as probe:
-            return probe.connect_ex(str(self.socket)) == 0
+    def require_memory_limits(self):
+        if not self.api.get("/info").json()["MemoryLimit"]:
+            pytest.skip(f"the kernel gives {self.name} no cgroup for memory")
 
-    def kill(self):
-        self.service.kill()
-        self.service.wait()
-        self.socket.unlink(missing_ok=True)
+    def wait_until_ready(self):
+        def answers():
+            if self.has_failed():
+                pytest.skip(f"{self.name} cannot run here; it needs root, namespaces and cgroups")
+            with socket.socket(socket.AF_UNIX) as probe, suppress(httpx.TransportError):
+                return probe.connect_ex(str(self.socket)) == 0 and self.api.get("/_ping").is_success
+
+        wait_for(answers, f"{self.name}'s socket")
 
     def add_image(self):
-        self.run("import", "--quiet", "-", IMAGE, stdin=build_layer())
-        if self.run("run", "--rm", "--pull", "never", "--network", "none", IMAGE, "/bin/sh", "-c", ":").returncode:
-            pytest.skip(f"Podman cannot run containers here; as root: {INSTALL}")
+        self.run("import", "-", IMAGE, stdin=build_layer())
+        if self.run("run", "--rm", "--pull", "never", IMAGE, "/bin/sh", "-c", ":").returncode:
+            pytest.skip(f"{self.name} cannot run containers here; it needs root, namespaces, cgroups and bridges")
 
-    def add_container(self, name, labels=None, **host_config):
-        body = {"Image": IMAGE, "Cmd": ["/bin/sleep", "9999"], "Labels": labels, "Hostname": name}
+    def create_container(self, name, labels=None, command="exec /bin/sleep 9999", tty=False, **host_config):
+        body = {"Image": IMAGE, "Cmd": ["/bin/sh", "-c", command], "Labels": labels, "Hostname": name, "Tty": tty}
         body["HostConfig"] = {"NetworkMode": "none", **host_config}
         self.api.post("/containers/create", params={"name": name}, json=body).raise_for_status()
+
+    def add_container(self, name, labels=None, **host_config):
+        self.create_container(name, labels, **host_config)
         self.api.post(f"/containers/{name}/start").raise_for_status()
 
     def inspect(self, name):
@@ -122,6 +138,122 @@ class Podman:
 
     def list_containers(self):
         return {one["Names"][0][1:]: one["State"] for one in self.api.get("/containers/json?all=1").json()}
+
+
+class Docker(PrivateEngine):
+    """It has a network, mounts and process IDs of its own, so it leaves the machine's alone."""
+
+    name, install, command = "Docker", INSTALL_DOCKER, ("docker",)
+
+    def start(self):
+        if self.service is None:
+            self.require("dockerd", "docker", "containerd", "runc", "busybox", "ip", "iptables", "ps", "unshare")
+            self._configure()
+            namespaces = ["unshare", "--net", "--mount", "--pid", "--fork", "--mount-proc", "--kill-child"]
+            with (self.folder / "engine.log").open("wb") as log:
+                options = {"env": self.environ, "cwd": self.folder, "stdout": log, "stderr": log, "bufsize": 0}
+                self.service = subprocess.Popen(
+                    [*namespaces, "sh", "-c", DOCKER_SCRIPT], stdin=subprocess.PIPE, **options
+                )
+        (self.folder / "failed").unlink(missing_ok=True)
+        with suppress(BrokenPipeError):
+            self.service.stdin.write(b"\n")
+        self.wait_until_ready()
+
+    def _configure(self):
+        settings = {
+            "hosts": [f"unix://{self.socket}", "unix:///run/docker.sock"],
+            "group": "990",
+            # This is in memory, because the engine syncs its files at each step.
+            "data-root": "/run/docker-root",
+            "cgroup-parent": f"/{self.folder.name}",
+            "default-ulimits": {"nofile": {"Name": "nofile", "Soft": 1024, "Hard": 1024}},
+            "live-restore": True,
+            **dict.fromkeys(("iptables", "ip-forward", "ip-masq"), False),
+        }
+        if b"version 20." in subprocess.check_output(["dockerd", "--version"], env=self.environ):
+            # This version would write the file to /etc/docker.
+            settings["deprecated-key-path"] = str(self.folder / "key.json")
+        (self.folder / "daemon.json").write_text(json.dumps(settings))
+        (self.folder / "containerd.toml").write_text(CONTAINERD_CONFIG)
+        if compose := shutil.which("docker-compose", path=self.environ["PATH"]):
+            (self.folder / "cli-plugins").mkdir()
+            (self.folder / "cli-plugins/docker-compose").symlink_to(compose)
+
+    def has_failed(self):
+        return self.service.poll() is not None or (self.folder / "failed").exists()
+
+    def require_compose(self):
+        if self.run("compose", "version").returncode:
+            pytest.skip(f"Docker lacks Compose 2: {INSTALL_DOCKER}")
+
+    def kill(self):
+        """Kill the engine's API. Its containers go on."""
+        for process in psutil.Process(self.service.pid).children(recursive=True):
+            with suppress(psutil.NoSuchProcess):
+                if process.name() == "dockerd":
+                    process.kill()
+        wait_for(self.has_failed, "the end of dockerd")
+
+    def call_in_network(self, function):
+        """Call a function in a thread that has joined the engine's network. Its sockets stay in that network."""
+
+        def call():
+            with open(f"/proc/{self.service.pid}/ns/net") as namespace:
+                assert ctypes.CDLL(None).setns(namespace.fileno(), 0) == 0
+            return function()
+
+        with ThreadPoolExecutor(1) as thread:
+            return thread.submit(call).result()
+
+    def list_commands(self, name):
+        """Return the living processes of a container."""
+        rows = self.api.get(f"/containers/{name}/top").json()["Processes"]
+        return sorted(row[-1] for row in rows if "<defunct>" not in row[-1])
+
+    def close(self):
+        self.api.close()
+        if self.service is not None:
+            self.service.communicate()
+        for root in [*Path("/sys/fs/cgroup").glob(f"*/{self.folder.name}"), Path("/sys/fs/cgroup", self.folder.name)]:
+            for group, _, _ in os.walk(root, topdown=False):
+                with suppress(OSError):
+                    os.rmdir(group)
+
+
+class Podman(PrivateEngine):
+    name, install = "Podman", INSTALL_PODMAN
+
+    def __init__(self, folder):
+        super().__init__(folder)
+        (folder / "containers.conf").write_text(PODMAN_CONFIG.format(folder=folder))
+        (folder / "registries.conf").write_text('[[registry]]\nlocation = "127.0.0.1"\ninsecure = true\n')
+        (folder / "auth.json").write_text("{}")
+        self.environ |= {
+            "CONTAINERS_CONF": str(folder / "containers.conf"),
+            "CONTAINERS_REGISTRIES_CONF": str(folder / "registries.conf"),
+            "REGISTRY_AUTH_FILE": str(folder / "auth.json"),
+        }
+        self.command = ["podman", "--root", folder / "root", "--runroot", folder / "run", "--storage-driver", "vfs"]
+        self.command += ["--cgroup-manager", "cgroupfs", "--events-backend", "file", "--runtime", "runc"]
+
+    def start(self):
+        self.require("podman", "runc", "busybox")
+        command = [*self.command, "system", "service", "--time", "0", f"unix://{self.socket}"]
+        quiet = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.DEVNULL)
+        self.service = subprocess.Popen(command, env=self.environ, cwd=self.folder, **quiet)
+        self.wait_until_ready()
+
+    def has_failed(self):
+        return self.service.poll() is not None
+
+    def kill(self):
+        self.service.kill()
+        self.service.wait()
+        self.socket.unlink(missing_ok=True)
+
+    def call_in_network(self, function):
+        return function()
 
     def list_commands(self, name):
         """Return the living processes of a container, as the host sees them."""
@@ -134,6 +266,8 @@ class Podman:
 
     def close(self):
         self.api.close()
+        if self.service is None:
+            return
         self.kill()
         self.run("rm", "--all", "--force", "--volumes", "--time", "0")
         # The monitor of each exec stays for five minutes.
@@ -144,17 +278,16 @@ class Podman:
 
 
 @contextmanager
-def run_podman():
-    if not all(map(shutil.which, ("podman", "runc", "busybox"))):
-        pytest.skip(f"Podman is not installed: {INSTALL}")
-    # Podman limits the length of its paths.
-    with tempfile.TemporaryDirectory(prefix="podman-", dir="/tmp", ignore_cleanup_errors=True) as folder:
-        podman = Podman(Path(folder))
+def run_engine(name):
+    """Start "Docker" or "Podman", or skip the test."""
+    # The engines limit the length of their paths.
+    with tempfile.TemporaryDirectory(prefix="engine-", dir="/tmp", ignore_cleanup_errors=True) as folder:
+        engine = {"Docker": Docker, "Podman": Podman}[name](Path(folder))
         try:
-            podman.start()
-            yield podman
+            engine.start()
+            yield engine
         finally:
-            podman.close()
+            engine.close()
 
 
 class RegistryHandler(BaseHTTPRequestHandler):
@@ -169,14 +302,16 @@ class RegistryHandler(BaseHTTPRequestHandler):
         self.send_header("content-type", kind or "application/json")
         self.send_header("content-length", str(len(content or b"")))
         self.end_headers()
-        self.wfile.write(content or b"")
+        self.wfile.write(content if content and self.command == "GET" else b"")
+
+    do_HEAD = do_GET
 
     def log_message(self, *arguments):
         pass
 
 
 @contextmanager
-def run_registry(login):
+def run_registry(engine, login):
     """Serve the image under the tag ``private``, to the user and password ``login``. Yield the port."""
 
     def describe(kind, content):
@@ -191,7 +326,8 @@ def run_registry(login):
         "layers": [describe("layer.v1.tar+gzip", gzip.compress(layer, 1))],
     }
     objects["private"] = "application/vnd.oci.image.manifest.v1+json", json.dumps(manifest).encode()
-    with ThreadingHTTPServer(("127.0.0.1", 0), RegistryHandler) as server:
+    objects[f"sha256:{hashlib.sha256(objects['private'][1]).hexdigest()}"] = objects["private"]
+    with engine.call_in_network(lambda: ThreadingHTTPServer(("127.0.0.1", 0), RegistryHandler)) as server:
         server.objects, server.login = objects, base64.b64encode(login.encode()).decode()
         threading.Thread(target=server.serve_forever, args=[0.05]).start()
         try:

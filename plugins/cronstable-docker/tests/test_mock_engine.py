@@ -1,4 +1,4 @@
-"""What Podman cannot show, on a mock that answers as the specification of Docker's Engine API says."""
+"""What a real engine cannot be made to do, on a mock that answers as the specification of Docker's Engine API says."""
 
 import base64
 import json
@@ -15,7 +15,7 @@ import trustme
 from aiohttp import web
 from cronstable_docker import execs, output, runner
 from cronstable_docker.address import Address
-from cronstable_docker.client import _explain_connection
+from cronstable_docker.connection import explain_connection
 from cronstable_docker.images import HUB, NoCredentials, read_credentials
 
 from cronstable.api import (
@@ -25,6 +25,7 @@ from cronstable.api import (
     RunEnd,
     RunFinished,
     RunKey,
+    RunnerUnavailable,
     RunRecord,
     StartRefused,
     TlsFiles,
@@ -98,7 +99,7 @@ class Docker:
 
     def containers_start(self, call):
         self.started.append(call.container["Name"])
-        call.container["State"]["Status"] = "exited"
+        call.container["State"] |= {"Status": "exited", "StartedAt": f"2027-01-15T08:00:{len(self.started):02}Z"}
         return web.Response(status=204)
 
     def containers_logs(self, call):
@@ -133,14 +134,13 @@ class Docker:
         return web.Response(text='{"status": "Pulling"}\r\n{"status": "Done"}\r\n')
 
     def list_networks(self, call):
-        key, _, value = json.loads(call.query["filters"])["label"][0].partition("=")
-        return web.json_response([network for network in self.networks if network["Labels"][key] == value])
+        return web.json_response(self.networks)
 
     def networks_connect(self, call):
         return web.Response()
 
     def list_events(self, call):
-        assert int(call.query["since"]) < int(call.query["until"])
+        assert int(call.query["since"]) < float(call.query["until"])
         return web.Response(text="".join(json.dumps(event) + "\n" for event in self.events))
 
 
@@ -228,6 +228,7 @@ async def test_a_healthy_replica_of_the_right_project_is_chosen_at_each_run(dock
     labels = {PROJECT: "shop", SERVICE: "app"}
     docker.add("0-run", labels | {"com.docker.compose.oneoff": "True"})
     docker.add("0-job", labels | {"io.cronstable.job": "other"})
+    docker.add("0-image", labels | {"com.docker.compose.version": "2.26.1"})
     docker.add("1", labels, "paused")
     for name, health in [("2", "unhealthy"), ("3", "starting"), ("4", "healthy")]:
         docker.add(name, labels, health=health)
@@ -257,7 +258,34 @@ async def test_the_start_of_an_exec_is_never_repeated(docker, node, monkeypatch,
     docker.faults["exec_start"] = fault
     end, _ = await node.run(container="app", command=["work"])
     assert (len(docker.list_calls("exec_start")), len(docker.started)) == (1, starts)
-    assert end == RunEnd(7) if starts else end.lost
+    assert (end.exit_code, end.lost) == ((7, False) if starts else (1, True))
+
+
+@pytest.mark.parametrize(("fault", "starts"), [(lose_request, 0), (lose_answer, 1), (time_out_in_proxy, 1)])
+async def test_the_start_of_a_stopped_container_is_never_repeated(docker, node, monkeypatch, fault, starts):
+    docker.add("dump", {}, "exited")
+    docker.faults["containers_start"] = fault
+    if starts:
+        assert (await node.run(container="dump"))[0] == RunEnd()
+    else:
+        monkeypatch.setattr(runner, "START_TIMEOUT", 1)
+        with pytest.raises(RunnerUnavailable, match="does not show a start"):
+            await node.run(container="dump")
+    assert (len(docker.started), len(docker.list_calls("containers_start")) <= 1) == (starts, True)
+
+
+async def test_without_a_shell_the_engines_list_of_processes_shows_whether_an_exec_runs(docker, node):
+    def list_processes(call):
+        pids = ["1", "42"] if len(docker.list_calls("containers_top")) < 3 else ["1"]
+        return web.json_response({"Titles": ["UID", "PID"], "Processes": [["42", pid] for pid in pids]})
+
+    docker.add("app", {})
+    docker.containers_top = list_processes
+    one = node.runner(container="app", command=["forever"])
+    handle = await one.start(node.request())
+    docker.execs[handle.split("/")[1]] |= {"Running": False, "ExitCode": 126, "Pid": 42}
+    end, _ = await node.follow(one, handle)
+    assert (end.lost, "broke" in end.missing_output, len(docker.list_calls("containers_top"))) == (True, True, 3)
 
 
 async def test_an_exec_that_the_engine_has_forgotten_has_no_result(docker, node):
@@ -291,8 +319,66 @@ async def test_a_failing_log_stream_costs_no_output(docker, node, monkeypatch, i
 
 async def test_a_damaged_log_does_not_hide_the_result(docker, node):
     docker.containers_logs = lambda call: web.Response(body=frame(1, b"one\n") + frame(3, b"Error grabbing logs"))
-    assert await node.run(image="tool") == (RunEnd(), {"stdout": b"one\n"})
-    assert node.host.logged("cannot be read")
+    end, streams = await node.run(image="tool")
+    assert (end.exit_code, end.failure, streams) == (0, None, {"stdout": b"one\n"})
+    assert "the engine has sent an error" in end.missing_output
+
+
+@pytest.mark.parametrize(
+    ("second_read", "cause"),
+    [
+        (lambda: web.Response(body=frame(1, b"2\n")), "rotated"),
+        (lambda: web.Response(body=frame(1, b"2\n3\n4\n")), "rotated"),
+        (lambda: refuse(501, "configured logging driver does not support reading"), "does not support reading"),
+    ],
+    ids=["shorter", "longer", "refused"],
+)
+async def test_a_log_that_cannot_be_read_again_is_not_taken_for_whole(docker, node, second_read, cause):
+    async def keep_running(call, answer):
+        call.container["State"]["Status"] = "running"
+        return web.Response(status=204)
+
+    async def follow_and_end(call, answer):
+        call.container["State"]["Status"] = "exited"
+        return web.Response(body=frame(1, b"1\n2\n"))
+
+    docker.faults = {"containers_start": keep_running, "containers_logs": follow_and_end}
+    docker.containers_logs = lambda call: second_read()
+    end, streams = await node.run(image="tool")
+    assert (end.exit_code, cause in end.missing_output, streams) == (0, True, {"stdout": b"1\n2\n"})
+
+
+async def test_a_log_that_outlasts_the_grace_period_does_not_hide_the_result(docker, node):
+    one, pieces = node.runner(image="tool"), []
+    handle = await one.start(node.request())
+    docker.containers[handle]["State"]["FinishedAt"] = "2027-01-15T08:00:04Z"
+
+    async def write(stream, data):
+        pieces.append(data)
+        await one.cancel(handle, 30)
+        await node.shared.stops[handle].done.wait()
+        node.host.clock.skip(40)
+
+    end = await one.follow(handle, write)
+    assert (end.exit_code, end.duration, pieces, "`killTimeout`" in end.missing_output) == (0, 3, [b"one\n"], True)
+
+
+async def test_the_lines_of_a_log_are_passed_on_in_batches(docker, node):
+    async def send_line_by_line(call, answer):
+        response = web.StreamResponse()
+        await response.prepare(call.request)
+        for _ in range(5000):
+            await response.write(frame(1, b"line\n"))
+        return response
+
+    docker.faults["containers_logs"], pieces = send_line_by_line, []
+
+    async def write(stream, data):
+        pieces.append(data)
+
+    one = node.runner(image="tool")
+    assert await one.follow(await one.start(node.request()), write) == RunEnd()
+    assert (b"".join(pieces), len(pieces) < 100) == (b"line\n" * 5000, True)
 
 
 @pytest.mark.parametrize("is_cancelled", [False, True])
@@ -412,7 +498,7 @@ async def test_an_absent_socket_and_a_missing_permission_get_their_remedies(dock
     # Root may open any socket, so this error is made up.
     error = OSError()
     error.__cause__ = PermissionError(os.strerror(13))
-    assert "`group_add`" in _explain_connection(Address("http://docker", "/a.sock", TlsFiles()), error)
+    assert "`group_add`" in explain_connection(Address("http://docker", "/a.sock", TlsFiles()), error)
 
 
 async def test_a_removed_container_has_the_exit_code_in_the_event_log(docker, node):
@@ -422,7 +508,8 @@ async def test_a_removed_container_has_the_exit_code_in_the_event_log(docker, no
     assert (await node.follow(one, handle))[0].failure == f"the result is unknown: the engine has no container {handle}"
     docker.events = [{"Action": "die", "Actor": {"Attributes": {"name": handle, "exitCode": "9"}}}]
     assert await node.runner(image="tool").find(request.occurrence) == handle
-    assert (await node.run(request, image="tool"), len(docker.started)) == ((RunEnd(9), {}), 1)
+    end, _ = await node.run(request, image="tool")
+    assert (end.exit_code, "was removed" in end.missing_output, len(docker.started)) == (9, True, 1)
 
 
 async def test_no_run_starts_beside_one_that_could_not_be_ended(docker, node):

@@ -207,7 +207,7 @@ def test_a_schedule_keeps_its_times(text, five_columns, keys):
         ("schedule = @every 1d", "input:4: expected a duration"),
         ("schedule = 0 61 * * * *", "input:4: "),
         ("schedule = TZ=Mars @daily", "input:4: Mars is not a time zone"),
-        ("container = old", "input:1: starting a stopped container is not supported"),
+        ("container = a/b", "input:1: container: is not valid"),
         ("image =", "input:1: image is missing"),
         ("volume = ./a:/a", "input:1: volumes: the engine cannot resolve this source"),
         ("no-overlap = maybe", "input:4: no-overlap must be true or false"),
@@ -223,6 +223,66 @@ def test_a_command_that_does_less_than_it_seems_is_named(convert):
     (job,), remarks = convert("""[job-local "a"]\nschedule = @daily\ncommand = dump && sh -c 'b; c'\n""")
     assert job["command"] == ["dump", "&&", "sh", "-c", "b"]
     assert ("for a comment" in remarks[0], "uses no shell" in remarks[1]) == (True, True)
+
+
+def test_a_job_run_with_a_container_starts_it_as_it_is(convert):
+    text = '[job-run "a"]\nschedule = @daily\ncontainer = dump\nimage = b\ncommand = c\nenvironment = D=1\n'
+    jobs, remarks = convert(text)
+    assert jobs == [{"name": "a", "schedule": "@daily", "docker": {"container": "dump"}}]
+    assert remarks == [
+        f"input:{line}: {key} is not kept; the container is started as it is, as in ofelia"
+        for line, key in [(4, "image"), (5, "command"), (6, "environment")]
+    ]
+
+
+OFELIA = "image: mcuadros/ofelia:latest"
+ENABLED = "ofelia.enabled: 'true'"
+
+
+@pytest.mark.parametrize(
+    ("keys", "labels", "job", "cause"),
+    [
+        (OFELIA, "", "job-run.a", None),
+        (f"{OFELIA}, command: daemon --docker", "", "job-local.a", None),
+        (f"{OFELIA}, command: [daemon, -d]", "", "job-run.a", None),
+        ("image: ghcr.io/netresearch/ofelia, command: daemon", "", "job-run.a", None),
+        ("build: ., command: daemon --docker", "", "job-local.a", None),
+        ("image: shop", f"{ENABLED}, ofelia.service: true", "job-run.a", None),
+        ("image: shop", "ofelia.enabled: True", "job-exec.a", None),
+        (OFELIA, "ofelia.enabled: false", "job-run.a", "one lacks ofelia.enabled=true"),
+        (f"{OFELIA}, command: daemon --config /a.ini", "", "job-run.a", "the command of one lacks --docker"),
+        ("image: registry.test/ofelia/shop", "", "job-exec.a", "one lacks ofelia.enabled=true"),
+        ("image: shop", "ofelia.enabled: 'True'", "job-exec.a", "one lacks ofelia.enabled=true"),
+        ("image: shop", ENABLED, "job-run.a", "ofelia 0.3 takes job-run only from the labels of its own service"),
+        ("image: shop", ENABLED, "job-local.a", "ofelia 0.3 takes job-local only from the labels of its own service"),
+        ("image: shop", ENABLED, "job-exec.a.b", "ofelia cannot read a label with a dot in the job's name"),
+    ],
+)
+def test_a_job_is_on_if_ofelia_runs_it(convert, keys, labels, job, cause):
+    options = f"ofelia.{job}.schedule: '@daily', ofelia.{job}.command: date, ofelia.{job}.image: tool"
+    (found,), remarks = convert(f"services: {{one: {{{keys}, labels: {{{options}, {labels}}}}}}}")
+    assert found.get("enabled", True) is (cause is None)
+    expected = [f"input:1: {cause}, so {found['name']} is disabled"] if cause else []
+    assert [remark for remark in remarks if "disabled" in remark] == expected
+
+
+def test_a_label_names_another_container_only_on_ofelias_own_service(convert):
+    labels = "ofelia.job-exec.a.schedule: '@daily', ofelia.job-exec.a.command: date, ofelia.job-exec.a.container: db"
+    services = f"timer: {{{OFELIA}, labels: {{{labels}}}}}, app: {{labels: {{{ENABLED}, {labels}}}}}"
+    (own, other), remarks = convert(f"services: {{{services}}}")
+    assert (own["docker"]["container"], other["docker"]["service"], "container" in other["docker"]) == (
+        "db",
+        "app",
+        False,
+    )
+    assert remarks[0] == "input:1: ofelia 0.3 ignores container here, and runs in app"
+
+
+def test_what_the_file_does_not_decide_is_named(convert):
+    text = COMPOSE.replace("ofelia.enabled: true", "ofelia.enabled: '${CRON}'")
+    jobs, remarks = convert(text.replace("mcuadros/ofelia", "mcuadros/ofelia\n    command: daemon -d -f label=a"))
+    assert "enabled" not in jobs[0]
+    assert ("ofelia.enabled has a variable" in remarks[0], "filter is not applied" in remarks[2]) == (True, True)
 
 
 def test_a_variable_in_a_command_needs_compose(convert):

@@ -7,13 +7,15 @@ from dataclasses import replace
 import pytest
 from cronstable_docker import cronstable_runners
 from cronstable_docker.address import choose_address
+from cronstable_docker.connection import Chunks
+from cronstable_docker.execs import _WRAPPER
 from cronstable_docker.images import HUB, split_image
 from cronstable_docker.processes import Members, Process, parse_listing
-from cronstable_docker.settings import parse
+from cronstable_docker.settings import check_job, parse
 from cronstable_docker.shared import find_own_container
 from cronstable_docker.spec import name_run
 
-from cronstable.api import InvalidSettings, Occurrence, TlsFiles
+from cronstable.api import InvalidSettings, JobOptions, Occurrence, Severity, TlsFiles
 
 NEW, RUNNING = {"image": "tool"}, {"service": "app", "command": "date"}
 
@@ -43,9 +45,9 @@ def test_only_an_engine_on_the_network_is_the_same_for_all_nodes(host, is_local)
     [
         ({"command": "date"}, (), "names no container"),
         (RUNNING | NEW, ("image",), "also has `service`"),
-        ({"container": "app"}, (), "`command` is missing"),
+        ({"container": "app", "user": "www"}, (), "`command` is missing"),
         (RUNNING | {"command": []}, ("command",), "must not be empty"),
-        (RUNNING | {"mem_limit": "1g"}, ("mem_limit",), "cannot change a running container"),
+        (RUNNING | {"mem_limit": "1g"}, ("mem_limit",), "cannot change a container that exists"),
         ({"container": "../info?a", "command": "date"}, ("container",), "not valid"),
         ({"image": "../tool"}, ("image",), "not valid"),
         ({"image": "https://me:hunter2@registry.test/tool"}, ("image",), "not valid"),
@@ -140,6 +142,40 @@ def test_the_members_of_a_run_never_include_the_application():
     assert members.select([*application, Process(10, 0, 10, 10)]) == []
 
 
+@pytest.mark.parametrize("size", [1, 2, 3, 7, 100])
+def test_chunks_are_decoded_wherever_a_read_ends(size):
+    body, chunks = b"3\r\none\r\nA;name=1\r\n\r\n0\r\n\r\ntwo\r\n0\r\n\r\n", Chunks()
+    pieces = [(chunks.feed(body[at : at + size]), chunks.is_complete) for at in range(0, len(body), size)]
+    assert b"".join(piece for piece, _ in pieces) == b"one\r\n0\r\n\r\ntwo"
+    assert [is_complete for _, is_complete in pieces] == [False] * (len(pieces) - 1) + [True]
+
+
+@pytest.mark.parametrize("body", [b"x\r\na\r\n", b"-4\r\n\r\n", b"1\r\nabc\r\n", b"1" * 2000])
+def test_a_chunk_with_a_wrong_size_is_an_error(body):
+    with pytest.raises(ValueError):
+        Chunks().feed(body)
+
+
+def test_values_that_cannot_reach_a_started_container_are_named():
+    job = JobOptions(environment=(("MODE", "full"),), raw={"params": {"day": {}}})
+    found = [(problem.path, problem.severity) for problem in check_job(parse({"container": "dump"}), job)]
+    assert found == [(("params",), Severity.ERROR), (("environment",), Severity.ADVISORY)]
+    assert [*check_job(parse(NEW), job), *check_job(parse(RUNNING), job)] == []
+
+
+@pytest.mark.parametrize("shell", ["/bin/sh", "/bin/bash"])
+def test_the_wrapper_of_an_exec_leaves_its_exit_code_and_follows_no_link(tmp_path, shell):
+    def run(file, script):
+        command = [shell, "-c", _WRAPPER, "name", "id", tmp_path / file, "sh", "-c", script]
+        done = subprocess.run(command, capture_output=True, text=True, check=False, start_new_session=True)
+        return done.returncode, done.stdout.partition("\n")[2], done.stderr, (tmp_path / file).read_text()
+
+    assert run("code", "echo a; echo b >&2; exit 3") == (3, "a\n", "b\n", "id 3\n")
+    assert run("code", "kill -TERM 0") == (143, "", "", "id 143\n")
+    (tmp_path / "link").symlink_to(tmp_path / "code")
+    assert run("link", "exit 5") == (5, "", "", "id 143\n")
+
+
 def test_the_hooks_do_not_load_the_client():
-    code = "import sys, cronstable_docker; print({'anyio', 'click', 'httpx', 'yaml'} & set(sys.modules))"
+    code = "import sys, cronstable_docker; print({'anyio', 'click', 'h11', 'yaml'} & set(sys.modules))"
     assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout == "set()\n"

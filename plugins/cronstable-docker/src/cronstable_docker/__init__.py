@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from cronstable.api import CliCommand, RunnerBackend, hookimpl
 from cronstable_docker.schema import SCHEMA, VERBATIM
-from cronstable_docker.settings import is_node_local, parse
+from cronstable_docker.settings import check_job, is_node_local, parse
 
 
 @hookimpl
@@ -26,6 +26,7 @@ def cronstable_runners() -> Iterable[RunnerBackend]:
         capture_stdout=True,
         secret_variables=True,
         verbatim=VERBATIM,
+        check=check_job,
     )
 
 

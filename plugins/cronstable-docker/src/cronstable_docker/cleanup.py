@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from datetime import datetime
 from typing import Final
 
 import anyio
@@ -11,7 +10,7 @@ import anyio
 from cronstable.api import Host, RunFinished, RunnerUnavailable, Seconds
 from cronstable_docker.address import Address
 from cronstable_docker.client import Engine
-from cronstable_docker.objects import CREATOR_LABEL, PROJECT_LABEL, Container
+from cronstable_docker.objects import CREATOR_LABEL, PROJECT_LABEL, Container, parse_time
 
 KEEP: Final[Seconds] = 5.0
 """How long a container stays after its run is recorded. The record must reach the store first."""
@@ -92,8 +91,4 @@ def _is_old(container: Container, now: float) -> bool:
     state = container.state
     if not (state.is_new or state.has_ended):
         return False
-    try:
-        times = [datetime.fromisoformat(text).timestamp() for text in (container.created, state.finished_at)]
-    except ValueError:
-        return False
-    return now - max(times) > ORPHAN_AGE
+    return now - (parse_time(state.finished_at) or parse_time(container.created) or now) > ORPHAN_AGE

@@ -14,17 +14,16 @@ from typing import Final, TypeVar
 from urllib.parse import quote, urlencode
 
 import anyio
-import httpx
 import msgspec
 
 from cronstable.api import Clock, RunnerUnavailable, Seconds
 from cronstable_docker.address import Address
+from cronstable_docker.connection import ConnectionBroke, Exchange, NotSent, connect
 from cronstable_docker.objects import Container, Event, Item, Message
 
 T = TypeVar("T")
 
 TIMEOUT: Final[Seconds] = 15.0
-CONNECT_TIMEOUT: Final[Seconds] = 4.0
 SLOW_TIMEOUT: Final[Seconds] = 300.0
 """The wait for calls that copy or delete files, such as the creation of a container."""
 EVENTS_TIMEOUT: Final[Seconds] = 3.0
@@ -34,10 +33,6 @@ OUTAGE_DELAY: Final[Seconds] = 2.0
 NEWEST_API: Final = (1, 44)
 MAX_QUOTE_LENGTH: Final = 500
 MIN_SECRET_LENGTH: Final = 4
-
-
-class NotSent(RunnerUnavailable):
-    """The request has not reached the engine."""
 
 
 class Refusal(RunnerUnavailable):
@@ -51,10 +46,10 @@ class Refusal(RunnerUnavailable):
 class Engine:
     """The engine of one run. Every method raises ``RunnerUnavailable`` with a text that has no secret."""
 
-    def __init__(self, address: Address, context: ssl.SSLContext) -> None:
+    def __init__(self, address: Address, context: ssl.SSLContext | None, clock: Clock) -> None:
         self.address = address
         self.is_podman = False
-        self._context = context
+        self._context, self._clock = context, clock
         self._prefix: str | None = None
         self._secrets: set[str] = set()
 
@@ -74,7 +69,7 @@ class Engine:
     @asynccontextmanager
     async def open(
         self, method: str, path: str, body: object = None, headers: Mapping[str, str] | None = None, **query: object
-    ) -> AsyncIterator[httpx.Response]:
+    ) -> AsyncIterator[Exchange]:
         """Send a request, and yield the response with its body unread. The caller must limit the wait."""
         if self._prefix is None:
             await self.ping()
@@ -88,7 +83,7 @@ class Engine:
         """Send a request, and return the body of its response."""
         with anyio.move_on_after(timeout):
             async with self.open(method, path, body, None, **query) as response:
-                return await response.aread()
+                return await response.read()
         raise RunnerUnavailable(f"the engine at {self.address} did not answer within {timeout:g} s")
 
     async def ping(self) -> int:
@@ -108,23 +103,22 @@ class Engine:
     @asynccontextmanager
     async def _send(
         self, method: str, target: str, body: object, headers: Mapping[str, str] | None
-    ) -> AsyncIterator[httpx.Response]:
-        limits = {"timeout": {"connect": CONNECT_TIMEOUT}}
-        transport = httpx.AsyncHTTPTransport(verify=self._context, uds=self.address.socket, trust_env=False)
+    ) -> AsyncIterator[Exchange]:
+        content = b"" if body is None else json.dumps(body).encode()
+        fields = {**({"Content-Type": "application/json"} if content else {}), **(headers or {})}
+        stream = await connect(self.address, self._context)
         try:
-            request = httpx.Request(method, self.address.url + target, json=body, headers=headers, extensions=limits)
-            response = await transport.handle_async_request(request)
-            if response.status_code >= 300 and response.status_code != 304:
-                raise self._explain_status(response.status_code, await response.aread())
-            yield response
-        except (httpx.ConnectError, httpx.ConnectTimeout, httpx.InvalidURL) as error:
-            raise NotSent(_explain_connection(self.address, error)) from None
-        except (httpx.HTTPError, ssl.SSLError) as error:
-            hint = "; does it need a client certificate?" if self._prefix is None and not self.address.socket else ""
-            cause = f"{type(error).__name__}){hint}"
-            raise RunnerUnavailable(f"the connection to the engine at {self.address} broke ({cause}") from None
+            exchange = Exchange(stream, self.address)
+            await exchange.send(method, target, fields, content)
+            if exchange.status >= 300 and exchange.status != 304:
+                raise self._explain_status(exchange.status, await exchange.read())
+            yield exchange
+        except ConnectionBroke as error:
+            if self._prefix is None and not self.address.socket:
+                raise ConnectionBroke(f"{error}; does it need a client certificate?") from None
+            raise
         finally:
-            await transport.aclose()
+            await anyio.aclose_forcefully(stream)
 
     def _explain_status(self, status: int, content: bytes) -> RunnerUnavailable:
         try:
@@ -137,23 +131,22 @@ class Engine:
 
     # -- objects ------------------------------------------------------------------------------------------------------
 
+    async def fetch(self, path: str, kind: type[T], **query: object) -> T:
+        """Return an object or a list."""
+        return decode(await self.call("GET", path, timeout=TIMEOUT, **query), kind)
+
     async def get(self, path: str, kind: type[T]) -> T | None:
         """Return an object, or None if the engine does not have it."""
         try:
-            return decode(await self.call("GET", path), kind)
+            return await self.fetch(path, kind)
         except Refusal as refusal:
             if refusal.status != 404:
                 raise
             return None
 
-    async def search(self, path: str, kind: type[T], label: str, **query: object) -> T:
-        """Return the list of the objects that have a label, which is given as ``NAME=VALUE``."""
-        filters = json.dumps({"label": [label]})
-        return decode(await self.call("GET", path, timeout=TIMEOUT, filters=filters, **query), kind)
-
     async def list_containers(self, label: str) -> list[Item]:
-        """Return the containers that have a label, whether they run or not."""
-        return await self.search("/containers/json", list[Item], label, all=1)
+        """Return the containers that have a label, whether they run or not. It is ``NAME`` or ``NAME=VALUE``."""
+        return await self.fetch("/containers/json", list[Item], filters=json.dumps({"label": [label]}), all=1)
 
     async def inspect(self, name: str) -> Container | None:
         """Return the container with this name or ID."""
@@ -170,21 +163,33 @@ class Engine:
             if refusal.status != 404:
                 raise
 
-    async def recall_exit_code(self, name: str) -> int | None:
-        """Return the exit code of a removed container, if the engine's event log still has it."""
-        events = []
+    async def list_events(self, container: str, since: int = 0) -> list[Event]:
+        """Return what the engine's event log still has about a container, with the oldest event first."""
         # A proxy may forbid the event log, and Podman may keep none.
         with anyio.move_on_after(EVENTS_TIMEOUT), suppress(RunnerUnavailable):
             now = await self.ping()
             # Podman may drop the last events if it gets `until`.
-            end = {"stream": "false"} if self.is_podman else {"until": now}
-            filters = json.dumps({"type": ["container"], "container": [name]})
-            content = await self.call("GET", "/events", timeout=TIMEOUT, since=now - EVENTS_AGE, filters=filters, **end)
-            events = [decode(line, Event) for line in content.splitlines() if line.strip()]
-        for event in events:
-            about = event.actor.attributes
-            if event.action == "die" and about.get("name") == name and about.get("exitCode", "").isdecimal():
-                return int(about["exitCode"])
+            end = {"stream": "false"} if self.is_podman else {"until": f"{self._find_present(now):.6f}"}
+            filters = json.dumps({"type": ["container"], "container": [container]})
+            since = since or now - EVENTS_AGE
+            content = await self.call("GET", "/events", timeout=TIMEOUT, since=since, filters=filters, **end)
+            return [decode(line, Event) for line in content.splitlines() if line.strip()]
+        return []
+
+    def _find_present(self, second: int) -> float:
+        """Return a time that the engine had not passed when it told its time in whole seconds.
+
+        Docker answers only at that time. An engine on this machine has the daemon's clock, which saves the wait.
+        """
+        own = self._clock.now().wall
+        return own if self.address.socket and second <= own < second + 1 else second + 1
+
+    async def recall_exit_code(self, container: str, since: int = 0) -> int | None:
+        """Return a container's first exit code after ``since``, if the event log has it. It has a name or an ID."""
+        for event in await self.list_events(container, since):
+            is_meant = event.get("name") == container or (since and event.actor.id.startswith(container))
+            if event.action == "die" and is_meant and event.exit_code is not None:
+                return event.exit_code
         return None
 
 
@@ -206,21 +211,3 @@ async def repeat_in_outage(call: Callable[[], Awaitable[T]], clock: Clock) -> T:
         except RunnerUnavailable:
             await clock.sleep(OUTAGE_DELAY)
     return await call()
-
-
-def _explain_connection(address: Address, error: BaseException) -> str:
-    """Return the cause of a failed connection with its remedy."""
-    cause: BaseException | None = error
-    while cause is not None:
-        if isinstance(cause, FileNotFoundError):
-            return f"there is no socket {address}; start Docker, mount its socket, or set DOCKER_HOST or `host`"
-        if isinstance(cause, PermissionError) and address.socket:
-            remedy = "add it to the socket's group, in Compose with `group_add`"
-            return f"the daemon's user may not open {address}; {remedy}"
-        if isinstance(cause, ssl.SSLCertVerificationError):
-            remedy = "name its CA in `tls.ca`, or set DOCKER_CERT_PATH"
-            return f"the certificate of {address} is not trusted ({cause.verify_message}); {remedy}"
-        if isinstance(cause, ssl.SSLError):
-            return f"TLS with {address} failed ({cause.reason}); check its port and the client certificate"
-        cause = cause.__cause__ or cause.__context__
-    return f"cannot connect to the engine at {address}; check that it runs and listens there"

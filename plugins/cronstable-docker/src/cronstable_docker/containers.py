@@ -1,122 +1,128 @@
-"""Runs a job in a new container. The handle is the container's name."""
+"""Follows and ends a run that is a whole container."""
 
 from __future__ import annotations
 
-from collections import Counter
+import re
 from contextlib import suppress
-from functools import partial
+from dataclasses import replace
 from typing import Final
 
-import anyio
+from msgspec import Struct
 
 from cronstable.api import Host, RunEnd, RunnerUnavailable, Seconds, WriteOutput
-from cronstable_docker.client import Engine, Refusal
-from cronstable_docker.ends import NOT_STARTED, UNSTARTED_TIMEOUT, describe_absence, describe_container
+from cronstable_docker.client import Engine
+from cronstable_docker.ends import (
+    NOT_STARTED,
+    UNSTARTED_TIMEOUT,
+    describe_absence,
+    describe_container,
+    describe_unknown,
+)
+from cronstable_docker.logs import ContainerLog
 from cronstable_docker.objects import Container
-from cronstable_docker.output import DamagedOutput, Output, Stream, copy_frames
 from cronstable_docker.shared import Shared
 from cronstable_docker.stops import Stop
 
 POLL_INTERVAL: Final[Seconds] = 0.2
 MAX_POLL_INTERVAL: Final[Seconds] = 5.0
-LOG_TIMEOUT: Final[Seconds] = 60.0
-"""How long the log of an ended container may be silent."""
+LOG_GRACE: Final[Seconds] = 3.0
+"""How long the log is read after the grace period of a stop. The host waits only a little longer for the result."""
 
 
-class _Position:
-    """Drops the output that an earlier read of the log has passed on."""
+class ContainerHandle(Struct, frozen=True):
+    """Names one run of a container to any daemon. For a new container, the handle is only its name.
 
-    def __init__(self, write: WriteOutput) -> None:
-        self._write = write
-        self._written, self._read = Counter[str](), Counter[str]()
+    A container of the user's runs many times. ``started_at`` tells this run from the others. ``since`` is a time of the
+    engine after the previous run, and before this one.
+    """
 
-    def rewind(self) -> None:
-        self._read.clear()
+    container: str
+    since: int = 0
+    started_at: str = ""
 
-    async def write(self, stream: Stream, data: bytes) -> None:
-        new = data[self._written[stream] - self._read[stream] :]
-        self._read[stream] += len(data)
-        self._written[stream] += len(new)
-        if new:
-            await self._write(stream, new)
+    def __str__(self) -> str:
+        return self.container if self.is_own else f"{self.container}@{self.since}@{self.started_at}"
+
+    @classmethod
+    def parse(cls, text: str) -> ContainerHandle:
+        """Parse a handle that is not an exec's."""
+        match = re.fullmatch(r"(\w+)@([0-9]+)@(.*)", text)
+        return cls(match[1], int(match[2]), match[3]) if match else cls(text)
+
+    @property
+    def is_own(self) -> bool:
+        """Whether the runner has created the container, and may remove it."""
+        return not self.since
 
 
 class ContainerRun:
-    """Follows and ends the container ``name``."""
+    """Follows and ends one run of a container."""
 
-    def __init__(self, name: str, engine: Engine, shared: Shared, host: Host) -> None:
-        self._name, self._engine, self._shared, self._host = name, engine, shared, host
+    def __init__(self, handle: ContainerHandle, engine: Engine, shared: Shared, host: Host) -> None:
+        self._handle, self._engine, self._shared, self._host = handle, engine, shared, host
+        self._stop: Stop | None = None
 
-    async def follow(self, write: WriteOutput, *, has_limit: bool) -> RunEnd:
+    async def follow(self, write: WriteOutput) -> RunEnd:
         """Copy the container's log, and return its end."""
-        clock, position, delay = self._host.clock, _Position(write), POLL_INTERVAL
+        clock, delay = self._host.clock, POLL_INTERVAL
+        log = ContainerLog(self._engine, self._shared, write, self._handle.since, self._is_overdue)
         give_up_at = clock.now().boot + UNSTARTED_TIMEOUT
-        while (found := await self._engine.inspect(self._name)) is not None:
+        while (found := await self._inspect()) is not None:
             if found.state.has_ended:
-                await self._copy_rest(found, position)
-                return describe_container(found.state, has_limit=has_limit)
+                await log.copy_rest(found)
+                end = describe_container(found, is_podman=self._engine.is_podman)
+                duration = None if self._stop is not None and self._stop.has_signalled else found.state.duration
+                return replace(end, duration=duration, missing_output=log.gap)
             if not found.state.is_new:
-                await self._copy_live(found, position)
-            elif clock.now().boot >= give_up_at:
+                await log.copy_live(found, self._has_ended)
+            elif clock.now().boot >= give_up_at and self._handle.is_own:
                 await self._engine.remove(found.id)
                 return await self._recall() or RunEnd(NOT_STARTED, "the container was created, but never started")
             await clock.sleep(delay)
             delay = min(delay * 2, MAX_POLL_INTERVAL)
-        return await self._recall() or describe_absence(self._name)
+        return await self._recall() or await self._describe_absence()
+
+    async def _inspect(self) -> Container | None:
+        """Return the container, or None if it is gone or has begun another run."""
+        found = await self._engine.inspect(self._handle.container)
+        is_this_run = found is not None and (self._handle.is_own or found.state.started_at == self._handle.started_at)
+        return found if is_this_run else None
 
     async def _recall(self) -> RunEnd | None:
-        if (exit_code := await self._engine.recall_exit_code(self._name)) is None:
+        if (exit_code := await self._engine.recall_exit_code(self._handle.container, self._handle.since)) is None:
             return None
-        self._host.log.warning("docker: the container %s was removed, so only its exit code is known", self._name)
-        return RunEnd(exit_code)
+        fate = "removed" if self._handle.is_own else "removed or started again"
+        return RunEnd(exit_code, missing_output=f"the container was {fate} before its log was read to the end")
 
-    async def _read_log(self, container: str, write: WriteOutput, *, follow: bool) -> None:
-        path = f"/containers/{container}/logs"
-        async with self._engine.open("GET", path, stdout=1, stderr=1, follow=int(follow)) as response:
-            await copy_frames(response, write)
-
-    async def _copy_live(self, container: Container, position: _Position) -> None:
-        """Copy the log until its stream ends. That says nothing about the run, and neither does an error."""
-        output = Output()
-        position.rewind()
-        self._shared.spawn(partial(output.fill, partial(self._read_log, container.id, follow=True)))
-        # Podman skips lines of a followed log once the container has ended.
-        await output.drain(position.write, self._has_ended, is_lossy=self._engine.is_podman)
-
-    async def _copy_rest(self, container: Container, position: _Position) -> None:
-        """Read the log once more, because a stream can end before the last lines."""
-
-        async def write(stream: Stream, data: bytes) -> None:
-            silence.deadline = float("inf")
-            await position.write(stream, data)
-            silence.deadline = anyio.current_time() + LOG_TIMEOUT
-
-        position.rewind()
-        try:
-            with anyio.fail_after(LOG_TIMEOUT) as silence:
-                await self._read_log(container.id, write, follow=False)
-        except (Refusal, DamagedOutput) as error:
-            self._host.log.warning("docker: the log of the container %s cannot be read: %s", self._name, error)
+    async def _describe_absence(self) -> RunEnd:
+        if await self._engine.inspect(self._handle.container) is None:
+            return describe_absence(self._handle.container)
+        return describe_unknown("the container has been started again since")
 
     async def _has_ended(self) -> bool:
-        found = await self._engine.inspect(self._name)
+        found = await self._inspect()
         return found is None or found.state.has_ended
+
+    def _is_overdue(self) -> bool:
+        return self._stop is not None and self._host.clock.now().boot >= self._stop.kill_at + LOG_GRACE
 
     async def end(self, stop: Stop) -> None:
         """Send the container's stop signal, and SIGKILL after the grace period. Return when it has ended."""
-        if (launch := self._shared.launches.get(self._name)) is not None:
+        self._stop = stop
+        if (launch := self._shared.launches.get(self._handle.container)) is not None:
             launch.cancel()
             await launch.done.wait()
         was_asked = False
         while True:
             with suppress(RunnerUnavailable):
-                found = await self._engine.inspect(self._name)
+                found = await self._inspect()
                 if found is None or found.state.has_ended:
                     return
-                if found.state.is_new:
+                if found.state.is_new and self._handle.is_own:
                     await self._engine.remove(found.id)
                 elif stop.is_due or not was_asked:
                     signal = "SIGKILL" if stop.is_due else found.config.stop_signal or "SIGTERM"
+                    stop.has_signalled = True
                     await self._engine.call("POST", f"/containers/{found.id}/kill", signal=signal)
                     was_asked = True
             await stop.pause()

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 from cronstable.api import RunEnd, Seconds
-from cronstable_docker.objects import State
+from cronstable_docker.objects import Container, Event
 
 NOT_STARTED: Final = 127
 KILLED: Final = 137
 UNSTARTED_TIMEOUT: Final[Seconds] = 60.0
 """How long a follower waits for a container or exec that exists and has not started."""
+SAME_MOMENT: Final[Seconds] = 2.0
+"""How far apart the engine's events of a kill and of its cause can be."""
 
 
 def describe_absence(container: str) -> RunEnd:
@@ -23,12 +26,23 @@ def describe_unknown(cause: str) -> RunEnd:
     return RunEnd(1, f"the result is unknown: {cause}", lost=True)
 
 
-def describe_container(state: State, *, has_limit: bool) -> RunEnd:
+def describe_container(container: Container, *, is_podman: bool) -> RunEnd:
     """Return the end of a container. A kill for memory fails the run even if a shell has hidden it."""
+    state, has_limit = container.state, container.host_config.memory > 0
     if state.oom_killed:
         remedy = "; raise `mem_limit`" if has_limit else ""
         return RunEnd(state.exit_code, f"the container ran out of memory, and a process was killed{remedy}")
     if state.exit_code == KILLED and has_limit:
-        # Podman does not always report the cause.
-        return RunEnd(KILLED, "the container was killed with SIGKILL, as happens when its memory exceeds `mem_limit`")
+        doubt = "; Podman does not always say why, so check `mem_limit` too" if is_podman else ""
+        return RunEnd(KILLED, f"the container was killed with SIGKILL{doubt}")
     return RunEnd(state.exit_code)
+
+
+def describe_kill(death: Event | None, events: Sequence[Event], container: Container | None) -> RunEnd:
+    """Return the end of an exec that got SIGKILL. A cause is named only if the engine shows it."""
+    nearby = {event.action for event in events if death is not None and abs(event.time - death.time) <= SAME_MOMENT}
+    if container is None or container.state.has_ended or "die" in nearby:
+        return RunEnd(KILLED, "the container stopped during the run")
+    if "oom" in nearby:
+        return RunEnd(KILLED, "the container ran out of memory, and the command was killed")
+    return RunEnd(KILLED, "the command was killed with SIGKILL")

@@ -5,19 +5,20 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
 import anyio
-from msgspec import Struct
-from msgspec.structs import replace
+from msgspec import Struct, structs
 
 from cronstable.api import Host, RunEnd, RunnerUnavailable, Seconds, StartRefused, WriteOutput
-from cronstable_docker.client import Engine, NotSent, Refusal
-from cronstable_docker.ends import KILLED, UNSTARTED_TIMEOUT, describe_absence, describe_unknown
-from cronstable_docker.objects import Container, Exec
+from cronstable_docker.client import Engine, Refusal
+from cronstable_docker.connection import NotSent
+from cronstable_docker.ends import KILLED, UNSTARTED_TIMEOUT, describe_absence, describe_kill, describe_unknown
+from cronstable_docker.objects import Container, Event, Exec, Top
 from cronstable_docker.output import Output, Stream, copy_frames
-from cronstable_docker.processes import MARKER, Members, Shell, create_exec
+from cronstable_docker.processes import EXIT_FILES, MARKER, Members, Shell, create_exec
 from cronstable_docker.settings import SHELL, Settings
 from cronstable_docker.shared import Shared
 from cronstable_docker.spec import build_process
@@ -25,14 +26,31 @@ from cronstable_docker.stops import Stop
 
 POLL_INTERVAL: Final[Seconds] = 0.1
 MAX_POLL_INTERVAL: Final[Seconds] = 2.0
-_WRAPPER: Final = (*SHELL, 'echo "cronstable-pid $$"; shift; exec "$@"')
-"""Prints the process ID, and becomes the command. The run's name and ID come before the command, for ``find``."""
+GIVEN_UP: Final = 126
+"""The exit code that Docker shows once it has failed to send an exec's output, even while the command still runs."""
+_GIVEN_UP_IN_EVENT: Final = 127
+"""The exit code in the event log, if Docker has failed to send both streams."""
+_WRAPPER: Final = """trap : TERM INT HUP QUIT USR1 USR2; echo "cronstable-pid $$"
+exec 3>&2 2>/dev/null
+(shift 2; exec "$@" 2>&3 3>&-)
+set -- "$1" "$2" "$?"
+[ -O "$2" ] && [ ! -h "$2" ] || set -C
+echo "$1 $3" >"$2"
+exit "$3"
+"""
+"""Prints its process ID, runs the command, and leaves the exit code in a file.
+
+The run's name, its ID and that file come before the command. The shell outlasts signals to its group, and its own
+remarks are dropped. Others can write to the file's folder, so it overwrites only a file of its own user.
+"""
 _PID_LINE: Final = re.compile(rb"cronstable-pid ([0-9]+)\n")
 _SHELL_VARIABLE: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*=")
+_BROKEN: Final = "the connection to the engine broke, and the engine cannot attach to the command again"
+_RESULT_GONE: Final = describe_unknown("the engine has forgotten the command, or has lost its exit code")
 
 
 class ExecHandle(Struct, frozen=True):
-    """Names an exec to any daemon. ``pid`` is the command's process ID in the container, or 0 if it is unknown."""
+    """Names an exec to any daemon. ``pid`` is its first process's ID in the container, or 0 if it is unknown."""
 
     container: str
     exec_id: str
@@ -58,7 +76,7 @@ async def prepare_exec(
     keeps_variables = all(map(_SHELL_VARIABLE.match, (*(container.config.env or ()), *body["Env"])))
     is_wrapped = keeps_variables and await Shell(engine, container.id, settings.user).exists()
     if is_wrapped:
-        body["Cmd"] = [*_WRAPPER, name, variables[MARKER], *body["Cmd"]]
+        body["Cmd"] = [*SHELL, _WRAPPER, name, variables[MARKER], EXIT_FILES + settings.digest[:12], *body["Cmd"]]
     exec_id = await create_exec(engine, container.id, body)
     return ExecHandle(container.id[:12], exec_id, 0, variables[MARKER]), is_wrapped
 
@@ -68,13 +86,18 @@ async def find_exec(engine: Engine, container: Container, name: str) -> ExecHand
     for exec_id in container.exec_ids or ():
         found = await engine.get(f"/exec/{exec_id}/json", Exec)
         arguments = (found.process_config.arguments if found and found.process_config else None) or []
-        if found is not None and arguments[:3] == [*_WRAPPER[1:], name] and not _is_new(found, engine):
+        if found is not None and len(arguments) > 3 and arguments[2] == name and not _is_new(found, engine):
             return ExecHandle(container.id[:12], exec_id, 0, arguments[3])
     return None
 
 
 def _is_new(found: Exec, engine: Engine) -> bool:
     return not found.running and (found.exit_code is None or (engine.is_podman and not found.can_remove))
+
+
+def _is_in_doubt(found: Exec) -> bool:
+    """Return True if Docker may have given the exec up. One that could not be started has the same exit code."""
+    return found.exit_code == GIVEN_UP and found.pid > 0
 
 
 class ExecRun:
@@ -86,13 +109,16 @@ class ExecRun:
         self._shell = Shell(engine, handle.container, user)
         self._confirmed = anyio.Event()
         self._output: Output | None = None
-        self._has_warned = False
+        self._gap: str | None = "another daemon has started the command, and only that one got its output"
+        self._host_pid = 0
+        self._is_result_gone = False
 
     # -- starting -----------------------------------------------------------------------------------------------------
 
     async def start(self, *, is_wrapped: bool, timeout: Seconds) -> None:
         """Send the start, exactly once. If its answer is in doubt, ``follow`` asks the engine what has happened."""
         output = self._output = Output()
+        self._gap = _BROKEN
         self._shared.spawn(partial(self._attach, output, is_wrapped))
         with anyio.move_on_after(timeout):
             await self._confirmed.wait()
@@ -115,7 +141,7 @@ class ExecRun:
                 if b"\n" not in data:
                     return
                 match = _PID_LINE.match(first_line)
-                self.handle = replace(self.handle, pid=int(match[1]) if match else 0)
+                self.handle = structs.replace(self.handle, pid=int(match[1]) if match else 0)
                 data = bytes(first_line[match.end() if match else 0 :])
                 self._confirmed.set()
             await write(stream, data)
@@ -132,38 +158,35 @@ class ExecRun:
         """Copy the output, and return the end. A run that is being ended lasts until all its processes are gone."""
         if (output := self._output) is not None:
             self._output = None
-            await output.drain(write, self._has_ended, is_lossy=False)
+            is_complete = await output.drain(write, self._has_ended)
+            found = await self._inspect()
+            # A connection that was cut looks like one that the engine has closed, but then the command still runs.
+            if is_complete and found is not None and not await self._is_running(found):
+                self._gap = None
+        return replace(await self._wait(handle), missing_output=self._gap)
+
+    async def _wait(self, handle: str) -> RunEnd:
         clock, delay = self._host.clock, POLL_INTERVAL
         give_up_at = clock.now().boot + UNSTARTED_TIMEOUT
-        while True:
+        while not self._is_result_gone:
             found = await self._inspect()
             if (stop := self._shared.stops.get(handle)) is not None:
                 await stop.done.wait()
-                return RunEnd(await self._read_exit_code())
-            if found is None:
-                return await self._describe_absence()
-            if not found.running and not _is_new(found, self._engine):
-                return await self._describe_end(found.exit_code or 0)
-            if not found.running and clock.now().boot >= give_up_at:
-                return describe_unknown("the engine has not confirmed the start of the command")
-            if delay >= MAX_POLL_INTERVAL:
-                self._warn_of_output()
+                return await self._describe_stop(stop)
+            if found is not None and _is_new(found, self._engine):
+                if clock.now().boot >= give_up_at:
+                    return describe_unknown("the engine has not confirmed the start of the command")
+            elif not await self._is_running(found):
+                return await self._describe_end(found)
             await clock.sleep(delay)
             delay = min(delay * 2, MAX_POLL_INTERVAL)
-
-    async def _read_exit_code(self) -> int:
-        """Return the exit code of a command that has been ended. The engine may not have noticed that yet."""
-        found = await self._inspect()
-        return KILLED if found is None or found.running or _is_new(found, self._engine) else found.exit_code or 0
-
-    def _warn_of_output(self) -> None:
-        if not self._has_warned:
-            self._has_warned = True
-            message = "docker: run %s goes on without its output, because the engine cannot attach to it again"
-            self._host.log.warning(message, self.handle.run_id)
+        return _RESULT_GONE
 
     async def _inspect(self) -> Exec | None:
-        return await self._engine.get(f"/exec/{self.handle.exec_id}/json", Exec)
+        found = await self._engine.get(f"/exec/{self.handle.exec_id}/json", Exec)
+        if found is not None and not self._engine.is_podman:
+            self._host_pid = found.pid
+        return found
 
     async def _has_ended(self) -> bool:
         """An error counts as no, because the stream may still work."""
@@ -172,18 +195,63 @@ class ExecRun:
             return found is None or not (found.running or _is_new(found, self._engine))
         return False
 
-    async def _describe_absence(self) -> RunEnd:
-        if await self._engine.inspect(self.handle.container) is None:
-            return describe_absence(self.handle.container)
-        return describe_unknown("the engine has forgotten the command, as it does when it restarts")
+    async def _is_running(self, found: Exec | None) -> bool:
+        """Return True if the command runs. Where the engine may have given the exec up, its processes decide."""
+        if found is not None and not _is_in_doubt(found):
+            return found.running
+        if not await self._has_processes():
+            return False
+        is_listed = await self._is_listed_by_engine()
+        if is_listed:
+            return True
+        if (processes := await self._shell.list_processes(self.handle.run_id)) is None:
+            # A container that had a shell may only be short of processes or memory.
+            return is_listed is None and self.handle.pid > 0
+        return any(process.is_marked and self.handle.pid in (0, process.pid) for process in processes)
 
-    async def _describe_end(self, exit_code: int) -> RunEnd:
-        if exit_code != KILLED:
-            return RunEnd(exit_code)
+    async def _is_listed_by_engine(self) -> bool | None:
+        """Look for the process without a shell. Return None if its ID is unknown, or a proxy forbids the call."""
+        if self._host_pid:
+            with suppress(Refusal):
+                top = await self._engine.fetch(f"/containers/{self.handle.container}/top", Top)
+                return top.has_process(self._host_pid)
+        return None
+
+    async def _has_processes(self) -> bool:
         container = await self._engine.inspect(self.handle.container)
-        if container is None or container.state.status != "running":
-            return RunEnd(KILLED, "the container stopped during the run")
-        return RunEnd(KILLED, "the command was killed with SIGKILL, as happens when its container runs out of memory")
+        return container is not None and not container.state.has_ended
+
+    async def _describe_stop(self, stop: Stop) -> RunEnd:
+        found = await self._inspect()
+        if not stop.has_signalled:
+            return await self._describe_end(found)
+        exit_code = await self._find_exit_code(found, None)
+        return RunEnd(KILLED if exit_code is None else exit_code)
+
+    async def _describe_end(self, found: Exec | None) -> RunEnd:
+        """Return the end of a command that is gone."""
+        if self._gap is None and found is not None and not found.running and found.exit_code not in (GIVEN_UP, KILLED):
+            return RunEnd(found.exit_code or 0)
+        events = await self._engine.list_events(self.handle.container)
+        own = {event.action.partition(":")[0]: event for event in events if event.get("execID") == self.handle.exec_id}
+        birth, death = own.get("exec_start"), own.get("exec_die")
+        exit_code = await self._find_exit_code(found, death)
+        container = await self._engine.inspect(self.handle.container)
+        if exit_code is None:
+            self._is_result_gone = container is not None
+            return _RESULT_GONE if self._is_result_gone else describe_absence(self.handle.container)
+        if found is not None and found.exit_code == GIVEN_UP != exit_code:
+            self._gap = self._gap or _BROKEN
+        end = describe_kill(death, events, container) if exit_code == KILLED else RunEnd(exit_code)
+        return replace(end, duration=None if birth is None or death is None else death.time - birth.time)
+
+    async def _find_exit_code(self, found: Exec | None, death: Event | None) -> int | None:
+        """Return the exit code of a command that is gone, or None if nothing tells it."""
+        if found is not None and not (found.running or _is_new(found, self._engine) or _is_in_doubt(found)):
+            return found.exit_code
+        if death is not None and death.exit_code not in (None, _GIVEN_UP_IN_EVENT):
+            return death.exit_code
+        return await self._shell.read_exit_code(self.handle.run_id) if await self._has_processes() else None
 
     # -- ending -------------------------------------------------------------------------------------------------------
 
@@ -200,7 +268,7 @@ class ExecRun:
                 may_start = (
                     found is not None and _is_new(found, self._engine) and self._host.clock.now().boot < give_up_at
                 )
-                if not may_start and await ending.step(self.handle.pid, is_running=found is not None and found.running):
+                if not may_start and await ending.step(self.handle.pid, is_running=await self._is_running(found)):
                     return
             if ending.obstacle and not has_warned:
                 has_warned = True
@@ -231,6 +299,7 @@ class _Ending:
         if not (targets := self._members.select(processes)):
             return self._knows_leader or not is_running
         if self._stop.is_due or not self._was_asked:
+            self._stop.has_signalled = True
             await self._shell.send("KILL" if self._stop.is_due else "TERM", targets)
             self._was_asked = True
         return False

@@ -139,9 +139,9 @@ async def _pull(engine: Engine, name: str, tag: str, headers: Mapping[str, str])
     with anyio.move_on_after(STALL_TIMEOUT) as stall:
         async with engine.open("POST", "/images/create", None, headers, fromImage=name, tag=tag) as response:
             errors = []
-            async for line in response.aiter_lines():
+            async for line in response.read_lines():
                 stall.deadline = anyio.current_time() + STALL_TIMEOUT
-                if line.strip() and (error := decode(line.encode(), Message).error):
+                if line.strip() and (error := decode(line, Message).error):
                     errors.append(error)
             return engine.quote(errors[0]) if errors else None
     return f"no progress for {STALL_TIMEOUT:g} s"

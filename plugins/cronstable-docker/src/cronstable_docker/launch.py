@@ -8,8 +8,9 @@ from contextlib import suppress
 import anyio
 
 from cronstable.api import Host, RunnerUnavailable, StartRefused, StartRequest
-from cronstable_docker.client import SLOW_TIMEOUT, Engine, NotSent, Refusal, decode, repeat_in_outage
+from cronstable_docker.client import SLOW_TIMEOUT, Engine, Refusal, decode, repeat_in_outage
 from cronstable_docker.compose import Project
+from cronstable_docker.connection import NotSent
 from cronstable_docker.images import ensure_image
 from cronstable_docker.objects import CREATOR_LABEL, JOB_LABEL, PROJECT_LABEL, Container, Item
 from cronstable_docker.settings import Settings

@@ -2,52 +2,81 @@
 
 from __future__ import annotations
 
+import math
+import struct
 from collections.abc import Awaitable, Callable
 from itertools import groupby
+from operator import itemgetter
 from typing import Final, Literal, TypeAlias
 
 import anyio
-import httpx
 
 from cronstable.api import RunnerUnavailable, Seconds, WriteOutput
+from cronstable_docker.connection import READ_SIZE, Exchange
 
 Stream: TypeAlias = Literal["stdout", "stderr"]
 Source: TypeAlias = Callable[[WriteOutput], Awaitable[None]]
 
 IDLE_CHECK: Final[Seconds] = 2.0
 """How often the state of a silent run is read. A stream can be dead without an error."""
-MAX_FRAMES: Final = 256
-"""How many frames wait for the follower at most."""
-_HEADER_SIZE: Final = 8
+MAX_PIECES: Final = 64
+"""How many pieces wait for the follower at most."""
+BATCH_DELAY: Final[Seconds] = 0.002
+"""The wait after a short read. The engine sends a log line by line, and each read costs as much as a hundred lines."""
+_SHORT_READ: Final = READ_SIZE // 4
+_HEADER: Final = struct.Struct(">B3xI")
+"""The number of a frame's stream, and the size of its content."""
 _STREAMS: Final[dict[int, Stream]] = {0: "stdout", 1: "stdout", 2: "stderr"}
 
 
 class DamagedOutput(RunnerUnavailable):
-    """The engine has sent an error in place of output, as for a log that a full disk has cut."""
+    """The rest of the output cannot be had. The text says why."""
 
 
-async def copy_frames(response: httpx.Response, write: WriteOutput) -> None:
-    """Pass on the content of each frame. A frame's header has the stream in byte 0, and the size in bytes 4 to 7."""
-    buffer = bytearray()
-    async for piece in response.aiter_raw():
-        buffer += piece
-        while len(buffer) >= _HEADER_SIZE:
-            if (stream := _STREAMS.get(buffer[0])) is None:
-                raise DamagedOutput("the engine reports an error in it")
-            end = _HEADER_SIZE + int.from_bytes(buffer[4:_HEADER_SIZE], "big")
-            if len(buffer) < end:
-                break
-            await write(stream, bytes(buffer[_HEADER_SIZE:end]))
-            del buffer[:end]
-    if buffer:
+async def copy_frames(response: Exchange, write: WriteOutput, *, is_terminal: bool = False, batch: int = 1) -> None:
+    """Pass on the content of the frames, with neighbours of one stream joined. A terminal's output has no frames.
+
+    Output is held back until there are ``batch`` bytes of it, or the response ends.
+    """
+    rest = b""
+    while data := await _gather(response, batch):
+        frames, rest = ([(1, data)], b"") if is_terminal else _split_frames(rest + data)
+        for number, neighbours in groupby(frames, key=itemgetter(0)):
+            if number not in _STREAMS:
+                raise DamagedOutput("the engine has sent an error in its place, as for a log that a full disk has cut")
+            await write(_STREAMS[number], b"".join(map(itemgetter(1), neighbours)))
+        if len(data) < _SHORT_READ:
+            await anyio.sleep(BATCH_DELAY)
+    if rest:
         raise RunnerUnavailable("the output broke off")
+
+
+async def _gather(response: Exchange, size: int) -> bytes:
+    data = bytearray()
+    while len(data) < size and (piece := await response.receive()):
+        data += piece
+        if len(data) < size and len(piece) < _SHORT_READ:
+            await anyio.sleep(BATCH_DELAY)
+    return bytes(data)
+
+
+def _split_frames(data: bytes) -> tuple[list[tuple[int, bytes]], bytes]:
+    """Return the stream and content of each whole frame, and the rest."""
+    frames, at = [], 0
+    while (start := at + _HEADER.size) <= len(data):
+        number, size = _HEADER.unpack_from(data, at)
+        if start + size > len(data) and number in _STREAMS:
+            break
+        at = start + size
+        frames.append((number, data[start:at]))
+    return frames, data[at:]
 
 
 class Output:
     """Carries output from a background task to a follower. ``error`` is set if the source has failed."""
 
     def __init__(self) -> None:
-        self._sender, self._receiver = anyio.create_memory_object_stream[tuple[Stream, bytes]](MAX_FRAMES)
+        self._sender, self._receiver = anyio.create_memory_object_stream[tuple[Stream, bytes]](MAX_PIECES)
         self._scope = anyio.CancelScope()
         self.error: RunnerUnavailable | None = None
 
@@ -61,25 +90,30 @@ class Output:
             except anyio.BrokenResourceError:
                 return
 
-    async def drain(self, write: WriteOutput, has_ended: Callable[[], Awaitable[bool]], *, is_lossy: bool) -> None:
+    async def drain(
+        self, write: WriteOutput, has_ended: Callable[[], Awaitable[bool]], *, check_every: Seconds = math.inf
+    ) -> bool:
         """Pass the output on until the source ends, or stays silent after the run's end. Then close it.
 
-        A source that ``is_lossy`` may skip frames after the run's end. Only what has arrived before is passed on.
+        Return True if the source has ended without an error.
+        With ``check_every``, it stops once it sees the run's end. With 0, it passes on nothing that came after it.
         """
-        was_over = False
+        was_over, check_at = False, anyio.current_time() + check_every
         try:
             while True:
                 if frames := await self._receive():
-                    if is_lossy and await has_ended():
-                        return
+                    if anyio.current_time() >= check_at:
+                        if await has_ended():
+                            return False
+                        check_at = anyio.current_time() + check_every
                     for stream, neighbours in groupby(frames, key=lambda frame: frame[0]):
                         await write(stream, b"".join(data for _, data in neighbours))
                 elif was_over:
-                    return
+                    return False
                 else:
                     was_over = await has_ended()
         except anyio.EndOfStream:
-            return
+            return self.error is None
         finally:
             self.close()
 

@@ -16,6 +16,8 @@ from cronstable_docker.settings import SHELL
 
 MARKER: Final = "CRONSTABLE_RUN_ID"
 """The variable that the processes of a run inherit."""
+EXIT_FILES: Final = "/dev/shm/cronstable-exit-"
+"""The beginning of the path of each job's file, which has the run ID and exit code of its last run in the container."""
 
 # The scripts use only the shell's own commands, because an image may have no others.
 _LIST: Final = """
@@ -27,6 +29,11 @@ for p in /proc/[0-9]*; do
 done 2>/dev/null
 """
 _SIGNAL: Final = 'signal=$1; shift; kill "-$signal" "$@"'
+_READ_EXIT_CODE: Final = f"""
+for file in {EXIT_FILES}*; do
+  [ -f "$file" ] && [ -O "$file" ] && read -r run code <"$file" && [ "$run" = "$1" ] && echo "$code"
+done 2>/dev/null
+"""
 _OK: Final = "cronstable-ok"
 
 
@@ -98,6 +105,12 @@ class Shell:
         """Return the container's processes, or None if the shell cannot be run."""
         text = await self._run(f"{{ {_LIST} :; }}", [f"{MARKER}={run_id}"], self._user)
         return None if text is None else parse_listing(text)
+
+    async def read_exit_code(self, run_id: str) -> int | None:
+        """Return the exit code that a run has left in the container."""
+        text = await self._run(f"{{ {_READ_EXIT_CODE} :; }}", [run_id], self._user)
+        code = (text or "").partition("\n")[0]
+        return int(code) if code.isdecimal() else None
 
     async def send(self, signal: str, targets: Sequence[int]) -> None:
         """Signal processes and groups. Root is tried too where the job's user fails, as it does after ``sudo``."""

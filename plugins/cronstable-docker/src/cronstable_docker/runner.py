@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Final
 
 import anyio
@@ -21,7 +23,7 @@ from cronstable.api import (
 )
 from cronstable_docker.client import Engine, repeat_in_outage
 from cronstable_docker.compose import Project
-from cronstable_docker.containers import ContainerRun
+from cronstable_docker.containers import ContainerHandle, ContainerRun
 from cronstable_docker.ends import NOT_STARTED
 from cronstable_docker.execs import ExecHandle, ExecRun, find_exec, prepare_exec
 from cronstable_docker.launch import Launch
@@ -30,6 +32,7 @@ from cronstable_docker.processes import MARKER
 from cronstable_docker.settings import Settings
 from cronstable_docker.shared import Shared
 from cronstable_docker.spec import name_run
+from cronstable_docker.stopped import prepare_start, start_stopped
 
 PREPARE_TIMEOUT: Final[Seconds] = 22.0
 START_TIMEOUT: Final[Seconds] = 27.0
@@ -37,9 +40,9 @@ START_TIMEOUT: Final[Seconds] = 27.0
 
 
 class DockerRunner:
-    """Runs a job in a new container or in a running one.
+    """Runs a job in a new container or in a running one, or starts a stopped one.
 
-    A handle shows which of the two its run is, so a run can be followed after the job has changed.
+    A handle shows which of the three its run is, so a run can be followed after the job has changed.
     """
 
     def __init__(self, settings: Settings, host: Host, shared: Shared) -> None:
@@ -47,56 +50,58 @@ class DockerRunner:
         self._engine: Engine | None = None
         self._job: str | None = None
         self._launches: dict[str, Launch] = {}
-        self._execs: dict[str, ExecRun] = {}
+        self._runs: dict[str, ExecRun | ContainerRun] = {}
 
     async def start(self, request: StartRequest) -> str:
         """Start the run. If a pull takes longer than the host waits, it goes on during ``follow``."""
         self._job = request.occurrence.job
         self._check_unended_runs(self._job)
-        deadline = anyio.current_time() + START_TIMEOUT
+        clock, deadline = self._host.clock, anyio.current_time() + START_TIMEOUT
         try:
             with anyio.fail_after(PREPARE_TIMEOUT):
                 engine = await self._open()
                 engine.hide(self._list_secrets(request))
-                project = await repeat_in_outage(self._open_project, self._host.clock)
-                name = self._name(request.occurrence, project)
-                if self._settings.image is None:
-                    handle, is_wrapped = await repeat_in_outage(
-                        lambda: self._prepare_exec(engine, project, name, request), self._host.clock
-                    )
+                start = await repeat_in_outage(lambda: self._prepare(engine, request), clock)
         except RunnerUnavailable as error:
             raise StartRefused(str(error)) from None
         except TimeoutError:
             raise StartRefused(f"the engine did not answer within {PREPARE_TIMEOUT:g} s") from None
-        timeout = deadline - anyio.current_time()
-        if self._settings.image is not None:
-            return await self._start_container(engine, project, name, request, timeout)
-        run = ExecRun(handle, self._settings.user, engine, self._shared, self._host)
-        await run.start(is_wrapped=is_wrapped, timeout=timeout)
-        self._execs[str(run.handle)] = run
-        return str(run.handle)
+        return str(await start(deadline - anyio.current_time()))
 
     def _list_secrets(self, request: StartRequest) -> list[str]:
         files = dict(self._get_options(request.occurrence.job).secret_files)
         return [value for name, value in request.variables.items() if name in files or is_secret_variable(name, value)]
 
-    async def _prepare_exec(
-        self, engine: Engine, project: Project, name: str, request: StartRequest
-    ) -> tuple[ExecHandle, bool]:
+    async def _prepare(self, engine: Engine, request: StartRequest) -> Callable[[Seconds], Awaitable[object]]:
+        """Do what can be repeated. Return the start, which takes a timeout and returns the handle."""
+        settings, project = self._settings, await self._open_project()
+        name = self._name(request.occurrence, project)
+        if settings.image is not None:
+            return partial(self._start_container, engine, project, name, request)
+        container = await self._choose_container(engine, project)
+        if not settings.is_exec:
+            prepared = await prepare_start(engine, container, self._host.clock)
+            return partial(start_stopped, engine, prepared, self._host.clock)
         variables = {MARKER: self._host.ids.token(), **request.variables}
-        return await prepare_exec(
-            engine, await self._choose_container(engine, project), self._settings, name, variables
-        )
+        handle, is_wrapped = await prepare_exec(engine, container, settings, name, variables)
+        return partial(self._start_exec, engine, handle, is_wrapped)
 
     async def _choose_container(self, engine: Engine, project: Project) -> Container:
-        if self._settings.service is not None:
-            return await project.choose_replica(self._settings.service)
-        name = self._settings.container or ""
+        settings = self._settings
+        if settings.service is not None:
+            return await project.choose_replica(settings.service, must_run=settings.is_exec)
+        name = settings.container or ""
         if (found := await engine.inspect(name)) is None:
-            raise StartRefused(f"there is no container {name}; `docker ps` lists the names")
-        if found.state.status != "running":
+            raise StartRefused(f"there is no container {name}; `docker ps -a` lists the names")
+        if settings.is_exec and not found.state.is_running:
             raise StartRefused(f"the container {name} is not running (it is {found.state.status})")
         return found
+
+    async def _start_exec(self, engine: Engine, handle: ExecHandle, is_wrapped: bool, timeout: Seconds) -> ExecHandle:
+        run = ExecRun(handle, self._settings.user, engine, self._shared, self._host)
+        await run.start(is_wrapped=is_wrapped, timeout=timeout)
+        self._runs[str(run.handle)] = run
+        return run.handle
 
     async def _start_container(
         self, engine: Engine, project: Project, name: str, request: StartRequest, timeout: Seconds
@@ -122,24 +127,25 @@ class DockerRunner:
     async def follow(self, handle: str, write: WriteOutput) -> RunEnd:
         """Copy both streams, and return the run's end."""
         engine = await self._open()
-        if (run := self._get_exec(handle, engine)) is not None:
+        if isinstance(run := self._get_run(handle, engine), ExecRun):
             return await run.follow(handle, write)
         if (launch := self._launches.get(handle) or self._shared.launches.get(handle)) is not None:
             await launch.done.wait()
             if launch.refusal is not None:
                 return RunEnd(NOT_STARTED, f"launch failed: {launch.refusal}")
-        self._shared.cleanup.add(handle, engine)
-        container = ContainerRun(handle, engine, self._shared, self._host)
-        return await container.follow(write, has_limit=self._settings.mem_limit is not None)
+        if ContainerHandle.parse(handle).is_own:
+            self._shared.cleanup.add(handle, engine)
+        return await run.follow(write)
 
     async def cancel(self, handle: str, grace: Seconds) -> None:
         """Begin to end the run. ``follow`` returns only when the end is confirmed."""
-        engine = await self._open()
-        run = self._get_exec(handle, engine) or ContainerRun(handle, engine, self._shared, self._host)
-        self._shared.stop(handle, self._job, grace, run.end)
+        self._shared.stop(handle, self._job, grace, self._get_run(handle, await self._open()).end)
 
     async def find(self, occurrence: Occurrence) -> str | None:
-        """Look the attempt up on this node's engine. None does not mean that it has not run on another."""
+        """Look the attempt up on this node's engine. None does not mean that it has not run on another.
+
+        The start of a stopped container is never found, because the engine does not know which attempt it was.
+        """
         self._job = occurrence.job
         engine, project = await self._open(), await self._open_project()
         name, settings = self._name(occurrence, project), self._settings
@@ -167,10 +173,13 @@ class DockerRunner:
     async def _open_project(self) -> Project:
         return await self._shared.open_project(self._settings, await self._open())
 
-    def _get_exec(self, handle: str, engine: Engine) -> ExecRun | None:
-        if handle not in self._execs and (parsed := ExecHandle.parse(handle)) is not None:
-            self._execs[handle] = ExecRun(parsed, self._settings.user, engine, self._shared, self._host)
-        return self._execs.get(handle)
+    def _get_run(self, handle: str, engine: Engine) -> ExecRun | ContainerRun:
+        if handle not in self._runs:
+            if (parsed := ExecHandle.parse(handle)) is not None:
+                self._runs[handle] = ExecRun(parsed, self._settings.user, engine, self._shared, self._host)
+            else:
+                self._runs[handle] = ContainerRun(ContainerHandle.parse(handle), engine, self._shared, self._host)
+        return self._runs[handle]
 
     def _get_options(self, job: str) -> JobOptions:
         found = self._host.snapshot().jobs.get(job)

@@ -11,7 +11,7 @@ from typing import Any, Final, NoReturn
 
 from msgspec import Struct
 
-from cronstable.api import InvalidSettings, KeyPath, Problem, TlsFiles
+from cronstable.api import InvalidSettings, JobOptions, KeyPath, Problem, Severity, TlsFiles
 from cronstable_docker.address import parse_address
 from cronstable_docker.schema import NEW_CONTAINER_KEYS
 
@@ -72,6 +72,11 @@ class Settings(Struct, frozen=True, kw_only=True):
     host: str | None = None
     tls: TlsFiles
 
+    @property
+    def is_exec(self) -> bool:
+        """Whether the job runs a command in a running container."""
+        return self.image is None and self.command is not None
+
     def __repr__(self) -> str:
         if self.image:
             return f"Docker image {self.image}"
@@ -100,6 +105,18 @@ def is_node_local(settings: Settings) -> bool:
     return settings.host is None or parse_address(settings.host, settings.tls).is_local
 
 
+def check_job(settings: Settings, job: JobOptions) -> Iterator[Problem]:
+    """Yield the job's values that cannot reach a container which is only started."""
+    if settings.image is None and not settings.is_exec:
+        message = "does not reach a container that is only started"
+        if job.params:
+            yield Problem(("params",), message, hint="remove it, or use `docker.image`")
+        # The variables may come from `defaults`, and be meant for other jobs.
+        if job.environment or job.secret_files:
+            hint = "set the variables where the container is created, or use `docker.image`"
+            yield Problem(("environment",), message, Severity.ADVISORY, hint=hint)
+
+
 def _refuse(path: KeyPath, message: str, hint: str) -> NoReturn:
     raise InvalidSettings([Problem(path, message, hint=hint)])
 
@@ -107,15 +124,16 @@ def _refuse(path: KeyPath, message: str, hint: str) -> NoReturn:
 def _check_combination(section: Mapping[str, Any]) -> Iterator[Problem]:
     places = [key for key in ("service", "container", "image") if key in section]
     if not places:
-        hint = "set `service` or `container` for a running container, or `image` for a new one"
+        hint = "set `service` or `container` for a container that exists, or `image` for a new one"
         yield Problem((), "names no container", hint=hint)
     elif len(places) > 1:
         yield Problem((places[1],), f"the section also has `{places[0]}`", hint="keep only one of them")
     elif places != ["image"]:
-        if "command" not in section:
-            yield Problem((), "`command` is missing", hint=f"name the program to run in the {places[0]}")
+        if "command" not in section and (keys := [key for key in ("user", "working_dir") if key in section]):
+            hint = f"name the program to run in the {places[0]}, or remove `{keys[0]}` to start its container as it is"
+            yield Problem((), "`command` is missing", hint=hint)
         for key in (key for key in NEW_CONTAINER_KEYS if key in section):
-            yield Problem((key,), "cannot change a running container", hint="remove it, or use `image`")
+            yield Problem((key,), "cannot change a container that exists", hint="remove it, or use `image`")
     if "networks" in section and "network_mode" in section:
         yield Problem(("network_mode",), "the section also has `networks`", hint="keep only one of them")
     if "hostname" in section and ":" in section.get("network_mode", ""):

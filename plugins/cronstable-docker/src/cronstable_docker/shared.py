@@ -18,8 +18,9 @@ from anyio.abc import TaskGroup
 from cronstable.api import Host, PluginError, Seconds, TlsFiles, TlsLoader
 from cronstable_docker.address import Address, choose_address
 from cronstable_docker.cleanup import Cleanup
-from cronstable_docker.client import TIMEOUT, Engine, NotSent
+from cronstable_docker.client import TIMEOUT, Engine
 from cronstable_docker.compose import PROJECT, Project
+from cronstable_docker.connection import NotSent
 from cronstable_docker.launch import Launch
 from cronstable_docker.settings import Settings
 from cronstable_docker.stops import Stop
@@ -36,8 +37,6 @@ class Shared:
     def __init__(self, host: Host, tasks: TaskGroup, environ: Mapping[str, str], own_container: str | None) -> None:
         self._host, self._tasks, self._own_container = host, tasks, own_container
         self._loaders: dict[TlsFiles, TlsLoader] = {}
-        # This context trusts nothing. It serves connections without TLS, because loading the system's CAs is slow.
-        self._no_tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self.environ = environ
         self.cleanup = Cleanup(host)
         self.launches: dict[str, Launch] = {}
@@ -59,7 +58,7 @@ class Shared:
         choose = partial(choose_address, settings.host, settings.tls, self.environ, os.path.exists)
         try:
             address = await self._host.threads.run(choose, timeout=TIMEOUT, lane=LANE)
-            return Engine(address, await self._load_context(address))
+            return Engine(address, await self._load_context(address), self._host.clock)
         except ValueError as error:
             raise NotSent(f"DOCKER_HOST: {error}") from None
         except PluginError as error:
@@ -67,9 +66,9 @@ class Shared:
         except TimeoutError:
             raise NotSent("the engine's certificates could not be read in time") from None
 
-    async def _load_context(self, address: Address) -> ssl.SSLContext:
+    async def _load_context(self, address: Address) -> ssl.SSLContext | None:
         if not address.url.startswith("https:"):
-            return self._no_tls
+            return None
         if address.tls not in self._loaders:
             self._loaders[address.tls] = TlsLoader(address.tls, self._host, "docker")
         if (context := await self._loaders[address.tls].get_context()) is not None:

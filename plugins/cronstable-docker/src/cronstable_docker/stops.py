@@ -14,23 +14,27 @@ MAX_DELAY: Final[Seconds] = 10.0
 
 
 class Stop:
-    """A request to end a run. ``done`` is set once the engine has confirmed that nothing of the run is left."""
+    """A request to end a run. ``done`` is set once the engine has confirmed that nothing of the run is left.
+
+    ``has_signalled`` stays False if the run ends by itself. ``kill_at`` is the boot time at which SIGKILL is due.
+    """
 
     def __init__(self, job: str | None, clock: Clock) -> None:
         self.job = job
         self.done = anyio.Event()
+        self.has_signalled = False
+        self.kill_at = math.inf
         self._clock = clock
-        self._kill_at = math.inf
         self._delay = STEP
 
     def limit(self, grace: Seconds) -> None:
         """Ask for SIGKILL after ``grace`` seconds. The earliest deadline applies."""
-        self._kill_at = min(self._kill_at, self._clock.now().boot + grace)
+        self.kill_at = min(self.kill_at, self._clock.now().boot + grace)
 
     @property
     def is_due(self) -> bool:
         """Whether the grace period is over."""
-        return self._clock.now().boot >= self._kill_at
+        return self._clock.now().boot >= self.kill_at
 
     async def pause(self) -> None:
         """Wait before the next look at the run. The waits grow, and begin anew when the grace period ends."""

@@ -28,6 +28,7 @@ class Entry(Struct):
 
     ``service`` is the Compose service in which it runs, and ``project`` the name that the Compose file gives itself.
     ``has_variables`` means that the values still have Compose's ``$`` syntax.
+    ``is_ignored`` means that ofelia does not run the job.
     """
 
     kind: str
@@ -37,6 +38,7 @@ class Entry(Struct):
     service: str | None = None
     project: str | None = None
     has_variables: bool = False
+    is_ignored: bool = False
 
     def add(self, key: str, text: str, place: str) -> None:
         """Add a value. Option names ignore case."""

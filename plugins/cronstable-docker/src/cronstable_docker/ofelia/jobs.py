@@ -24,11 +24,12 @@ _REPLACEMENTS: Final = {
 _OPERATORS: Final = ("&&", "||", ";", "|", ">", "<")
 
 
-def list_unused(entry: Entry) -> list[str]:
+def list_unused(entry: Entry, *, is_start: bool = False) -> list[str]:
     """Return a remark for each option that is left. It never has the value, which may be a secret."""
     remarks = []
     for key, values in entry.options.items():
-        instead = next((f"; {text}" for prefix, text in _REPLACEMENTS.items() if key.startswith(prefix)), "")
+        otherwise = "; the container is started as it is, as in ofelia" if is_start else ""
+        instead = next((f"; {text}" for prefix, text in _REPLACEMENTS.items() if key.startswith(prefix)), otherwise)
         remarks.append(f"{values[0].place}: {key} is not kept{instead}")
     return remarks
 
@@ -38,6 +39,9 @@ class Conversion:
 
     def __init__(self, entry: Entry, five_columns: str | None) -> None:
         self._entry, self._five_columns = entry, five_columns
+        containers = entry.options.get("container")
+        # ofelia then starts the container as it is, and ignores the options that describe a new one.
+        self._is_start = entry.kind == "job-run" and containers is not None and bool(containers[-1].text.strip())
         self.remarks: list[str] = []
 
     def run(self) -> dict[str, Any]:
@@ -47,23 +51,26 @@ class Conversion:
             raise NotConvertible(entry.place, "the job needs a printable name")
         work = self._convert_work()
         job = {"name": escape(entry.name), **self._convert_schedule(), **work}
-        if environment := [self._convert_variable(value) for value in self._take_all("environment")]:
+        values = [] if self._is_start else self._take_all("environment")
+        if environment := [self._convert_variable(value) for value in values]:
             job["environment"] = list({item["key"]: item for item in environment}.values())
         if self._take_boolean("no-overlap"):
             job["concurrencyPolicy"] = "Forbid"
         if (limit := self._take("max-runtime")) is not None:
             job["executionTimeout"] = self._parse_duration(limit)
-        if self._take_boolean("enabled") is False:
+        if self._take_boolean("enabled") is False or entry.is_ignored:
             job["enabled"] = False
-        if self._take_boolean("tty"):
+        if self._take_boolean("tty") and not self._is_start:
             self.remarks.append(f"{entry.place}: tty is not kept; the job gets no terminal")
-        self.remarks += list_unused(entry)
+        self.remarks += list_unused(entry, is_start=self._is_start)
         return job
 
     def _convert_work(self) -> dict[str, Any]:
         entry = self._entry
         if entry.kind == "job-local":
             return _drop_unset(command=self._require_command(), workingDirectory=self._take_text("dir"))
+        if self._is_start:
+            return {"docker": self._check({"container": self._require("container")})}
         if entry.kind == "job-exec":
             section = self._convert_exec()
         elif entry.kind in ("job-run", "job-service-run"):
@@ -73,8 +80,7 @@ class Conversion:
         # Unlike Docker, ofelia does not use the image's user.
         section["user"] = self._take_text("user") or "root"
         section |= _drop_unset(working_dir=self._take_text("working-dir"), project=entry.project)
-        self._check(section)
-        return {"docker": section}
+        return {"docker": self._check(section)}
 
     def _convert_exec(self) -> dict[str, Any]:
         place = {"service": self._entry.service} if self._entry.service else {"container": self._require("container")}
@@ -82,9 +88,6 @@ class Conversion:
 
     def _convert_run(self) -> dict[str, Any]:
         entry = self._entry
-        if "container" in entry.options:
-            message = "starting a stopped container is not supported; give its `image`, command and volumes instead"
-            raise NotConvertible(entry.place, message)
         if entry.kind == "job-service-run":
             self.remarks.append(
                 f"{entry.place}: {entry.name} runs as a container on one engine, not as a Swarm service"
@@ -107,8 +110,8 @@ class Conversion:
             pull_policy="always" if pull else None,
         )
 
-    def _check(self, section: dict[str, Any]) -> None:
-        """Refuse a section that the daemon would refuse. Values with variables cannot be checked yet."""
+    def _check(self, section: dict[str, Any]) -> dict[str, Any]:
+        """Return the section, unless the daemon would refuse it. Values with variables cannot be checked yet."""
         unknown = [key for key, value in section.items() if key != "command" and "${" in str(value)]
         stand_ins = {key: key for key in unknown if key in ("image", "container")}
         try:
@@ -117,6 +120,7 @@ class Conversion:
             problem = error.problems[0]
             key, hint = problem.path[0] if problem.path else "docker", f" ({problem.hint})" if problem.hint else ""
             raise NotConvertible(self._entry.place, f"{key}: {problem.message}{hint}") from None
+        return section
 
     def _convert_schedule(self) -> dict[str, Any]:
         if (value := self._take("schedule")) is None:

@@ -9,9 +9,12 @@ from typing import Final
 import yaml
 
 from cronstable_docker.ofelia.entries import GLOBAL, Entry, NotConvertible, Value
+from cronstable_docker.ofelia.services import Service, explain_ignored, list_doubts
 
 _LIST_OPTIONS: Final = ("volume", "volumes-from", "environment")
 _MERGE: Final = "tag:yaml.org,2002:merge"
+_NULL: Final = "tag:yaml.org,2002:null"
+_BOOLEAN: Final = "tag:yaml.org,2002:bool"
 
 
 def read_labels(text: str, path: str, remarks: list[str]) -> list[Entry]:
@@ -44,14 +47,36 @@ def _read_document(document: dict[str, yaml.Node], path: str, remarks: list[str]
     project = name.value if isinstance(name, yaml.ScalarNode) and name.value and "$" not in name.value else None
     if "include" in document:
         remarks.append(f"{_locate(document['include'], path)}: included files are not read; name them too")
-    for service, node in _read_mapping(document.get("services")).items():
-        keys = _read_mapping(node)
-        for key in (key for key in ("extends", "label_file") if key in keys):
-            remarks.append(f"{_locate(keys[key], path)}: labels that {service} gets from `{key}` are not read")
-        labels = dict(_list_labels(keys.get("labels"), path))
-        for entry in _read_service(service, labels, remarks):
+    nodes = _read_mapping(document.get("services"))
+    services = [_read_service(name, node, path, remarks) for name, node in nodes.items()]
+    for service in services:
+        remarks += list_doubts(service)
+        for entry in _list_entries(service):
             entry.project = project
+            if entry.kind != GLOBAL and (cause := explain_ignored(entry, service, services)):
+                remarks.append(f"{entry.place}: {cause}, so {entry.name} is disabled")
+                entry.is_ignored = True
+            if entry.kind == "job-exec" and not service.has_label("service"):
+                entry.service = service.name
+                for value in entry.options.pop("container", []):
+                    remarks.append(f"{value.place}: ofelia 0.3 ignores container here, and runs in {service.name}")
             yield entry
+
+
+def _read_service(name: str, node: yaml.Node, path: str, remarks: list[str]) -> Service:
+    keys = _read_mapping(node)
+    for key in (key for key in ("extends", "label_file") if key in keys):
+        remarks.append(f"{_locate(keys[key], path)}: labels that {name} gets from `{key}` are not read")
+    image, labels = "".join(_read_words(keys.get("image"))), dict(_list_labels(keys.get("labels"), path))
+    command = [*_read_words(keys.get("entrypoint")), *_read_words(keys.get("command"))]
+    return Service(name, _locate(node, path), image, command, labels)
+
+
+def _read_words(node: yaml.Node | None) -> list[str]:
+    """Return the words of a text or of a list of texts."""
+    items = node.value if isinstance(node, yaml.SequenceNode) else [node]
+    texts = [item.value for item in items if isinstance(item, yaml.ScalarNode) and item.tag != _NULL]
+    return [word.strip("\"';") for text in texts for word in text.split()]
 
 
 def _locate(node: yaml.Node, path: str) -> str:
@@ -69,25 +94,21 @@ def _list_labels(node: yaml.Node | None, path: str) -> Iterator[tuple[str, Value
             continue
         name, _, text = value.value.partition("=") if key is None else (key, "", value.value)
         if name.startswith("ofelia."):
-            yield name.removeprefix("ofelia."), Value(text, place)
+            # Compose writes YAML's True as true.
+            is_true = value.tag == _BOOLEAN and text.lower() == "true"
+            yield name.removeprefix("ofelia."), Value("true" if is_true else text, place)
 
 
-def _read_service(service: str, labels: dict[str, Value], remarks: list[str]) -> list[Entry]:
-    labels.pop("service", None)
-    is_enabled = "enabled" in labels and labels.pop("enabled").text.lower() == "true"
+def _list_entries(service: Service) -> list[Entry]:
     entries: dict[tuple[str, str], Entry] = {}
-    for label, value in labels.items():
+    for label, value in service.labels.items():
+        if label in ("enabled", "service"):
+            continue
         parts = label.split(".")
         kind, name, key = (parts[0], ".".join(parts[1:-1]), parts[-1]) if len(parts) > 2 else (GLOBAL, "", label)
         entry = entries.setdefault((kind, name), Entry(kind, name, value.place, has_variables=True))
         for text in _split_list(value.text) if key.lower() in _LIST_OPTIONS else [value.text]:
             entry.add(key, text, value.place)
-    for entry in (entry for entry in entries.values() if entry.kind != GLOBAL):
-        if entry.kind == "job-exec" and "container" not in entry.options:
-            entry.service = service
-        if not is_enabled:
-            remarks.append(f"{entry.place}: {service} lacks ofelia.enabled=true, so {entry.name} is disabled")
-            entry.add("enabled", "false", entry.place)
     return list(entries.values())
 
 
