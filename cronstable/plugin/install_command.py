@@ -16,11 +16,17 @@ from urllib.parse import unquote, urlsplit
 from cronstable import __version__
 
 _BUILD_NOTE: Final = " ('make dist' in a checkout builds that file)"
+_IMAGE_ARGUMENTS: Final = "image-arguments"
+"""The file in the image's environment that has a line ``NAME=VALUE`` for each of its build arguments."""
+_PLUGINS: Final = "PLUGINS="
 
 
 def format_install_command(plugin: str, host: Distribution | None, python: str) -> str:
     """Return the command that adds the distribution ``plugin`` to the environment of the interpreter ``python``."""
-    if os.path.exists(os.path.join(os.path.dirname(python), os.pardir, "pipx_metadata.json")):
+    environment = os.path.join(os.path.dirname(python), os.pardir)
+    if (rebuild := _format_image_build(plugin, environment)) is not None:
+        return rebuild
+    if os.path.exists(os.path.join(environment, "pipx_metadata.json")):
         installer = ["pipx", "inject", "cronstable"]
     elif host is not None and (host.read_text("INSTALLER") or "").strip() == "uv":
         installer = ["uv", "pip", "install", "--python", python]
@@ -36,8 +42,23 @@ def format_install_command(plugin: str, host: Distribution | None, python: str) 
 def merge_install_commands(commands: Collection[str]) -> str:
     """Return one command that does the work of several from ``format_install_command``."""
     words = [shlex.split(command.removesuffix(_BUILD_NOTE)) for command in commands]
+    if words[0][-1].startswith(_PLUGINS):
+        names = dict.fromkeys(name for each in words for name in each[-1].removeprefix(_PLUGINS).split())
+        return shlex.join([*words[0][:-1], _PLUGINS + " ".join(names)])
     note = _BUILD_NOTE if any(command.endswith(_BUILD_NOTE) for command in commands) else ""
     return shlex.join([*words[0][:-1], *(each[-1] for each in words)]) + note
+
+
+def _format_image_build(plugin: str, environment: str) -> str | None:
+    """Return the command that builds the image again with one more plugin, or None outside the image."""
+    try:
+        with open(os.path.join(environment, _IMAGE_ARGUMENTS), encoding="utf-8") as file:
+            arguments = {name: value.strip() for name, _, value in (line.partition("=") for line in file)}
+    except (OSError, ValueError):
+        return None
+    names = [*arguments.get("PLUGINS", "").replace(",", " ").split(), plugin.removeprefix("cronstable-")]
+    extras = ["--build-arg", f"EXTRAS={arguments['EXTRAS']}"] if arguments.get("EXTRAS") else []
+    return shlex.join(["docker", "build", "-t", "cronstable", ".", *extras, "--build-arg", _PLUGINS + " ".join(names)])
 
 
 def _find_source(plugin: str, wheel: str, host: Distribution) -> str | None:

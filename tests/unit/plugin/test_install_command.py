@@ -6,7 +6,7 @@ from importlib.metadata import Distribution
 import pytest
 
 from cronstable import __version__
-from cronstable.plugin.install_command import format_install_command
+from cronstable.plugin.install_command import format_install_command, merge_install_commands
 
 WHEEL = f"cronstable_kv-{__version__}-py3-none-any.whl"
 FALLBACK = f"dist/{WHEEL} ('make dist' in a checkout builds that file)"
@@ -44,3 +44,20 @@ def test_environments_without_pip_get_their_own_installer(tmp_path, file, text, 
     python = str(tmp_path / "bin" / "python")
     command = format_install_command("cronstable-kv", Distribution.at(tmp_path), python)
     assert command == f"{installer.format(python)} {FALLBACK}"
+
+
+@pytest.mark.parametrize(
+    ("arguments", "options"),
+    [
+        ("PLUGINS=\nEXTRAS=\n", "--build-arg 'PLUGINS=kv flow'"),
+        (
+            "PLUGINS=fs, logs\nEXTRAS=sentry,otel\n",
+            "--build-arg EXTRAS=sentry,otel --build-arg 'PLUGINS=fs logs kv flow'",
+        ),
+    ],
+)
+def test_an_image_is_built_again_with_its_arguments_and_the_missing_plugins(tmp_path, arguments, options):
+    (tmp_path / "bin").mkdir()
+    (tmp_path / "image-arguments").write_text(arguments)
+    commands = [format_install_command(f"cronstable-{name}", None, f"{tmp_path}/bin/python") for name in ("kv", "flow")]
+    assert merge_install_commands(commands) == f"docker build -t cronstable . {options}"
