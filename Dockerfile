@@ -11,6 +11,7 @@ COPY pyproject.toml README.md ./
 COPY cronstable cronstable
 COPY cronstable_builtin cronstable_builtin
 COPY plugins plugins
+# The hint for a missing plugin reads image-arguments.
 RUN set -eu; \
     known=$(ls plugins | sed 's/^cronstable-//' | xargs); \
     if [ "$PLUGINS" = all ]; then PLUGINS=$known; fi; \
@@ -22,7 +23,8 @@ RUN set -eu; \
       set -- "$@" "$folder"; \
     done; \
     python -m venv /opt/cronstable; \
-    /opt/cronstable/bin/pip install --no-cache-dir "$@"
+    /opt/cronstable/bin/pip install --no-cache-dir "$@"; \
+    printf 'PLUGINS=%s\nEXTRAS=%s\n' "$PLUGINS" "$EXTRAS" > /opt/cronstable/image-arguments
 
 FROM ${PYTHON_IMAGE}
 COPY --from=build /opt/cronstable /opt/cronstable
@@ -36,6 +38,9 @@ ENV CRONSTABLE_URL=http://127.0.0.1:8080
 USER 10001:10001
 WORKDIR /var/lib/cronstable
 EXPOSE 8080
-HEALTHCHECK --interval=30s --timeout=15s --start-period=60s CMD ["cronstable", "health"]
+# The first check after a start waits for the daemon, and each later one begins with a pause. Docker would wait a whole
+# interval before the first check, and --start-interval needs Docker 25.
+HEALTHCHECK --interval=1s --timeout=45s --start-period=60s \
+  CMD ["sh", "-c", "mkdir /dev/shm/cronstable-checked 2>/dev/null && exec cronstable health --wait 30; sleep 29; exec cronstable health"]
 ENTRYPOINT ["cronstable"]
 CMD ["-c", "/etc/cronstable.d"]

@@ -23,7 +23,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help venv lint format typecheck test test-slow test-release pytest bench years endurance test-kubernetes test-install dist snapshot snapshot-excused clean
+.PHONY: help venv lint format typecheck test test-slow test-release pytest bench years endurance test-kubernetes test-install test-image dist snapshot snapshot-excused clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 20
@@ -147,6 +147,15 @@ dist: ## build wheels and source archives into dist/, install them and run a job
 
 test-install: $(READY) ## try every documented way of installing, and each plugin's tests alone (about half an hour)
 	CRONSTABLE_INSTALL_TESTS=1 $(BIN)/python -m pytest -o faulthandler_timeout=600 tests/packaging $(PYTEST_ARGS)
+
+# The directory with Docker's programs and the stand-in images. It is filled on first use.
+DOCKER_TOOLS ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/cronstable/docker
+
+test-image: $(READY) ## build the image on a private Docker engine, and run its pages and the Compose examples (needs root)
+	.ci/install-docker "$(DOCKER_TOOLS)"
+	tests/packaging/build_stand_ins.sh "$(DOCKER_TOOLS)"
+	PATH="$(DOCKER_TOOLS)/usr/bin:$(DOCKER_TOOLS)/usr/sbin:$$PATH" CRONSTABLE_STAND_INS="$(DOCKER_TOOLS)" \
+	$(LONG_PYTEST) tests/packaging/test_on_docker.py $(PYTEST_ARGS)
 
 snapshot: $(READY) ## update the snapshot of the public API after an addition; it fails if a release's surface is broken
 	$(BIN)/python -m pytest tests/architecture/test_released_surfaces.py

@@ -5,10 +5,11 @@ services:
       context: ../..
       dockerfile: Dockerfile
       args: {PLUGINS: gossip}
-    # A throw-away CA and a certificate for each node; made once, kept in the volume.
-    entrypoint: ["sh", "-c"]
-    command: ["test -e /certs/ca.pem || cronstable certs /certs cronstable-a cronstable-b cronstable-c cronstable-d cronstable-e"]
+    # A throw-away CA and a certificate for each node, kept in the volume.
+    entrypoint: [sh, /certs.sh]
+    command: [cronstable-a, cronstable-b, cronstable-c, cronstable-d, cronstable-e]
     volumes:
+      - ../cluster/certs.sh:/certs.sh:ro
       - certs:/certs
 
   cronstable-a:

@@ -1,10 +1,14 @@
-# One PostgreSQL and two nodes. Set POSTGRES_PASSWORD first.
+# One PostgreSQL and two nodes: docker compose -f example/postgres/docker-compose.yml up --build
 services:
   postgres:
     image: postgres:17
     environment:
       POSTGRES_USER: cronstable
-      POSTGRES_PASSWORD: ${POSTGRES_PASSWORD:?choose a password}
+      POSTGRES_PASSWORD: &password ${POSTGRES_PASSWORD:-example}
+    healthcheck:
+      test: [CMD, pg_isready, --host=127.0.0.1, --username=cronstable]
+      interval: 2s
+      start_period: 60s
 
   cronstable-a: &node
     build:
@@ -16,13 +20,13 @@ services:
       CRONSTABLE_NODE: node-a
       CRONSTABLE_LISTEN: 0.0.0.0:8080
       DATABASE_URL: postgresql://cronstable@postgres/cronstable
-      PGPASSWORD: ${POSTGRES_PASSWORD}
+      PGPASSWORD: *password
     volumes:
       - .:/etc/cronstable:ro
     ports:
       - 127.0.0.1:8080:8080
     depends_on:
-      - postgres
+      postgres: {condition: service_healthy}
     stop_grace_period: 30s           # a stopping node releases the lease at once, then waits for its runs
 
   cronstable-b:

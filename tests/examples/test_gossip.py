@@ -76,7 +76,7 @@ def test_a_compose_file_gives_each_node_its_name_its_files_a_port_and_its_certif
         assert chosen.name in [path.name for path in files(name)]
         assert service["volumes"] == [".:/etc/cronstable:ro", "certs:/certs:ro"]
         assert service["depends_on"] == {"certs": {"condition": "service_completed_successfully"}}
-    arguments = services(name)["certs"]["command"][0].rpartition("cronstable certs /certs ")[2]
-    assert arguments.split() == list(found)
+    assert services(name)["certs"]["command"] == list(found)
+    assert (EXAMPLES / name / services(name)["certs"]["volumes"][0].partition(":")[0]).is_file()
     build = services(name)["certs"]["build"]
     assert (EXAMPLES / name / build["context"] / build["dockerfile"]).is_file()

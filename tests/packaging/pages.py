@@ -26,13 +26,16 @@ def read_blocks(page):
 
 
 class Shell(contextlib.AbstractContextManager):
-    """One bash session that ends at the first failed command. Its background jobs are killed on exit."""
+    """One bash session that ends at the first failed command. Its background jobs are killed on exit.
 
-    def __init__(self, directory, env):
+    ``prefix`` is a command that starts bash, such as ``nsenter``.
+    """
+
+    def __init__(self, directory, env, prefix=()):
         self._log = directory / "shell.log"
         with self._log.open("ab") as log:
             self._bash = subprocess.Popen(
-                ["bash", "-euo", "pipefail"],
+                [*prefix, "bash", "-euo", "pipefail"],
                 cwd=directory,
                 env=env,
                 stdin=subprocess.PIPE,

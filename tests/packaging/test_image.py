@@ -1,4 +1,4 @@
-"""Runs the Dockerfile's steps in a temporary directory. No image is built."""
+"""Runs the Dockerfile's steps in a temporary directory. ``test_on_docker.py`` builds the image."""
 
 import json
 import re
@@ -57,7 +57,7 @@ def test_the_install_steps_give_a_healthy_daemon(shell, tmp_path, free_ports, ar
     assert {plugin["distribution"] for plugin in plugins if plugin["ok"] and not plugin["builtin"]} == expected
     assert any(tmp_path.glob("cronstable/lib/*/site-packages/sentry_sdk")) == ("sentry" in arguments)
 
-    check = read_command("HEALTHCHECK .* CMD")
+    check = json.loads(*find_steps(FINAL, "HEALTHCHECK .* CMD"))[-1].rpartition("exec ")[2]
     assert run(f"{check} 2>/dev/null || echo $?") == "1\n"
     (configure,) = read_blocks("docs/install/container.md")["Configure"]
     run(configure if "cronstable-fs" in expected else re.sub(r"state: .*\n", "", configure))

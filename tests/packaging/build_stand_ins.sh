@@ -1,0 +1,31 @@
+#!/usr/bin/env bash
+# Build two file systems from Debian 13's packages, which stand in for images of a registry. Needs root.
+# python.tar stands in for python:3.13-slim. servers.tar also has PostgreSQL 17 and etcd.
+# Usage: build_stand_ins.sh FOLDER, after .ci/install-docker FOLDER.
+set -euo pipefail
+
+cd "$1"
+[ ! -e servers.tar ] || exit 0
+export DEBIAN_FRONTEND=noninteractive LC_ALL=C PATH="$PATH:/usr/sbin"
+# The tests ask the examples' nodes with curl.
+apt-get install -y -qq --no-install-recommends curl debootstrap >/dev/null
+
+# The mounts and processes of the installation end with these namespaces.
+isolated() { unshare --mount --pid --fork --mount-proc "$@"; }
+pack() {
+  rm -f root/var/cache/apt/archives/*.deb
+  tar -C root -cf partial.tar .
+  mv partial.tar "$1"
+}
+
+echo "building the stand-in images, which takes some minutes"
+rm -rf root
+isolated debootstrap --variant=minbase --include=ca-certificates,netbase,python-is-python3,python3-venv,tzdata \
+  trixie root "$(cat mirror)" >/dev/null
+pack python.tar
+
+# This file keeps the packages from starting their servers.
+printf '#!/bin/sh\nexit 101\n' | install /dev/stdin root/usr/sbin/policy-rc.d
+isolated chroot root apt-get install -y -qq --no-install-recommends etcd-client etcd-server postgresql-17 >servers.log 2>&1
+pack servers.tar
+rm -rf root

@@ -1,0 +1,156 @@
+"""Builds the image on a private Docker engine, and follows its pages and the Compose examples word for word."""
+
+import json
+import os
+import re
+import runpy
+import shutil
+import subprocess
+import sys
+import textwrap
+import tomllib
+from pathlib import Path
+
+import pytest
+import yaml
+
+from tests.packaging.pages import REPO, Shell, read_blocks
+
+STAND_INS = os.environ.get("CRONSTABLE_STAND_INS")
+pytestmark = [pytest.mark.integration, pytest.mark.skipif(not STAND_INS, reason="it builds images: make test-image")]
+ENGINES = runpy.run_path(str(REPO / "plugins/cronstable-docker/tests/engines.py"))
+PATH = "ENV PATH=/usr/local/bin:/usr/lib/postgresql/17/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+# Like the real image, this stores the password only at its first start.
+POSTGRES = """#!/bin/sh -e
+if [ ! -e /data/db ]; then
+  echo "$POSTGRES_PASSWORD" >/tmp/password
+  initdb -D /data/db -U "$POSTGRES_USER" --pwfile /tmp/password
+  echo 'host all all all scram-sha-256' >>/data/db/pg_hba.conf
+  echo "CREATE DATABASE $POSTGRES_USER" | postgres --single -D /data/db postgres
+fi
+exec postgres -D /data/db -h '*'
+"""
+IMAGES = {
+    "python:3.13-slim": f"FROM python\n{PATH}\nCOPY wheels /wheels\nENV PIP_NO_INDEX=1 PIP_FIND_LINKS=/wheels",
+    "quay.io/coreos/etcd:v3.5.21": f"FROM servers\n{PATH}",
+    "postgres:17": f"""FROM servers\n{PATH}
+        COPY postgres /start
+        RUN chmod +x /start && install -d -o postgres /data
+        USER postgres
+        VOLUME /data
+        CMD ["/start"]""",
+    "registry.example.com/shop": """FROM python:3.13-slim
+        RUN echo 'import sys; print("did", sys.argv[1])' >manage.py
+        CMD touch /data/orders && exec sleep infinity
+        STOPSIGNAL SIGKILL""",
+    "restic/restic:0.18.0": """FROM python:3.13-slim
+        ENTRYPOINT ["sh", "-c", "echo $0 of $(ls $1)"]""",
+}
+
+
+def list_requirements():
+    """Return what the image's build needs from a package index."""
+    projects = [tomllib.loads(path.read_text()) for path in (REPO / "pyproject.toml", *REPO.glob("plugins/*/*.toml"))]
+    lists = [project["project"]["dependencies"] + project["build-system"]["requires"] for project in projects]
+    lists += [project["project"].get("optional-dependencies", {}).get("s3", []) for project in projects]
+    return sorted({line for lines in lists for line in lines if not line.startswith("cronstable")})
+
+
+@pytest.fixture(scope="module")
+def docker():
+    wheels = Path(STAND_INS, "wheels")
+    download = [sys.executable, "-m", "pip", "download", "--quiet", "--python-version=3.13", "--only-binary=:all:"]
+    subprocess.run([*download, "--dest", wheels, *list_requirements()], check=True)
+    with ENGINES["run_engine"]("Docker") as docker:
+        docker.require_compose()
+        context = docker.folder / "context"
+        shutil.copytree(wheels, context / "wheels")
+        (context / "postgres").write_text(POSTGRES)
+        with open_shell(docker, context) as shell:
+            shell.run(*(f"docker import {STAND_INS}/{name}.tar {name}" for name in ("python", "servers")))
+            for name, steps in IMAGES.items():
+                (context / "Dockerfile").write_text(steps)
+                shell.run(f"docker build -t {name} .")
+        yield docker
+
+
+def open_shell(docker, folder):
+    """Return a shell in the engine's namespaces. There, Docker's usual socket and the published ports are its own."""
+    environ = {name: value for name, value in docker.environ.items() if name != "DOCKER_HOST"}
+    return Shell(folder, environ, ["nsenter", f"--target={docker.service.pid}", "--net", "--mount", f"--wd={folder}"])
+
+
+@pytest.fixture
+def shell(docker, tmp_path):
+    """A shell in a copy of the checkout."""
+    names = subprocess.check_output(["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"], cwd=REPO)
+    for name in names.decode().split("\0")[:-1]:
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(REPO / name, tmp_path / name)
+    tmp_path.chmod(0o755)
+    with open_shell(docker, tmp_path) as shell:
+        yield shell
+    for name in docker.list_containers():
+        docker.api.delete(f"/containers/{name}?force=1&v=1")
+
+
+def test_the_two_pages_work_one_after_the_other(docker, shell, tmp_path):
+    shell.run(*(block for blocks in read_blocks("docs/install/container.md").values() for block in blocks))
+    assert "success" in shell.run("docker exec cronstable cronstable run hello --wait")
+
+    page = (REPO / "docs/jobs/docker.md").read_text()
+    (tmp_path / "shop/cronstable.d").mkdir(parents=True)
+    (tmp_path / "shop/cronstable.d/jobs.yaml").write_text(re.search(r"```yaml\n(.*?)```", page, re.DOTALL)[1])
+    (tmp_path / "shop/compose.yaml").write_text(
+        textwrap.dedent(re.search(r"^    services:\n(    .*\n)+", page, re.M)[0])
+    )
+    shell.run("cd shop", *read_blocks("docs/jobs/docker.md")["Beside an application"])
+    # One check has made the daemon healthy, and none had to fail first.
+    health = docker.inspect("shop-cronstable-1")["State"]["Health"]
+    assert {check["ExitCode"] for check in health["Log"]} == {0}
+
+    cronstable = "docker compose exec cronstable cronstable"
+    assert "did clearsessions" in shell.run(f"{cronstable} logs prune")
+    assert "backup of orders" in shell.run(f"{cronstable} run backup --wait", f"{cronstable} logs backup")
+    shell.run("docker compose up --wait --force-recreate cronstable", "docker compose ps", "docker compose logs")
+    assert "success" in shell.run(f"{cronstable} runs backup")
+    shell.run("docker compose stop")
+    assert docker.inspect("shop-cronstable-1")["State"]["ExitCode"] == 0
+
+
+def test_the_hint_for_a_missing_plugin_builds_an_image_that_has_it(shell, tmp_path):
+    job = {"name": "a", "schedule": "@daily", "docker": {"image": "tool"}}
+    (tmp_path / "jobs.yaml").write_text(json.dumps({"jobs": [job], "logs": {"path": "/tmp/logs"}}))
+    validate = 'docker run --rm -v "$PWD/jobs.yaml:/jobs.yaml" cronstable --validate-config -c /jobs.yaml'
+    shell.run("docker build -t cronstable --build-arg PLUGINS=gossip .")
+    (command,) = re.findall(r"docker build .*", shell.run(f"! {validate}"))
+    assert "PLUGINS=gossip " in command
+    shell.run(command, validate)
+
+
+@pytest.mark.parametrize("path", sorted(REPO.glob("example/*/docker-compose.yml")), ids=lambda path: path.parent.name)
+def test_an_example_forms_a_cluster_twice(shell, path):
+    readme, compose = (path.parent / "README.md").read_text(), f"docker compose -f {path.relative_to(REPO)}"
+    first, *others = re.findall(r"^    (.*docker compose .*)", readme, re.MULTILINE)
+    ports = [port for one in yaml.safe_load(path.read_text())["services"].values() for port in one.get("ports", ())]
+    for _ in range(2):
+        shell.run(f"{first} --detach")
+        for port in ports:
+            view = f"curl -fs http://{port.rpartition(':')[0]}/cluster"
+            answer = shell.run(f"""until {view} | grep -E '"quorate": ?true'; do sleep 1; done""")
+            assert json.loads(answer)["conflict"] is False
+        shell.run(*others, f"{compose} stop")
+    shell.run(f"{compose} down --volumes")
+
+
+def test_the_gossip_examples_replace_certificates_that_expire(shell):
+    compose = "docker compose -f example/cluster/docker-compose.yml"
+    inside = f"{compose} run --rm --entrypoint"
+    shell.run(f"{inside} cronstable certs certs --days 1 /certs cronstable-a cronstable-b cronstable-c")
+    shell.run(f"{compose} run --rm certs")
+    shell.run(f"{inside} openssl certs x509 -noout -checkend {3000 * 86400} -in /certs/cronstable-c.pem")
+    digest = f"{inside} sha256sum certs /certs/ca.pem 2>/dev/null"
+    before = shell.run(digest)
+    shell.run(f"{compose} run --rm certs")
+    assert shell.run(digest) == before
+    shell.run(f"{compose} down --volumes")
