@@ -39,8 +39,11 @@ class OverlapAdviser:
         return False
 
     async def fetch(self, job: Job) -> OpenRun | None:
-        """Ask the peers, and return such a run. For a ``Replace`` job, also ask its node to end it."""
+        """Ask the peers, and return such a run."""
         return None
+
+    def replace(self, run: OpenRun) -> None:
+        """Ask the run's node to end it, if that node is a peer."""
 
 
 class UndoneAdviser:

@@ -6,10 +6,6 @@ hold for every start belongs in ``Gate``, which the launcher calls. See docs/des
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from functools import partial
-from typing import Protocol
-
 from attrs import define
 
 from cronstable.engine.admission.admissions import Admissions
@@ -22,13 +18,6 @@ from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.decision import Decision, Verdict
 
 
-class RemoteOverlap(Protocol):
-    """Applies ``concurrencyPolicy`` to runs that other daemons have started without a claim."""
-
-    def postpone(self, attempt: Attempt, launch: Callable[[], object]) -> bool:
-        """Return True if this object will call ``launch`` or record a skip. Otherwise the caller launches."""
-
-
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class Dispatcher:
     """Takes the attempts of the scheduler, the retries, the catch-ups and the operators."""
@@ -36,7 +25,6 @@ class Dispatcher:
     _gate: Gate
     _admissions: Admissions
     _claims: LocalClaims
-    _overlap: RemoteOverlap
     _launcher: Launcher
     _active: ActiveRuns
     _journal: Journal
@@ -65,8 +53,7 @@ class Dispatcher:
             return decision
 
         # Started and ended in `Launcher._run`. Stored and reported by `RunEnding.finish`.
-        launch = partial(self._launcher.launch, attempt, decision, None)
-        return decision if self._overlap.postpone(attempt, launch) else launch()
+        return self._launcher.launch(attempt, decision, None)
 
     def _refuse(self, attempt: Attempt, refusal: Decision) -> Decision:
         # With a claim log the refusal is provisional, because a leader may still catch up the occurrence.

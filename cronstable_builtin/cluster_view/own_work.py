@@ -38,8 +38,12 @@ class OwnWork:
         return None
 
     def is_busy(self) -> bool:
-        """Return True if this node has an active run or a waiting retry."""
-        return not self._active.is_idle or bool(self._retries.pending)
+        """Return True if this node has an active run, a waiting retry, or an attempt that waits for its turn.
+
+        A job with an admission rule does not count, because ``LeaderCalls`` reaches its waiting attempts.
+        """
+        has_work = not self._active.is_idle or bool(self._retries.pending)
+        return has_work or not all(map(self._admissions.covers, self._admissions.queue.waiting_jobs))
 
     @property
     def is_drained(self) -> bool:

@@ -62,7 +62,6 @@ class LeaselessFeature:
             gate=core.gate,
             due=core.due_queue,
             catch_up=core.catch_up,
-            overlap=core.listed_overlap,
             own=view.own_work,
             replica=view.replica,
             feed=view.peer_feed,
@@ -94,7 +93,7 @@ class LeaselessFeature:
             downtime=core.downtime,
             interruptions=core.interruptions,
             retry_ends=core.retry_ends,
-            dispatcher=core.dispatcher,
+            repeats=core.repeats,
             clock=core.clock,
             log=core.log,
         )

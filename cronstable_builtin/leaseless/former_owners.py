@@ -6,7 +6,7 @@ from attrs import define
 
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.advisers import OverlapAdviser
-from cronstable.model.job import ConcurrencyPolicy, Job, OnMissed
+from cronstable.model.job import ConcurrencyPolicy, Job
 from cronstable.model.open_run import OpenRun
 from cronstable_builtin.cluster_view.own_work import OwnWork
 from cronstable_builtin.cluster_view.runs.peer_feed import PeerFeed
@@ -41,14 +41,13 @@ class FormerOwners(OverlapAdviser):
             return None
         roles = self._describe_roles()
         await self._feed.refresh()
-        self._fetched_for, run = roles, self._find(job)
-        if run is not None and run.node is not None and job.options.concurrency_policy is ConcurrencyPolicy.REPLACE:
-            self._feed.replace(run.node, run.key.run_id)
-        return run
+        self._fetched_for = roles
+        return self._find(job)
 
-    def holds_up_catch_up(self, job: Job) -> bool:
-        """Return True if the job catches up, and must first wait for a peer's run."""
-        return job.options.on_missed is not OnMissed.SKIP and self._applies(job) and self._find(job) is not None
+    def replace(self, run: OpenRun) -> None:
+        # A run from a run list names its daemon. It is taken over first, and then replaced here.
+        if run.node is not None and run.daemon is None:
+            self._feed.replace(run.node, run.key.run_id)
 
     def _describe_roles(self) -> object:
         """Return a value that changes whenever a job may have come to this node."""

@@ -14,17 +14,16 @@ import anyio
 from attrs import define
 
 from cronstable.election.manager import ClusterManager
-from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.missed.downtime import Downtime
 from cronstable.engine.missed.history_reader import HistoryReader, RunsSnapshot
 from cronstable.engine.occurrences.ranges import subtract
 from cronstable.engine.recovery.interruptions import Interruptions
+from cronstable.engine.recovery.repeats import Repeats
 from cronstable.engine.retry.ends import RetryEnds
 from cronstable.engine.scope import is_every_node
 from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.run_lists import DEAD_AFTER
-from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.cluster_view import ClusterView, PeerStatus
 from cronstable.model.decision import Verdict
@@ -73,7 +72,7 @@ class LostWork:
     _downtime: Downtime
     _interruptions: Interruptions
     _retry_ends: RetryEnds
-    _dispatcher: Dispatcher
+    _repeats: Repeats
     _clock: Clock
     _log: logging.Logger
 
@@ -208,9 +207,7 @@ class LostWork:
 
     def _report_missed(self, job: Job, losses: Losses) -> None:
         times = (*losses.unstarted, *losses.unknown)
-        if not times or (losses.unstarted and self._former_owners.holds_up_catch_up(job)):
-            return
-        if self._downtime.decide_lost(job, losses.unstarted, losses.unknown):
+        if times and self._downtime.decide_lost(job, losses.unstarted, losses.unknown):
             self._open.close(job.name, subtract(times, self._open.list_held(job.name)))
 
     def _report_orphan(self, job: Job, orphan: OrphanedRun) -> None:
@@ -225,7 +222,7 @@ class LostWork:
         will_repeat = needs_repeat(job, key) and not is_every_node(job)
         run = OpenRun(key, orphan.node, orphan.started_at)
         if self._interruptions.resolve_unlisted(job, run, will_repeat=will_repeat) and will_repeat:
-            self._dispatcher.start(Attempt(job, Cause.RERUN, key.scheduled_at, key.attempt + 1))
+            self._repeats.start(job, run)
 
 
 def _split(work: Sequence[OpenWork]) -> list[AskFates]:

@@ -16,7 +16,6 @@ from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.missed.catch_up import CatchUp
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.occurrences.ranges import TimeRange, clip, has_occurrence, subtract
-from cronstable.engine.recovery.overlap import ListedOverlap
 from cronstable.engine.scope import JobScopes
 from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Clock, EpochSeconds, Seconds
@@ -57,7 +56,6 @@ class OpenWorkList(RunObserver):
     _gate: Gate
     _due: DueQueue
     _catch_up: CatchUp
-    _overlap: ListedOverlap
     _cluster: ClusterManager
     _own: OwnWork
     _replica: Replica
@@ -222,7 +220,6 @@ class OpenWorkList(RunObserver):
         if deferred := {at: until for at, until in self._deferred.pop(name, {}).items() if until > boot}:
             self._deferred[name] = deferred
         times = [*self._own.list_times(name), *deferred]
-        times += filter(None, [self._overlap.get_waiting(name)])
         times += self._catch_up.list_backlog(self._jobs[name]) if name in self._jobs else ()
         return [TimeRange.of(at) for at in times]
 

@@ -45,6 +45,9 @@ class SimAdmissionContext:
     def list_runs(self) -> Iterable[RunKey]:
         return (run.key for runs in self._runs.values() for run in runs)
 
+    def list_job_runs(self, job: str) -> Iterable[RunKey]:
+        return (run.key for run in self._runs.get(job, ()))
+
     def find_pause_end(self, job: Job) -> float | None:
         return None
 

@@ -11,9 +11,9 @@ from cronstable.engine.claims.launch import ClaimLauncher
 from cronstable.engine.claims.skips import LoggedSkips
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.missed.lookup import OccurrenceLookup
+from cronstable.engine.recovery.elsewhere import UnclaimedRuns
 from cronstable.engine.recovery.old_streams import OldStreams
-from cronstable.engine.recovery.overlap import ListedOverlap
-from cronstable.engine.recovery.repeats import ListedRepeats
+from cronstable.engine.recovery.repeats import Repeats
 from cronstable.engine.recovery.run_list_watch import RunListWatch
 from cronstable.engine.schedule.reboot import RebootJobs
 from cronstable.engine.schedule.scheduler import Scheduler
@@ -71,35 +71,34 @@ def build_claims_driver(parts: Components) -> None:
 
 def build_dispatcher(parts: Components) -> None:
     """Build the dispatcher, and the watches on the run lists, which repeat interrupted runs through it."""
-    parts.listed_overlap = ListedOverlap(
+    parts.unclaimed_runs = UnclaimedRuns(
         tasks=parts.tasks,
-        current=parts.current,
         state=parts.state_client,
         scopes=parts.job_scopes,
         lists=parts.run_lists,
         listed=parts.listed_runs,
         advisers=parts.advisers,
         runners=parts.runner_factories,
+        admissions=parts.admissions,
         active=parts.active_runs,
-        journal=parts.journal,
         clock=parts.clock,
     )
     parts.dispatcher = Dispatcher(
         gate=parts.gate,
         admissions=parts.admissions,
         claims=parts.local_claims,
-        overlap=parts.listed_overlap,
         launcher=parts.launcher,
         active=parts.active_runs,
         journal=parts.journal,
     )
-    parts.listed_repeats = ListedRepeats(
+    parts.repeats = Repeats(
         current=parts.current,
         scopes=parts.job_scopes,
         winners=parts.winners,
         gate=parts.gate,
         dispatcher=parts.dispatcher,
-        active=parts.active_runs,
+        retry_ends=parts.retry_ends,
+        clock=parts.clock,
     )
     parts.run_list_watch = RunListWatch(
         tasks=parts.tasks,
@@ -108,7 +107,7 @@ def build_dispatcher(parts: Components) -> None:
         lists=parts.run_lists,
         listed=parts.listed_runs,
         interruptions=parts.interruptions,
-        repeats=parts.listed_repeats,
+        repeats=parts.repeats,
         clock=parts.clock,
         log=parts.log,
     )

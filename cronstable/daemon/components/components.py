@@ -53,11 +53,11 @@ from cronstable.engine.missed.unstored_runs import UnstoredRuns
 from cronstable.engine.occurrences.due import DueQueue
 from cronstable.engine.recovery.claimed_runs import ClaimedRuns
 from cronstable.engine.recovery.durable_runs import DurableRuns
+from cronstable.engine.recovery.elsewhere import UnclaimedRuns
 from cronstable.engine.recovery.interruptions import Interruptions
 from cronstable.engine.recovery.listed_runs import ListedRuns
 from cronstable.engine.recovery.old_streams import OldStreams
-from cronstable.engine.recovery.overlap import ListedOverlap
-from cronstable.engine.recovery.repeats import ListedRepeats
+from cronstable.engine.recovery.repeats import Repeats
 from cronstable.engine.recovery.run_list_watch import RunListWatch
 from cronstable.engine.recovery.survivors import Survivors
 from cronstable.engine.reporting.alerts import Alerts
@@ -236,9 +236,9 @@ class Components:
     claims_driver: ClaimsDriver
 
     # attempts.build_dispatcher
-    listed_overlap: ListedOverlap
+    unclaimed_runs: UnclaimedRuns
     dispatcher: Dispatcher
-    listed_repeats: ListedRepeats
+    repeats: Repeats
     run_list_watch: RunListWatch
     old_streams: OldStreams
 

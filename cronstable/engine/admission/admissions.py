@@ -13,7 +13,8 @@ from msgspec.structs import replace
 
 from cronstable.engine.admission.context import AdmissionContext, WaitStore, get_detail
 from cronstable.engine.admission.logged import LoggedWaits
-from cronstable.engine.admission.rules.queue import QUEUE_FULL, REVIEW_INTERVAL, TURN, AdmissionQueue
+from cronstable.engine.admission.rules.elsewhere import Sighting
+from cronstable.engine.admission.rules.queue import QUEUE_FULL, REVIEW_INTERVAL, STORE_WAIT, TURN, AdmissionQueue
 from cronstable.engine.admission.rules.statuses import Statuses, read_result
 from cronstable.engine.admission.rules.waiter import Waiter
 from cronstable.engine.admission.stored import StoredWait
@@ -41,7 +42,7 @@ Proceed: TypeAlias = Callable[[Attempt, Decision], Decision]
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
 class Admissions(RunObserver):
-    """Queues each attempt that has to wait: for an admission rule, for its job's active run, or for a pause to end.
+    """Queues each attempt that has to wait: for an admission rule, for its job's run on any node, or for a pause.
 
     ``woken`` is set when the queue has work, and ``lookup_wakeup`` when a status has to be looked up.
     """
@@ -85,6 +86,18 @@ class Admissions(RunObserver):
         is_queued = job.options.concurrency_policy is ConcurrencyPolicy.QUEUE
         return is_queued or self.covers(job.name) or self.is_paused(job)
 
+    def must_enter(self, attempt: Attempt) -> bool:
+        """Return True if an attempt, other than a manual one, has to pass the queue."""
+        job = attempt.job
+        if self.covers(job.name):
+            return True
+        if attempt.can_wait and (self.may_hold(job) or self._stored.get(_identify(attempt))):
+            return True
+        if attempt.cause is Cause.RERUN and job.options.concurrency_policy is not ConcurrencyPolicy.ALLOW:
+            return True
+        is_timed = attempt.can_wait or attempt.cause is Cause.RETRY
+        return is_timed and self.queue.elsewhere.may_run(job) and not self.logged.needs_log(attempt)
+
     def is_paused(self, job: Job) -> bool:
         """Return True if the job is paused now."""
         return self._daemon.find_pause_end(job) is not None
@@ -95,7 +108,7 @@ class Admissions(RunObserver):
         if self._stored.is_stuck(waiter.key):
             now = self._claims.wall
             left = None if waiter.deadline is None else max(0.0, waiter.deadline - now)
-            return Admission.wait("waits for the state store", timeout=left, ask_at=int(now) + STORE_CHECK_INTERVAL)
+            return Admission.wait(STORE_WAIT.reason, timeout=left, ask_at=int(now) + STORE_CHECK_INTERVAL)
         return None
 
     def _follow_pauses(self) -> None:
@@ -139,6 +152,11 @@ class Admissions(RunObserver):
         self.queue.touch(job, at)
         self._woken.set()
 
+    def show(self, job: str, sighting: Sighting) -> None:
+        """Decide on the job's attempts with the result of a look at the other nodes."""
+        self.queue.show(job, sighting)
+        self._woken.set()
+
     # -- attempts -----------------------------------------------------------------------------------------------------
 
     def admit(self, attempt: Attempt, decision: Decision, proceed: Proceed) -> Decision:
@@ -148,10 +166,10 @@ class Admissions(RunObserver):
             is_full = job.options.concurrency_policy is ConcurrencyPolicy.QUEUE and self.queue.has_queued(job.name)
             refusal = QUEUE_FULL if is_full else None if attempt.is_forced else self.ask(attempt, is_elsewhere=False)
             return proceed(attempt, decision) if refusal is None else self._refuse(attempt, refusal)
-        if not (self.covers(job.name) or (attempt.can_wait and (self.may_hold(job) or self._stored.get(key)))):
-            return self._proceed(attempt, decision, proceed)
         if attempt.cause is Cause.RETRY and self.queue.occupancy.is_admitted(key):
             return proceed(attempt, decision)
+        if not self.must_enter(attempt):
+            return self._proceed(attempt, decision, proceed, has_waited=False)
         if attempt.cause is Cause.DUE:
             self.logged.follow()
             self.logged.give_up(key)
@@ -215,7 +233,7 @@ class Admissions(RunObserver):
         The caller frees the permit with ``withdraw`` if the retry does not start.
         """
         key = _identify(attempt)
-        if not self.covers(key.job) or self.queue.occupancy.is_admitted(key):
+        if self.queue.occupancy.is_admitted(key):
             return True
 
         def answer(_: Waiter, decision: Decision) -> None:
@@ -242,8 +260,11 @@ class Admissions(RunObserver):
         if (stored := self._stored.get(key)) is not None:
             waiter.deadline, waiter.awaited = stored.deadline, stored.awaited
         waiter.is_new, waiter.is_backlog = attempt.cause is Cause.DUE and not stored, attempt.cause is Cause.MISSED
+        waiter.is_unclaimed, waiter.is_repeat = not needs_log, attempt.cause is Cause.RERUN and not attempt.started_by
         if key.scheduled_at is not None:
             self.statuses.reopen(key.job, key.scheduled_at)
+        for run in () if self.queue.occupancy.counts(key.job) else self._daemon.list_job_runs(key.job):
+            self.queue.occupancy.add_run(run.run_id, _describe_run(run))
         self.queue.enter(waiter)
         if needs_log:
             self.logged.bind(waiter)
@@ -263,7 +284,7 @@ class Admissions(RunObserver):
             return
         is_logged = self._unlogged.pop(waiter, None) is None
         if answer.verdict is Verdict.RUN:
-            self._stored.take(waiter.key, partial(self._start, attempt, decision, proceed))
+            self._stored.take(waiter.key, partial(self._start, attempt, decision, proceed, waiter.has_waited))
         elif answer.verdict is Verdict.DEFER:
             attempt.finish(answer)
         elif is_logged and attempt.scheduled_at is not None:
@@ -273,10 +294,12 @@ class Admissions(RunObserver):
             self._stored.drop(waiter.key)
             self._refuse(attempt, answer)
 
-    def _start(self, attempt: Attempt, decision: Decision, proceed: Proceed, refusal: Decision | None) -> None:
+    def _start(
+        self, attempt: Attempt, decision: Decision, proceed: Proceed, has_waited: bool, refusal: Decision | None
+    ) -> None:
         """Go on with an admitted attempt, once the state store has answered about its wait."""
         if refusal is None:
-            self._proceed(attempt, decision, proceed)
+            self._proceed(attempt, decision, proceed, has_waited=has_waited)
             return
         self.withdraw(attempt)
         if refusal.verdict is Verdict.DEFER:
@@ -287,19 +310,20 @@ class Admissions(RunObserver):
         else:
             self._refuse(attempt, refusal)
 
-    def _proceed(self, attempt: Attempt, decision: Decision, proceed: Proceed) -> Decision:
-        return proceed(replace(attempt, on_over=partial(self._finish, attempt, decision, proceed)), decision)
+    def _proceed(self, attempt: Attempt, decision: Decision, proceed: Proceed, *, has_waited: bool) -> Decision:
+        on_over = partial(self._finish, attempt, decision, proceed, has_waited)
+        return proceed(replace(attempt, on_over=on_over), decision)
 
-    def _finish(self, attempt: Attempt, decision: Decision, proceed: Proceed, refusal: Decision | None) -> None:
-        had_permit = self.queue.occupancy.counts(attempt.job.name)
+    def _finish(
+        self, attempt: Attempt, decision: Decision, proceed: Proceed, has_waited: bool, refusal: Decision | None
+    ) -> None:
         self.withdraw(attempt)
         if refusal is None or not attempt.can_wait or self._claims.uses_log_for(attempt.job):
             attempt.finish(refusal)
         elif refusal.verdict is Verdict.DEFER and refusal.reason in (Reason.PAUSED, Reason.STOPPING):
             # The pause or the stop came between its admission and its spawn.
             self._wait(attempt, decision, proceed)
-        elif had_permit and refusal.reason in SILENT_SKIPS and attempt.cause is Cause.DUE:
-            # The job has moved to another node, which knows nothing of this attempt.
+        elif _is_lost(attempt, refusal, has_waited=has_waited):
             self._refuse(attempt, Decision(Verdict.SKIP, Reason.WAIT_ABANDONED))
         else:
             attempt.finish(refusal)
@@ -324,6 +348,9 @@ class Admissions(RunObserver):
         elif attempt.can_wait and self._claims.needs_claim(attempt.job):
             # It was to start without a claim. The other nodes have tried the same, or the next leader will.
             attempt.finish(NOT_NOW)
+        elif attempt.cause is Cause.DUE and waiter is not None and not waiter.has_waited:
+            # It has only just fallen due, so a successor may still start it.
+            self._refuse(attempt, Decision(Verdict.SKIP, Reason.STOPPING))
         else:
             evidence = MappingProxyType({"detail": self.left_waiting.get(_identify(attempt), "")})
             self._refuse(attempt, Decision(Verdict.SKIP, Reason.WAIT_ABANDONED, evidence))
@@ -412,6 +439,13 @@ class AdmittingLauncher:
 
 def _is_waiting(answer: Decision) -> bool:
     return answer.verdict is Verdict.DEFER and REASON_KINDS[answer.reason] is ReasonKind.WAITS
+
+
+def _is_lost(attempt: Attempt, refusal: Decision, *, has_waited: bool) -> bool:
+    """Return True if the election has refused an attempt without a row, and no other node knows of it."""
+    if refusal.reason in SILENT_SKIPS:
+        return has_waited or attempt.cause is not Cause.DUE
+    return attempt.cause is Cause.RERUN and refusal.verdict is Verdict.DEFER
 
 
 def _describe_wait(node: str, attempt: Attempt, waiter: Waiter | None) -> StoredWait:

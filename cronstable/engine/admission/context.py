@@ -30,6 +30,7 @@ class AdmissionContext(Protocol):
     @property
     def rules(self) -> JobRules: ...
     def list_runs(self) -> Iterable[RunKey]: ...
+    def list_job_runs(self, job: str) -> Iterable[RunKey]: ...
     @property
     def node(self) -> str: ...
     def find_pause_end(self, job: Job) -> float | None: ...
@@ -72,6 +73,9 @@ class DaemonAdmissionContext:
 
     def list_runs(self) -> Iterable[RunKey]:
         return (run.key for run in self._active.list_all())
+
+    def list_job_runs(self, job: str) -> Iterable[RunKey]:
+        return (run.key for run in self._active.list_runs(job))
 
     @property
     def node(self) -> str:

@@ -15,7 +15,7 @@ from cronstable.election.manager import ClusterManager
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.recovery.interruptions import Interruptions
 from cronstable.engine.recovery.listed_runs import ListedRuns
-from cronstable.engine.recovery.repeats import ListedRepeats, RepeatState
+from cronstable.engine.recovery.repeats import Repeats, RepeatState
 from cronstable.engine.recovery.rules.heartbeats import Heartbeats
 from cronstable.engine.state.client import MAX_RETRY_DELAY, StateClient
 from cronstable.engine.state.run_lists import DEAD_AFTER, REFRESH_INTERVAL, RunLists, StoredList
@@ -56,7 +56,7 @@ class RunListWatch(RunObserver):
 
     It reads them at startup, when the cluster changes or a node falls silent, and when runs start. The leader then
     polls until the runs that it found have ended. A dead daemon's durable runs go to ``ListedRuns``. Its other runs go
-    to ``Interruptions``, and from there to ``ListedRepeats``.
+    to ``Interruptions``, and from there to ``Repeats``.
     """
 
     _tasks: TaskGroup
@@ -65,7 +65,7 @@ class RunListWatch(RunObserver):
     _lists: RunLists
     _listed: ListedRuns
     _interruptions: Interruptions
-    _repeats: ListedRepeats
+    _repeats: Repeats
     _clock: Clock
     _log: logging.Logger
 

@@ -19,7 +19,7 @@ AFTER_REQUEST: Final[Seconds] = 30.0
 class Listening:
     """The times at which this node polls the store for requests.
 
-    It does so while ``is_busy`` says that it has active runs or waiting retries, and a little longer.
+    It does so while ``is_busy`` says that it has active runs or waiting attempts, and a little longer.
     """
 
     def __init__(self, clock: Clock, is_busy: Callable[[], bool]) -> None:

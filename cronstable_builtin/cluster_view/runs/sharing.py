@@ -93,6 +93,7 @@ class RunSharing(RunObserver):
         if self._state.shared and record.decision.reason in SILENT_SKIPS and record.scheduled_at is not None:
             self._store.expect(record.job, record.scheduled_at)
         elif record.decision.verdict is Verdict.DEFER or record.job in self._current.config.rules.by_job:
+            self._listening.wake()
             self._waits_checker.request()
 
     async def _check_waits(self) -> None:

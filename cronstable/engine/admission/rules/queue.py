@@ -6,12 +6,13 @@ import bisect
 import heapq
 import math
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import chain
 from types import MappingProxyType
 from typing import Final
 
+from cronstable.engine.admission.rules.elsewhere import STORE_UNAVAILABLE, RunsElsewhere, Sighting, explain_overlap
 from cronstable.engine.admission.rules.occupancy import Occupancy
 from cronstable.engine.admission.rules.statuses import Statuses
 from cronstable.engine.admission.rules.view import View
@@ -33,6 +34,7 @@ from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.decision import Decision, Reason, Verdict
 from cronstable.model.job import ConcurrencyPolicy, Job
 from cronstable.model.job_rules import NO_RULES, JobRules
+from cronstable.model.open_run import OpenRun
 from cronstable.model.runs import Trigger
 
 REVIEW_INTERVAL: Final[Seconds] = 10.0
@@ -44,6 +46,7 @@ REMOTE_END_DELAY: Final[Seconds] = NOTE_POLL_INTERVAL + 2.0
 ADMITTED: Final = Decision(Verdict.RUN, Reason.WAITING)
 QUEUE_FULL: Final = Decision(Verdict.SKIP, Reason.QUEUE_FULL)
 TURN: Final = Admission.wait("an earlier run is still running")
+STORE_WAIT: Final = Admission.wait("waits for the state store")
 
 
 class AdmissionQueue:
@@ -62,6 +65,8 @@ class AdmissionQueue:
     ) -> None:
         self.occupancy = Occupancy()
         self.statuses = statuses
+        self.elsewhere = RunsElsewhere()
+        """The daemon replaces this, because the real source needs the launcher."""
         self.rules = NO_RULES
         self.jobs: Mapping[str, Job] = {}
         self.former_parents: dict[str, Job] = {}
@@ -150,6 +155,11 @@ class AdmissionQueue:
         """The attempts in the queue, oldest first."""
         return sorted(self._waiters.values(), key=_get_rank)
 
+    @property
+    def waiting_jobs(self) -> Collection[str]:
+        """The names of the jobs that have an attempt in the queue."""
+        return self._by_job.keys()
+
     def list_waiters(self, job: str) -> Sequence[Waiter]:
         """Return the job's attempts in the queue, oldest first."""
         return sorted(self._by_job.get(job, {}).values(), key=_get_rank)
@@ -178,6 +188,12 @@ class AdmissionQueue:
     def touch_all(self) -> None:
         """Have every attempt decided again."""
         for waiter in self._waiters.values():
+            self._mark(waiter)
+
+    def show(self, job: str, sighting: Sighting) -> None:
+        """Have the job's attempts decided again, with the result of a look at the other nodes."""
+        for waiter in self._by_job.get(job, {}).values():
+            waiter.sighting = sighting
             self._mark(waiter)
 
     def _mark_readers(self, topic: Topic) -> None:
@@ -247,10 +263,10 @@ class AdmissionQueue:
         waiter.not_before, before, name = -math.inf, (waiter.wait, waiter.awaited, waiter.deadline), waiter.key.job
         parents = self.rules.list_parents(name)
         view = View(self, waiter.request, match_parents(waiter.awaited, parents, self.jobs), waiter.is_local, now)
-        answer = self._ask(waiter.request, view)
+        ruling = self._ask(waiter.request, view)
         waiter.awaited = tuple(view.awaited[parent] for parent in dict.fromkeys(parents) if parent in view.awaited)
-        if waiter.request.trigger is not Trigger.RETRY:
-            answer = self._check_host(waiter, answer, view)
+        if (answer := self._check_host(waiter, ruling, view)) is None:
+            return
         if isinstance(answer, Admission):
             self._hold(waiter, answer, view.reads, now)
             reason = Reason.QUEUED if answer is TURN and waiter.is_queued else Reason.WAITING
@@ -272,13 +288,24 @@ class AdmissionQueue:
             self.touch(name, waiter.key.scheduled_at)
         waiter.on_answer(waiter, answer)
 
-    def _check_host(self, waiter: Waiter, answer: Admission | Decision, view: View) -> Admission | Decision:
-        """Add the host's own reasons to wait to the rules' answer: a hold, and an active run of the same job."""
+    def _check_host(self, waiter: Waiter, answer: Admission | Decision, view: View) -> Admission | Decision | None:
+        """Add the host's own reasons to wait to the rules' answer: a hold, and an active run of the same job.
+
+        Return None during a look at the other nodes. That is no wait, so nothing is recorded.
+        """
+        sighting, waiter.sighting = waiter.sighting, None
         if answer is not ADMITTED and not (isinstance(answer, Admission) and answer.pool is not None):
             return answer
+        is_retry = waiter.request.trigger is Trigger.RETRY
+        hold = None if is_retry else self._find_hold(waiter)
+        must_look = answer is ADMITTED and hold is None and waiter.is_unclaimed
+        if must_look and (found := self._check_elsewhere(waiter, sighting, view)) is not ADMITTED:
+            return found
+        if is_retry:
+            return answer  # Its sequence handles a pause, and the launcher handles this node's runs.
         active = self.occupancy.list_job(waiter.key.job, is_local=waiter.is_local)
         waiter.overlaps = waiter.overlaps and bool(active)
-        if (hold := self._find_hold(waiter)) is not None:
+        if hold is not None:
             # The attempt leaves its pool's queue, so that it holds up no other job. Only a pause resets its deadline.
             waiter.deadline = None if hold.timeout is None else waiter.deadline
             return hold
@@ -288,12 +315,38 @@ class AdmissionQueue:
 
     def _may_start_beside(self, waiter: Waiter, active: Sequence[ActiveAttempt]) -> bool:
         """Return True if ``concurrencyPolicy`` lets the attempt run beside the ``active`` ones, or replace them."""
-        policy = waiter.request.job.options.concurrency_policy
-        if policy is not ConcurrencyPolicy.REPLACE:
-            return policy is ConcurrencyPolicy.ALLOW
-        # An attempt must not replace a newer one. So an admitted attempt is launched first.
-        is_older = any((each.scheduled_at or 0) > (waiter.key.scheduled_at or math.inf) for each in active)
-        return not (is_older or any(map(self.occupancy.is_admitted, active)))
+        if waiter.request.job.options.concurrency_policy is ConcurrencyPolicy.ALLOW:
+            return True
+        # An admitted attempt is launched first. Otherwise it would replace the newer one.
+        return all(waiter.may_replace(each.scheduled_at) and not self.occupancy.is_admitted(each) for each in active)
+
+    def _check_elsewhere(self, waiter: Waiter, sighting: Sighting | None, view: View) -> Admission | Decision | None:
+        """Apply ``concurrencyPolicy`` to a run on another node. Return None if that needs a new look first."""
+        job = waiter.request.job
+        if sighting is None and self.elsewhere.may_run(job):
+            self.elsewhere.look(job, None)
+            return None
+        if sighting is None or not (sighting.run or sighting.is_unreadable):
+            return ADMITTED
+        waiter.overlaps = waiter.overlaps or (waiter.is_new and not waiter.has_waited)
+        if sighting.run is None:
+            answer = STORE_UNAVAILABLE if waiter.is_new else STORE_WAIT
+        elif waiter.overlaps and job.options.concurrency_policy is not ConcurrencyPolicy.QUEUE:
+            answer = self._find_skip(waiter, sighting.run, sighting.patience, view.now) or TURN
+        else:
+            answer = self._check_overlap(waiter, ADMITTED, view)
+        if isinstance(answer, Admission):
+            if sighting.run is not None and not waiter.is_backlog and waiter.may_replace(sighting.run.key.scheduled_at):
+                self.elsewhere.replace(sighting.run)
+            self.elsewhere.look(job, sighting)
+        return answer
+
+    def _find_skip(self, waiter: Waiter, run: OpenRun, patience: Seconds, now: float) -> Decision | None:
+        """Return the skip of a ``Forbid`` or ``Replace`` occurrence that fell due during a run on another node."""
+        is_replacing = waiter.request.job.options.concurrency_policy is ConcurrencyPolicy.REPLACE
+        if is_replacing and any(each.is_new and each.rank > waiter.rank for each in self.list_waiters(waiter.key.job)):
+            return Decision(Verdict.SKIP, Reason.COALESCED)
+        return explain_overlap(run) if not patience or now >= waiter.since + patience else None
 
     def _check_overlap(self, waiter: Waiter, answer: Admission | Decision, view: View) -> Admission | Decision:
         """Return the answer for an attempt that may not start beside an active run of its job."""
@@ -355,6 +408,7 @@ class AdmissionQueue:
         return ADMITTED if wait is None else wait
 
     def _hold(self, waiter: Waiter, wait: Admission, reads: set[Topic], now: float) -> None:
+        waiter.has_waited = True
         if wait.timeout is not None and wait.timeout < math.inf:
             waiter.deadline = min(now + wait.timeout, waiter.deadline or math.inf)
         elif wait.pool is not None or (wait is not TURN and waiter.wait and waiter.wait.timeout is not None):

@@ -8,9 +8,11 @@ from typing import TypeAlias
 
 from msgspec import Struct, field
 
+from cronstable.engine.admission.rules.elsewhere import Sighting
 from cronstable.model.admission import ActiveAttempt, Admission, AdmissionRequest, ParentOccurrence
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.decision import Decision, Reason
+from cronstable.model.job import ConcurrencyPolicy
 
 Topic: TypeAlias = "tuple[str, EpochSeconds | None] | str"
 """What a rule can read: the status of an occurrence, the runs of a job (without a time), or a pool."""
@@ -28,6 +30,9 @@ class Waiter(Struct, eq=False):
     ``is_queued``: it has waited under the policy ``Queue``, which ``startingDeadlineSeconds`` does not limit.
     ``not_before``: the rules are not asked before this wall time.
     ``is_backlog``: its age counts from ``since``, so that a long catch-up does not starve the runs that are due now.
+    ``is_unclaimed``: it starts without a claim, so the queue looks for its job's runs on other nodes.
+    ``sighting``: the result of such a look, until the next decision has used it.
+    ``is_repeat``: it repeats an interrupted run, and replaces no other.
     """
 
     key: ActiveAttempt
@@ -42,6 +47,10 @@ class Waiter(Struct, eq=False):
     is_queued: bool = False
     not_before: float = -math.inf
     is_backlog: bool = False
+    is_unclaimed: bool = False
+    sighting: Sighting | None = None
+    is_repeat: bool = False
+    has_waited: bool = False
     wait: Admission | None = None
     rank: tuple[float, int, int] = (0.0, 0, 0)
     reads: set[Topic] = field(default_factory=set)
@@ -51,6 +60,12 @@ class Waiter(Struct, eq=False):
     def queue(self) -> PoolQueue | None:
         """The pool's queue in which it stands."""
         return None if self.wait is None or self.wait.pool is None else (self.wait.pool, self.is_local)
+
+    def may_replace(self, scheduled_at: EpochSeconds | None) -> bool:
+        """Return True if it may end its job's run for that time. An attempt must not replace a newer one."""
+        is_older = (scheduled_at or 0) > (self.key.scheduled_at or math.inf)
+        is_replacing = self.request.job.options.concurrency_policy is ConcurrencyPolicy.REPLACE
+        return is_replacing and not (is_older or self.is_repeat)
 
     @property
     def deadlines(self) -> Iterator[tuple[float, Reason]]:
