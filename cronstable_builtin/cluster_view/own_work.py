@@ -42,8 +42,7 @@ class OwnWork:
 
         A job with an admission rule does not count, because ``LeaderCalls`` reaches its waiting attempts.
         """
-        has_work = not self._active.is_idle or bool(self._retries.pending)
-        return has_work or not all(map(self._admissions.covers, self._admissions.queue.waiting_jobs))
+        return not self._active.is_idle or bool(self._retries.pending) or self._admissions.has_turns
 
     @property
     def is_drained(self) -> bool:

@@ -39,7 +39,7 @@ class CancellableWork:
         ids = {run.first_run_id or run.key.run_id for run in self._active.list_runs(name)}
         if (first := self._retries.get_first_run(name)) is not None:
             ids.add(first.run_id)
-        if times := [each.key.scheduled_at or 0 for each in self._admissions.list_waiting(name)]:
+        if times := self._admissions.list_times(name):
             ids.add(f"{WAITING_UNTIL}{max(times)}")
         return Work(tuple(sorted(ids)), bool(self._own.is_per_node(name)))
 

@@ -13,7 +13,6 @@ from typing import Final
 import anyio
 from attrs import define
 
-from cronstable.engine.retry.rules.policy import read_retry_policy
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.cluster_runs import Cancelled
 from cronstable.plugin.contract.cluster_runs import ClusterRuns
@@ -90,7 +89,7 @@ class Cancelling:
                 found.spared += self._replica.table.list_running_nodes(job) - {self._replica.node}
         elif self._cluster_runs.get_coverage().source != "local":
             await self._cancel_elsewhere(command, by, found, may_spare=is_per_node is None and not command.all_nodes)
-            if self._leader.is_remote(job) or (found.gap == NOT_CONNECTED and self._may_retry_elsewhere(job)):
+            if self._leader.is_remote(job) or (found.gap == NOT_CONNECTED and self._can_ask_leader(job)):
                 await self._cancel_on_leader(job, by, found)
         if found.confirmed:
             return Done(sum(each.runs for each in found.confirmed), cancelled=found.to_report())
@@ -99,15 +98,16 @@ class Cancelling:
         is_unsure = bool(found.doubts) or found.gap not in (None, NOT_CONNECTED, ONLY_LEADER)
         return Refused(found.explain_refusal(self._replica.node), temporary=is_unsure)
 
-    def _may_retry_elsewhere(self, name: str) -> bool:
-        """Return True if the job has retries, and another node that can be asked would hold them."""
-        job = self._own.find_job(name)
-        has_retries = job is not None and read_retry_policy(job.options.raw).allows(1)
-        return has_retries and self._leader.is_connected and not self._leader.is_here(name)
+    def _can_ask_leader(self, name: str) -> bool:
+        """Return True if another node leads, and a call through the lease store may reach it."""
+        return self._leader.is_connected and not self._leader.is_here(name)
 
     async def _cancel_elsewhere(self, command: CancelRun, by: str, found: CancelAnswers, *, may_spare: bool) -> None:
-        """Ask each busy node. If none confirms, look once more, because a new run may not be published yet."""
-        job, members, asked = command.job, self._replica.members, set[str]()
+        """Ask each busy node. If none confirms, look once more, because a new run may not be published yet.
+
+        Stopping nodes are asked last. The end of their runs would start the attempts that wait for them.
+        """
+        job, members, asked, stopping = command.job, self._replica.members, set[str](), list[str]()
         async with anyio.create_task_group() as tasks:
             for delay in (0.0, UPDATE_DELAY):
                 if delay:
@@ -118,7 +118,13 @@ class Cancelling:
                 for node in sorted(members.keys() - asked):
                     if (update := self._replica.get_update(node)) is not None and update.busy:
                         asked.add(node)
-                        tasks.start_soon(self._cancel_on, node, job, by, found, may_spare)
+                        if update.sender.is_stopping:
+                            stopping.append(node)
+                        else:
+                            tasks.start_soon(self._cancel_on, node, job, by, found, may_spare)
+        async with anyio.create_task_group() as tasks:
+            for node in stopping:
+                tasks.start_soon(self._cancel_on, node, job, by, found, may_spare)
         found.doubts += map(self._doubt_unasked, sorted(self._replica.list_last_running(job) - asked))
         coverage = self._cluster_runs.get_coverage()
         found.gap = NOT_CONNECTED if coverage.source == "none" else coverage.note

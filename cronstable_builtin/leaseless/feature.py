@@ -73,8 +73,13 @@ class LeaselessFeature:
 
     def _build_lost_work(self, core: Components, view: ClusterViewFeature) -> None:
         self._former_owners = FormerOwners(
-            cluster=core.cluster_manager, own=view.own_work, replica=view.replica, feed=view.peer_feed
+            cluster=core.cluster_manager,
+            admissions=core.admissions,
+            own=view.own_work,
+            replica=view.replica,
+            feed=view.peer_feed,
         )
+        view.replica.observers.append(self._former_owners)
         other_owners = OtherOwners(
             state=core.state_client, gate=core.gate, replica=view.replica, retries=core.retries, alerts=core.alerts
         )

@@ -5,19 +5,22 @@ from __future__ import annotations
 from attrs import define
 
 from cronstable.election.manager import ClusterManager
+from cronstable.engine.admission.admissions import Admissions
 from cronstable.engine.advisers import OverlapAdviser
 from cronstable.model.job import ConcurrencyPolicy, Job
 from cronstable.model.open_run import OpenRun
 from cronstable_builtin.cluster_view.own_work import OwnWork
+from cronstable_builtin.cluster_view.rules.messages import Update
 from cronstable_builtin.cluster_view.runs.peer_feed import PeerFeed
-from cronstable_builtin.cluster_view.runs.replica import Replica
+from cronstable_builtin.cluster_view.runs.replica import Replica, ReplicaObserver
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class FormerOwners(OverlapAdviser):
+class FormerOwners(OverlapAdviser, ReplicaObserver):
     """The peers' runs that a new start of their job must not overlap."""
 
     _cluster: ClusterManager
+    _admissions: Admissions
     _own: OwnWork
     _replica: Replica
     _feed: PeerFeed
@@ -30,6 +33,11 @@ class FormerOwners(OverlapAdviser):
         if self._fetched_for != (roles := self._describe_roles()):
             await self._feed.refresh()
             self._fetched_for = roles
+
+    def on_update(self, update: Update) -> None:
+        """Let an attempt start as soon as a stopping peer's run ends. That node may soon take its jobs back."""
+        for name in self._admissions.queue.waiting_jobs if update.sender.is_stopping else ():
+            self._admissions.touch(name, None)
 
     def may_run(self, job: Job) -> bool:
         if not self._applies(job):

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from cronstable.engine.admission.context import AdmissionContext, WaitStore, get_detail
 from cronstable.engine.admission.logged import LoggedWaits
 from cronstable.engine.admission.rules.elsewhere import Sighting
+from cronstable.engine.admission.rules.occupancy import describe_run
 from cronstable.engine.admission.rules.queue import QUEUE_FULL, REVIEW_INTERVAL, STORE_WAIT, TURN, AdmissionQueue
 from cronstable.engine.admission.rules.statuses import Statuses, read_result
 from cronstable.engine.admission.rules.waiter import Waiter
@@ -71,7 +72,7 @@ class Admissions(RunObserver):
         rules, jobs = self._daemon.rules, self._daemon.jobs
         self._claims.set_admission_rules(rules.by_job)
         runs = list(self._daemon.list_runs())
-        self.queue.load(rules, jobs, {key.run_id: _describe_run(key) for key in runs})
+        self.queue.load(rules, jobs, {key.run_id: describe_run(key) for key in runs})
         for key in (key for key in runs if key.job in jobs):
             self._name_pools(jobs[key.job], key)
         self.logged.load()
@@ -86,17 +87,24 @@ class Admissions(RunObserver):
         is_queued = job.options.concurrency_policy is ConcurrencyPolicy.QUEUE
         return is_queued or self.covers(job.name) or self.is_paused(job)
 
-    def must_enter(self, attempt: Attempt) -> bool:
+    def _must_enter(self, attempt: Attempt) -> bool:
         """Return True if an attempt, other than a manual one, has to pass the queue."""
         job = attempt.job
         if self.covers(job.name):
             return True
-        if attempt.can_wait and (self.may_hold(job) or self._stored.get(_identify(attempt))):
-            return True
-        if attempt.cause is Cause.RERUN and job.options.concurrency_policy is not ConcurrencyPolicy.ALLOW:
-            return True
-        is_timed = attempt.can_wait or attempt.cause is Cause.RETRY
-        return is_timed and self.queue.elsewhere.may_run(job) and not self.logged.needs_log(attempt)
+        if attempt.cause is Cause.RETRY:
+            may_wait = bool(self.queue.list_ahead(_describe_request(attempt), is_local=self._is_local(attempt)))
+        elif attempt.can_wait:
+            takes_turn = attempt.cause is Cause.RERUN and job.options.concurrency_policy is not ConcurrencyPolicy.ALLOW
+            may_wait = takes_turn or self.may_hold(job) or self._stored.get(_identify(attempt)) is not None
+        else:
+            return False
+        return may_wait or (self.queue.elsewhere.may_run(job) and not self.logged.needs_log(attempt))
+
+    @property
+    def has_turns(self) -> bool:
+        """True if an attempt of a job without admission rules waits, or a repeat waits in the claim log."""
+        return not all(map(self.covers, self.queue.waiting_jobs)) or bool(self.logged.list_repeats())
 
     def is_paused(self, job: Job) -> bool:
         """Return True if the job is paused now."""
@@ -168,7 +176,7 @@ class Admissions(RunObserver):
             return proceed(attempt, decision) if refusal is None else self._refuse(attempt, refusal)
         if attempt.cause is Cause.RETRY and self.queue.occupancy.is_admitted(key):
             return proceed(attempt, decision)
-        if not self.must_enter(attempt):
+        if not self._must_enter(attempt):
             return self._proceed(attempt, decision, proceed, has_waited=False)
         if attempt.cause is Cause.DUE:
             self.logged.follow()
@@ -212,19 +220,24 @@ class Admissions(RunObserver):
         """Return the job's attempts in the queue. A retry is left out, because it belongs to its sequence."""
         return [each for each in self.queue.list_waiters(job) if each.request.trigger is not Trigger.RETRY]
 
+    def list_times(self, job: str) -> list[EpochSeconds]:
+        """Return the scheduled times of the attempts that ``cancel`` would skip."""
+        waiting = (each.key.scheduled_at or 0 for each in self.list_waiting(job))
+        return [*waiting, *(each.at for each in self.logged.list_repeats().values() if each.job == job)]
+
     def cancel(self, job: str, until: float, by: str) -> int:
-        """Skip the job's waiting attempts up to a scheduled time. Return their number."""
+        """Skip the job's waiting attempts and repeats up to a scheduled time. Return their number."""
         self.logged.follow()
         skip = Decision(Verdict.SKIP, Reason.CANCELLED, MappingProxyType({"detail": f"cancelled by {by[:MAX_LABEL]}"}))
         dropped = [each for each in self.list_waiting(job) if (each.key.scheduled_at or 0) <= until]
         for waiter in dropped:
             self.queue.dismiss(waiter, skip)
         self._woken.set()
-        return len(dropped)
+        return len(dropped) + self.logged.cancel_repeats(job, until, skip)
 
     def has_unlogged_skips(self, job: str) -> bool:
         """Return True while the claim log lacks the skip of a waiting occurrence of the job."""
-        return (log := self._claims.open_log) is not None and log.waits.has_skips(job)
+        return (log := self._claims.open_log) is not None and log.has_unlogged_skips(job)
 
     def reserve(self, attempt: Attempt, on_answer: Callable[[Decision], None]) -> bool:
         """Return True if a retry may go to the dispatcher now. Otherwise ``on_answer`` is called once, maybe at once.
@@ -233,7 +246,7 @@ class Admissions(RunObserver):
         The caller frees the permit with ``withdraw`` if the retry does not start.
         """
         key = _identify(attempt)
-        if self.queue.occupancy.is_admitted(key):
+        if self.queue.occupancy.is_admitted(key) or not (self.queue.has(key) or self._must_enter(attempt)):
             return True
 
         def answer(_: Waiter, decision: Decision) -> None:
@@ -263,8 +276,7 @@ class Admissions(RunObserver):
         waiter.is_unclaimed, waiter.is_repeat = not needs_log, attempt.cause is Cause.RERUN and not attempt.started_by
         if key.scheduled_at is not None:
             self.statuses.reopen(key.job, key.scheduled_at)
-        for run in () if self.queue.occupancy.counts(key.job) else self._daemon.list_job_runs(key.job):
-            self.queue.occupancy.add_run(run.run_id, _describe_run(run))
+        self.queue.occupancy.track(key.job, self._daemon.list_job_runs(key.job))
         self.queue.enter(waiter)
         if needs_log:
             self.logged.bind(waiter)
@@ -363,7 +375,7 @@ class Admissions(RunObserver):
 
     def on_admitted(self, job: Job, key: RunKey) -> None:
         if self.queue.occupancy.counts(key.job):
-            self.queue.occupancy.add_run(key.run_id, _describe_run(key))
+            self.queue.occupancy.add_run(key.run_id, describe_run(key))
             self._name_pools(job, key)
             if self.queue.occupancy.is_admitted(own := ActiveAttempt(key.job, key.scheduled_at, key.attempt)):
                 self.queue.withdraw(own)
@@ -456,10 +468,6 @@ def _describe_wait(node: str, attempt: Attempt, waiter: Waiter | None) -> Stored
 
 def _identify(attempt: Attempt) -> ActiveAttempt:
     return ActiveAttempt(attempt.job.name, attempt.scheduled_at, attempt.number)
-
-
-def _describe_run(key: RunKey) -> ActiveAttempt:
-    return ActiveAttempt(key.job, key.nominal_time, key.attempt)
 
 
 def _describe_request(attempt: Attempt) -> AdmissionRequest:

@@ -135,14 +135,20 @@ class LoggedWaits:
         def is_paused(job: str) -> bool:
             return job in log.jobs and self._daemon.find_pause_end(log.jobs[job]) is not None
 
-        self._set_logged(*log.list_active({**self._leaving, **self.held}, self._claims.boot, is_paused))
+        active = log.list_active({**self._leaving, **self.held}, self._claims.boot, is_paused)
+        self._set_logged(*active)
         for start in log.waits.take_done():
             if (key := ActiveAttempt(start.job, start.at, start.attempt)) in self._own:
                 del self._own[key]
                 self._queue.withdraw(key)
         # An admitted occurrence waits again if its job is paused before its claim.
         self._recall(is_paused)
-        for wait in log.waits.take_new():
+        new = log.waits.take_new()
+        if uncounted := [wait.start.job for wait in new if not self._queue.occupancy.counts(wait.start.job)]:
+            for job in uncounted:
+                self._queue.occupancy.track(job, self._daemon.list_job_runs(job))
+            self._set_logged(*active)
+        for wait in new:
             self._enter(log, wait)
         self._miss_trimmed(log)
         if log.is_full:
@@ -222,6 +228,21 @@ class LoggedWaits:
             raise OSError("the leader has changed")
         self._claims.wake()
         return self._log.waits.add_all(starts, by)
+
+    def list_repeats(self) -> Mapping[str, Start]:
+        """Return the repeats that wait in the log, by the id of the interrupted run."""
+        return {} if (log := self._claims.open_log) is None else log.list_repeats()
+
+    def cancel_repeats(self, job: str, until: float, skip: Decision) -> int:
+        """Skip the job's waiting repeats up to a scheduled time. Return their number."""
+        if (log := self._claims.open_log) is None:
+            return 0
+        repeats = {run_id: each for run_id, each in log.list_repeats().items() if each.job == job and each.at <= until}
+        for run_id, start in repeats.items():
+            log.cancel_repeat(run_id)
+            self._daemon.record(log.jobs[job], start.at, skip, start.attempt)
+            self._claims.wake()
+        return len(repeats)
 
     def _answer(self, log: AdmissionLog, start: Start, waiter: Waiter, answer: Decision) -> None:
         if not (log.is_current and log.has_same_term(self._log)):

@@ -139,6 +139,19 @@ class OpenLog(TermView):
             Outcome.FAILURE if logged.reason == Reason.RETRY_SETTLED else Outcome.SKIPPED, logged.attempt
         )
 
+    def list_repeats(self) -> dict[str, Start]:
+        """Return the repeats that wait for their turn, by the id of the interrupted run."""
+        return self.session.runs.list_repeats(self._ledger, self.session.repeat)
+
+    def cancel_repeat(self, run_id: str) -> None:
+        """Have the claim of an interrupted run closed without a repeat."""
+        self.session.runs.cancelled.add(run_id)
+
+    def has_unlogged_skips(self, job: str) -> bool:
+        """Return True while the log lacks the skip of a waiting occurrence or repeat of the job."""
+        cancelled = filter(None, map(self._ledger.open.get, self.session.runs.cancelled))
+        return self.waits.has_skips(job) or any(claim.job == job for claim in cancelled)
+
     def list_adoptable(self) -> list[tuple[OpenRun, bool]]:
         """Return the durable runs that this leader does not follow, and whether a former leader still keeps each."""
         session, notes = self.session, self.session.handover

@@ -32,8 +32,6 @@ class Reservations:
     def reserve(self, attempt: Attempt, on_answer: Callable[[Decision], None]) -> bool:
         """Return True if the retry may start now. Otherwise ``on_answer`` is called when its hold has changed."""
         name = attempt.job.name
-        if not (name in self._attempts or self._admissions.must_enter(attempt)):
-            return True
         self._attempts[name], self._held_until[name] = attempt, math.inf
         is_admitted = self._admissions.reserve(attempt, partial(self._answer, name, on_answer))
         if is_admitted:

@@ -8,6 +8,12 @@ from cronstable.engine.scope import is_every_node
 from cronstable.model.admission import NO_PERMIT, ActiveAttempt
 from cronstable.model.job import ConcurrencyPolicy, Job
 from cronstable.model.job_rules import JobRules
+from cronstable.model.runs import RunKey
+
+
+def describe_run(key: RunKey) -> ActiveAttempt:
+    """Return a run as the admission queue counts it."""
+    return ActiveAttempt(key.job, key.nominal_time, key.attempt)
 
 
 class Occupancy:
@@ -44,9 +50,14 @@ class Occupancy:
         for job in (*self._logged, *self._admitted):
             self._index(job)
 
-    def track(self, job: str) -> None:
-        """Count a job's runs until the next ``load``. Its waiting attempts then take turns, even without a rule."""
+    def track(self, job: str, runs: Iterable[RunKey] = ()) -> None:
+        """Count a job's runs until the next ``load``. Its waiting attempts then take turns, even without a rule.
+
+        ``runs`` are those that the job already has on this node.
+        """
         self._pools.setdefault(job, ())
+        for key in runs:
+            self.add_run(key.run_id, describe_run(key))
 
     @property
     def is_unused(self) -> bool:

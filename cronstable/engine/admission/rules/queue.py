@@ -296,14 +296,12 @@ class AdmissionQueue:
         sighting, waiter.sighting = waiter.sighting, None
         if answer is not ADMITTED and not (isinstance(answer, Admission) and answer.pool is not None):
             return answer
-        is_retry = waiter.request.trigger is Trigger.RETRY
-        hold = None if is_retry else self._find_hold(waiter)
+        # A retry's sequence handles a pause.
+        hold = None if waiter.request.trigger is Trigger.RETRY else self._find_hold(waiter)
         must_look = answer is ADMITTED and hold is None and waiter.is_unclaimed
         if must_look and (found := self._check_elsewhere(waiter, sighting, view)) is not ADMITTED:
             return found
-        if is_retry:
-            return answer  # Its sequence handles a pause, and the launcher handles this node's runs.
-        active = self.occupancy.list_job(waiter.key.job, is_local=waiter.is_local)
+        active = self.list_ahead(waiter.request, is_local=waiter.is_local)
         waiter.overlaps = waiter.overlaps and bool(active)
         if hold is not None:
             # The attempt leaves its pool's queue, so that it holds up no other job. Only a pause resets its deadline.
@@ -312,6 +310,18 @@ class AdmissionQueue:
         if not active or self._may_start_beside(waiter, active):
             return answer
         return self._check_overlap(waiter, answer, view)
+
+    def list_ahead(self, request: AdmissionRequest, *, is_local: bool) -> Sequence[ActiveAttempt]:
+        """Return the active attempts of the job that an attempt may have to wait for.
+
+        A retry waits here only under ``Queue``, and not for the claims of its own occurrence.
+        """
+        job, at = request.job, request.scheduled_at
+        active = self.occupancy.list_job(job.name, is_local=is_local)
+        if request.trigger is not Trigger.RETRY:
+            return active
+        is_queued = job.options.concurrency_policy is ConcurrencyPolicy.QUEUE
+        return [each for each in active if is_queued and (at is None or each.scheduled_at != at)]
 
     def _may_start_beside(self, waiter: Waiter, active: Sequence[ActiveAttempt]) -> bool:
         """Return True if ``concurrencyPolicy`` lets the attempt run beside the ``active`` ones, or replace them."""
@@ -336,6 +346,7 @@ class AdmissionQueue:
         else:
             answer = self._check_overlap(waiter, ADMITTED, view)
         if isinstance(answer, Admission):
+            view.reads.add((job.name, None))
             if sighting.run is not None and not waiter.is_backlog and waiter.may_replace(sighting.run.key.scheduled_at):
                 self.elsewhere.replace(sighting.run)
             self.elsewhere.look(job, sighting)

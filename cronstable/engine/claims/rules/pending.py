@@ -17,7 +17,7 @@ from cronstable.engine.claims.rules import log as claim_log
 from cronstable.engine.claims.rules import sweep
 from cronstable.engine.claims.rules.metadata import read_unknown
 from cronstable.engine.claims.rules.session import Session
-from cronstable.engine.claims.rules.sweep import CatchUpRules, LocalChecks, is_claimable
+from cronstable.engine.claims.rules.sweep import CatchUpRules, LocalChecks, is_claimable, is_exclusive
 from cronstable.engine.claims.rules.types import (
     CLAIMS_PER_APPEND,
     IDS_PER_APPEND,
@@ -244,7 +244,8 @@ class PendingClaims:
         # A retry waits until the failed attempt's claim is resolved. Its own claim would close that one, and the
         # failure might never be reported.
         unresolved = session.runs.list_unresolved(state)
-        retries = [Start(*key) for key in self._list_open_requests(session, Cause.RETRY) if key[:2] not in unresolved]
+        requested = (key for key in self._list_open_requests(session, Cause.RETRY) if key[:2] not in unresolved)
+        retries = [Start(*key) for key in requested if not _follows_former_leader(session, key[0], now)]
         missed = self._list_missed_starts(session, facts, now)
         return structs.replace(wants, starts=(*retries, *missed, *wants.starts))
 
@@ -279,7 +280,9 @@ class PendingClaims:
         for name, at, attempt in self._list_open_requests(session, Cause.MISSED):
             if (job := session.jobs.get(name)) is None or name in facts.held:
                 continue
-            if not (_is_blocked(job, session, facts, now) or facts.admissions.is_paused(job)):
+            # A catch-up replaces no run.
+            is_behind = is_exclusive(job) and session.handover.runs_elsewhere(name, now.boot)
+            if not (is_behind or _is_blocked(job, session, facts, now) or facts.admissions.is_paused(job)):
                 starts.append(Start(name, at, attempt, late=True))
         return starts
 
@@ -461,6 +464,12 @@ def _is_blocked(job: Job, session: Session, facts: LocalFacts, now: Instant) -> 
     """Return True if a run of the job, here or on a former leader, forbids another."""
     forbids = job.options.concurrency_policy is ConcurrencyPolicy.FORBID
     return (forbids and facts.occupied(job.name)) or session.handover.is_blocked(job, now.boot)
+
+
+def _follows_former_leader(session: Session, name: str, now: Instant) -> bool:
+    """Return True if a retry has to wait for a run on a former leader. For ``Replace``, that run is asked to end."""
+    job, handover = session.jobs.get(name), session.handover
+    return job is not None and (handover.is_awaiting_cancel(job, now.boot) or handover.is_blocked(job, now.boot))
 
 
 def _list_admitted(session: Session, local: LocalChecks) -> list[Start]:

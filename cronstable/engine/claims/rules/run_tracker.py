@@ -52,7 +52,7 @@ class _ForeignPlan(Struct):
     def add_repeat(self, claim: OpenClaim) -> None:
         """Add the next attempt of an interrupted run, unless it has to wait. A job gets one repeat per append."""
         if claim.job not in self.repeats and not self.is_busy(claim.job) and self.take_permit(claim.job):
-            self.repeats[claim.job] = Start(claim.job, claim.at, claim.attempt + 1, late=True)
+            self.repeats[claim.job] = _make_repeat(claim)
 
 
 class RunTracker:
@@ -63,6 +63,7 @@ class RunTracker:
         self.results: dict[str, RunResult] = {}  # ends that are not logged
         self.confirmed: dict[str, float] = {}  # boot times of engines' confirmations that are not logged
         self.gone: dict[str, bool] = {}  # durable runs that this term cannot follow, and whether to resend the start
+        self.cancelled: set[str] = set()  # interrupted runs whose repeat an operator has cancelled
         self.outbox = LoggedOutbox()
         self.outcomes = Results()
         self.ruled: frozenset[str] = frozenset()  # jobs with an admission rule
@@ -191,6 +192,12 @@ class RunTracker:
         """Return True if the run of an open claim is known to be over. The claim may stay open for a repeat."""
         return self._fates.get(run_id, Fate.FOLLOWED) is not Fate.FOLLOWED
 
+    def list_repeats(self, ledger: Ledger, jobs: Collection[str]) -> dict[str, Start]:
+        """Return the attempts that would follow the interrupted runs of ``jobs``, by the id of each run."""
+        interrupted = (run for run, fate in self._fates.items() if fate is Fate.INTERRUPTED)
+        claims = ((run, ledger.open.get(run)) for run in interrupted if run not in self.cancelled)
+        return {run: _make_repeat(claim) for run, claim in claims if claim is not None and claim.job in jobs}
+
     def record_fate(self, run_id: str, fate: Fate) -> None:
         """Record how an abandoned claim was resolved, so that the next append can close it."""
         self._fates[run_id] = fate
@@ -254,6 +261,7 @@ class RunTracker:
         """Forget the claims that the log has closed, and the confirmations that it has recorded."""
         claims = ledger.open
         self._fates = {run: fate for run, fate in self._fates.items() if run in claims}
+        self.cancelled &= claims.keys()
         self.gone = {run: resends for run, resends in self.gone.items() if run in claims}
         self.confirmed = {run: at for run, at in self.confirmed.items() if run in claims and not claims[run].confirmed}
         handover.forget_closed(claims.keys() | ledger.metadata.keys() | handover.outbox.keys())
@@ -275,9 +283,13 @@ class RunTracker:
 
     def _find_fate(self, run_id: str, claim: OpenClaim, handover: Handover) -> Fate | None:
         """Return what has become of another process's run, or None if that is not known yet."""
-        if self.has_result(run_id, handover):
+        if self.has_result(run_id, handover) or run_id in self.cancelled:
             return Fate.FINISHED
         return self._fates.get(run_id, Fate.FINISHED if _is_presumed(run_id, claim, handover) else None)
+
+
+def _make_repeat(claim: OpenClaim) -> Start:
+    return Start(claim.job, claim.at, claim.attempt + 1, late=True)
 
 
 def _has_started(run_id: str, claim: OpenClaim, handover: Handover) -> bool:
