@@ -103,6 +103,7 @@ from cronstable.model.printable import is_printable as is_printable
 from cronstable.model.redaction import is_secret_variable as is_secret_variable
 from cronstable.model.redaction import list_secret_parts as list_secret_parts
 from cronstable.model.results import LastRun as LastRun
+from cronstable.model.results import drop_outranked as drop_outranked
 from cronstable.model.runs import Line as Line
 from cronstable.model.runs import LiveRun as LiveRun
 from cronstable.model.runs import Outcome as Outcome

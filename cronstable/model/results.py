@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
 from cronstable.model.clock import EpochSeconds
-from cronstable.model.runs import Outcome, Params, RunKey, RunRecord, Trigger, merge_rows, rank_certainty
+from cronstable.model.decision import ELECTION_SKIPS, Reason
+from cronstable.model.runs import LiveRun, Outcome, Params, RunKey, RunRecord, Trigger, merge_rows, rank_certainty
 
 OUTCOME_ORDER: Final = (Outcome.SKIPPED, Outcome.UNKNOWN, Outcome.CANCELLED, Outcome.FAILURE, Outcome.SUCCESS)
 """Of two results of one attempt, the later in this list is the true one. The claim log stores these positions."""
@@ -73,6 +75,43 @@ def is_done(result: RunRecord | None) -> bool:
 
 def _get_last(row: RunRecord) -> EpochSeconds:
     return row.skipped_until or row.key.nominal_time or 0
+
+
+def drop_outranked(
+    rows: Sequence[RunRecord], running: Iterable[tuple[str, LiveRun]] = (), *, per_node: bool = False
+) -> Sequence[RunRecord]:
+    """Return a job's rows without the skips that a run outranks, however new they are. Each row must name its node.
+
+    ``running`` is as in ``JobRuns``. With ``per_node``, each node runs the job for itself, and has its own occurrences.
+    """
+    if all(row.outcome is not Outcome.SKIPPED for row in rows):
+        return rows
+    runs = {(row.key.scheduled_at, row.key.attempt): row.node for row in rows if row.key.run_id}
+    first_runs = sorted(at for at, attempt in runs if at is not None and not attempt)
+    decided = [row for row in rows if row.key.scheduled_at is not None and row.skip_reason not in ELECTION_SKIPS]
+    gaps = [(row.key.scheduled_at or 0, row.skipped_until) for row in decided if row.skipped_until]
+    keys = [*(run.key for _, run in running), *(row.key for row in decided)]
+    times = sorted(key.scheduled_at for key in keys if key.scheduled_at is not None)
+    has_run = bool(runs) or any(key.run_id for key in keys)
+
+    def is_outranked(skip: RunRecord) -> bool:
+        if (first := skip.key.scheduled_at) is None:
+            return has_run and skip.skip_reason == Reason.REBOOT_ALREADY_RAN
+        if per_node or skip.skip_reason == Reason.DISMISSED:
+            return False
+        last = skip.skipped_until or first
+        if skip.skip_reason in ELECTION_SKIPS:
+            # It left its times to another node, so any other row outranks it too.
+            return _count_between(times, first, last) > 0 or any(low <= last and first <= high for low, high in gaps)
+        if skip.occurrences > 1:
+            return _count_between(first_runs, first, last) >= skip.occurrences
+        return runs.get((first, skip.key.attempt), skip.node) != skip.node
+
+    return [row for row in rows if row.outcome is not Outcome.SKIPPED or not is_outranked(row)]
+
+
+def _count_between(times: Sequence[EpochSeconds], first: EpochSeconds, last: EpochSeconds) -> int:
+    return bisect_right(times, last) - bisect_left(times, first)
 
 
 # -- the state of a job ------------------------------------------------------------------------------------------------

@@ -13,8 +13,8 @@ from msgspec import Struct
 from cronstable.engine.journal.rules.row_order import order_stored
 from cronstable.engine.occurrences.ranges import TimeRange
 from cronstable.model.cluster_runs import JobRuns
-from cronstable.model.decision import ELECTION_SKIPS, Reason
-from cronstable.model.results import LastRun, get_failed_time, outdates, update_last_run
+from cronstable.model.decision import ELECTION_SKIPS
+from cronstable.model.results import LastRun, drop_outranked, get_failed_time, outdates, update_last_run
 from cronstable.model.runs import LiveRun, Outcome, RunKey, RunRecord, merge_rows
 
 ROWS_KEPT: Final = 20
@@ -119,9 +119,9 @@ def combine(
     # After a takeover, the lost node's last update still lists the run. ``running`` has the latest update last.
     by_id = {run.key.run_id: (node, run) for node, runs in running.items() for run in runs}
     active = [pair for run_id, pair in by_id.items() if run_id not in ended]
-    shown = rows if per_node else _drop_covered_skips(_drop_election_skips(rows, active))
+    shown = drop_outranked(rows, active, per_node=per_node)
     return JobRuns(
-        history=shown[-ROWS_KEPT:],
+        history=tuple(shown[-ROWS_KEPT:]),
         missed=_find_missed(shown),
         last=last,
         running=tuple(sorted(active, key=lambda pair: pair[1].started_at)),
@@ -171,30 +171,6 @@ def combine_per_node(
     return replace(
         worst, history=whole.history, running=whole.running, nodes=by_node, usual_duration=whole.usual_duration
     )
-
-
-def _drop_election_skips(rows: Sequence[RunRecord], active: Sequence[tuple[str, LiveRun]]) -> Sequence[RunRecord]:
-    """Remove the skips that left their times to another node, if one of these times has a run or another row."""
-    if not any(row.skip_reason in ELECTION_SKIPS for row in rows):
-        return rows
-    known = list_known(rows, (run.key for _, run in active))
-
-    def is_covered(row: RunRecord) -> bool:
-        first = row.key.scheduled_at or 0
-        return any(each.after < (row.skipped_until or first) and first <= each.until for each in known)
-
-    return [row for row in rows if row.skip_reason not in ELECTION_SKIPS or not is_covered(row)]
-
-
-def _drop_covered_skips(rows: Sequence[RunRecord]) -> tuple[RunRecord, ...]:
-    """Remove the skips of occurrences that another node ran. A gap row covers other occurrences too."""
-    ran = {row.key.scheduled_at: row.node for row in rows if row.key.run_id and row.key.scheduled_at is not None}
-
-    def is_covered(row: RunRecord) -> bool:
-        is_single_skip = not row.key.run_id and row.occurrences == 1 and row.skip_reason != Reason.DISMISSED
-        return is_single_skip and ran.get(row.key.scheduled_at or 0, row.node) != row.node
-
-    return tuple(row for row in rows if not is_covered(row))
 
 
 def list_known(rows: Iterable[RunRecord], keys: Iterable[RunKey] = ()) -> list[TimeRange]:

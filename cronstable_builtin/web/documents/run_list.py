@@ -10,9 +10,9 @@ from typing import Final, TypeAlias
 
 from msgspec import Struct
 
-from cronstable.api import HostSnapshot, Job, JobHistory, Json, Outcome, RunRecord
+from cronstable.api import HostSnapshot, Job, JobHistory, Json, Outcome, RunRecord, drop_outranked
 from cronstable_builtin.web.documents.as_json import describe_key, describe_row, format_time, name_zone
-from cronstable_builtin.web.documents.cluster_runs import get_job_runs
+from cronstable_builtin.web.documents.cluster_runs import get_coverage, get_job_runs
 
 OUTCOMES: Final = ("success", "failure", "cancelled", "interrupted", "skipped", "missed", "running")
 
@@ -48,6 +48,7 @@ class RunListDocument:
         self._snapshot = snapshot
         self._wanted = wanted
         self._limit = limit
+        self._is_alone = get_coverage(snapshot).source == "local"
         self._rows: list[tuple[Position, Job, RunRecord]] = []
         self._running: list[tuple[float, Json]] = []
         self._problems: dict[str, None] = {}
@@ -58,7 +59,8 @@ class RunListDocument:
         for history in histories:
             self._problems |= dict.fromkeys(history.problems)
             oldest = self._rows[-1][0][0] if len(self._rows) > self._limit else float("-inf")
-            rows = (row for row in history.rows if row.finished_at >= oldest and self._accepts(row))
+            shown = history.rows if self._is_alone else drop_outranked(history.rows)
+            rows = (row for row in shown if row.finished_at >= oldest and self._accepts(row))
             placed = ((_place(row), history.job, row) for row in rows)
             found = [each for each in placed if wanted.before is None or each[0] < wanted.before]
             if found:

@@ -23,6 +23,7 @@ from cronstable.api import (
     Refused,
     RunRecord,
     StartRun,
+    drop_outranked,
     merge_rows,
 )
 from cronstable_builtin.web.documents.as_json import dumps
@@ -127,12 +128,19 @@ class ApiContext:
 
     async def list_runs(self, snapshot: HostSnapshot, job: Job, node: str | None, limit: int) -> Sequence[RunRecord]:
         """Return a job's latest stored and shared runs on all nodes or on ``node``, oldest first."""
-        stored = (await self.host.runs(job.name, limit if node is None else MAX_RUNS))[::-1]
+        count = limit if node is None else MAX_RUNS
+        stored = (await self.host.runs(job.name, count))[::-1]
         wanted = [row for row in stored if node in (None, row.node or snapshot.node_name)]
         if get_coverage(snapshot).source == "local":
             return wanted[-limit:]
-        own = snapshot.node_name if job.options.cluster_policy is ClusterPolicy.EVERY_NODE else None
-        return merge_rows(limit, wanted, get_job_runs(snapshot, job, node).history, own_node=own)
+        shared, per_node = get_job_runs(snapshot, job, node), job.options.cluster_policy is ClusterPolicy.EVERY_NODE
+        named = (row if row.node else replace(row, node=snapshot.node_name) for row in wanted)
+        rows = merge_rows(count + len(shared.history), named, shared.history, own_node="" if per_node else None)
+        shown = drop_outranked(rows, shared.running, per_node=per_node)
+        if len(shown) < limit == len(stored) < MAX_RUNS:
+            # Older rows take the place of the skips.
+            shown = await self.list_runs(snapshot, job, node, MAX_RUNS)
+        return shown[-limit:]
 
     async def run_command(self, request: web.Request, command: Command) -> Done:
         """Run a command on behalf of the caller, or fail with 400, 404, 409, 503 or 504."""
