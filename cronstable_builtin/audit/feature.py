@@ -14,6 +14,7 @@ from cronstable_builtin.audit.own_history import OwnHistory
 from cronstable_builtin.audit.rules.messages import AskHistory
 from cronstable_builtin.audit.undone import UndoneList
 from cronstable_builtin.audit.undone_watch import UndoneWatch
+from cronstable_builtin.audit.unrecorded import UnrecordedWatch
 from cronstable_builtin.audit.versions import JobVersions
 from cronstable_builtin.cluster_view.feature import ClusterViewFeature
 
@@ -31,6 +32,7 @@ class AuditFeature:
         )
         self._build_histories(core, view)
         self.undone_list = UndoneList(current=core.current, versions=self._versions, history=core.run_history)
+        self._build_unrecorded_watch(core, view)
         view.replica.observers.append(self.undone_list)
         self._undone_watch = UndoneWatch(
             current=core.current,
@@ -57,6 +59,23 @@ class AuditFeature:
             histories=self.cluster_histories,
             calls=view.leader_calls,
             clock=core.clock,
+        )
+
+    def _build_unrecorded_watch(self, core: Components, view: ClusterViewFeature) -> None:
+        self._unrecorded_watch = UnrecordedWatch(
+            cluster=core.cluster_manager,
+            state=core.state_client,
+            scopes=core.job_scopes,
+            gate=core.gate,
+            due=core.due_queue,
+            snapshots=core.job_set_snapshots,
+            missed=core.missed_runs,
+            own=view.own_work,
+            description=view.self_description,
+            feed=view.peer_feed,
+            histories=self.cluster_histories,
+            clock=core.clock,
+            log=core.log,
         )
 
     def _build_histories(self, core: Components, view: ClusterViewFeature) -> None:
@@ -98,7 +117,12 @@ class AuditFeature:
             service_loops=[self._undone_watch.run],
             on_load=[self._versions.load, self.undone_list.load, self._undone_watch.load],
             on_leadership_change=[self._versions.follow_leader],
-            scheduling_loops=[self._versions.run, self._versions.follow_store, self._undone_watch.plan],
+            scheduling_loops=[
+                self._versions.run,
+                self._versions.follow_store,
+                self._undone_watch.plan,
+                self._unrecorded_watch.run,
+            ],
         )
 
     @feature_hook

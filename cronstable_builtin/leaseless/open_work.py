@@ -28,14 +28,12 @@ from cronstable_builtin.cluster_view.own_work import OwnWork
 from cronstable_builtin.cluster_view.rules.merging import list_known
 from cronstable_builtin.cluster_view.runs.peer_feed import PeerFeed
 from cronstable_builtin.cluster_view.runs.replica import Replica
-from cronstable_builtin.cluster_view.runs.self_description import SelfDescription
+from cronstable_builtin.cluster_view.runs.self_description import SETTLING_TIME, SelfDescription
 from cronstable_builtin.leaseless.rollout import Rollout
 from cronstable_builtin.leaseless.rules.departures import FOR_EVER, Departures
 from cronstable_builtin.leaseless.rules.fates import add_times, intersect, is_over, keep_single_times
 from cronstable_builtin.leaseless.rules.messages import AskFates, Fates, JobFates, OpenWork, OrphanedRun
 
-SETTLING_TIME: Final = 10
-"""For so many seconds after a new cluster has a quorum, or a quorum has a new job, no occurrence counts as missed."""
 REMOVED_JOBS_KEPT: Final = 86_400
 """For so many seconds a node remembers which occurrences of a removed job have run."""
 ORPHANS_PER_QUESTION: Final = 100

@@ -1,0 +1,36 @@
+"""Finds the occurrences that fell due while a whole cluster was down. See docs/design/lost-work.md."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import replace
+
+from cronstable.engine.occurrences.ranges import TimeRange
+from cronstable.model.account import DUE, FIRST_MINUTE, NO_RECORD, JobHistory
+
+
+def find_unrecorded(history: JobHistory, period: TimeRange, rows_kept: int) -> list[TimeRange] | None:
+    """Return the times in ``period`` that no node has a row for, or None if that is not certain yet.
+
+    The period ends when the cluster was formed again. A node with fewer than ``rows_kept`` rows has lost none.
+    """
+    if history.problems:
+        return None
+    found = replace(history, complete_after=_find_trim(history, rows_kept)).judge(period.after + 1, period.until)
+    if any(each.cause == DUE for each in found):
+        return None
+    # Only the last outage counts. The nodes that came back first may have run the job in the period's last minute.
+    recorded = [each.first for each in found if each.row is not None and each.first < period.until - FIRST_MINUTE]
+    # A time before the job's first run was due while the cluster or the job was still being set up.
+    first_run = min((at for row in history.rows if row.key.run_id and (at := row.key.scheduled_at)), default=0)
+    after = max([first_run, *recorded])
+    return [TimeRange(each.first - 1, each.last) for each in found if each.cause == NO_RECORD and each.first > after]
+
+
+def _find_trim(history: JobHistory, rows_kept: int) -> float:
+    """Return the time up to which a node may have had more rows than it has shown."""
+    by_node: dict[str | None, list[float]] = {}
+    for row in history.rows:
+        by_node.setdefault(row.node, []).append(row.order)
+    full = (sorted(orders)[-rows_kept] for orders in by_node.values() if len(orders) >= rows_kept)
+    return max(full, default=-math.inf)
