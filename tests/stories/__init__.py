@@ -1,0 +1,1 @@
+"""The same stories on four set-ups. See docs/design/testing.md."""
