@@ -97,7 +97,7 @@ class Reason(StrEnum):
     NOT_ADMITTED = "not-admitted", "an admission rule refused it"
     MISSED_BY_RULE = "missed-by-rule", "an admission rule could not let it start"
     WAIT_EXPIRED = "wait-expired", "it waited for longer than allowed"
-    WAIT_ABANDONED = "wait-abandoned", "the daemon stopped while it waited, and no store could keep it"
+    WAIT_ABANDONED = "wait-abandoned", "its node stopped or lost the job while it waited, and no store could keep it"
     TOO_MANY_WAITING = "too-many-waiting", "it had to wait, and there was no room for another waiting attempt"
     CANCELLED = "cancelled", "it was cancelled while it waited"
     RULE_ERROR = "rule-error", "an admission rule failed; see the log"

@@ -266,6 +266,24 @@ async def test_an_interrupted_run_is_repeated_once_on_request(state):
         assert list_permanent(world) == []
 
 
+@pytest.mark.parametrize("state", [None, "shared"])
+@pytest.mark.parametrize("returns", [False, True])
+@virtual
+async def test_a_repeat_follows_the_next_run_or_is_given_up_when_the_job_moves(state, returns):
+    job = every("job", "0,8 0 * * * * *", concurrencyPolicy="Forbid", onUnfinishedClaim="rerun")
+    async with Gossip(job, state=state, lasts=50, interval=5).running() as world:
+        a, _, _ = await world.start_all()
+        await world.wait_until(3)
+        a.kill()
+        await world.wait_until(35)
+        if returns:
+            await world.start("a")
+        await world.wait_until(65)
+        assert world.list_starts("job") == [("a", 0), ("b", 8), ("b", 0)][: 3 - returns]
+        assert [row.key.run_id for _, row in list_permanent(world)] == [world.starts[0].run_id] * returns
+        assert world.list_missed("job") == [(0, 0, "wait-abandoned")] * returns
+
+
 @virtual
 async def test_a_restarted_leader_adopts_the_process_that_its_peers_saw():
     async with Gossip(once("job", 0), lasts=100).running() as world:
@@ -388,6 +406,19 @@ async def test_the_policy_respects_the_run_of_a_stopping_leader(state, policy, s
         assert (first.killed_by is not None) == (policy == "Replace")
         assert (get_status(b, "a"), world.list_told()) == ("stopped", [])
         assert first.run_id in [row.key.run_id for row in b.get_runs("job").history]
+
+
+@virtual
+async def test_only_the_newest_occurrence_replaces_a_run_that_is_slow_to_end():
+    job = every("job", "0,10,12,14 0 * * * * *", concurrencyPolicy="Replace", killTimeout=6)
+    async with Gossip(job, lasts=45).running() as world:
+        world.script = lambda process: setattr(process, "ignores_sigterm", True)
+        a, _, _ = await world.start_all()
+        await world.wait_until(1)
+        a.request_stop()
+        await world.wait_until(20)
+        assert world.list_starts("job") == [("a", 0), ("b", 14)]
+        assert world.list_missed("job") == [(10, 10, "coalesced"), (12, 12, "coalesced")]
 
 
 @each_store

@@ -12,6 +12,8 @@ from itertools import product
 import anyio
 import pytest
 
+from cronstable_builtin.web.server.context import ApiContext
+from tests.audits import ask
 from tests.daemons import DUE, REPORT, virtual
 from tests.stories.story import ALONE, EVENTS, GOSSIP, GROUPS, LEASE, POLICIES, SETUPS, Stories, make_fleet
 
@@ -158,6 +160,10 @@ async def test_every_node_shows_the_result_of_a_reboot_job_after_a_restart(setup
             await snapshot.cluster_runs.refresh()
             shown = snapshot.cluster_runs.get_job(snapshot.jobs["job"]).history
             assert {row.key.run_id for row in shown} == {start.run_id for start in fleet.starts}
+        if setup != ALONE:
+            (newest,) = await ApiContext(last.host, None, None).list_runs(snapshot, snapshot.jobs["job"], None, 1)
+            listed = (await ask(last, "/runs"))["runs"]
+            assert {newest.outcome, *(row["outcome"] for row in listed)} == {"success"}
 
 
 def test_the_guarantees_page_has_the_same_differences(repo):
