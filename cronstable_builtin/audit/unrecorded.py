@@ -35,6 +35,8 @@ LATER_INTERVAL: Final[Seconds] = 60.0
 ROWS_READ: Final = 100
 """The most rows per job and node. An outage with more runs after it is old news."""
 JOBS_PER_READ: Final = 20
+REST: Final[Seconds] = 0.1
+"""The pause after each read, which leaves time for runs."""
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -89,10 +91,12 @@ class UnrecordedWatch:
             if (last := self._find_last_time(job, end)) is not None:
                 left[job.name] = None
                 settled_at = last + histories.SETTLING_TIME + job.options.catch_up_jitter
-                ready += [job] if self._clock.now().wall > max(end, settled_at) and self._owns(job) else []
+                if self._clock.now().wall > max(end, settled_at) and self._owns(job):
+                    ready.append(job)
         for start in range(0, len(ready), JOBS_PER_READ):
             for name in await self._report(ready[start : start + JOBS_PER_READ], end):
                 del left[name]
+            await self._clock.sleep(REST)
         self._missed.summarise()
         return list(left)
 
