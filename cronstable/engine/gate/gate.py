@@ -20,7 +20,7 @@ from cronstable.engine.gate.pauses import Pauses
 from cronstable.engine.state.history import RunHistory
 from cronstable.model.attempt import Attempt, Cause
 from cronstable.model.clock import Clock, EpochSeconds
-from cronstable.model.decision import Decision, Reason, Verdict
+from cronstable.model.decision import ELECTION_SKIPS, Decision, Reason, Verdict
 from cronstable.model.job import Job
 
 
@@ -107,7 +107,12 @@ class Gate:
         return self._review(attempt, make_final(decision) if is_last_try else decision)
 
     def _review(self, attempt: Attempt, decision: Decision) -> Decision:
-        """Let a rollout defer a due occurrence, or leave it to a peer."""
+        """Let a rollout defer a due occurrence, or leave it to a peer.
+
+        An @reboot job starts although the election has changed. It is marked as run, so no other node would start it.
+        """
+        if attempt.cause is Cause.REBOOT and decision.reason in ELECTION_SKIPS:
+            return Decision(Verdict.RUN, Reason.OWNER)
         if attempt.cause is not Cause.DUE or attempt.scheduled_at is None:
             return decision
         return self._advisers.occurrences.review(attempt.job, attempt.scheduled_at, decision)

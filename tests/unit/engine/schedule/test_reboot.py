@@ -1,5 +1,6 @@
 """Tests @reboot jobs that wait for an owner, on virtual time."""
 
+import asyncio
 from functools import partial
 
 import anyio
@@ -120,6 +121,18 @@ async def test_a_mark_that_is_refused_starts_nothing():
         assert (cluster.started(), node.snapshot().reboot_pending) == (["other"], {"job"})
 
 
+@pytest.mark.parametrize("delay", [0.0, 0.5])
+@virtual
+async def test_a_marked_job_starts_although_another_node_leads_by_then(delay):
+    """No other node would start it. Leadership passes during the mark, or between the admission and the spawn."""
+    async with Cluster().running() as cluster:
+        node, cluster.prepare = await cluster.start(), 1.0
+        elect_b = partial(setattr, cluster, "leader", "b")
+        node.ledger.on_marked = partial(asyncio.get_running_loop().call_later, delay, elect_b) if delay else elect_b
+        await cluster.elect_a()
+        assert (cluster.leader, cluster.started()) == ("b", ["job"])
+
+
 @virtual
 async def test_prefer_leader_runs_unrecorded_while_the_store_cannot_be_asked():
     async with Cluster(reboot(clusterPolicy="PreferLeader")).running() as cluster:
@@ -187,7 +200,7 @@ async def test_a_job_that_is_absent_for_a_while_keeps_its_place():
 async def test_a_start_refused_by_the_final_gate_check_is_not_a_run():
     async with Cluster().running() as cluster:
         node = await cluster.start()
-        node.ledger.on_marked = partial(setattr, cluster, "leader", "b")
+        node.ledger.on_marked = node.request_stop
         await cluster.elect_a()
         assert (node.ledger.known, cluster.started(), node.snapshot().reboot_ran) == ({"job"}, [], set())
 
