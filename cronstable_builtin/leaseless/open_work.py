@@ -246,12 +246,14 @@ class OpenWorkList(RunObserver):
         """
         jobs: dict[str, JobFates] = {}
         for work in question.work:
-            job, left = self._jobs.get(work.job), self._departures.orphans.get(work.job, ())
+            job = self._jobs.get(work.job)
+            # This node may have the same orphan from a later update of its daemon.
+            left = {(each.key, each.has_failed) for each in self._departures.orphans.get(work.job, ())}
             known = (*self._known.get(work.job, ()), *list_known(self._replica.table.list_rows(work.job)))
             held = self.list_held(work.job)
             is_held = bool(intersect(work.times, held)) or any(map(self._is_in_contact, work.orphans))
             is_owner = job is not None and not is_own and self._find_job(job.name) and self._gate.may_start(job)
-            over = tuple(each for each in work.orphans if job is not None and each not in left)
+            over = tuple(each for each in work.orphans if job is not None and (each.key, each.has_failed) not in left)
             found = add_times((), intersect(work.times, known))
             jobs[work.job] = JobFates(tuple(found), over, is_held or bool(is_owner))
         watched = TimeRange(self._due.since, self._due.through or 0)

@@ -252,6 +252,18 @@ async def test_the_run_of_a_dead_leader_is_interrupted_once(state, downtime):
         assert [node.get_runs("job").last.run.interrupted for node in world.up.values()] == [True] * 3
 
 
+@pytest.mark.parametrize("seed", range(4))
+@virtual
+async def test_the_owner_reports_a_run_at_once_although_a_peer_saw_it_later(seed):
+    at = DUE - 14 - 0.7 * seed
+    async with Gossip(once("job", 0), seed=seed, at=at, lasts=300, interval=5, timeout=4).running() as world:
+        a, _, _ = await world.start_all()
+        await world.wait_until(2)
+        a.kill()
+        await world.wait_until(20)
+        assert [row.interrupted for _, row in list_permanent(world)] == [True]
+
+
 @pytest.mark.parametrize("state", [None, "local"])
 @virtual
 async def test_an_interrupted_run_is_repeated_once_on_request(state):
