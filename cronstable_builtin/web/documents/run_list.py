@@ -50,6 +50,7 @@ class RunListDocument:
         self._limit = limit
         self._is_alone = get_coverage(snapshot).source == "local"
         self._rows: list[tuple[Position, Job, RunRecord]] = []
+        self._oldest = float("-inf")  # an older row cannot be among the newest
         self._running: list[tuple[float, Json]] = []
         self._problems: dict[str, None] = {}
 
@@ -58,13 +59,18 @@ class RunListDocument:
         wanted = self._wanted
         for history in histories:
             self._problems |= dict.fromkeys(history.problems)
-            oldest = self._rows[-1][0][0] if len(self._rows) > self._limit else float("-inf")
             shown = history.rows if self._is_alone else drop_outranked(history.rows)
-            rows = (row for row in shown if row.finished_at >= oldest and self._accepts(row))
+            rows = (row for row in shown if row.finished_at >= self._oldest and self._accepts(row))
             placed = ((_place(row), history.job, row) for row in rows)
-            found = [each for each in placed if wanted.before is None or each[0] < wanted.before]
-            if found:
-                self._rows = heapq.nlargest(self._limit + 1, [*self._rows, *found], key=itemgetter(0))
+            self._rows += (each for each in placed if wanted.before is None or each[0] < wanted.before)
+            # Sorting after each job would cost the number of jobs times the limit.
+            if len(self._rows) > 2 * self._limit + 1:
+                self._rows = self._list_newest()
+                self._oldest = self._rows[-1][0][0]
+
+    def _list_newest(self) -> list[tuple[Position, Job, RunRecord]]:
+        """Return one row more than the limit, which shows that there is a next page."""
+        return heapq.nlargest(self._limit + 1, self._rows, key=itemgetter(0))
 
     def _accepts(self, row: RunRecord) -> bool:
         began, ended = row.started_at or row.finished_at, row.finished_at
@@ -86,7 +92,7 @@ class RunListDocument:
 
     def describe(self) -> Json:
         """Return the body of the response."""
-        shown, node = self._rows[: self._limit], self._snapshot.node_name
+        shown, node = self._list_newest()[: self._limit], self._snapshot.node_name
         return {
             "runs": [{"job": job.name, "timezone": name_zone(job), **describe_row(row, node)} for _, job, row in shown],
             "running": [entry for _, entry in sorted(self._running, key=itemgetter(0), reverse=True)],

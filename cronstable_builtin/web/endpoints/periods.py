@@ -27,7 +27,8 @@ MAX_CUTS: Final = 200
 MAX_CELLS: Final = 200_000
 MAX_EACH: Final = 10_000
 DEFAULT_LIMIT: Final = 100
-MAX_LIMIT: Final = 1000
+MAX_LIMIT: Final = 100_000
+"""Each page reads the histories anew, so a long list must fit into one."""
 JOBS_PER_READ: Final = 25
 """The rows of so many jobs are in memory at a time."""
 READ_TIMEOUT: Final = 240.0
@@ -112,7 +113,8 @@ class PeriodEndpoints:
         snapshot = await self._context.refresh_runs()
         names, document = _select_jobs(request, snapshot.jobs), RunListDocument(snapshot, wanted, limit)
         # Twice the limit leaves room for rows that are stored twice or late.
-        await self._read(names, first, MAX_RUNS if wanted.may_skip_newest else 2 * limit + 2, document.add)
+        rows = MAX_RUNS if wanted.may_skip_newest else min(MAX_RUNS, 2 * limit + 2)
+        await self._read(names, first, rows, document.add)
         document.add_running(self._context.host.snapshot(), names)
         return await self._context.respond_from_thread(document.describe)
 
