@@ -2,9 +2,12 @@
 
 import os
 import time
+from unittest.mock import Mock
 
 import pytest
+from cronstable_logs.failures import StoreFailure
 from cronstable_logs.folder import Folder
+from cronstable_logs.retention import Limits, Sweep
 
 from cronstable.testing.clock import VirtualClock
 
@@ -97,3 +100,34 @@ async def test_a_jump_of_the_disks_clock_suspends_keep_for_a_day(open_node, tmp_
         assert list_runs(tmp_path, "job") == ["new"]
         await pass_time(7200)
         assert list_runs(tmp_path, "job") == []
+
+
+@pytest.mark.parametrize("method", ["remove", "scan", "has_ended"])
+async def test_one_log_or_job_that_fails_does_not_end_the_sweep(open_node, tmp_path, monkeypatch, method):
+    for job in "abc":
+        plant(tmp_path, job, "old", 31)
+        plant(tmp_path, job, "new", 0)
+    works, failed = getattr(Folder, method), []
+
+    def fail_once(self, subject):
+        if not failed:
+            failed.append(subject)
+            raise StoreFailure("access is denied")
+        return works(self, subject)
+
+    monkeypatch.setattr(Folder, method, fail_once)
+    async with open_node(path=tmp_path, keep=30 * DAY):
+        await pass_time(1)
+    runs = sorted(run for job in "abc" for run in list_runs(tmp_path, job))
+    assert (len(failed), runs) == (1, ["new"] * 3 + ["old"] * (method != "has_ended"))
+
+
+def test_a_location_that_is_away_ends_the_sweep(tmp_path):
+    for number in range(5):
+        plant(tmp_path, "job", str(number), 31)
+    folder = Folder(lambda: str(tmp_path))
+    folder.remove = Mock(side_effect=StoreFailure("it does not answer"))
+    folder.list_folders = Mock(side_effect=[["job"], StoreFailure("it does not answer")])
+    with pytest.raises(StoreFailure):
+        Sweep(folder, Limits(30 * DAY, None), time.time(), lambda: False).run()
+    assert folder.remove.call_count == 1

@@ -85,16 +85,22 @@ class Sweep:
                 return
 
     def _scan(self, folder: str) -> Iterator[Entry]:
-        """Yield the entries of a job. A folder that belongs to somebody else does not end the pass."""
+        """Yield the entries of a job. A folder that belongs to somebody else is no error."""
         if not self._is_stopped():
             try:
                 yield from self._location.scan(folder)
             except PermissionError:
                 return
+            except OSError as error:
+                self._note(error)
 
     def _is_active(self, entry: Entry) -> bool:
         is_recent = self._now is None or self._now - entry.changed_at < ACTIVE_FOR
-        return is_recent and not self._location.has_ended(entry)
+        try:
+            return is_recent and not self._location.has_ended(entry)
+        except OSError as error:
+            self._note(error)
+            return True
 
     def _evict(self, entry: Entry) -> int:
         """Remove an entry for its size, and return the bytes that this freed."""
@@ -109,10 +115,16 @@ class Sweep:
             return False
         try:
             self._location.remove(entry)
-        except PermissionError as error:
-            self.error = error
+        except OSError as error:
+            self._note(error)
             return False
         return True
+
+    def _note(self, error: OSError) -> None:
+        """Go on after the error of one log or job. Raise if the whole location fails, which ends the pass."""
+        self.error = error
+        if not isinstance(error, PermissionError):
+            self._location.list_folders()
 
 
 def _get_order(entry: Entry) -> tuple[float, str]:
