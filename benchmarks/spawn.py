@@ -37,8 +37,6 @@ Figures = dict[str, float | int]
 class LineCounter:
     """An output sink that only counts lines."""
 
-    is_stored = False
-
     def __init__(self) -> None:
         self.lines = 0
 

@@ -99,6 +99,7 @@ from cronstable.model.metrics import Metrics as Metrics
 from cronstable.model.metrics import NotifierMetrics as NotifierMetrics
 from cronstable.model.metrics import NotifierTally as NotifierTally
 from cronstable.model.metrics import Tally as Tally
+from cronstable.model.plain_text import strip_controls as strip_controls
 from cronstable.model.printable import is_printable as is_printable
 from cronstable.model.redaction import is_secret_variable as is_secret_variable
 from cronstable.model.redaction import list_secret_parts as list_secret_parts
@@ -174,6 +175,7 @@ from cronstable.plugin.contract.lease_store import LeaseStore as LeaseStore
 from cronstable.plugin.contract.lease_store import RebootMarks as RebootMarks
 from cronstable.plugin.contract.lease_store import StartKeys as StartKeys
 from cronstable.plugin.contract.lease_store import SupportsClose as SupportsClose
+from cronstable.plugin.contract.log_store import HasPlace as HasPlace
 from cronstable.plugin.contract.log_store import LogStore as LogStore
 from cronstable.plugin.contract.log_store import LogWriter as LogWriter
 from cronstable.plugin.contract.log_store import StoredLog as StoredLog

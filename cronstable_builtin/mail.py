@@ -22,6 +22,7 @@ from cronstable.api import (
     Section,
     Severity,
     hookimpl,
+    strip_controls,
 )
 from cronstable.builtin.sections import reporter, secret, template, text
 
@@ -37,12 +38,6 @@ SMTP_TIMEOUT: Final[Seconds] = 30.0
 """Timeout of each SMTP step (connect, greeting, login, each command), in seconds."""
 SEND_TIMEOUT: Final[Seconds] = 90.0
 _MAX_SUBJECT_LENGTH: Final = 200
-_TERMINAL_CODES: Final = re.compile(
-    r"\x1b\[[0-?]*[ -/]*[@-~]"  # colours and cursor movements
-    r"|\x1b[\]PX^_][^\x07\x1b\n]*(?:\x07|\x1b\\)"  # titles and links
-    r"|\x1b[ -/]*[0-~]"  # other escape sequences
-    r"|[\x00-\x08\x0e-\x1f\x7f-\x84\x86-\x9f]"
-)
 
 SCHEMA = reporter(
     "mail",
@@ -319,7 +314,9 @@ def _create_tls_context() -> SSLContext:
 
 def _strip_terminal_codes(value: Json) -> Json:
     """Remove ANSI escapes and control characters from text. Mail servers may refuse them, and readers show garbage."""
-    return re.sub(r"\r\n?|[\v\f\x85]", "\n", _TERMINAL_CODES.sub("", value)) if isinstance(value, str) else value
+    if not isinstance(value, str):
+        return value
+    return strip_controls(re.sub(r"[\v\f\x85]", "\n", _replace_surrogates(value)))
 
 
 def _replace_surrogates(text: str) -> str:

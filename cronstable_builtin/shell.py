@@ -16,8 +16,6 @@ if TYPE_CHECKING:
 
 _TERMINATION_TIME: Final[Seconds] = 10.0
 """Seconds that it can take to terminate a command after its timeout."""
-_LOGGED_OUTPUT_LENGTH: Final = 300
-"""Number of characters of a failed command's output that are logged."""
 _YACRON_VARIABLES: Final = re.compile(
     r"FAILED|FAIL_REASON|JOB_(NAME|COMMAND|SCHEDULE)|RETCODE|STD(OUT|ERR)(_TRUNCATED)?"
 )
@@ -98,8 +96,8 @@ class Shell:
             end = await self._host.processes.run(self._settings.argv, env=env, timeout=self._settings.timeout)
         except OSError as error:
             raise NotDelivered(str(error)) from None
-        output = " ".join(end.output.decode("utf-8", "replace").split())[-_LOGGED_OUTPUT_LENGTH:]
-        detail = f": {output}" if output else ""
+        # The host masks the output, and then shortens it.
+        detail = f"\n{end.output.decode('utf-8', 'ignore')}" if end.output else ""
         if end.timed_out:
             raise NotDelivered(f"the command was terminated after {self._settings.timeout:g} s{detail}")
         if end.exit_code != 0:

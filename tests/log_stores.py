@@ -1,5 +1,6 @@
 """A log store in memory, as a plugin for the whole daemons of ``tests/daemons.py``."""
 
+from collections import Counter
 from contextlib import asynccontextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
@@ -35,12 +36,15 @@ class Place:
     delay: float = 0.0
     users: int = 0
     lines_read: int = 0
+    place: str | None = None
+    calls: Counter = field(default_factory=Counter)
 
     def check(self, call):
         if self.faults.get(call) == "raise":
             raise OSError("no such bucket") if call in ("find", "read", "list") else RuntimeError("hunter22")
 
     async def reach(self, call):
+        self.calls[call] += 1
         self.check(call)
         await (anyio.sleep_forever() if self.faults.get(call) == "hang" else anyio.lowlevel.checkpoint())
 
@@ -116,7 +120,7 @@ class Places(dict):
         _PLACES.set(self)
 
     def __missing__(self, name):
-        return self.setdefault(name, Place())
+        return self.setdefault(name, Place(place=name))
 
 
 def add_plugin(*sections):

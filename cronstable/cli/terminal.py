@@ -13,14 +13,13 @@ import click
 from msgspec import Struct
 
 from cronstable.model.job import Json
+from cronstable.model.plain_text import ESCAPE, strip_controls
 from cronstable.model.printable import is_printable
 
 if TYPE_CHECKING:
     from rich.console import Console
     from rich.text import Text
 
-_ESCAPE: Final = re.compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)?|[@-_]?)")
-_COLOUR: Final = re.compile(r"\x1b\[[0-9;]*m")
 _UTC_TIME: Final = re.compile(r"\b\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ\b")
 _UNITS: Final = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
 
@@ -101,7 +100,7 @@ def insert_column(headings: list[str], rows: list[list[Cell]], heading: str, cel
 
 def sanitize(text: object) -> str:
     """Return ``text`` as one line, with escape sequences removed and control characters escaped."""
-    words = _ESCAPE.sub("", str(text))
+    words = ESCAPE.sub("", str(text))
     if is_printable(words):
         return words
     # JSON escapes only the ASCII controls.
@@ -111,11 +110,7 @@ def sanitize(text: object) -> str:
 
 def sanitize_output(text: str) -> str:
     """Remove control sequences from a line of job output. Keep its colours if stdout is a terminal."""
-    if text.replace("\t", "").isprintable():
-        return text
-    colours = is_terminal()
-    kept = _ESCAPE.sub(lambda match: match[0] if colours and _COLOUR.fullmatch(match[0]) else "", text)
-    return "".join(char for char in kept if char.isprintable() or char in "\t\x1b")
+    return text if text.isprintable() else strip_controls(text, keep_colours=is_terminal())
 
 
 def format_span(seconds: float) -> str:

@@ -484,7 +484,7 @@ _OUTPUT: Final = (
         "maxLineLength",
         "max_line_length",
         InId.ALWAYS,
-        _integer("Maximum bytes per output line. Longer lines are dropped.", 16777216, exclusiveMinimum=0),
+        _integer("Maximum bytes per output line. A longer line keeps its end.", 16777216, exclusiveMinimum=0),
     ),
     _field(
         "streamPrefix",

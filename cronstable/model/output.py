@@ -49,7 +49,7 @@ def explain_missing_output(options: JobOptions, *, is_empty: bool) -> str | None
 def explain_lost_output(options: JobOptions | None, section: str | None, *, has_state: bool, is_absent: bool) -> str:
     """Say why a run's stored output is incomplete or absent, and name the key. ``section`` is the log store's."""
     if section is not None and is_absent:
-        return f"the log store (`{section}`) has no log of it: the run wrote nothing, or its log was not kept"
+        return f"the log store (`{section}`) has no log of it: it has expired or was lost, unless the run wrote nothing"
     if section is not None:
         return f"the log store (`{section}`) lacks some or all of the output"
     if not is_absent:
@@ -58,6 +58,19 @@ def explain_lost_output(options: JobOptions | None, section: str | None, *, has_
     if has_state and options is not None and options.archive_output:
         return f"it is not in the archive, which gets a run's output at its end; {ADD_LOGS}"
     return f"it is not archived (see archiveOutput); {ADD_LOGS}"
+
+
+def explain_inner_gap(section: str | None) -> str:
+    """Say why lines are missing from a log that seemed whole. ``section`` is the log store's."""
+    if section is None:
+        return f"they have left the node's memory; {ADD_LOGS}"
+    limit = "`maxRunSize`" if section == "logs" else "its limit"
+    return f"the log store (`{section}`) has cut them, at {limit} or while it could not write"
+
+
+def split_lines(text: str | None) -> list[str]:
+    """Return the lines of saved output. Unlike with ``str.splitlines``, only a line feed ends one."""
+    return text.removesuffix("\n").split("\n") if text else []
 
 
 def is_shortened(line: str) -> bool:

@@ -192,14 +192,31 @@ class Mask:
         self._secrets.update(secrets)
         self._parts = None
 
-    def apply(self, text: str) -> str:
-        """Return the text without secrets."""
+    def apply(self, text: str, *, is_piece: bool = False) -> str:
+        """Return the text without secrets. ``is_piece``: it was cut, so it may begin or end within one."""
         if self._parts is None:
-            found = {part for secret in self._secrets for part in _list_masked_parts(secret)}
-            self._parts = sorted(found, key=lambda part: (-len(part), part))
+            self._parts = _sort_parts({part for secret in self._secrets for part in _list_masked_parts(secret)})
         # A substring search is many times faster than a regular expression, and most output has no secret.
         present = [part for part in self._parts if part in text]
+        if is_piece and len(text) >= MIN_SECRET_LENGTH:
+            present = _sort_parts({*present, *(each for part in self._parts for each in _find_cut_ends(text, part))})
         return re.sub("|".join(map(re.escape, [*present, MASK])), MASK, text) if present else text
+
+
+def _sort_parts(parts: Iterable[str]) -> list[str]:
+    return sorted(parts, key=lambda part: (-len(part), part))
+
+
+def _find_cut_ends(text: str, secret: str) -> Iterator[str]:
+    """Yield the end of a secret with which ``text`` begins, and the start with which it ends."""
+    if text in secret:
+        yield text
+    elif text[:MIN_SECRET_LENGTH] in secret or text[-MIN_SECRET_LENGTH:] in secret:
+        for size in range(MIN_SECRET_LENGTH, min(len(secret), len(text))):
+            if text.startswith(secret[-size:]):
+                yield secret[-size:]
+            if text.endswith(secret[:size]):
+                yield secret[:size]
 
 
 def _list_masked_parts(secret: str) -> Iterator[str]:

@@ -23,6 +23,13 @@ LATE_SUCCESS = "late-success"
 """The ``started_by`` of a child that was skipped, and runs because its parent has succeeded after all."""
 MAX_LABEL = 100
 """The most characters of a caller's label that a run keeps."""
+_CUT_REASONS = (
+    (r"^\[\.{4} \d+ bytes cut by maxLineLength \.{3}\]", "only its end is kept, because of `maxLineLength`"),
+    (r"^\[\.{4} a line longer than maxLineLength was", "it was discarded, because of `maxLineLength`"),
+    (r"^\[\.{4} the start of a long line is left out", "the runner has kept only its end"),
+    (r" \[\.{4} \d+ characters more\] ", "it is too long for a node's memory, or for a message between nodes"),
+)
+"""The markers in shortened lines. The second one is in the logs of 2.4."""
 
 Params: TypeAlias = tuple[tuple[str, str], ...]
 """The names and values of parameters, sorted by name. A ``RunKey`` has those that differ from the job's defaults."""
@@ -131,6 +138,7 @@ class RunRecord:
     ``param_values``: all parameters as the run had them, including the defaults. Rows from before 2.3 lack them.
     ``raw_output``: (stream, text) pairs with secrets, only if the job asks for unmasked output. It is not stored.
     ``line_key``: an opaque text that identifies the command of a crontab job, whose name may pass to another line.
+    ``is_silent``: the run wrote to no captured stream, so it has no log. Rows from 2.4 and earlier do not say that.
     """
 
     key: RunKey
@@ -155,6 +163,7 @@ class RunRecord:
     param_values: Params = field(default=(), repr=False)
     raw_output: tuple[tuple[str, str], ...] = field(default=(), compare=False, repr=False)
     line_key: str | None = field(default=None, compare=False, repr=False)
+    is_silent: bool = field(default=False, compare=False, repr=False)
 
     @property
     def order(self) -> float:
@@ -209,6 +218,13 @@ class Line:
     stream: str
     text: str
     at: float
+
+    @property
+    def cut_reason(self) -> str | None:
+        """Why ``text`` is only a part of the printed line, or None if it is whole."""
+        if "[.... " not in self.text:
+            return None
+        return next((reason for marker, reason in _CUT_REASONS if re.search(marker, self.text)), None)
 
 
 RowId: TypeAlias = tuple[str, float | None, str | None, str | None]

@@ -10,12 +10,13 @@ from cronstable.daemon.phases import Phases
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.system.shared_call import SharedCall
 from cronstable_builtin.cluster_view.output.log_copies import NearCopies
+from cronstable_builtin.cluster_view.output.remote_copies import RemoteCopies
 from cronstable_builtin.cluster_view.output.run_output import RunOutput
 from cronstable_builtin.cluster_view.own_work import OwnWork
 from cronstable_builtin.cluster_view.requests.handlers import RequestHandlers
 from cronstable_builtin.cluster_view.requests.messenger import Messenger
 from cronstable_builtin.cluster_view.requests.store_requests import StoreRequests
-from cronstable_builtin.cluster_view.rules.messages import AskOutput, AskRuns, Changed, Stopping
+from cronstable_builtin.cluster_view.rules.messages import AskLogs, AskOutput, AskRuns, Changed, Stopping
 from cronstable_builtin.cluster_view.rules.waits import WaitLog
 from cronstable_builtin.cluster_view.runs.channels import Channels
 from cronstable_builtin.cluster_view.runs.listening import Listening
@@ -54,6 +55,7 @@ class ClusterViewFeature:
         self.request_handlers.serve(Changed, self.peer_feed.fetch)
         self.request_handlers.serve(Stopping, self.peer_feed.receive)
         self.request_handlers.serve(AskOutput, self._run_output.read_own, through_store=self._run_output.wait_own)
+        self.request_handlers.serve(AskLogs, self._run_output.list_own)
 
     def _build_statuses(self, core: Components) -> None:
         self._differences = Differences(
@@ -160,12 +162,15 @@ class ClusterViewFeature:
 
     def _build_queries(self, core: Components) -> None:
         self._run_output = RunOutput(
+            tasks=core.tasks,
             host=core.daemon_host,
             state=core.state_client,
             stores=core.log_stores,
             near=NearCopies(stores=core.log_stores, recent=core.recent_output, host=core.daemon_host),
+            remote=RemoteCopies(
+                host=core.daemon_host, stores=core.log_stores, replica=self.replica, messenger=self.messenger
+            ),
             replica=self.replica,
-            messenger=self.messenger,
             own=self.own_work,
         )
         self.shared_runs = SharedRuns(

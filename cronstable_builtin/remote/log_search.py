@@ -5,15 +5,16 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator, Mapping
 from datetime import tzinfo
+from itertools import islice
 from typing import Final
 
 from msgspec import Struct, field
 
 from cronstable.cli.terminal import format_time, sanitize, sanitize_output
+from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
 from cronstable_builtin.remote.client import (
-    ACTION_TIMEOUT,
     NodeClient,
     build_job_path,
     to_rows,
@@ -28,11 +29,14 @@ TROUBLE: Final = 2
 """The exit codes, which are those of grep."""
 MATCHES_PER_REQUEST: Final = 1_000
 NAMED_RUNS: Final = 5
+NAMED_CAUSES: Final = 20
+DOCUMENT_TIMEOUT: Final[Seconds] = 120.0
+"""For one answer, the node may have to wait for several others that are idle or dead."""
 
 
 def fetch_log_document(node: NodeClient, job: str, route: str, /, **query: str | int | None) -> dict[str, Json]:
     """Fetch a page of a log or of a search, or raise ``NodeError``."""
-    return node.get(build_job_path(job, f"/logs/{route}{build_query(**query)}"), ACTION_TIMEOUT)
+    return node.get(build_job_path(job, f"/logs/{route}{build_query(**query)}"), DOCUMENT_TIMEOUT)
 
 
 class _SearchSummary(Struct):
@@ -79,12 +83,15 @@ class LogSearch(Struct, kw_only=True):
         if self.run_id and not (found or summary.searched or summary.has_failed):
             require_run(self.node, self.job, self.run_id)
         writer.finish()
-        for detail, runs in summary.left_out.items():
+        for detail, runs in islice(summary.left_out.items(), NAMED_CAUSES):
             writer.notify(f"{_name_runs(runs)} not searched in full: {detail}")
+        if others := [run for runs in islice(summary.left_out.values(), NAMED_CAUSES, None) for run in runs]:
+            writer.notify(f"{_name_runs(others)} not searched in full either; --run names the cause")
         if found:
             return FOUND
-        writer.notify(f"no match in {format_count(summary.searched, 'run')}{summary.hint and f'; {summary.hint}'}")
-        return TROUBLE if summary.has_failed else NOT_FOUND
+        scope = format_count(summary.searched, "run") + (", but the search is incomplete" if summary.left_out else "")
+        writer.notify(f"no match in {scope}{summary.hint and f'; {summary.hint}'}")
+        return TROUBLE if summary.left_out else NOT_FOUND
 
     def _fetch_pages(self) -> Iterator[dict[str, Json]]:
         query: dict[str, str | int | None] = {
@@ -108,7 +115,7 @@ class LogSearch(Struct, kw_only=True):
 
 def _name_runs(runs: list[Json]) -> str:
     """Name the runs, up to the verb. None stands for runs whose ids are unknown."""
-    known = [str(run) for run in runs if run]
+    known = [str(run) for run in dict.fromkeys(runs) if run]
     if not known:
         return "some runs were"
     more = f" and {len(known) - NAMED_RUNS} more" if len(known) > NAMED_RUNS else ""

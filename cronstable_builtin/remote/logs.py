@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import threading
 from collections import deque
-from collections.abc import Collection, Generator, Iterable, Mapping, Sequence
+from collections.abc import Collection, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
 from datetime import UTC, datetime, tzinfo
 from http import HTTPStatus
@@ -76,6 +76,11 @@ class _LogOptions(Struct, frozen=True, kw_only=True):
     times: bool
     as_json: bool
 
+    @property
+    def saves_whole_log(self) -> bool:
+        """True if a file is to get all of a log."""
+        return self.output is not None and (self.tail, self.from_line, self.limit) == (None,) * 3
+
     def check(self) -> None:
         """Raise ``UsageError`` for options that exclude each other."""
         given = {
@@ -102,6 +107,8 @@ class _RunPrinter(Struct, kw_only=True):
     zone: tzinfo | None  # for ``times``
     shown: str = ""  # the id of the run, once the stream has named it
     in_cluster: bool = False
+    _has_ended: bool = False
+    _has_cut_line: bool = False
     _cutoff: datetime | None = None
     _checked_time: Json = None  # many lines in a row have the same time
     _hint: str = ""  # what the job does not keep
@@ -115,6 +122,7 @@ class _RunPrinter(Struct, kw_only=True):
         for message in messages:
             if message.event == "line":
                 if self._is_newer(message):
+                    self._show_present_state(message, is_first=not printed)
                     break
                 self._show(message)
                 if (printed := printed + 1) == self.options.limit:
@@ -122,12 +130,17 @@ class _RunPrinter(Struct, kw_only=True):
             elif message.event == "run":
                 self._begin(message.data)
             elif message.event == "gap":
-                gap = f"lines {message.data.get('from')} to {message.data.get('to')} are not kept any more"
+                gap = f"lines {message.data.get('from')} to {message.data.get('to')} are missing"
                 self.writer.add_gap(self._add_hints(gap, message.data.get("hint")))
+            elif message.event == "unfinished":
+                self._show_unfinished(to_rows(message.data.get("lines")))
             elif message.event == "end":
                 self._end(message.data)
             if not message.has_next:
                 self.writer.flush()
+        if self.options.saves_whole_log and not self._has_ended:
+            self.writer.end_early("the run is still active")
+            self.writer.notify(f"run {self.shown} is still active; -f waits for its end")
         self.writer.flush()
         self._explain("", self._hint)
 
@@ -138,15 +151,34 @@ class _RunPrinter(Struct, kw_only=True):
         self._checked_time, written = at, parse_time(at)
         return written is not None and written > self._cutoff
 
+    def _show_present_state(self, newer: Message, *, is_first: bool) -> None:
+        """End the log of a run that keeps writing. ``newer`` may be the end of a progress bar, and its only output."""
+        if is_first:
+            self._show(newer)
+        options = self.options
+        page = fetch_log_document(options.node, options.job, "page", run=self.shown, node=options.ran_on, last=1)
+        self._show_unfinished(to_rows(page.get("unfinished")))
+
     def _show(self, message: Message) -> None:
-        line = message.data
+        # A saved line has only the time at which its run ended.
+        self._write(message.data, has_time=self.options.times and SAVED_LINE not in message.id)
+        if (reason := message.data.get("cut")) and not self._has_cut_line:
+            self._has_cut_line = self.writer.is_short = True
+            self.writer.notify(f"line {message.data.get('number')} is the first that is cut: {reason}")
+
+    def _write(self, line: Mapping[str, Json], *, has_time: bool) -> None:
         if self.options.as_json:
             self.writer.add(json.dumps(line))
             return
-        # A saved line has only the time at which its run ended.
-        has_time = self.options.times and SAVED_LINE not in message.id
         when = f"{format_time(line.get('at'), self.zone)}  " if has_time else ""
         self.writer.add(when + sanitize_output(str(line.get("line", ""))), is_stderr=line.get("stream") == "stderr")
+
+    def _show_unfinished(self, lines: Sequence[Mapping[str, Json]]) -> None:
+        if self.options.follow:
+            self.writer.draw([str(line.get("line", "")) for line in lines])
+            return
+        for line in lines:
+            self._write({**line, "unfinished": True}, has_time=self.options.times)
 
     def _begin(self, run: dict[str, Json]) -> None:
         node, job, follow = self.options.node, self.options.job, self.options.follow
@@ -185,7 +217,13 @@ class _RunPrinter(Struct, kw_only=True):
         options = self.options
         if options.run_id and end.get("reason") == "no-output":
             require_run(options.node, options.job, options.run_id)
-        self._explain(_explain_end(end, self.shown), end.get("hint"), self._hint)
+        self._has_ended, problem = True, _explain_end(end, self.shown)
+        self.writer.draw(())
+        # The hint of a run without output may only say that it has printed nothing.
+        is_silent = end.get("reason") == "no-output" and not (end.get("lost") or end.get("detail"))
+        if self.shown and not is_silent and (cause := end.get("detail") or end.get("hint") or problem):
+            self.writer.end_early(str(cause))
+        self._explain(problem, end.get("hint"), self._hint)
         if self.shown and end.get("detail") and not options.follow:
             raise click.exceptions.Exit(FAILED)
 
@@ -220,8 +258,8 @@ def logs_command(**arguments: Any) -> None:
     cronstable logs nightly-backup -o backup.log
 
     Exit code: 0 on success, 1 if the request fails, the job or run is unknown or the run's output cannot be fetched,
-    2 for wrong usage, 130 after Ctrl-C. With --grep: 0 if a line matches, 1 if none does, 2 if the search fails, or
-    finds nothing while a node or store does not answer.
+    2 for wrong usage, 130 after Ctrl-C. With -o, it is also 1 if the file lacks anything, such as the end of an active
+    run. With --grep: 0 if a line matches, 1 if none does, 2 if the search fails, or finds nothing and is incomplete.
     """
     options = _LogOptions(**arguments)
     options.check()
@@ -269,6 +307,8 @@ def _print_runs(options: _LogOptions, zone: tzinfo | None) -> None:
             printer.print_all(messages)
         if not options.follow or options.run_id is not None:
             writer.finish()
+            if writer.is_short and options.output is not None:
+                raise click.exceptions.Exit(FAILED)
             return
         earlier.append(printer.shown)
         try:
@@ -363,7 +403,7 @@ class _LogStream(Struct):
             except TimeoutError:
                 if not self.options.follow and not self._expects_more():
                     # The stream of an active run may also be silent because the log store is slow.
-                    yield from self._read_pages()
+                    yield from _end_active_log((yield from self._read_pages()))
                     return
             except ConnectionLost:
                 self._failures += 1
@@ -377,7 +417,9 @@ class _LogStream(Struct):
         """Yield events until the log ends, which returns True, or the connection does."""
         options = self.options
         while True:
-            path = build_job_path(options.job, f"/logs{build_query(run=self.run_id, node=options.ran_on)}")
+            draws = "true" if options.follow and not options.as_json else None
+            query = build_query(run=self.run_id, node=options.ran_on, unfinished=draws)
+            path = build_job_path(options.job, f"/logs{query}")
             with closing(options.node.stream(path, self.last, self.idle_timeout)) as stream:
                 for count, message in enumerate(stream):
                     if self._accept(message):
@@ -400,22 +442,25 @@ class _LogStream(Struct):
             self.run_id = str(message.data.get("run_id") or "") or self.run_id
         return True
 
-    def _read_pages(self) -> Generator[Message, None, None]:
-        """Yield the lines that the node has now after the last one, and the gaps between them."""
+    def _read_pages(self) -> Generator[Message, None, Mapping[str, Json]]:
+        """Yield the lines that the node has now after the last one, and the gaps between them. Return the last page."""
         options, is_saved = self.options, SAVED_LINE in self.last
         run_id, _, position = self.last.rpartition(SAVED_LINE if is_saved else ":")
         run_id, after, end = run_id or self.run_id or "", int(position or 0), None
         prefix = f"{run_id}{SAVED_LINE if is_saved else ':'}"
         query: dict[str, str | int | None] = {"run": run_id, "node": options.ran_on, "saved": str(is_saved).lower()}
+        page: Mapping[str, Json] = {}
         while run_id and (end is None or after < end):
             page = fetch_log_document(options.node, options.job, "page", **query, after=after, limit=PAGE_LINES)
             lines = to_rows(page.get("lines"))
             end = (end or _get_number(page, "total")) if lines else after
             for line in lines:
                 if (number := _get_number(line, "number")) > after + 1:
-                    yield Message("gap", {"from": after + 1, "to": number - 1, "hint": page.get("hint")}, self.last)
+                    cause = page.get("detail") or page.get("hint")
+                    yield Message("gap", {"from": after + 1, "to": number - 1, "hint": cause}, self.last)
                 after, self.last = number, f"{prefix}{number}"
                 yield Message("line", line, self.last, has_next=line is not lines[-1])
+        return page
 
     def _expects_more(self) -> bool:
         """Return True if the stream was silent only because the node is slow."""
@@ -429,6 +474,14 @@ class _LogStream(Struct):
         else:
             return False
         return True
+
+
+def _end_active_log(page: Mapping[str, Json]) -> Iterator[Message]:
+    """Yield what the last page of an active run's log has besides its lines."""
+    if page.get("unfinished"):
+        yield Message("unfinished", {"lines": page["unfinished"]}, "")
+    if page.get("detail"):
+        yield Message("end", {"detail": page["detail"]}, "")
 
 
 def _is_over(node: NodeClient, job: str, run_id: str | None) -> bool:

@@ -219,3 +219,28 @@ def test_scrolling_back_passes_a_gap_and_pages_that_are_cut_short(node, open_pag
     assert list_numbers(page) == kept
     expect(page.locator(".s-note")).to_have_text("lines 301 to 900000 are not kept; too long")
     expect(page.locator(".log-status")).to_contain_text("some lines are missing")
+
+
+def test_a_progress_bar_shows_its_latest_state_until_it_ends(daemons, open_page, tmp_path):
+    script = f"printf 'one\\n10%%\\r\\033[32m57%%'; until [ -e {tmp_path}/go ]; do sleep 0.1; done; printf '\\rdone\\n'"
+    one = daemons({"name": "bar", "schedule": "@reboot", "command": script, "captureStdout": True}, name="bar")
+    one.wait_until_ready()
+    page = open_page(f"{one.url}#/jobs/job/bar/log")
+    expect(page.locator(".log-unfinished")).to_have_text("57%")
+    expect(page.locator(".log-unfinished .fg2")).to_be_in_viewport()
+    (tmp_path / "go").touch()
+    expect(page.locator(".lines .content")).to_have_text(["one", "done"])
+    expect(page.locator(".log-unfinished")).to_be_empty()
+
+
+def test_an_old_line_is_redrawn_and_a_search_says_that_output_is_missing(node, open_page):
+    page = open_page("about:blank")
+    line = {"line": "10%\r\x1b(B20\u00a0%\r \r", "number": 1}
+    events = {"run": {"run_id": "old"}, "line": line, "end": {"hint": "the log has no end"}}
+    body = "".join(f"event: {name}\ndata: {json.dumps(data)}\n\n" for name, data in events.items())
+    page.route("**/jobs/idle/logs?*", lambda route: route.fulfill(body=body, content_type="text/event-stream"))
+    page.goto(f"{node.url}#/jobs/job/idle/log")
+    expect(page.locator(".log-hint")).to_contain_text("the log has no end")
+    assert page.locator(".lines .content").text_content() == "20\u00a0%"
+    page.get_by_label("Search the log").fill("10%")
+    expect(page.locator(".found")).to_contain_text("0 lines (not searched in full: some output is missing)")

@@ -171,7 +171,10 @@ async def test_a_follower_reads_the_whole_log_and_a_shared_store_outlives_the_no
             page = await b.get("/page", run=run_id)
             assert (page["lines"], page["node"]) == ([], "a")
             assert page["detail"] == "a is not in contact, and may have the whole log"
-            assert [run["failed"] for run in (await b.search("ERROR"))[1]] == [True]
+            assert [(run["run_id"], run["failed"]) for run in (await b.search("ERROR"))[1]] == [
+                (run_id, True),
+                (None, True),
+            ]
 
 
 @pytest.mark.parametrize("place", ["shared", "own"])
@@ -230,6 +233,8 @@ async def test_an_interrupted_run_has_what_reached_the_store(source):
         texts, page = await b.walk(run=run_id)
         assert (texts, page["active"], page["detail"]) == (LONG, False, None)
         assert page["hint"].startswith("the log has no end: its node went down")
+        *lines, last = (await b.get("/text", run=run_id)).text.splitlines()
+        assert (lines, last) == (LONG, f"[.... this log may be incomplete: {page['hint']} ...]")
 
 
 @pytest.mark.parametrize("place", ["own", "shared", None])
@@ -244,7 +249,7 @@ async def test_the_archived_end_of_an_interrupted_run_does_not_pass_for_its_whol
         await anyio.sleep(300)
         texts, page = await b.walk(run=run_id)
         matches, unsearched, _ = await b.search("ERROR")
-        assert [run["failed"] for run in unsearched] == [place == "own"]
+        assert [run["failed"] for run in unsearched] == ([True, True] if place == "own" else [False])
         assert page["detail"] == ("a is not in contact, and may have the whole log" if place == "own" else None)
         if place != "shared":
             assert (texts[-1], page["saved"], matches) == (LONG[-1], True, [])
@@ -281,6 +286,8 @@ async def test_a_store_that_cannot_be_read_is_named_beside_the_next_best_copy(fa
         texts, events = await node.stream()
         assert (texts[0], texts[-1], events["end"]["detail"]) == (LONG[0], LONG[-1], f"the log store {detail}")
         assert detail in (await node.get("/text")).text.splitlines()[-1]
+        resumed = await node.stream({"Last-Event-ID": f"{events['run']['run_id']}:kept-4000"})
+        assert resumed[1]["end"] == {"reason": "forgotten", "detail": f"the log store {detail}"}
         place.faults = {"read": fault}
         assert (await node.get("/text")).is_broken
         assert (await node.get("/page"))["detail"] == f"the log store {detail}"

@@ -90,12 +90,12 @@ async def test_a_nightly_run_is_stored_and_judged_as_without_the_store(keys, tex
 
 
 @virtual
-async def test_secrets_are_masked_and_an_overlong_line_leaves_a_notice():
+async def test_secrets_are_masked_and_an_overlong_line_keeps_its_end():
     async with Printing({"token": {"value": "hunter22"}}, maxLineLength=20).running() as fleet:
         fleet.behavior = {"stdout": b"one hunter22\n" + b"x" * 21 + b"\ntwo\n" + b"y" * 30}
         run_id = await run(await fleet.start())
-        notice = "[.... a line longer than maxLineLength was discarded ...]"
-        assert fleet.places["shared"].get_texts(run_id) == ["one [redacted]", notice, "two", notice]
+        first, last = (f"[.... {cut} bytes cut by maxLineLength ...] {20 * end}" for cut, end in ((1, "x"), (10, "y")))
+        assert fleet.places["shared"].get_texts(run_id) == ["one [redacted]", first, "two", last]
 
 
 @virtual

@@ -18,6 +18,7 @@ from cronstable.engine.journal.recent_output import truncate_line
 from cronstable.engine.state.output_archive import keep_tail
 from cronstable.engine.state.rules.records import MAX_RECORD_BYTES, encode
 from cronstable.model.output import shorten_output
+from cronstable.model.redaction import Mask
 from cronstable_builtin import sentry, shell
 from cronstable_builtin.check_ins.observer import build_body
 from cronstable_builtin.http.answer import copy_answer
@@ -40,7 +41,7 @@ def each_stream(shorten):
 
 
 def save(text):
-    capture = StreamCapture(100, 1 << 24, str)
+    capture = StreamCapture(100, 1 << 24, Mask(()).apply)
     capture.feed(text.encode())
     return capture.text()
 

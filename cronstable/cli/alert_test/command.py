@@ -5,6 +5,7 @@ from __future__ import annotations
 import difflib
 import json
 import logging
+import os
 import socket
 import sys
 from collections.abc import Sequence
@@ -20,6 +21,7 @@ from cronstable.cli.alert_test.sending import send_sample
 from cronstable.cli.loading import create_loader, load_plugins_and_warn, print_findings, warn
 from cronstable.cli.registry import DEFAULT_CONFIG, FAILED, OK
 from cronstable.config.model import Config
+from cronstable.engine.runs.masking import Secrets
 from cronstable.model.job import Job, Json
 
 
@@ -87,12 +89,19 @@ async def _send_all(config: Config, destinations: Sequence[Destination], *, as_j
     """Send to one destination after the other, because several may share an incident or a rate limit."""
     host, rows, code = IdleHost(config), list[Json](), OK
     samples = Samples(config.sections.get("notify", {}), socket.gethostname(), host.snapshot().at, host.ids.token(8))
+    secrets = Secrets(
+        list_sources=lambda: config.secret_sources,
+        environ=os.environ,
+        threads=host.threads,
+        start=lambda work: None,  # Only a run reads its files in the background.
+        clock=host.clock,
+    )
     try:
         for destination in destinations:
             results = []
             if not as_json:
                 click.echo(destination.describe())
-            async for result in send_sample(destination, samples, host):
+            async for result in send_sample(destination, samples, host, secrets):
                 results.append(to_builtins(result))
                 code = code if result.ok else FAILED
                 if not as_json:

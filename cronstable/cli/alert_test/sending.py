@@ -8,12 +8,13 @@ from typing import TypeVar, cast
 
 import anyio
 from msgspec import Struct
+from msgspec.structs import replace
 
 from cronstable.cli.alert_test.destinations import Destination, Samples
 from cronstable.config.report_sections import ADDRESS_KEYS
 from cronstable.engine.reporting.descriptions import describe_error
 from cronstable.engine.reporting.reports import CREATE_TIMEOUT, SEND_TIMEOUT, TIMEOUT_MARGIN
-from cronstable.plugin.connection import redact_urls
+from cronstable.engine.runs.masking import Secrets
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import ClosesIncidents, HasReceivers, HasSendTimeout, Message, Notifier
 from cronstable.plugin.errors import NotDelivered, PluginError
@@ -31,15 +32,24 @@ class SampleResult(Struct, frozen=True):
     answer: str
 
 
-async def send_sample(destination: Destination, samples: Samples, host: Host) -> AsyncIterator[SampleResult]:
-    """Yield the answers of each receiver of a destination."""
+async def send_sample(
+    destination: Destination, samples: Samples, host: Host, secrets: Secrets
+) -> AsyncIterator[SampleResult]:
+    """Yield the masked answers of each receiver of a destination."""
+    sample, end = samples.build(destination)
+    async for result in _send_to_all(destination, sample, end, host):
+        yield replace(result, answer=await secrets.mask_answer(sample, result.answer))
+
+
+async def _send_to_all(
+    destination: Destination, sample: Message, end: Message | None, host: Host
+) -> AsyncIterator[SampleResult]:
     try:
         notifier = await _create_notifier(destination, host)
         receivers = await _limit(notifier, notifier.list_receivers) if isinstance(notifier, HasReceivers) else [""]
     except Exception as error:  # noqa: BLE001 - the factory and its notifier come from a plugin
         yield SampleResult("sample", False, _describe_error(error))
         return
-    sample, end = samples.build(destination)
     for receiver in receivers:
         result, may_have_arrived = await _try("sample", notifier, partial(_send, notifier, receiver, sample))
         yield result
@@ -89,8 +99,8 @@ async def _try(
     except Exception as error:  # noqa: BLE001 - a notifier comes from a plugin
         is_in_doubt = error.retry or error.partial if isinstance(error, NotDelivered) else isinstance(error, OSError)
         return SampleResult(step, False, _describe_error(error)), is_in_doubt
-    return SampleResult(step, True, redact_urls(answer, paths=True) if isinstance(answer, str) else default), True
+    return SampleResult(step, True, answer if isinstance(answer, str) else default), True
 
 
 def _describe_error(error: Exception) -> str:
-    return redact_urls(str(error) if isinstance(error, PluginError) else describe_error(error), paths=True)
+    return str(error) if isinstance(error, PluginError) else describe_error(error)

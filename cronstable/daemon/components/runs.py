@@ -65,17 +65,29 @@ def build_admission(parts: Components) -> None:
 
 def build_reporting(parts: Components, deps: Dependencies) -> None:
     """Build what turns the results of runs into reports and alerts."""
+    parts.secrets = Secrets(
+        list_sources=parts.current.list_secret_sources,
+        environ=deps.environ,
+        threads=deps.seams.threads,
+        start=parts.tasks.start_soon,
+        clock=parts.clock,
+    )
     parts.reports = Reports(
         advisers=parts.advisers,
         tasks=parts.tasks,
         current=parts.current,
         notifiers=deps.plugins.notifiers,
         make=deps.make_notifier,
+        mask=parts.secrets.mask_answer,
         host=parts.daemon_host,
         observers=parts.observers,
     )
     parts.cluster_events = ClusterEvents(
-        current=parts.current, cluster=parts.cluster_manager, reports=parts.reports, host=parts.daemon_host
+        current=parts.current,
+        cluster=parts.cluster_manager,
+        state=parts.state_client,
+        reports=parts.reports,
+        host=parts.daemon_host,
     )
     parts.alerts = Alerts(
         tasks=parts.tasks,
@@ -121,13 +133,6 @@ def build_launcher(parts: Components, deps: Dependencies) -> None:
         gate=parts.gate, cluster=parts.cluster_manager, active=parts.active_runs, clock=parts.clock, log=parts.log
     )
     parts.output_sink = OutputSink(deps.stdout, parts.recent_output, parts.log_stores, parts.clock, deps.render_output)
-    parts.secrets = Secrets(
-        list_sources=parts.current.list_secret_sources,
-        environ=deps.environ,
-        threads=deps.seams.threads,
-        start=parts.tasks.start_soon,
-        clock=parts.clock,
-    )
     parts.runner_factories = RunnerFactories(tasks=parts.tasks, backends=deps.plugins.runners, host=parts.daemon_host)
     parts.lost_runs = LostRuns(tasks=parts.tasks, journal=parts.journal, clock=parts.clock)
     parts.remote_runs = RemoteRuns(

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+import re
+from collections.abc import Iterator, Sequence
 from typing import Protocol
 
 from msgspec import Struct
 
+from cronstable.model.plain_text import redraw
 from cronstable.model.runs import Line, RunKey
 
 SAVED_CHARACTERS = 1 << 20
 """The most characters saved per stream of a run."""
-OVERLONG = b"[.... a line longer than maxLineLength was discarded ...]\n"
+_ENDING = re.compile(rb"([\r\n])")
 
 
 class LineBatch(Struct, frozen=True):
@@ -44,15 +46,20 @@ class LineBatch(Struct, frozen=True):
 class LineSink(Protocol):
     """The receiver of a run's output lines."""
 
-    @property
-    def is_stored(self) -> bool:
-        """True if the lines go to a log store."""
-
     def write(self, batch: LineBatch) -> None:
         """Accept a batch without blocking or raising."""
 
+    def draw(self, run_id: str, stream: str, text: str | None, at: float) -> None:
+        """Accept the present state of a line that is being redrawn, or None once it has ended."""
+
     async def ready(self, run_id: str) -> None:
         """Wait until the sink can accept more of a run. The run's pipe is not read meanwhile."""
+
+
+class Masking(Protocol):
+    """Removes secrets, as ``Mask.apply`` does."""
+
+    def __call__(self, text: str, *, is_piece: bool = False) -> str: ...
 
 
 def format_prefix(template: str, job_name: str, stream_name: str) -> str:
@@ -122,49 +129,38 @@ class _SavedLines:
 class StreamCapture:
     """Splits one stream into lines, and keeps the first and last lines up to ``saveLimit``.
 
-    Lines end in LF or CR LF. Their length is counted in bytes, without the ending. A line is dropped as soon as it
-    exceeds ``maxLineLength``, so an endless line cannot fill the memory. ``mask`` removes the secrets.
-    With ``marks_overlong``, a notice takes the place of a dropped line.
+    A line ends in LF. A CR begins a new state of the line, and only the last one is kept. Of a state above
+    ``maxLineLength`` bytes, only the end is kept. So no line can fill the memory. ``overlong`` counts those states.
     """
 
-    def __init__(
-        self, save_limit: int, max_line_length: int, mask: Callable[[str], str], *, marks_overlong: bool = False
-    ) -> None:
-        self._notice = OVERLONG if marks_overlong else b""
+    def __init__(self, save_limit: int, max_line_length: int, mask: Masking) -> None:
         self._mask = mask
         self._saved = _SavedLines(save_limit)
         self._max = max_line_length
-        self._partial = bytearray()
-        self._in_overlong_line = False
+        self._partial = bytearray()  # what follows the last CR or LF
+        self._dropped = 0  # the bytes that were cut from its start
+        self._drawn = ""  # the line's state before that, with its CR
         self._open_end = False
         self.overlong = 0
 
     @property
     def produced(self) -> int:
-        """The number of lines so far, including dropped ones."""
-        return self._saved.count + (0 if self._notice else self.overlong)
+        """The number of lines so far."""
+        return self._saved.count
 
     def feed(self, data: bytes) -> list[str]:
         """Add bytes, and return the lines that they complete."""
-        cut = data.rfind(b"\n") + 1
-        if cut == 0:
-            self._hold(data)
-            return []
-        block, notice = data[:cut], self._notice if self._in_overlong_line else b""
-        if self._partial or self._in_overlong_line:
-            block = self._join_partial(block)
-        self._hold(data[cut:])
-        return self._take(notice + self._without_overlong(block))
+        end = max(data.rfind(b"\n"), data.rfind(b"\r")) + 1
+        lines = self._take(data[:end]) if end else []
+        self._partial += data[end:]
+        if (excess := len(self._partial) - self._max) > 0:
+            del self._partial[:excess]
+            self._dropped += excess
+        return lines
 
     def finish(self) -> list[str]:
         """End the stream, and return its last line if that had no line ending."""
-        if self._in_overlong_line:
-            self._in_overlong_line = False
-            self.overlong += 1
-            return self._take(self._notice)
-        rest = bytes(self._partial)
-        self._partial.clear()
-        lines = self._take(self._without_overlong(rest + b"\n")) if rest else []
+        lines = self._take(b"\n") if self._partial or self._drawn else []
         self._open_end = bool(lines)
         return lines
 
@@ -172,42 +168,40 @@ class StreamCapture:
         """Return the kept lines, with a marker where lines were dropped."""
         return self._saved.join(open_end=self._open_end)
 
-    def _hold(self, data: bytes) -> None:
-        if self._in_overlong_line or not data:
-            return
-        # One byte more than allowed may still be the CR of the ending.
-        if len(self._partial) + len(data) > self._max + 1:
-            self._in_overlong_line = True
-            self._partial.clear()
+    def format_unfinished(self, limit: int) -> str | None:
+        """Return the present state of a line that is being redrawn, or None. A state above ``limit`` is passed over."""
+        if not self._drawn:
+            return None
+        latest = b"" if self._dropped or len(self._partial) > limit else self._partial
+        # The rest of a character or of a secret may be yet to come.
+        text = self._mask(latest.decode("utf-8", "ignore"), is_piece=True)
+        return redraw(self._drawn[-limit:] + text) or None
+
+    def _take(self, ending: bytes) -> list[str]:
+        """Add bytes that end in CR or LF. Neither occurs inside a UTF-8 sequence, so they can be decoded."""
+        block = b"".join((self._partial, ending))
+        if self._dropped or len(block) > self._max:
+            text = "".join([self._cut(piece) for piece in _ENDING.split(block)])
         else:
-            self._partial += data
-
-    def _join_partial(self, block: bytes) -> bytes:
-        if self._in_overlong_line:
-            self._in_overlong_line = False
-            self.overlong += 1
-            return block[block.index(b"\n") + 1 :]
-        joined = b"".join((self._partial, block))
+            text = block.decode("utf-8", "replace")
         self._partial.clear()
-        return joined
-
-    def _take(self, block: bytes) -> list[str]:
-        if not block:
-            return []
-        # LF never occurs inside a UTF-8 sequence, so a block of whole lines can be decoded at once.
-        text = block.decode("utf-8", "replace")
         if "\r" in text:
             text = text.replace("\r\n", "\n")
-        lines = self._mask(text).split("\n")
-        lines.pop()
+        text = self._drawn + self._mask(text)
+        lines = text.split("\n")
+        rest = lines.pop()
+        self._drawn = rest and f"{redraw(rest)}\r"
+        if "\r" in text:
+            lines = [redraw(line) for line in lines]
         self._saved.add(lines, len(text))
         return lines
 
-    def _without_overlong(self, block: bytes) -> bytes:
-        if len(block) <= self._max:
-            return block
-        lines = block.split(b"\n")
-        lines.pop()
-        short = [line + b"\n" if len(line.removesuffix(b"\r")) <= self._max else None for line in lines]
-        self.overlong += short.count(None)
-        return b"".join(line or self._notice for line in short)
+    def _cut(self, state: bytes) -> str:
+        """Decode a state, or only its end if it is too long."""
+        dropped, self._dropped = self._dropped + max(0, len(state) - self._max), 0
+        text = state[-self._max :].decode("utf-8", "replace")
+        if not dropped:
+            return text
+        self.overlong += 1
+        end = self._mask(text.lstrip("\ufffd"), is_piece=True)
+        return f"[.... {dropped} bytes cut by maxLineLength ...] {end}"

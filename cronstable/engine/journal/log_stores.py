@@ -24,7 +24,7 @@ from cronstable.model.clock import Seconds
 from cronstable.model.job import Job
 from cronstable.model.runs import Line, RunKey, RunRecord
 from cronstable.plugin.contract.host import Host
-from cronstable.plugin.contract.log_store import LogStore, LogWriter, StoredLog
+from cronstable.plugin.contract.log_store import HasPlace, LogStore, LogWriter, StoredLog
 from cronstable.plugin.descriptors import LogStoreBackend
 from cronstable.plugin.errors import PluginError
 from cronstable.plugin.manager import Plugins, Provided, load_factory
@@ -109,6 +109,15 @@ class LogStores(RunObserver):
             problem = _describe(error)
         problem = (lifetime.error or problem) if lifetime.store is None else (problem or lifetime.error)
         return problem and str(problem)[:MAX_PROBLEM]
+
+    @property
+    def place(self) -> str | None:
+        """See ``HasPlace``. It is None if there is no store, or if the store does not tell."""
+        store: object = None if self._latest is None else self._latest.store
+        with suppress(Exception):  # A plugin can raise anything.
+            if isinstance(store, HasPlace) and store.place:
+                return str(store.place)[:MAX_PROBLEM]
+        return None
 
     # -- the life of a store ------------------------------------------------------------------------------------------
 
@@ -246,25 +255,25 @@ class LogStores(RunObserver):
         is_written = run_id in self._logs or self._host.clock.now().boot < self._saved_by.get(run_id, -math.inf)
         return is_written and self.problem is None
 
-    async def find(self, job: str, run_id: str) -> tuple[StoredLog, int] | None:
-        """Return a run's log and the number of its last line, or None if there is no store or no such log."""
-        if self._latest is None:
-            return None
-        store = self._get_store(run_id)
-        log = await self._ask(lambda: store.find(job, run_id))
-        return None if log is None else (log, await self._ask(partial(store.count_lines, log)))
+    async def find(self, job: str, run_id: str) -> StoredLog | None:
+        """Return a run's log, or None if there is no store or no such log."""
+        return None if self._latest is None else await self._ask(partial(self._get_store(run_id).find, job, run_id))
+
+    async def count_lines(self, log: StoredLog) -> int:
+        """See ``LogStore.count_lines``."""
+        return await self._ask(partial(self._get_store(log.run_id).count_lines, log))
 
     async def list_logs(self, job: str, limit: int, before: StoredLog | None) -> Sequence[StoredLog]:
         """See ``LogStore.list_logs``."""
         return () if self._latest is None else await self._ask(lambda: self._get_store().list_logs(job, limit, before))
 
     async def read(self, log: StoredLog, after: int, containing: str) -> AsyncGenerator[Sequence[Line], None]:
-        """See ``LogStore.read``. No batch is empty."""
+        """Work like ``RunLog.read``. The store skips no line, because that would hide gaps. No batch is empty."""
         store, batches = self._get_store(log.run_id), None
 
         async def take() -> Sequence[Line] | None:
             nonlocal batches
-            batches = batches or store.read(log, after, containing)
+            batches = batches or store.read(log, after, "")
             return await anext(batches, None)
 
         try:

@@ -26,12 +26,16 @@ READ_AT_ONCE = 128
 
 
 class LiveLog:
-    """The last lines of one run. ``is_whole``: no line was dropped or truncated."""
+    """The last lines of one run. ``is_whole``: no line was dropped or truncated.
 
-    __slots__ = ("done", "is_whole", "lines", "size", "waiting")
+    ``unfinished`` has the line of each stream that is being redrawn. It has no number yet.
+    """
+
+    __slots__ = ("done", "is_whole", "lines", "size", "unfinished", "waiting")
 
     def __init__(self) -> None:
         self.lines: deque[Line] = deque()
+        self.unfinished: dict[str, Line] = {}
         self.size = 0
         self.done = False
         self.is_whole = True
@@ -81,10 +85,19 @@ class RecentOutput:
         """Append lines to the buffer of an open run."""
         self._active[run_id].add(batch)
 
+    def draw(self, run_id: str, stream: str, text: str | None, at: float) -> None:
+        """Set or remove the unfinished line of a stream of an open run."""
+        unfinished = self._active[run_id].unfinished
+        if text is None:
+            unfinished.pop(stream, None)
+        else:
+            unfinished[stream] = Line(0, stream, text, at)
+
     def close(self, run_id: str) -> None:
         """End a run's output, and evict the oldest finished runs."""
         buffer = self._finished[run_id] = self._active.pop(run_id)
         buffer.done = True
+        buffer.unfinished.clear()
         buffer.notify()
         self._finished_size += buffer.measure_memory()
         while len(self._finished) > FINISHED_RUNS or (

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from contextlib import suppress
 from typing import Final
 
@@ -11,6 +12,7 @@ from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
 from cronstable.engine.reporting.reports import Reports
 from cronstable.engine.reporting.rules.outages import CHECK_INTERVAL, Outage
+from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Seconds, time_until_next_tick
 from cronstable.model.cluster_view import SPREAD, ClusterView
 from cronstable.model.events import LeaderChanged, QuorumChanged
@@ -19,7 +21,12 @@ from cronstable.plugin.contract.notifier import HealthChange, LeaderChange, Quor
 
 LEADERLESS_AFTER: Final[Seconds] = 15.0
 """How long nobody may lead. An election takes less."""
-NEVER_JOINED: Final = "it has had no quorum since its election started"
+NEVER_JOINED: Final = "it has had no contact since its election started"
+WRITES_WAIT: Final = "writes to its state store wait in memory, and a restart can lose them"
+STORE_RETURN_TIME: Final[Seconds] = 30.0
+"""How much longer than the election the state store may take to work again."""
+MAX_HOLD: Final[Seconds] = 90.0
+"""How long the failure of a state store waits for a failing election to lose its quorum."""
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -28,6 +35,7 @@ class ClusterEvents:
 
     _current: Current
     _cluster: ClusterManager
+    _state: StateClient
     _reports: Reports
     _host: Host
 
@@ -35,6 +43,16 @@ class ClusterEvents:
         self._is_announced = False
         self._checks = 0  # in a row without a leader and without an event
         self._outage = Outage()
+        self._is_failing = False  # the election has no quorum, or its store has an error
+        self._lost_at = -math.inf  # the last boot time at which an announced loss of the quorum lasted
+
+    def covers_store_failure(self, failing_for: Seconds) -> bool:
+        """Return True while a failing state store needs no message, because ``quorum_loss`` tells of that outage.
+
+        One database often holds both the lease and the state.
+        """
+        is_told = self._host.clock.now().boot < self._lost_at + STORE_RETURN_TIME
+        return self._reports.is_selected("quorum_loss") and (is_told or (self._is_failing and failing_for < MAX_HOLD))
 
     async def run(self) -> None:
         """Announce the election's events until cancelled."""
@@ -47,7 +65,10 @@ class ClusterEvents:
                 )
             elif isinstance(event, QuorumChanged) and not event.quorate and not self._current.stopping:
                 # Leaving the cluster at shutdown is not reported as a loss of quorum.
-                self._announce_loss(QuorumLoss(event.node, event.at, event.reason, hostname))
+                status = self._state.status()
+                waits = WRITES_WAIT if status is not None and (status.error or status.write_error) else ""
+                detail = "; ".join(filter(None, (event.reason, waits)))
+                self._announce_loss(QuorumLoss(event.node, event.at, detail, hostname))
             elif isinstance(event, QuorumChanged):
                 self._is_announced = False
 
@@ -66,6 +87,9 @@ class ClusterEvents:
         # A node that does not elect has only its quorum to get back.
         is_sound = is_led or (not self._cluster.elects and (view is None or is_quorate))
         now = self._host.clock.now()
+        self._is_failing = view is not None and (not is_quorate or view.store_error is not None)
+        if self._outage.is_open and view is not None and not is_quorate:
+            self._lost_at = now.boot
         if self._outage.is_open and self._outage.check(now.boot, is_failing=not is_sound):
             self._reports.announce(HealthChange("quorum_recovery", current.node, now.wall, host=current.hostname))
         if is_led or not self._cluster.elects:

@@ -37,7 +37,6 @@ from cronstable.model.events import UndeliveredReport
 from cronstable.model.hooks import FAILURE_EVENTS, JobEvent
 from cronstable.model.job import MASK_KEY, Job, Json
 from cronstable.model.output import choose_output, discard_output, fit_into_queue, shorten_output
-from cronstable.plugin.connection import redact_urls
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.notifier import (
     ClosesIncidents,
@@ -150,6 +149,7 @@ class Reports(RunObserver):
     _current: Current
     _notifiers: Mapping[str, Provided[NotifierBackend]]
     _make: MakeNotifier
+    _mask: Callable[[Message, str], Awaitable[str]]  # for a notifier's error
     _host: Host
     _advisers: Advisers
     _observers: Observers
@@ -456,8 +456,7 @@ class Reports(RunObserver):
         self._end(entry)
 
     def _show_failure(self, target: _Target, entry: _QueuedMessage, why: str, *, is_retrying: bool) -> None:
-        # The error of a shell reporter quotes its output, and more people can read the API than the log.
-        error, now = redact_urls(why, paths=True)[:MAX_SHOWN_ERROR], self._clock.now().boot
+        error, now = why[:MAX_SHOWN_ERROR], self._clock.now().boot
         self._undelivered.add(_find_route(entry), target.key, error, now, is_retrying=is_retrying)
 
     def _end(self, entry: _QueuedMessage) -> None:
@@ -483,7 +482,7 @@ class Reports(RunObserver):
         except Exception as error:  # noqa: BLE001 - the factory and its notifier come from a plugin
             is_limit = isinstance(error, TimeoutError) or is_resource_limit(error)
             entry.met_limit |= is_limit
-            return describe_error(error), is_limit
+            return await self._mask(entry.message, describe_error(error)), is_limit
         attempt, is_copied = 1, isinstance(notifier, HasReceivers) and target.receiver is None
         while True:
             reason, pause = await self._send_once(
@@ -544,7 +543,8 @@ class Reports(RunObserver):
                 await send()
                 return None, None
             except Exception as error:  # noqa: BLE001 - a notifier comes from a plugin
-                return describe_error(error), self._note_failure(entry, error, backoff)
+                pause = self._note_failure(entry, error, backoff)
+                return await self._mask(entry.message, describe_error(error)), pause
         assert limit.cancelled_caught
         return f"timed out after {deadline:g} s", math.inf
 

@@ -9,6 +9,7 @@ from typing import Final, Literal
 import anyio
 
 from cronstable.engine.journal.request import START_TIMEOUT, RunRequest
+from cronstable.engine.runs.masking import Secrets
 from cronstable.model.clock import Seconds
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.runner import (
@@ -36,10 +37,11 @@ def _describe(error: Exception) -> str:
 class GuardedRunner:
     """A ``Runner`` that wraps the runner of one run. It raises only ``StartRefused`` and ``RunnerUnavailable``."""
 
-    def __init__(self, runner: Runner, run: RunRequest, host: Host, *, idempotent: bool) -> None:
+    def __init__(self, runner: Runner, run: RunRequest, host: Host, secrets: Secrets, *, idempotent: bool) -> None:
         self._runner = runner
         self._run = run
         self._host = host
+        self._secrets = secrets
         self._tries = START_TRIES if idempotent else 1
         self._warned = False
 
@@ -113,5 +115,6 @@ class GuardedRunner:
         if not self._warned:
             self._warned = True
             job, message = self._run.job, "job %s: %s is unavailable, trying again: %s (run %s)"
-            self._host.log.warning(message, job.name, job.runner, _describe(error), self._run.key.run_id)
+            reason = await self._secrets.open(self._run).apply_to_error(_describe(error))
+            self._host.log.warning(message, job.name, job.runner, reason, self._run.key.run_id)
         await self._host.clock.sleep(RETRY_DELAY)

@@ -1,4 +1,4 @@
-"""Finds the secrets of a run, so that its output is masked before anything else gets it."""
+"""Finds the secrets of a run, so that its output and the words of its runner and reporters are masked at once."""
 
 from __future__ import annotations
 
@@ -14,8 +14,11 @@ from attrs import define
 from cronstable.config.envfile import EnvFileError, read_env_file
 from cronstable.engine.journal.request import RunRequest
 from cronstable.model.clock import Clock, Seconds
-from cronstable.model.job import Json
+from cronstable.model.job import Job, JobOptions, Json
+from cronstable.model.plain_text import strip_controls
 from cronstable.model.redaction import Mask, find_secret_sources, is_secret_variable
+from cronstable.plugin.connection import redact_urls
+from cronstable.plugin.contract.notifier import Message, Report
 from cronstable.plugin.contract.system import Threads
 from cronstable.plugin.text_files import read_leniently
 from cronstable.system.background_tasks import Work
@@ -28,6 +31,9 @@ READ_INTERVAL: Final[Seconds] = 1.0
 FILES_KEPT: Final = 1024
 MAX_HELD_BYTES: Final = 1 << 20
 """How much of a line that is passed on uncaptured may wait for its end."""
+QUOTED_LENGTH: Final = 250
+"""The characters that a reporter's error keeps from the end of the output that it quotes."""
+_NO_OPTIONS: Final = JobOptions()
 
 _File: TypeAlias = tuple[str, bool]
 """A path, and whether it is an env file."""
@@ -54,24 +60,44 @@ class Secrets:
     def open(self, request: RunRequest) -> RunMask:
         """Return the mask of a run. Its files are read at once, because they may be rotated before the first line."""
         options = request.job.options
+        params = [request.variables.get(name, "") for name in options.secret_params]
+        mask = self._make_mask(request.job, partial(_list_given_secrets, request), params)
+        if mask.has_files and (options.capture_stdout or options.capture_stderr or params):
+            self._start(partial(mask.refresh, math.inf))
+        return mask
+
+    async def mask_answer(self, message: Message, text: str) -> str:
+        """Return what a reporter says about a message as one line, without secrets and without the paths of URLs.
+
+        The lines after the first quote a program or a server. They are shortened only once they are masked.
+        """
+        mask = self._make_mask(message.job if isinstance(message, Report) else None, list, [])
+        await mask.refresh()
+        head, _, quoted = strip_controls(text).partition("\n")
+        if quoted.strip() and mask.unreadable:
+            quoted = f"its output is withheld, because {mask.unreadable} cannot be read"
+        quoted = " ".join(redact_urls(mask.apply(quoted, is_piece=True), paths=True).split())[-QUOTED_LENGTH:]
+        return redact_urls(mask.apply(head), paths=True) + (quoted and f": {quoted}")
+
+    def _make_mask(self, job: Job | None, list_given: Callable[[], list[str]], params: list[str]) -> RunMask:
+        options = _NO_OPTIONS if job is None else job.options
         sources = [*self._list_sources(), *find_secret_sources(options.raw)]
         files = {(path, False) for source in sources if isinstance(path := source.get("fromFile"), str)}
         files |= {(path, False) for _, path in options.secret_files}
         files |= set() if options.env_file is None else {(options.env_file, True)}
-        params = [request.variables.get(name, "") for name in options.secret_params]
-        values = partial(self._list_values, request, sources)
-        mask = RunMask(values, params, {file: self._share_read(file) for file in files}, self._clock)
-        if files and (options.capture_stdout or options.capture_stderr or params):
-            self._start(partial(mask.refresh, math.inf))
-        return mask
+        values = partial(self._list_values, job, sources, list_given)
+        return RunMask(values, params, {file: self._share_read(file) for file in files}, self._clock)
 
-    def _list_values(self, request: RunRequest, sources: Iterable[Mapping[str, Json]]) -> list[str]:
-        """Return the secrets of a run that are in no file."""
-        options = request.job.options
-        values = [*self._inherited, *_select_secrets(options.environment), *list_given_secrets(request)]
+    def _list_values(
+        self, job: Job | None, sources: Iterable[Mapping[str, Json]], list_given: Callable[[], list[str]]
+    ) -> list[str]:
+        """Return the secrets that are in no file."""
+        values = [*self._inherited, *list_given()]
         values += (str(each.get("value") or self._environ.get(str(each.get("fromEnvVar")), "")) for each in sources)
-        if request.job.runner is not None:
-            values += _select_secrets(_find_runner_variables(options.raw.get(request.job.runner)))
+        if job is not None:
+            values += _select_secrets(job.options.environment)
+        if job is not None and job.runner is not None:
+            values += _select_secrets(_find_runner_variables(job.options.raw.get(job.runner)))
         return values
 
     def _share_read(self, file: _File) -> _Read:
@@ -103,12 +129,22 @@ class RunMask:
         self.unreadable = ""
         """The path of a file that could not be read even once, so that the mask may lack its secrets."""
 
-    def apply(self, text: str) -> str:
-        """Return the text without secrets."""
+    @property
+    def has_files(self) -> bool:
+        """True if some secrets must be read first."""
+        return bool(self._files)
+
+    def apply(self, text: str, *, is_piece: bool = False) -> str:
+        """Return the text without secrets. See ``Mask.apply``."""
         if text and self._list_values is not None:
             self._known.add(self._list_values())
             self._list_values = None
-        return text and self._known.apply(text)
+        return text and self._known.apply(text, is_piece=is_piece)
+
+    async def apply_to_error(self, text: str) -> str:
+        """Return a runner's error without secrets."""
+        await self.refresh()
+        return self.apply(text)
 
     async def refresh(self, max_age: Seconds = READ_INTERVAL) -> None:
         """Add the present content of the files, unless it is fresh. A file that fails is not read again."""
@@ -163,7 +199,7 @@ class MaskedRelay:
         return self._mask.apply(text).encode("utf-8", "surrogateescape")
 
 
-def list_given_secrets(request: RunRequest) -> list[str]:
+def _list_given_secrets(request: RunRequest) -> list[str]:
     """Return the secrets among the variables of a request: those of plugins, of secret files and of parameters.
 
     The files may have changed since. A parameter that is not declared ``secret`` is none, as the history shows it.

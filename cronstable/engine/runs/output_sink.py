@@ -36,10 +36,6 @@ class OutputSink:
         self._clock = clock
         self._timed_out = False
 
-    @property
-    def is_stored(self) -> bool:
-        return self._stores.section is not None
-
     def write(self, batch: LineBatch) -> None:
         self._console.write(self._render(batch).encode("utf-8", "backslashreplace"))
         if not batch.is_private:
@@ -47,6 +43,9 @@ class OutputSink:
             self._output.extend(batch.key.run_id, batch)
         elif batch.first == 1:
             self._output.extend(batch.key.run_id, replace(batch, texts=[WITHHELD.strip()]))
+
+    def draw(self, run_id: str, stream: str, text: str | None, at: float) -> None:
+        self._output.draw(run_id, stream, text, at)
 
     async def ready(self, run_id: str) -> None:
         """Wait for at most ``STDOUT_TIMEOUT`` while stdout is congested, and briefly for the log store.
@@ -60,5 +59,5 @@ class OutputSink:
             self._timed_out = self._clock.now().boot >= deadline
         if not self._console.congested:
             self._timed_out = False
-        if self.is_stored:
+        if self._stores.section is not None:
             await self._stores.ready(run_id)

@@ -16,14 +16,13 @@ from cronstable.engine.journal.capture import LineBatch, LineSink
 from cronstable.engine.journal.request import Cancellation, RunRequest
 from cronstable.engine.runs.guarded_runner import CALL_TIMEOUT, GuardedRunner
 from cronstable.engine.runs.lost_runs import LostRuns
-from cronstable.engine.runs.masking import Secrets, list_given_secrets
+from cronstable.engine.runs.masking import Secrets
 from cronstable.engine.runs.prepare import read_secret_variables
 from cronstable.engine.runs.rules.outcome import describe_timeout
 from cronstable.engine.runs.rules.overlap import REPLACE_GRACE
 from cronstable.engine.runs.runner_factories import RunnerFactories
 from cronstable.engine.runs.supervisor import RunSupervisor, RunVerdict
 from cronstable.model.clock import Instant, Seconds
-from cronstable.model.redaction import Mask
 from cronstable.model.runs import EXECUTION_TIMEOUT, LAUNCH_FAILED, LOST, Outcome, RunRecord, is_interruption
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.runner import Occurrence, RunEnd, Runner, RunnerUnavailable, StartRefused, WriteOutput
@@ -76,9 +75,10 @@ class _LostRunner:
 class _NoSink:
     """Drops lines. The live output of a recorded run is closed, and each recheck would repeat it."""
 
-    is_stored = False
-
     def write(self, batch: LineBatch) -> None:
+        pass
+
+    def draw(self, run_id: str, stream: str, text: str | None, at: float) -> None:
         pass
 
     async def ready(self, run_id: str) -> None:
@@ -112,7 +112,7 @@ class RemoteRun:
         except (StartRefused, RunnerUnavailable) as error:
             outcome = Outcome.CANCELLED if request.cancellation.requested else Outcome.FAILURE
             now = self._host.clock.now().wall
-            reason = Mask(list_given_secrets(request)).apply(str(error))
+            reason = await self._secrets.open(request).apply_to_error(str(error))
             return RunRecord(request.key, outcome, LAUNCH_FAILED, None, now, None, f"launch failed: {reason}")
         self._set_handle(handle)
         return await self._supervise(self._runner, handle, started, self._compute_time_left(started))
@@ -191,6 +191,7 @@ class RemoteRuns:
         assert job.runner is not None
         runner = await self._factories.create(job.runner, job.runner_settings)
         request = replace(request, variables={**dict(job.options.environment), **request.variables})
-        guarded = GuardedRunner(runner, request, self._host, idempotent=self._factories.is_idempotent(job))
+        is_idempotent = self._factories.is_idempotent(job)
+        guarded = GuardedRunner(runner, request, self._host, self._secrets, idempotent=is_idempotent)
         on_handle = partial(self._active.set_handle, request.key)
         return RemoteRun(guarded, request, self._host, self._sink, self._secrets, self._lost, on_handle)

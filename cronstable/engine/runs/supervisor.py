@@ -26,6 +26,8 @@ from cronstable.plugin.contract.runner import RunEnd, Runner
 
 MAX_SLEEP: Final[Seconds] = 60.0
 """Long waits are made in steps, because the event loop's clock may stop while the machine is suspended."""
+LONGEST_UNFINISHED: Final = 2_000
+"""The most characters that readers see of a line while it is being redrawn."""
 
 
 class RunVerdict(Struct, frozen=True):
@@ -60,13 +62,12 @@ class RunSupervisor:
         streams = [
             name for name, is_on in (("stdout", options.capture_stdout), ("stderr", options.capture_stderr)) if is_on
         ]
-        capture = partial(
-            StreamCapture, options.save_limit, options.max_line_length, marks_overlong=self._sink.is_stored
-        )
+        capture = partial(StreamCapture, options.save_limit, options.max_line_length)
         self._captures = {stream: capture(self._mask.apply) for stream in streams}
         self._unmasked = {stream: capture(self._mask.params.apply) for stream in streams if needs_raw_output(options)}
         self._lines = 0
         self._only_notice: str | None = None  # the stream to which only the host has written
+        self._drawing: set[str] = set()  # the streams that have redrawn a line
         self._kill_at: float | None = None
         self.timed_out = False
 
@@ -130,6 +131,7 @@ class RunSupervisor:
             stderr=texts.get("stderr"),
             retry_after=result.retry_after,
             raw_output=raw,
+            is_silent=not self._lines,
         )
 
     # -- ending the run -----------------------------------------------------------------------------------------------
@@ -162,6 +164,7 @@ class RunSupervisor:
         if stream in self._captures:
             await self._mask.refresh()
             self._forward(stream, self._captures[stream].feed(data))
+            self._draw(stream)
             if stream in self._unmasked:
                 self._unmasked[stream].feed(data)
             await self._sink.ready(self._request.key.run_id)
@@ -184,14 +187,21 @@ class RunSupervisor:
         if stream in self._unmasked:
             self._unmasked[stream].feed(line)
 
+    def _draw(self, stream: str) -> None:
+        text = None if self._mask.unreadable else self._captures[stream].format_unfinished(LONGEST_UNFINISHED)
+        if text is not None or stream in self._drawing:
+            self._drawing.add(stream)
+            self._sink.draw(self._request.key.run_id, stream, text, self._clock.now().wall)
+
     def _finish_output(self) -> None:
         for capture in self._unmasked.values():
             capture.finish()
         for stream, capture in self._captures.items():
             self._forward(stream, capture.finish())
+            self._draw(stream)
             if capture.overlong:
                 self._log.warning(
-                    "job %s: left out %s of %s for being longer than maxLineLength (%d)",
+                    "job %s: cut the start of %s of %s for being longer than maxLineLength (%d)",
                     self._request.job.name,
                     format_count(capture.overlong, "line"),
                     stream,

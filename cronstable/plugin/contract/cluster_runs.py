@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from typing import Final, Protocol
 
@@ -22,7 +22,8 @@ class OutputPage:
 
     ``saved``: the lines come from the run's record or the archive, so they are numbered unlike the live lines.
     ``problem``: the reason why the remaining output is not available, or None.
-    The other fields are those of ``RunLog``. Only ``read_own_output`` sets them, and not before version 2.4.
+    The other fields are those of ``RunLog``, whose ``problem`` is ``detail`` here. Only ``read_own_output`` sets them
+    all, and not before version 2.4.
     """
 
     lines: tuple[Line, ...] = ()
@@ -33,17 +34,23 @@ class OutputPage:
     kept: int = field(default=0, compare=False, repr=False)
     active: bool = field(default=False, compare=False, repr=False)
     is_complete: bool = field(default=False, compare=False, repr=False)
+    detail: str | None = field(default=None, compare=False, repr=False)
+    unfinished: tuple[Line, ...] = field(default=(), compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
 class RunLog:
     """One copy of a run's output, as it is now.
 
-    ``read(after, containing)`` works like ``LogStore.read``, and raises ``OSError``. Close it if you stop early.
+    ``read(after, containing)`` yields the lines after the number ``after`` in batches, and raises ``OSError``. Close it
+    if you stop early. It may skip the whole lines whose text lacks ``containing``, after ``strip_controls`` and in any
+    case. An entry without a ``stream`` then stands for the lines up to its number. Any other jump is a gap.
     ``total``: the number of the last line. ``kept``: how many lines the copy has, at most. ``saved``: see
     ``OutputPage``. ``active``: more lines may follow. ``is_complete``: no line is known to be missing.
     ``problem``: why a better copy could not be read. ``hint``: why lines are missing, and which key would keep them.
     ``started_at``: the Unix time of the run's start, if the log store has told it.
+    ``gap_hint``: why lines are missing where the numbers jump. ``unfinished``: the lines that an active run is
+    redrawing, such as a progress bar. They have no numbers. For a run on this node, they change as it goes on.
     """
 
     read: Callable[[int, str], AsyncGenerator[Sequence[Line], None]]
@@ -55,6 +62,8 @@ class RunLog:
     problem: str | None = None
     hint: str | None = None
     started_at: float | None = None
+    gap_hint: str | None = field(default=None, repr=False)
+    unfinished: Collection[Line] = field(default=(), repr=False)
 
 
 class RunLogs(Protocol):
@@ -77,8 +86,8 @@ class RunLogs(Protocol):
     ) -> AsyncGenerator[tuple[str, RunLog], None]:
         """Yield the id and the copy of each (id, node) in ``runs``, and then of the job's other stored runs.
 
-        Those come newest first. With ``first``, skip the runs before that id. If the stored runs cannot be listed, the
-        id is empty and the copy has a ``problem``.
+        Those come newest first, from the log stores of all nodes. With ``first``, skip the runs before that id. Runs
+        that cannot be listed come last: the id is empty, and the copy has a ``problem`` or a ``hint``.
         """
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Sequence
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Protocol, runtime_checkable
 
 from cronstable.model.clock import EpochSeconds
 from cronstable.model.runs import Line
@@ -56,12 +56,21 @@ class LogStore(Protocol):
         """Return up to ``limit`` logs of a job, newest first. With ``before``, return only those that follow it."""
 
     async def count_lines(self, log: StoredLog) -> int:
-        """Return the number of the last stored line."""
+        """Return the number of the last stored line, or of the run's last line if the log tells it."""
 
     def read(self, log: StoredLog, after: int = 0, containing: str = "") -> AsyncGenerator[Sequence[Line], None]:
         """Yield the stored lines after the number ``after``, in batches of a bounded size.
 
-        Lines have the numbers that they were written with, so a gap shows what the store has left out. ``containing``
-        is plain text in lower case. The store may skip each line whose ``text.lower()`` lacks it. During a long search
-        it should still yield a line now and then, which lets the host continue from there in a later request.
+        Lines have the numbers that they were written with, so a gap shows what the store has left out. Only a host of
+        2.4 passes ``containing``, which is plain text in lower case. The store may then skip each line whose
+        ``text.lower()`` lacks it, if it still yields a line now and then.
         """
+
+
+@runtime_checkable
+class HasPlace(Protocol):
+    """A ``LogStore`` that tells where its logs are. A search then also covers the nodes that have another place."""
+
+    @property
+    def place(self) -> str | None:
+        """A short text that is equal on the nodes that see the same logs, or None while it is not known."""

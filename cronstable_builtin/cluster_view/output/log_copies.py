@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import replace
 from functools import partial
-from typing import Final
+from typing import Final, TypeAlias
 
 from attrs import define
 
@@ -14,13 +14,18 @@ from cronstable.engine.journal.log_stores import LogStores
 from cronstable.engine.journal.recent_output import LiveLog, RecentOutput
 from cronstable.engine.state.output_archive import ArchivedRun
 from cronstable.model.clock import Seconds
-from cronstable.model.output import DISCARDED, ONLY_LAST_OUTPUT, is_shortened
+from cronstable.model.output import DISCARDED, ONLY_LAST_OUTPUT, is_shortened, split_lines
 from cronstable.model.runs import Line, RunRecord
 from cronstable.plugin.contract.cluster_runs import RunLog
 from cronstable.plugin.contract.host import Host
+from cronstable.plugin.contract.log_store import StoredLog
+from cronstable_builtin.cluster_view.rules.messages import AskOutput
 
 BATCH_LINES: Final = 1000
 POLL_INTERVAL: Final[Seconds] = 0.25
+
+FindStored: TypeAlias = Callable[[], Awaitable[StoredLog | None]]
+"""Returns the log of one run in this node's store, or raises ``OSError``."""
 
 
 async def _read_lines(lines: Sequence[Line], after: int, containing: str) -> AsyncGenerator[Sequence[Line], None]:
@@ -41,7 +46,7 @@ NO_LOG: Final = replace(wrap_lines((), saved=False), is_complete=False)
 def wrap_saved(record: RunRecord | ArchivedRun) -> RunLog:
     """Return saved stdout, then stderr, as a log. Each line gets the run's end as its time."""
     streams = (("stdout", record.stdout), ("stderr", record.stderr))
-    texts = ((stream, line) for stream, text in streams for line in (text or "").splitlines())
+    texts = ((stream, line) for stream, text in streams for line in split_lines(text))
     log = wrap_lines([Line(number, *each, record.finished_at) for number, each in enumerate(texts, 1)], saved=True)
     return replace(log, is_complete=False, hint=ONLY_LAST_OUTPUT) if record.interrupted else log
 
@@ -51,11 +56,13 @@ def _wrap_live(live: LiveLog | None) -> RunLog:
     if live is None:
         return NO_LOG
     log = wrap_lines(tuple(live.lines), saved=False, active=not live.done)
-    return replace(log, is_complete=live.is_whole and log.total > 0)
+    return replace(log, is_complete=live.is_whole and log.total > 0, unfinished=live.unfinished.values())
 
 
 def join(start: RunLog, rest: RunLog) -> RunLog:
     """Continue a stored log with the newer lines that its node has. Both have the same numbers."""
+    if rest is NO_LOG:
+        return start
 
     async def read(after: int, containing: str) -> AsyncGenerator[Sequence[Line], None]:
         for part in (start, rest):
@@ -71,7 +78,7 @@ def join(start: RunLog, rest: RunLog) -> RunLog:
     has_end = start.is_complete or rest.active or rest.total > 0
     is_complete = rest.is_complete or (kept == total > 0 and has_end)
     log = replace(start, read=read, total=total, kept=kept, active=rest.active, is_complete=is_complete)
-    return replace(log, problem=start.problem or rest.problem)
+    return replace(log, problem=start.problem or rest.problem, unfinished=rest.unfinished)
 
 
 def pick(first: RunLog, second: RunLog) -> RunLog:
@@ -94,31 +101,33 @@ class NearCopies:
     _recent: RecentOutput
     _host: Host
 
-    async def open_stored(self, job: str, run_id: str) -> RunLog:
-        """Return the copy in the log store."""
+    async def open_stored(self, find: FindStored, *, saved: bool | None = None) -> RunLog:
+        """Return the copy in the log store. A reader of ``saved`` lines cannot use it, and gets only its problem."""
         try:
-            found = await self._stores.find(job, run_id)
+            if (log := await find()) is None or saved:
+                return NO_LOG
+            total = await self._stores.count_lines(log)
         except OSError as error:
             return replace(NO_LOG, problem=str(error))
-        if found is None:
-            return NO_LOG
-        log, total = found
-        read = partial(self._stores.read, log)
-        return RunLog(read, total, total, is_complete=log.is_complete, started_at=log.started_at)
+        # A log begins with its first line, so an empty one has been removed or damaged.
+        is_complete = log.is_complete and total > 0
+        return RunLog(partial(self._stores.read, log), total, total, is_complete=is_complete, started_at=log.started_at)
 
-    async def open_own(self, job: str, run_id: str, after: int, patience: Seconds, *, saved: bool | None) -> RunLog:
-        """Return the most complete copy of the output of a run on this node, from line ``after`` + 1 on.
+    async def open_own(self, ask: AskOutput, find: FindStored, patience: Seconds, *, saved: bool | None) -> RunLog:
+        """Return the most complete copy of the output of a run on this node, from line ``ask.after`` + 1 on.
 
         Some lines may have left the live log before the log store has them. Wait up to ``patience`` for those.
         """
+        job, run_id, after = ask.job, ask.run, ask.after
         if saved:
-            return self._open_record(job, run_id)
+            record = self._open_record(job, run_id)
+            return record if record.is_complete else pick(record, await self.open_stored(find, saved=True))
         live = _wrap_live(self._recent.find(run_id))
         if live.is_complete or (live.total and after > 0 and after >= live.total - live.kept):
             return live
         deadline = self._host.clock.now().boot + patience
         while True:
-            log = join(await self.open_stored(job, run_id), live)
+            log = join(await self.open_stored(find), live)
             is_behind = log.kept < log.total and log.problem is None and self._stores.is_saving(run_id)
             if not is_behind or self._host.clock.now().boot >= deadline:
                 break

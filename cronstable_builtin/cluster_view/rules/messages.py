@@ -10,6 +10,7 @@ from msgspec import Struct, ValidationError, convert, to_builtins
 
 from cronstable.model.clock import EpochSeconds, Seconds
 from cronstable.model.runs import LiveRun, PendingRetry
+from cronstable.plugin.contract.log_store import StoredLog
 
 PAGE_BYTES: Final = 96 * 1024
 """The size limit of each list in a message. An update has two lists and its ``WaitsUpdate``. A peer accepts 256 KiB."""
@@ -42,7 +43,8 @@ class Lifetime(Struct, frozen=True):
 class Sender(Struct, frozen=True):
     """The node that wrote an update. ``instance`` changes when it restarts. ``term``: its fence while it leads.
 
-    An update that a version before 2.4 has left in the store has no ``lifetime``.
+    An update that a version before 2.4 has left in the store has no ``lifetime``. ``log_place`` is the
+    ``place`` of its log store. A node of 2.4 has none, and does not answer ``AskLogs``.
     """
 
     name: str
@@ -53,6 +55,7 @@ class Sender(Struct, frozen=True):
     drained: bool = False
     lifetime: Lifetime | None = None
     log_problem: str | None = None
+    log_place: str | None = None
 
     @property
     def is_stopping(self) -> bool:
@@ -168,16 +171,31 @@ class Stopping(Struct, frozen=True, tag="stopping"):
 class AskOutput(Struct, frozen=True, tag="output"):
     """A request for the page of a run's output that follows line ``after``.
 
-    With ``after`` 0, the node chooses its most complete copy. It may skip the lines that lack ``containing``.
-    ``is_probe``: the node should not wait for new lines.
+    With ``after`` 0, the node chooses its most complete copy. It may skip the lines that lack ``wanted``, as
+    ``RunLog.read`` does. ``is_probe``: the node should not wait for new lines. ``listed``: the log in its ``LogList``.
     """
 
     job: str
     run: str
     after: int = 0
     saved: bool = False
-    containing: str = ""
+    wanted: str = ""
     is_probe: bool = False
+    listed: StoredLog | None = None
+
+
+class AskLogs(Struct, frozen=True, tag="logs"):
+    """A request for a ``LogList`` with the newest logs of a job, or with those that follow ``before``."""
+
+    job: str
+    before: StoredLog | None = None
+
+
+class LogList(Struct, frozen=True):
+    """A page of the logs in a node's store, newest first. The list ends with an empty page, or with a ``problem``."""
+
+    logs: tuple[StoredLog, ...] = ()
+    problem: str | None = None
 
 
 class Changed(Struct, frozen=True, tag="changed"):

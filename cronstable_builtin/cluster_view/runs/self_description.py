@@ -58,8 +58,8 @@ class SelfDescription:
         current = self._current
         address = find_web_address(current.config.sections.get("web", {}).get("listen"), current.hostname)
         lifetime = Lifetime(self._started_at, self.stopped_at, self.formed_at)
-        drained, problem = self._own.is_drained, self._log_stores.problem
-        return Sender(current.node, self._instance, __version__, address, self.term, drained, lifetime, problem)
+        drained, problem, place = self._own.is_drained, self._log_stores.problem, self._log_stores.place
+        return Sender(current.node, self._instance, __version__, address, self.term, drained, lifetime, problem, place)
 
     def read_waits(self) -> View:
         """Return this node's waiting attempts, pools and retries."""

@@ -11,9 +11,10 @@ from typing import Final
 from aiohttp import web
 from msgspec import Struct, field
 
-from cronstable.api import Clock, HostSnapshot, Job, Json, Line, LiveRun, RunLog, RunLogs, RunRecord
+from cronstable.api import Clock, HostSnapshot, Job, Json, Line, LiveRun, RunLog, RunLogs, RunRecord, strip_controls
 from cronstable_builtin.web.documents.as_json import format_time
-from cronstable_builtin.web.documents.cluster_runs import get_job_runs
+from cronstable_builtin.web.documents.cluster_runs import get_coverage, get_job_runs
+from cronstable_builtin.web.endpoints.log_parts import LineGap, list_unfinished, read_parts
 from cronstable_builtin.web.endpoints.run_lookup import (
     MAX_ID_LENGTH,
     RUN,
@@ -92,7 +93,7 @@ class LogPageEndpoints:
             return _Opened(job.name, run, _describe_run("", None, None), None, logs.explain(job.name), problem)
         ran_on, started_at = await find_origin(self._context, snapshot, job, run, node)
         log = await logs.open(job.name, run, ran_on, saved=saved)
-        hint = ". ".join(filter(None, (log.hint, logs.explain(job.name)))) or None
+        hint = _join_hints(log.hint, logs.explain(job.name))
         return _Opened(job.name, run, _describe_run(run, ran_on, started_at or log.started_at), log, hint, log.problem)
 
     @get("/jobs/{name}/logs/page", "Get a page of the output of a run", "LogPage", 400, 404, 503, query=_PAGE)
@@ -110,7 +111,10 @@ class LogPageEndpoints:
                 await page.fill(log, (after or 0) if last is None else max(0, log.total - last))
             except OSError as error:
                 body["detail"] = str(error)
-        body |= opened.facts | {"hint": opened.hint}
+            if unfinished := list_unfinished(log):
+                body["unfinished"] = [*map(describe_line, unfinished)]
+        gap_hint = None if page.gap_hint == body["detail"] else page.gap_hint
+        body |= opened.facts | {"hint": _join_hints(gap_hint, opened.hint)}
         return await self._context.respond_from_thread(lambda: body | {"lines": [*map(describe_line, page.lines)]})
 
     @get("/jobs/{name}/logs/text", "Download the output of a run", "", 400, 404, 503, media=(TEXT,), query=(RUN, NODE))
@@ -136,16 +140,29 @@ class LogPageEndpoints:
         else:
             known = await self._list_runs(snapshot, job, node)
         runs = [(run, ran_on) for run, (ran_on, _) in known.items()]
-        # The log store does not know the nodes of the runs that have left the history.
-        last = "" if not (only or node) else runs[-1][0] if runs else None
-        if last is not None:
+        if runs or node is None:
             async with aclosing(logs.open_all(job.name, runs, search.first)) as found:
                 async for run, log in found:
                     ran_on, started_at = known.get(run, (None, None))
                     facts = _describe_run(run, ran_on, started_at or log.started_at)
-                    if not await search.add_run(run, log, facts) or run == last != "":
+                    if not await search.add_run(run, log, facts) or ((only or node) and run == runs[-1][0]):
                         break
-        return await self._context.respond_from_thread(lambda: search.describe() | {"hint": logs.explain(job.name)})
+        # The log store does not know the nodes of the runs that have left the history.
+        if node and not only and search.is_finished and await self._has_older_runs(snapshot, job, logs):
+            search.leave_out("", "the node of a run that has left the history is not known; search without `node`")
+        coverage = get_coverage(snapshot)
+        hint = _join_hints(logs.explain(job.name), coverage.note if coverage.source == "none" else None)
+        return await self._context.respond_from_thread(lambda: search.describe() | {"hint": hint})
+
+    async def _has_older_runs(self, snapshot: HostSnapshot, job: Job, logs: RunLogs) -> bool:
+        """Return True if there may be logs of runs that are not in the history."""
+        known = await self._list_runs(snapshot, job, None)
+        runs = [(run, ran_on) for run, (ran_on, _) in known.items()]
+        async with aclosing(logs.open_all(job.name, runs, runs[-1][0] if runs else "")) as found:
+            async for run, _ in found:
+                if run not in known:
+                    return True
+        return False
 
     async def _list_runs(
         self, snapshot: HostSnapshot, job: Job, node: str | None
@@ -157,6 +174,10 @@ class LogPageEndpoints:
         # A run that ends between two requests must keep its place.
         runs.sort(key=lambda pair: pair[1].started_at or pair[1].key.scheduled_at or 0)
         return {run.key.run_id: (name or snapshot.node_name, run.started_at) for name, run in reversed(runs)}
+
+
+def _join_hints(*hints: str | None) -> str | None:
+    return ". ".join(dict.fromkeys(sentence for hint in hints if hint for sentence in hint.split(". "))) or None
 
 
 def _describe_run(run: str, node: str | None, started_at: float | None) -> dict[str, Json]:
@@ -171,11 +192,14 @@ class _LinePage:
         self._limit = limit
         self._keeps_end = keeps_end
         self._size = 0
+        self.gap_hint: str | None = None
 
     async def fill(self, log: RunLog, after: int) -> None:
-        async with aclosing(log.read(after, "")) as batches:
-            async for batch in batches:
-                if not all(line.number <= log.total and self._add(line) for line in batch):
+        async with aclosing(read_parts(log, after)) as parts:
+            async for part in parts:
+                if isinstance(part, LineGap):
+                    self.gap_hint = part.cause
+                elif not all(map(self._add, part)):
                     return
 
     def _add(self, line: Line) -> bool:
@@ -188,21 +212,22 @@ class _LinePage:
 
 
 async def _format_text(log: RunLog) -> AsyncGenerator[bytes, None]:
-    """Yield the lines that a log had when it was opened. A notice stands for those that are missing."""
-    after = 0
-    async with aclosing(log.read(0, "")) as batches:
-        async for batch in batches:
-            texts = []
-            for line in batch:
-                if line.number > after + 1:
-                    texts.append(f"[.... {line.number - after - 1} lines discarded ...]")
-                texts.append(line.text)
-                after = line.number
-            yield "\n".join([*texts, ""]).encode("utf-8", "replace")
-            if after >= log.total:
-                break
-    if log.problem is not None:
-        yield f"[.... this log may be incomplete: {log.problem} ...]\n".encode("utf-8", "replace")
+    """Yield the lines that a log had when it was opened. Notices stand for missing lines, and say why at the end."""
+    causes = [log.problem, None if log.is_complete else log.hint, "the run is still active" if log.active else None]
+    async with aclosing(read_parts(log, 0)) as parts:
+        async for part in parts:
+            if isinstance(part, LineGap):
+                causes.append(part.cause)
+                yield _encode_lines([f"[.... {part.last - part.first + 1} lines discarded ...]"])
+            else:
+                yield _encode_lines(line.text for line in part)
+    notices = (f"[.... this log may be incomplete: {cause} ...]" for cause in dict.fromkeys(causes) if cause)
+    if rest := _encode_lines([*(line.text for line in log.unfinished), *notices]):
+        yield rest
+
+
+def _encode_lines(texts: Iterable[str]) -> bytes:
+    return "\n".join([*texts, ""]).encode("utf-8", "replace")
 
 
 class _Search(Struct, kw_only=True):
@@ -227,6 +252,15 @@ class _Search(Struct, kw_only=True):
         is_full = max(len(self._matches), len(self._unsearched) * self.limit // MAX_MATCHES) >= self.limit
         return is_late or is_full or self._size >= PAGE_CHARACTERS
 
+    @property
+    def is_finished(self) -> bool:
+        """True if no further request is needed."""
+        return self._next is None
+
+    def leave_out(self, run: str, detail: str | None, *, has_failed: bool = False) -> None:
+        """Note that a run, or a part of it, was not searched. An empty id stands for runs that are not known."""
+        self._unsearched.append({"run_id": run or None, "detail": detail, "failed": has_failed})
+
     async def add_run(self, run: str, log: RunLog, facts: dict[str, Json]) -> bool:
         """Search a run. Return False if the request must end, and the next one continue with that run."""
         if run and self._is_over:
@@ -234,40 +268,53 @@ class _Search(Struct, kw_only=True):
             return False
         # The time counts from here, so that each request gets further than the last.
         self._deadline = self._deadline or self.clock.now().boot + SEARCH_TIME
-        problem = log.problem
+        problem, cuts = log.problem, list[str]()
         try:
-            if (reached := await self._read(log, self.after if run == self.first else 0, facts)) is not None:
+            if (reached := await self._read(log, self.after if run == self.first else 0, facts, cuts)) is not None:
                 self._next = f"{run}:{reached}"
-                return False
         except OSError as error:
             problem = str(error)
+        if cuts:
+            self.leave_out(run, cuts[0] + (f", and {len(cuts) - 1} more like it" if cuts[1:] else ""))
+        if not self.is_finished:
+            return False
         self._searched += bool(log.total or log.is_complete or log.active)
         if problem is not None or not (log.is_complete or (log.active and not log.total)):
-            self._unsearched.append({"run_id": run or None, "detail": problem or log.hint, "failed": bool(problem)})
+            self.leave_out(run, problem or log.hint, has_failed=bool(problem))
         return True
 
-    async def _read(self, log: RunLog, after: int, facts: dict[str, Json]) -> int | None:
-        """Collect the matches of a log. Return the number of the last line that was read, unless that was its end."""
-        async with aclosing(log.read(after, self.text.lower())) as batches:
-            async for batch in batches:
-                reached = batch[-1].number
-                for line in self._select(batch):
-                    self._matches.append((facts, line))
-                    self._size += len(line.text)
-                    if self._is_over:
-                        reached = line.number
-                        break
-                if reached >= log.total:
-                    break
-                if self._is_over:
+    async def _read(self, log: RunLog, after: int, facts: dict[str, Json], cuts: list[str]) -> int | None:
+        """Collect the matches of a log, and in ``cuts`` what it lacks although it has seemed whole.
+
+        Return the number of the last line that was read, unless that was its end.
+        """
+        async with aclosing(read_parts(log, after, self.text)) as parts:
+            async for part in parts:
+                if isinstance(part, LineGap):
+                    cuts += [] if part.cause in (log.problem, log.hint) else [part.describe()]
+                    continue
+                reached = self._add_matches(part, facts)
+                cut = (line for line in part if line.cut_reason and line.number <= reached)
+                cuts += (f"line {line.number} is cut: {line.cut_reason}" for line in cut)
+                if reached < log.total and self._is_over:
                     return reached
+        self._matches += ((facts, line) for line in self._select(list_unfinished(log)))
         return None
 
+    def _add_matches(self, lines: Sequence[Line], facts: dict[str, Json]) -> int:
+        """Collect matches until the request must end. Return the number of the last line that was searched."""
+        for line in self._select(lines):
+            self._matches.append((facts, line))
+            self._size += len(line.text)
+            if self._is_over:
+                return line.number
+        return lines[-1].number
+
     def _select(self, lines: Sequence[Line]) -> Iterable[Line]:
-        if not self.ignores_case:
-            return (line for line in lines if self.text in line.text)
-        text = self.text.lower()
-        return (line for line in lines if text in line.text.lower())
+        """Return the lines that have the text as ``cronstable logs`` shows them."""
+        fold = str.casefold if self.ignores_case else str
+        text = fold(self.text)
+        return (line for line in lines if text in fold(strip_controls(line.text)))
 
     def describe(self) -> dict[str, Json]:
         matches: list[Json] = [facts | describe_line(line) for facts, line in self._matches]

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Iterable
-from contextlib import aclosing, suppress
+from collections.abc import Collection, Iterable
+from contextlib import aclosing
 from typing import Final
 
 import anyio
@@ -14,6 +14,7 @@ from msgspec import Struct, to_builtins
 from cronstable.api import ClusterRuns, Coverage, Host, HostSnapshot, Job, Json, Line, RunLog, RunLogs, RunRecord
 from cronstable_builtin.web.documents.as_json import format_time
 from cronstable_builtin.web.documents.cluster_runs import get_coverage
+from cronstable_builtin.web.endpoints.log_parts import LineGap, read_parts
 from cronstable_builtin.web.endpoints.run_lookup import (
     MAX_ID_LENGTH,
     RUN,
@@ -32,10 +33,17 @@ from cronstable_builtin.web.server.streams import Streams, encode_event
 MAX_PENDING_BYTES: Final = 64 * 1024
 """Bytes buffered per client. Lines that are overwritten while the buffer is full are reported as a ``gap``."""
 LINE_CACHE_BYTES: Final = 4 << 20
+DRAW_INTERVAL: Final = 1.0
+"""Seconds between two states of a line that is being redrawn."""
 RECORD_ID_PREFIX: Final = "kept-"
 """Marks the id of a line from a run record. A record may hold only the last lines, so its line numbers differ."""
 
-_STREAM = (RUN, NODE, Query("last", "Begin with the last so many lines", {"type": "integer", "minimum": 1}))
+_STREAM = (
+    RUN,
+    NODE,
+    Query("last", "Begin with the last so many lines", {"type": "integer", "minimum": 1}),
+    Query("unfinished", "Also send the lines that are being redrawn", {"type": "boolean"}),
+)
 _PAGE = (
     Query("run", "A run id", {"type": "string"}, required=True),
     Query("after", "Start after the line with this number", {"type": "integer", "minimum": 0}),
@@ -84,7 +92,8 @@ class LogStreamEndpoints:
             coverage = get_coverage(snapshot)
             origin = Origin(runs, logs, job.name, ran_on, snapshot.node_name, started_at, coverage, problem)
         record = _find_record(snapshot, job.name, position.run)
-        tail = OutputTail(self._context.host, self._cache, position, record, origin, last)
+        draws = parse_flag(request, "unfinished")
+        tail = OutputTail(self._context.host, self._cache, position, record, origin, last, draws=draws)
         if request.method == "HEAD":
             return await self._streams.serve(request, tail)
         # Check before the task group, which would wrap the failure in an ExceptionGroup.
@@ -172,6 +181,7 @@ class OutputTail:
     """The ``Source`` for the output of one run. ``follow`` fills its buffer and waits while the buffer is full.
 
     A new client that asks for the ``last`` lines gets no earlier ones. Without an ``origin``, only memory is read.
+    With ``draws``, the client also gets the lines that are being redrawn.
     """
 
     def __init__(
@@ -182,7 +192,12 @@ class OutputTail:
         record: RunRecord | None,
         origin: Origin | None = None,
         last: int | None = None,
+        *,
+        draws: bool = False,
     ) -> None:
+        self._draws = draws
+        self._unfinished: Collection[Line] = ()
+        self._drawn: list[Json] = []
         self._last = None if position.after else last
         self._gap_hint: str | None = None
         self._origin = origin
@@ -242,7 +257,25 @@ class OutputTail:
         except OSError as error:
             if not log.active:
                 return self._describe_loss(str(error), None)
-        return await self._follow_run(origin) if log.active else self._describe_end(origin, log)
+            self._gap_hint = str(error)
+        if not log.active:
+            return self._describe_end(origin, log)
+        self._unfinished = log.unfinished
+        async with anyio.create_task_group() as tasks:
+            if self._draws:
+                tasks.start_soon(self._keep_drawing)
+            end = await self._follow_run(origin)
+            tasks.cancel_scope.cancel()
+        return end
+
+    async def _keep_drawing(self) -> None:
+        """Buffer the unfinished lines whenever they have changed, until cancelled."""
+        while True:
+            lines: list[Json] = [{"stream": line.stream, "line": line.text} for line in self._unfinished]
+            if lines != self._drawn:
+                self._drawn = lines
+                await self._put(encode_event("unfinished", {"lines": lines}))
+            await self._host.clock.sleep(DRAW_INTERVAL)
 
     async def _copy_from_memory(self) -> bool:
         """Buffer the lines of the live log or else of the record, and return False if neither has the run."""
@@ -254,10 +287,11 @@ class OutputTail:
         """Return the data of the ``end`` event after the lines of a finished run."""
         if not log.total:
             is_missing = not log.is_complete and origin.coverage.source != "local"
-            return self._describe_loss(log.problem or (log.hint if is_missing else None), log.hint)
+            end = self._describe_loss(log.problem or (log.hint if is_missing else None), log.hint)
+            return end if log.is_complete else end | {"lost": True}
         return _describe_hint(log.hint) if log.problem is None else self._describe_loss(log.problem, log.hint)
 
-    def _describe_loss(self, detail: str | None, hint: str | None) -> Json:
+    def _describe_loss(self, detail: str | None, hint: str | None) -> dict[str, Json]:
         """Return the data of an ``end`` event which says that the client's output may be incomplete."""
         end: dict[str, Json] = {"reason": "forgotten" if self._after else "no-output"}
         if self._origin is not None and (detail or self._origin.coverage.source != "local"):
@@ -266,12 +300,13 @@ class OutputTail:
 
     async def _copy_log(self, log: RunLog) -> None:
         """Buffer the lines that a copy had when it was opened."""
-        self._gap_hint, prefix = log.problem or log.hint, f"{self._run}:{RECORD_ID_PREFIX if log.saved else ''}"
-        async with aclosing(log.read(self._after, "")) as batches:
-            async for batch in batches:
-                for line in batch:
-                    if line.number > log.total:
-                        return
+        self._gap_hint, prefix = log.gap_hint, f"{self._run}:{RECORD_ID_PREFIX if log.saved else ''}"
+        async with aclosing(read_parts(log, self._after)) as parts:
+            async for part in parts:
+                if isinstance(part, LineGap):
+                    await self._put_gap(part.last)
+                    continue
+                for line in part:
                     await self._put_line(line, _encode_line(prefix, line))
 
     async def _follow_run(self, origin: Origin) -> Json:
@@ -282,6 +317,7 @@ class OutputTail:
         else:
             async for page in origin.runs.read_output(origin.job, self._run, origin.node, self._after, saved=False):
                 problem, prefix = page.problem, f"{self._run}:{RECORD_ID_PREFIX if page.saved else ''}"
+                self._unfinished = page.unfinished
                 for line in page.lines:
                     await self._put_line(line, _encode_line(prefix, line))
         return {} if self._after and problem is None else self._describe_loss(problem, None)
@@ -297,8 +333,10 @@ class OutputTail:
                 known = True
                 if line.number > self._after + 1 and (origin := self._origin) is not None:
                     log = await origin.logs.open(origin.job, self._run, origin.node, saved=False)
-                    with suppress(OSError):  # The client then gets a ``gap``.
+                    try:
                         await self._copy_log(log)
+                    except OSError as error:  # The client then gets a ``gap``.
+                        self._gap_hint = str(error)
                 if line.number > self._after:
                     await self._put_line(line, self._cache.encode(self._run, line))
         return known
@@ -314,10 +352,14 @@ class OutputTail:
 
     async def _put_line(self, line: Line, encoded: bytes) -> None:
         if line.number > self._after + 1:
-            gap: dict[str, Json] = {"from": self._after + 1, "to": line.number - 1}
-            await self._put(encode_event("gap", gap | _describe_hint(self._gap_hint)))
+            await self._put_gap(line.number - 1)
         self._after = line.number
         await self._put(encoded)
+
+    async def _put_gap(self, last: int) -> None:
+        gap: dict[str, Json] = {"from": self._after + 1, "to": last}
+        self._after = last
+        await self._put(encode_event("gap", gap | _describe_hint(self._gap_hint)))
 
     async def _put(self, encoded: bytes) -> None:
         while len(self._pending) >= MAX_PENDING_BYTES:
@@ -339,6 +381,6 @@ def _read_record_lines(record: RunRecord) -> Iterable[Line]:
     """Yield the output saved in a run record: stdout, then stderr. Each line gets the run's end as its time."""
     number = 0
     for stream, text in (("stdout", record.stdout), ("stderr", record.stderr)):
-        for line in (text or "").splitlines():
+        for line in text.removesuffix("\n").split("\n") if text else ():
             number += 1
             yield Line(number, stream, line, record.finished_at)

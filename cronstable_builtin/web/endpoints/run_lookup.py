@@ -87,4 +87,10 @@ async def find_origin(
 
 def describe_line(line: Line) -> dict[str, Json]:
     """Return a line of output as the API shows it."""
-    return {"stream": line.stream, "line": line.text, "number": line.number, "at": format_time(line.at)}
+    fields: dict[str, Json] = {
+        "stream": line.stream,
+        "line": line.text,
+        "number": line.number,
+        "at": format_time(line.at),
+    }
+    return fields if (reason := line.cut_reason) is None else fields | {"cut": reason}

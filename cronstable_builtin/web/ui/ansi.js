@@ -2,17 +2,26 @@
 
 import { h } from "./dom.js";
 
-// Matches CSI sequences, OSC sequences (ended by BEL or ST) and two-character escapes.
-const ESCAPE = /\x1b\[([0-?]*)[ -/]*([@-~])|\x1b\][^\x07\x1b]*(?:\x07|\x1b\\)?|\x1b[@-_]?/g;
-const CONTROL = /[\x00-\x08\x0b-\x1f\x7f]/g;
+// These are the rules of model/plain_text.py, by which the node searches.
+// ESCAPE matches colours and cursor movements, titles and links, and other escape sequences.
+const ESCAPE = /\x1b\[([0-?]*)[ -/]*([@-~])|\x1b[\]PX^_][^\x07\x1b]*(?:\x07|\x1b\\)|\x1b[ -/]*[0-~]/g;
+const CONTROL = /[\x00-\x08\x0b-\x1f\x7f-\x9f]/g;
+
+/** Return the last state of a line in which each carriage return begins a new one. A blank state erases nothing. */
+function redraw(line) {
+  if (!line.includes("\r")) return line;
+  const states = line.split("\r").filter(Boolean);
+  return states.findLast((state) => stripEscapes(state).trim()) ?? states.at(-1) ?? "";
+}
 
 /** Return the line without escape sequences and control characters. */
 export function stripEscapes(line) {
-  return line.replace(ESCAPE, "").replace(CONTROL, "");
+  return redraw(line).replace(ESCAPE, "").replace(CONTROL, "");
 }
 
 /** Return the line as a list of strings and styled spans. */
-export function renderAnsi(line) {
+export function renderAnsi(printed) {
+  const line = redraw(printed);
   if (!line.includes("\x1b")) return [line.replace(CONTROL, "")];
   const out = [];
   let style = {};

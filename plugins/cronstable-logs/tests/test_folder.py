@@ -250,3 +250,36 @@ async def test_a_full_disk_is_told_before_a_run_and_loses_no_line(open_node, sma
         (small_disk / "filler").write_bytes(b"")
         await pass_time(10)
         assert (await node.read_ranges(), node.store.problem) == ([(1, 8000)], None)
+
+
+@pytest.mark.parametrize("key", ["path", "url"])
+async def test_only_the_nodes_that_see_the_same_logs_have_the_same_place(open_node, tmp_path, monkeypatch, key):
+    tokens, places = iter(range(100)), []
+    monkeypatch.setattr("cronstable.testing.host.SeededIds.token", lambda *_: str(next(tokens)))
+    for name in ("one", "other", "one"):
+        url = {"url": f"file://{tmp_path / name}", "spool": tmp_path / "spool"}
+        async with open_node(**(url if key == "url" else {"path": tmp_path / name})) as node:
+            places.append(node.store.place)
+    assert None is not places[0] == places[2] != places[1]
+
+
+@pytest.mark.parametrize("width", [1, 5000])
+async def test_the_count_of_a_log_includes_its_lost_last_lines(open_node, tmp_path, width):
+    rows = [f"stdout 1 {'x' * width}", "cronstable 9 lines 2 to 9 are lost", "cronstable 9 end of log"]
+    (tmp_path / "job").mkdir()
+    (tmp_path / "job/2027-01-15T080000Z-run.log").write_text("".join(f"2027-01-15T08:00:00.000Z {r}\n" for r in rows))
+    async with open_node(path=tmp_path) as node:
+        assert await node.store.count_lines(log := await node.store.find("job", "run")) == 9
+        for after, numbers in ((0, [1]), (1, [])):
+            assert [line.number async for batch in node.store.read(log, after) for line in batch] == numbers
+
+
+async def test_one_log_that_cannot_be_read_does_not_hide_the_others(open_node, tmp_path):
+    async with open_node(path=tmp_path) as node:
+        node.start(texts=["one"]).close()
+        await node.read()
+        (tmp_path / "job/2027-01-16T080000Z-loop.log").symlink_to("2027-01-16T080000Z-loop.log")
+        broken, whole = await node.store.list_logs("job", 10)
+        assert await node.store.count_lines(whole) == 1
+        with pytest.raises(OSError, match="too many levels"):
+            await node.store.count_lines(broken)

@@ -10,4 +10,4 @@ input:
 expected:
   outcome: failure
   reason_names: stderr
-why: A line that is dropped for its length still counts as output.
+why: A line that is cut for its length still counts as output.

@@ -32,8 +32,6 @@ JobOf = Callable[..., Job]
 class RecordingSink:
     """An output sink that records the logged lines."""
 
-    is_stored = False
-
     def __init__(self) -> None:
         self.batches: list[LineBatch] = []
         self.keep = True

@@ -44,7 +44,6 @@ COUNTED = sys.argv[4] if len(sys.argv) > 4 else "exit 7"
 class Sink:
     def write(self, batch): pass
     async def ready(self, run_id): pass
-    is_stored = False
 
 def children():
     return [int(p) for f in Path("/proc/self/task").glob("*/children") for p in f.read_text().split()]

@@ -147,7 +147,7 @@ async def test_uncaptured_output_goes_to_the_daemon_streams(
 async def test_lines_that_are_too_long_are_warned_of_once(run: Run, caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level(logging.WARNING, "cronstable.test"):
         record = await run("echo ok; echo toolong; echo toolong", capture_stdout=True, max_line_length=4)
-    assert record.stdout == "ok\n"
+    assert record.stdout == "ok\n" + 2 * "[.... 3 bytes cut by maxLineLength ...] long\n"
     assert len([r for r in caplog.records if "maxLineLength" in r.getMessage()]) == 1
 
 

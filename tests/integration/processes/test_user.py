@@ -204,7 +204,6 @@ from tests.masks import make_secrets
 class Sink:
     def write(self, batch): pass
     async def ready(self, run_id): pass
-    is_stored = False
 
 async def main():
     groups, uid = json.loads(sys.argv[1])

@@ -143,3 +143,9 @@ def test_another_notifier_gets_only_the_kinds_that_a_daemon_would_send_it(run, m
     code, text = run(config)
     assert (code, OldNotifier.seen) == (int(not kinds), kinds)
     assert text.splitlines()[1] == ("  ok      delivered" if kinds else "  FAILED  ValueError in the notifier")
+
+
+def test_the_output_of_a_failing_command_is_masked(run, monkeypatch):
+    monkeypatch.setenv("CHAT_TOKEN", "xoxb-5512-Qm9vaw7hZk")
+    code, text = run({}, "--yes", keys={"onFailure": hook(shell={"command": 'set -x; false "Bearer $CHAT_TOKEN"'})})
+    assert (code, "Qm9v" in text, "Bearer [redacted]" in text) == (1, False, True)

@@ -95,7 +95,7 @@ def test_an_event_of_the_cluster_reads_like_a_failure_of_the_node() -> None:
 @pytest.mark.parametrize(
     ("end", "why"),
     [
-        (ProcessEnd(1, output=b"no\n route"), "the command ended with 1: no route"),
+        (ProcessEnd(1, output=b"no\n route"), "the command ended with 1\nno\n route"),
         (ProcessEnd(-15, timed_out=True), "the command was terminated after 2 s"),
         (ProcessEnd(None), "the command ended with None"),
     ],

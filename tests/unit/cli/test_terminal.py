@@ -45,10 +45,25 @@ def test_control_sequences_in_names_are_neutralized(text: str, shown: str) -> No
 
 
 def test_output_keeps_its_colours_on_a_terminal_only(monkeypatch: pytest.MonkeyPatch) -> None:
-    line = "\x1b[31mred\x1b[0m\x1b[2J\x1b]52;c;x\x07\r\x08 end"
+    line = "old\r\x1b[31mred\x1b[0m\x1b[2J\x1b]52;c;x\x07\x08\x9b\x1b(B end"
     assert sanitize_output(line) == "red end"
     monkeypatch.setattr("cronstable.cli.terminal.is_terminal", lambda: True)
     assert sanitize_output(line) == "\x1b[31mred\x1b[0m end"
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "1\u202f234\u00a0€",
+        "山田\u3000太郎",
+        "می\u200cخواهم",
+        "👩\u200d💻",
+        "\u200fשלום\u2067\t\u00ad\u2028",
+        "\U0001fae9",
+    ],
+)
+def test_output_keeps_the_spaces_and_joiners_of_all_scripts(text):
+    assert (sanitize_output(text), sanitize_output(f"\x1b[1m{text}\x00")) == (text, text)
 
 
 def test_columns_are_as_wide_as_what_is_in_them(capsys: pytest.CaptureFixture[str]) -> None:

@@ -125,6 +125,7 @@ def encode_run(record: RunRecord, node: str) -> Mapping[str, Json]:
         "startedBy": record.key.started_by,
         "cancelledBy": record.cancelled_by,
         "lineKey": record.line_key,
+        "silent": record.is_silent or None,
     }
     if used is not None:
         row["resources"] = {
@@ -171,11 +172,12 @@ class _StoredRun(Struct, rename="camel"):
     skip_detail: str | None = None
     param_values: dict[str, str] | None = None
     line_key: str | None = None
+    silent: bool | None = None
 
 
 _LENIENT: Final = (
     "runId", "failReason", "skipReason", "skipDetail", "resources", "node", "handle", "startedBy", "cancelledBy",
-    "paramValues", "lineKey",
+    "paramValues", "lineKey", "silent",
 )  # fmt: skip
 
 
@@ -213,6 +215,7 @@ def decode_run(job: str, row: Mapping[str, Json]) -> RunRecord | None:
         skip_detail=run.skip_detail,
         param_values=tuple(sorted(run.param_values.items())) if run.param_values else (),
         line_key=run.line_key,
+        is_silent=bool(run.silent),
     )
 
 

@@ -86,7 +86,7 @@ export class LineList {
 
 /** Return a note in place of the lines `from` to `to`. */
 export function createGap(from, to, hint) {
-  return { stream: "note", line: `lines ${from} to ${to} are not kept${hint ? `; ${hint}` : ""}` };
+  return { stream: "note", line: `lines ${from} to ${to} are missing${hint ? `; ${hint}` : ""}` };
 }
 
 /** Return the lines of `run` with a note in each gap. They follow the line `after`, and precede `before` if given. */

@@ -16,7 +16,7 @@ export class LogSearch {
   #lastRemote = null; // stays when the node has found nothing
   #timer = null;
 
-  /** `log` has the LineList `list`, the LogPages `pages`, `isWhole`, and `reveal` to show a hit. */
+  /** `log` has the LineList `list`, the LogPages `pages`, `isWhole`, `lacksLines`, and `reveal` to show a hit. */
   constructor(log) {
     this.#log = log;
     this.input = h("input", {
@@ -107,7 +107,8 @@ export class LogSearch {
         if (this.#remote !== remote) return;
         this.#hits.push(...page.matches.map(({ number }) => ({ number })));
         remote.cursor = page.next;
-        remote.problem = page.unsearched[0]?.detail ?? remote.problem;
+        const details = page.unsearched.map(({ detail }) => detail);
+        remote.problem = [...new Set([remote.problem, ...details])].filter(Boolean).join("; ") || null;
         if (known === 0 && this.#hit < 0 && this.#hits.length) this.#show(0);
       } while (remote.cursor && this.#hits.length < known + 100);
     } catch (error) {
@@ -151,7 +152,7 @@ export class LogSearch {
     const remote = this.#remote;
     const position = this.#hit >= 0 ? `${this.#hit + 1} of ` : "";
     const total = remote?.cursor ? `${length}+ lines` : formatCount(length, "line");
-    const problem = this.#lastRemote?.problem;
+    const problem = this.#lastRemote?.problem ?? (this.#log.lacksLines ? "some output is missing" : null);
     const isPartial = length > 0 && !remote && !this.#log.isWhole;
     const scope = problem ? ` (not searched in full: ${problem})` : isPartial ? " of those shown" : "";
     const text = remote?.isBusy && !length ? "Searching…" : position + total + scope;

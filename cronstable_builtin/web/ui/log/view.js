@@ -2,6 +2,7 @@
 //
 // The stream gives the end of the log and its new lines. Other parts are fetched as the reader scrolls to them.
 
+import { renderAnsi } from "../ansi.js";
 import { jobPath } from "../api.js";
 import { downloadBlob, h, renderButton, renderMessage, setChildren, setText } from "../dom.js";
 import { formatTime } from "../format.js";
@@ -53,6 +54,7 @@ export class Log {
     this.download = renderButton("down", "Download", () => this.#download(), { quiet: true });
     this.status = h("p", { class: "dim log-status", role: "status" }, this.#statusText);
     this.hint = h("p", { class: "log-hint", role: "status" });
+    this.unfinished = h("div", { class: "log-unfinished" });
     this.pager = this.#renderPager();
     element.addEventListener("scroll", () => this.#handleScroll(), { passive: true });
     element.addEventListener("keydown", (event) => this.#handleListKey(event));
@@ -67,7 +69,7 @@ export class Log {
       h("label", { for: "wrap" }, wrap, "wrap"),
       this.download,
     );
-    return h("div", { class: "log" }, bar, this.status, this.hint, this.pager, element);
+    return h("div", { class: "log" }, bar, this.status, this.hint, this.pager, element, this.unfinished);
   }
 
   close() {
@@ -80,6 +82,11 @@ export class Log {
   /** Whether the page has every line of the run that can be fetched. */
   get isWhole() {
     return this.#showsEnd && this.list.getRange(this.#run).first <= this.#firstKept;
+  }
+
+  /** Whether some of the run's output is known to be missing. */
+  get lacksLines() {
+    return (this.#hasGap && this.#total > 0) || Boolean(this.#end?.detail || this.#end?.lost);
   }
 
   /** Redraw all times after the time zone has changed. */
@@ -121,7 +128,7 @@ export class Log {
     const { signal } = this.#abortController;
     const onMessage = (message) => this.#onMessage(message);
     const onConnection = (ok) => setText(this.status, ok ? this.#statusText : "Connection lost; reconnecting…");
-    const query = new URLSearchParams({ last: FIRST_LINES, ...(run === null ? {} : { run }) });
+    const query = new URLSearchParams({ last: FIRST_LINES, unfinished: true, ...(run === null ? {} : { run }) });
     this.#api
       .follow(jobPath(this.#name, `/logs?${query}`), { signal, onMessage, onConnection })
       .catch((error) => setText(this.status, `No log: ${error.message}`));
@@ -135,13 +142,16 @@ export class Log {
     else if (event === "line") {
       if (this.pages) this.pages.isSaved = isSaved;
       this.#total = Math.max(this.#total, payload.number);
+      this.#hasGap ||= Boolean(payload.cut);
       this.#add({ ...payload, run: this.#run });
-    } else if (event === "gap") {
+    } else if (event === "unfinished") this.#showUnfinished(payload.lines);
+    else if (event === "gap") {
       this.#hasGap = true;
       if (payload.from === 1) this.#firstKept = payload.to + 1;
       this.#add(createGap(payload.from, payload.to, payload.hint));
     } else if (event === "end") {
       this.#end = payload;
+      this.#showUnfinished([]);
       this.#hasGap ||= Boolean(payload.hint);
       this.#showHints(payload.hint);
       this.#flush();
@@ -169,6 +179,7 @@ export class Log {
     if (isAnother) this.search.forgetRun();
     this.#jobHint = hint;
     this.#showHints(null);
+    this.#showUnfinished([]);
     this.#statusText = run ? `${this.#describeRun()}: ${this.#fixedRun === null ? "live" : "reading"}` : "No run yet.";
     setText(this.status, this.#statusText);
   }
@@ -191,6 +202,14 @@ export class Log {
   #showHints(runHint) {
     const hints = [runHint, this.#jobHint].filter(Boolean);
     setChildren(this.hint, hints.length ? renderMessage(`Note: ${hints.join("; ")}.`) : null);
+  }
+
+  /** Show the lines that the run is redrawing, such as a progress bar. */
+  #showUnfinished(lines) {
+    setChildren(
+      this.unfinished,
+      lines.map(({ line }) => h("div", {}, renderAnsi(String(line)))),
+    );
   }
 
   #clear() {

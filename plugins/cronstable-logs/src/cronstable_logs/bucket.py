@@ -21,14 +21,17 @@ _DAY: Final = re.compile(r"\d{4}-\d\d-\d\d")
 _PART: Final = re.compile(r"(\d{17})-(\d{12,})\.log")
 _HEARTBEAT: Final = "active"
 _PROBE: Final = ".index/.probe"
+_PLACE: Final = ".index/.place"
 _FEW_RUNS_A_DAY: Final = 200
 
 
 class Bucket:
-    """Implements ``Location``."""
+    """Implements ``Location``. ``new_place`` is a random text for a bucket that has no ``place`` yet."""
 
-    def __init__(self, connection: Connection) -> None:
+    def __init__(self, connection: Connection, new_place: str) -> None:
         self._connection = connection
+        self._new_place = new_place
+        self.place: str | None = None
 
     def read(self, path: str, start: int, end: int) -> bytes:
         return self._connection.read(path, start, end)
@@ -99,6 +102,11 @@ class Bucket:
         self._connection.write(_PROBE, b"\n")
         if (file := self._connection.stat(_PROBE)) is None:
             raise StoreFailure("a file that was written is not there")
+        try:
+            self.place = self._connection.read(_PLACE, 0, 100).decode(errors="replace")
+        except FileNotFoundError:
+            self._connection.write(_PLACE, self._new_place.encode())
+            self.place = self._new_place
         return file.changed_at, file.changed_at
 
     def write_index(self, name: LogName) -> None:

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import errno
-import heapq
 import os
 import re
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from itertools import islice
 from typing import Final
 
 from cronstable_logs import rows
@@ -22,14 +22,20 @@ MAX_RESERVE: Final = 256 << 20
 """Logs leave this much of a disk free, or a twentieth of a small one. The jobs and the state store may need it."""
 MIN_FILE_SIZE: Final = 4096
 """The space that a small file takes on most disks."""
+_PLACE: Final = ".place"
 _PART: Final = re.compile(r"(\d{12,})\.log")
 
 
 class Folder:
-    """Implements ``Location``. ``open_root`` returns the folder's path, and may block or fail."""
+    """Implements ``Location``. ``open_root`` returns the folder's path, and may block or fail.
 
-    def __init__(self, open_root: Callable[[], str]) -> None:
+    ``new_place`` is a random text for a folder that has no ``place`` yet. Without it, the folder has none.
+    """
+
+    def __init__(self, open_root: Callable[[], str], new_place: str | None = None) -> None:
         self._open_root = open_root
+        self._new_place = new_place
+        self.place: str | None = None
 
     def get_path(self, name: LogName, suffix: str = LOG) -> str:
         return os.path.join(self._open_root(), name.folder, name.stem + suffix)
@@ -67,14 +73,20 @@ class Folder:
 
     def find(self, folder: str, encoded_id: str) -> LogName | None:
         ending = f"Z-{encoded_id}{LOG}"
-        stems = [split_file_name(each.name)[0] for each in self._iter_files(folder) if each.name.endswith(ending)]
+        stems = [split_file_name(name)[0] for name in self._list_names(folder) if name.endswith(ending)]
         stem = max((stem for stem in stems if LogName(folder, stem).encoded_id == encoded_id), default="")
         return LogName(folder, stem) if stem else None
 
     def list_logs(self, folder: str, limit: int, before: str) -> dict[str, bool]:
-        files = (split_file_name(each.name) for each in self._iter_files(folder))
-        stems = heapq.nlargest(limit, (stem for stem, suffix in files if suffix == LOG and stem < before))
-        return {stem: self.is_complete(LogName(folder, stem)) for stem in stems}
+        # Each page lists the folder again, so only its own names are parsed.
+        names = (name[: -len(LOG)] for name in self._list_names(folder) if name.endswith(LOG))
+        stems = sorted((stem for stem in names if stem < before), reverse=True)
+        found = {}
+        for stem in islice((stem for stem in stems if split_file_name(stem + LOG)[0]), max(0, limit)):
+            found[stem] = False
+            with suppress(OSError):  # The reader of this log gets the error, and the other logs are still listed.
+                found[stem] = self.is_complete(LogName(folder, stem))
+        return found
 
     def list_folders(self) -> Sequence[str]:
         found = self._iter_files("")
@@ -111,8 +123,11 @@ class Folder:
 
     def probe(self) -> tuple[float, float]:
         make_folder(root := self._open_root())
-        self.check_space()
         previous = os.stat(root).st_ctime
+        if self._new_place is not None:
+            with suppress(OSError):  # The write below tells whether the folder works.
+                self._read_place(self._new_place)
+        self.check_space()
         descriptor, path = tempfile.mkstemp(prefix=".probe-", dir=root)
         try:
             with open(descriptor, "wb") as file:
@@ -120,6 +135,18 @@ class Folder:
             return previous, os.stat(path).st_mtime
         finally:
             os.unlink(path)
+
+    def _read_place(self, new_place: str) -> None:
+        """The place is the name of an empty folder. If two nodes have made one at once, all choose the same."""
+        if not self._list_names(_PLACE):
+            make_folder(os.path.join(self._open_root(), _PLACE, new_place))
+        self.place = min(self._list_names(_PLACE), default=None)
+
+    def _list_names(self, folder: str) -> list[str]:
+        try:
+            return os.listdir(os.path.join(self._open_root(), folder))
+        except FileNotFoundError:
+            return []
 
     def _iter_files(self, folder: str) -> Iterator[os.DirEntry[str]]:
         with suppress(FileNotFoundError), os.scandir(os.path.join(self._open_root(), folder)) as found:

@@ -39,6 +39,9 @@ class Entry(Struct, frozen=True):
 class Location(Protocol):
     """A folder or a bucket with logs. Each method raises ``OSError`` if the location fails."""
 
+    place: str | None
+    """The text that the first node has left in the location, as the latest ``probe`` has read it."""
+
     def read(self, path: str, start: int, end: int) -> bytes:
         """Return a range of a file's bytes."""
 
@@ -125,13 +128,16 @@ def _find_row(location: Location, part: Part, start: int, end: int) -> tuple[int
         size *= 4
 
 
-def count_lines(location: Location, parts: Sequence[Part]) -> int:
-    """Return the number of the last line, from the end of the last file that has one."""
+def count_lines(location: Location, parts: Sequence[Part], *, has_ended: bool = False) -> int:
+    """Return the number of the last line, from the end of the last file that has one.
+
+    The note at the end of a log also counts the last lines if they were lost.
+    """
     for part in reversed(parts):
         start, size = part.size, SMALL_BLOCK
         while start > 0:
             start, size = max(0, part.size - size), size * 4
             tail = location.read(part.path, start, part.size)
-            if number := rows.find_last_number(tail.partition(b"\n")[2] if start else tail, with_notes=False):
+            if number := rows.find_last_number(tail.partition(b"\n")[2] if start else tail, with_notes=has_ended):
                 return number
     return 0

@@ -10,7 +10,7 @@ from typing import Final, TypeVar
 from cronstable.api import Host, Line, Seconds, StoredLog
 from cronstable_logs import rows
 from cronstable_logs.failures import StoreFailure, describe
-from cronstable_logs.location import Location, count_lines, iter_blocks
+from cronstable_logs.location import SMALL_BLOCK, Location, Part, count_lines, iter_blocks
 from cronstable_logs.names import MAX_ID_LENGTH, LogName, encode_id, encode_job
 from cronstable_logs.writers import Writers
 
@@ -29,6 +29,7 @@ class Reader:
     def __init__(self, host: Host, locations: Sequence[Location], label: str, writers: Writers) -> None:
         self._host, self._locations, self._label, self._writers = host, locations, label, writers
         self._known: dict[tuple[str, str], LogName] = {}
+        self._short: tuple[StoredLog, bytes] | None = None  # the rows of the log that was counted last, if it is short
 
     def remember(self, name: LogName) -> None:
         """Note a run's log, so that finding it needs no search."""
@@ -72,20 +73,34 @@ class Reader:
 
     async def count_lines(self, log: StoredLog) -> int:
         await self._writers.flush((name := _get_name(log)).__eq__)
-        return await self._call(partial(self._count_lines, name))
+        total, short = await self._call(partial(self._count_lines, name, log.is_complete))
+        self._short = None if short is None else (log, short)
+        return total
 
-    def _count_lines(self, name: LogName) -> int:
+    def _count_lines(self, name: LogName, has_ended: bool) -> tuple[int, bytes | None]:
+        """Also return the rows of a short log that has ended. A search then needs only one call for it."""
         for _ in range(_MAX_MOVES):
             try:
-                copies = ((each, each.list_parts(name)) for each in self._locations)
-                return next((count_lines(location, parts) for location, parts in copies if parts), 0)
+                location, parts = self._find_parts(name)
+                if not (has_ended and len(parts) == 1 and parts[0].size <= SMALL_BLOCK):
+                    return count_lines(location, parts, has_ended=has_ended), None
+                data = b"".join(iter_blocks(location, parts, 0))
+                return rows.find_last_number(data), data
             except FileNotFoundError:
                 continue
-        return 0
+        return 0, None
+
+    def _find_parts(self, name: LogName) -> tuple[Location, list[Part]]:
+        copies = ((each, each.list_parts(name)) for each in self._locations)
+        return next((copy for copy in copies if copy[1]), (self._locations[0], []))
 
     async def read(self, log: StoredLog, after: int = 0, containing: str = "") -> AsyncGenerator[Sequence[Line], None]:
+        if (short := self._short) is not None and short[0] is log:
+            if lines := rows.parse_lines(rows.skip_through(short[1], after)):
+                yield lines
+            return
         await self._writers.flush((name := _get_name(log)).__eq__)
-        batches = (rows.parse_lines(block, containing) for block in self._iter_blocks(name, after))
+        batches = (rows.parse_lines(block) for block in self._iter_blocks(name, after))
         while (batch := await self._call(partial(next, batches, None))) is not None:
             if batch:
                 yield batch
@@ -93,8 +108,7 @@ class Reader:
     def _iter_blocks(self, name: LogName, after: int) -> Iterator[bytes]:
         """Yield the rows after ``after``. The end of a run moves its files, so look for them again if one is gone."""
         for attempt in range(_MAX_MOVES):
-            copies = ((each, each.list_parts(name)) for each in self._locations)
-            location, parts = next((copy for copy in copies if copy[1]), (self._locations[0], []))
+            location, parts = self._find_parts(name)
             if attempt and not parts:
                 break
             try:

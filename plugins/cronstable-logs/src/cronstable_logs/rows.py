@@ -39,18 +39,11 @@ def has_end(tail: bytes) -> bool:
     return _ENDING.search(tail) is not None
 
 
-def parse_lines(block: bytes, containing: str = "") -> list[Line]:
-    """Return the lines in whole rows. Notes and damaged rows are left out.
-
-    With ``containing``, return only those that have it in lower case, and the last one, to show a search's progress.
-    """
-    decoded = block.decode(errors="replace")
-    start = 0 if containing in decoded.lower() else decoded.rfind("\n", 0, -1) + 1
-    rows = [row for row in _ROW.findall(decoded, start) if row[1] != NOTE]
-    if containing:
-        rows[:-1] = [row for row in rows[:-1] if containing in row[3].lower()]
+def parse_lines(block: bytes) -> list[Line]:
+    """Return the lines in whole rows. Notes and damaged rows are left out."""
+    rows = _ROW.findall(block.decode(errors="replace"))
     times = {text: _parse_time(text) for text in {row[0] for row in rows}}
-    return [Line(int(number), stream, text, times[at]) for at, stream, number, text in rows]
+    return [Line(int(number), stream, text, times[at]) for at, stream, number, text in rows if stream != NOTE]
 
 
 def _parse_time(text: str) -> float:

@@ -31,7 +31,7 @@ UPLOAD_TIMEOUT: Final[Seconds] = 2.5
 
 
 class FileStore(Reader):
-    """Implements ``LogStore``. ``find_problem`` returns ``problem``."""
+    """Implements ``LogStore`` and ``HasPlace``. ``find_problem`` returns ``problem``."""
 
     def __init__(
         self,
@@ -47,6 +47,10 @@ class FileStore(Reader):
     @property
     def problem(self) -> str | None:
         return self._find_problem()
+
+    @property
+    def place(self) -> str | None:
+        return self._locations[-1].place
 
     def open(self, job: str, run_id: str, started_at: EpochSeconds) -> LogWriter:
         self.remember(name := LogName.of(job, run_id, started_at))
@@ -66,7 +70,7 @@ async def open_store(settings: Settings, host: Host) -> AsyncIterator[LogStore]:
 
 @asynccontextmanager
 async def _open_folder(path: str, settings: Settings, host: Host) -> AsyncIterator[LogStore]:
-    folder = Folder(lambda: path)
+    folder = Folder(lambda: path, host.ids.token())
     health = Health(host, folder, "logs-probe", None)
     sweeper = Sweeper(host, folder, Limits(settings.keep, settings.max_size), health, partial(_log_removal, host))
     writers = Writers(host, folder, settings.max_run_size, lambda name, file: _count(sweeper, file))
@@ -86,7 +90,7 @@ async def _open_folder(path: str, settings: Settings, host: Host) -> AsyncIterat
 @asynccontextmanager
 async def _open_url(remote: Remote, settings: Settings, host: Host) -> AsyncIterator[LogStore]:
     connection, spool = Connection(host, remote), Spool(remote, os.environ)
-    bucket, folder = Bucket(connection), Folder(spool.open)
+    bucket, folder = Bucket(connection, host.ids.token()), Folder(spool.open)
     health = Health(host, bucket, "logs-probe-url", connection.refresh)
     sweeper = Sweeper(host, bucket, Limits(settings.keep, settings.max_size), health, partial(_log_removal, host))
     spool_health = Health(host, folder, "logs-probe", None)

@@ -167,7 +167,8 @@ class Writers:
             is_behind = writer.is_closed or writer.file.last < goals[writer]
             return is_behind and self.has(writer) and writer not in self._errors
 
-        await self.wait_while(lambda: any(map(is_unsaved, goals)), timeout)
+        if goals:
+            await self.wait_while(lambda: any(map(is_unsaved, goals)), timeout)
 
     def _retry(self) -> None:
         self._due |= self._failed

@@ -17,6 +17,7 @@ from click.testing import CliRunner, Result
 
 from cronstable_builtin.remote import client, logs
 from cronstable_builtin.remote.client import NODE_TIMEOUT, STREAM_TIMEOUT, NodeClient
+from cronstable_builtin.remote.log_writer import LineWriter
 from cronstable_builtin.remote.logs import logs_command
 
 AT = "2026-11-30T19:50:00+00:00"
@@ -224,7 +225,7 @@ def test_the_bulk_of_a_long_log_is_read_in_pages(scripted, monkeypatch, kept, sa
     scripted.streams = [RUN + b"".join(lines), END]
     scripted.pages = [build_page(7, 3, 4), build_page(7, 7)]
     result = run_logs(scripted)
-    assert (result.stdout, result.stderr) == ("1\n2\n3\n4\n7\n", "cronstable: lines 5 to 6 are not kept any more\n")
+    assert (result.stdout, result.stderr) == ("1\n2\n3\n4\n7\n", "cronstable: lines 5 to 6 are missing\n")
     assert scripted.asked_pages == [f"page?run=r1&saved={saved}&after={after}&limit=10000" for after in (2, 4)]
     assert scripted.asked[1] == ("/jobs/a/logs?run=r1", f"r1:{kept}7")
 
@@ -258,8 +259,8 @@ def test_a_file_gets_both_streams_and_the_gaps_without_control_characters(script
     scripted.pages = [{"run_id": "r1", "total": 6}]
     scripted.streams = [RUN + line(1, "one") + event("gap", to=4, **{"from": 2}) + error + line(6, "") + END]
     result = run_logs(scripted, "-o", str(tmp_path / "log"))
-    assert (result.stdout, result.stderr) == ("", "cronstable: lines 2 to 4 are not kept any more\n")
-    assert (tmp_path / "log").read_text("utf-8") == "one\n[.... lines 2 to 4 are not kept any more ...]\nbad\té\n\n"
+    assert (result.exit_code, result.stdout, result.stderr) == (1, "", "cronstable: lines 2 to 4 are missing\n")
+    assert (tmp_path / "log").read_text("utf-8") == "one\n[.... lines 2 to 4 are missing ...]\nbad\té\n\n"
 
 
 @pytest.mark.parametrize(("file", "text"), [("/dev/full", "No space left"), ("/nonexistent/log", "No such file")])
@@ -297,7 +298,7 @@ def test_options_that_make_no_sense_together_are_refused(scripted, arguments):
         (event("end", reason="no-output", hint="set Y"), "run r1: no output was kept; set Y; set X"),
         (
             event("gap", to=2, hint="cut", **{"from": 1}) + event("end", hint="cut"),
-            "lines 1 to 2 are not kept any more; cut\ncronstable: set X",
+            "lines 1 to 2 are missing; cut\ncronstable: set X",
         ),
     ],
 )
@@ -331,7 +332,7 @@ AWAY = [{"run_id": f"r{number}", "detail": "b is away", "failed": True} for numb
         ([{"searched": 2, "next": "c"}, {"searched": 1}], 1, "", "no match in 3 runs"),
         ([{"searched": 1, "hint": "set X"}], 1, "", "no match in 1 run; set X"),
         ([{"matches": [MATCH], "unsearched": AWAY[:1]}], 0, FOUND, "run r2 was not searched in full: b is away"),
-        ([{"unsearched": [{"run_id": "r2", "detail": "too old"}]}], 1, "", "run r2 was not searched in full: too old"),
+        ([{"unsearched": [{"run_id": "r2", "detail": "too old"}]}], 2, "", "run r2 was not searched in full: too old"),
         ([{"unsearched": AWAY}], 2, "", "runs r2, r3, r4, r5, r6 and 2 more were not searched in full: b is away"),
         ([{"matches": [MATCH], "next": "c"}, {"error": "it broke"}], 2, FOUND, "it broke"),
     ],
@@ -349,3 +350,64 @@ def test_a_search_stops_at_its_limit(scripted):
     result = run_logs(scripted, "--grep", "error", "-i", "--limit", "3", "--json")
     assert [json.loads(text) for text in result.stdout.splitlines()] == [MATCH] * 3
     assert scripted.asked_pages[1:] == ["search?text=error&ignore_case=true&limit=3&cursor=c"]
+
+
+CUT = event("line", "r1:2", line="[....] end", number=2, at=AT, cut="see `maxLineLength`")
+LACKS = "one\n[.... this log may be incomplete: {} ...]\n".format
+
+
+@pytest.mark.parametrize(
+    ("rest", "code", "saved", "notice"),
+    [
+        (line(1, "one") + END, 0, "one\n", ""),
+        (event("end", reason="no-output", hint="it wrote nothing"), 0, "", "it wrote nothing"),
+        (event("end", reason="no-output", hint="it has expired", lost=True), 1, "older", "it has expired"),
+        (line(1, "one") + event("end", hint="it has no end"), 1, LACKS("it has no end"), "it has no end"),
+        (line(1, "one") + event("end", reason="forgotten", detail="b is away"), 1, LACKS("b is away"), "b is away"),
+        (line(1, "one") + CUT + END, 1, "one\n[....] end\n", "line 2 is the first that is cut: see `maxLineLength`"),
+        (line(1, "one"), 1, LACKS("the run is still active"), "-f waits for its end"),
+    ],
+)
+def test_only_a_whole_file_exits_with_0(scripted, tmp_path, rest, code, saved, notice):
+    (file := tmp_path / "log").write_text("older")
+    scripted.pages, scripted.streams = [{"run_id": "r1", "total": 1}], [RUN + rest]
+    result = run_logs(scripted, "-o", str(file))
+    assert (result.exit_code, file.read_text(), notice in result.stderr) == (code, saved, True)
+    assert bool(result.stderr) == bool(notice)
+
+
+def test_a_page_of_an_active_run_that_fails_is_an_error(scripted):
+    scripted.streams, scripted.pages = [RUN + line(1, "one")], [{"total": 9, "detail": "the store fails"}]
+    result = run_logs(scripted)
+    assert (result.exit_code, result.stderr) == (1, "cronstable: run r1: output is missing: the store fails\n")
+
+
+NEWER = event("line", "r1:2", line="newer", number=2, at="2026-11-30T19:50:01+00:00")
+
+
+@pytest.mark.parametrize(
+    ("lines", "shown"), [(line(1, "one"), "one"), (line(1, "one") + NEWER, "one"), (NEWER + NEWER, "newer")]
+)
+def test_the_log_of_an_active_run_ends_with_the_state_of_its_progress_bar(scripted, lines, shown):
+    scripted.streams = [RUN + lines]
+    scripted.pages = [{"total": 1, "unfinished": [{"stream": "stdout", "line": "\x1b[K57%", "number": 2}]}]
+    assert run_logs(scripted).stdout == f"{shown}\n57%\n"
+
+
+@pytest.mark.parametrize(("is_terminal", "drawn"), [(False, "1%\n2%\n"), (True, "1%\r\x1b[K2%\r\x1b[K")])
+def test_a_follower_sees_the_states_of_a_progress_bar_beside_the_log(capsys, monkeypatch, is_terminal, drawn):
+    monkeypatch.setattr("sys.stderr.isatty", lambda: is_terminal)
+    writer = LineWriter()
+    writer.draw(["1%"])
+    writer.draw(["\x1b[2J2%"])
+    writer.add("100%")
+    writer.flush()
+    assert tuple(capsys.readouterr()) == ("100%\n", drawn)
+
+
+def test_only_a_follower_asks_for_the_states_of_a_progress_bar(scripted):
+    scripted.streams = [RUN + event("unfinished", lines=[{"line": "1%"}]) + line(1, "100%") + END]
+    scripted.rows = [{"run_id": "r1"}]
+    result = run_logs(scripted, "-f", "--run", "r1")
+    assert (result.stdout, result.stderr) == ("100%\n", "1%\n")
+    assert scripted.asked == [("/jobs/a/logs?run=r1&unfinished=true", "")]

@@ -9,19 +9,22 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cronstable.engine.journal.capture import LineBatch, StreamCapture, format_prefix
+from cronstable.model.redaction import Mask
 from cronstable.model.runs import Line, RunKey
 
 KEY = RunKey("r", "job", 60)
+NO_MASK = Mask(()).apply
+SECRET = "hunter-2222-secret"
 
 
 def capture(*chunks: bytes, limit: int = 100, longest: int = 1 << 24) -> tuple[list[str], StreamCapture]:
-    stream = StreamCapture(limit, longest, str)
+    stream = StreamCapture(limit, longest, NO_MASK)
     lines = [line for chunk in chunks for line in stream.feed(chunk)]
     return lines + stream.finish(), stream
 
 
 def test_a_line_comes_out_when_it_is_complete() -> None:
-    stream = StreamCapture(10, 100, str)
+    stream = StreamCapture(10, 100, NO_MASK)
     assert stream.feed(b"one\ntw") == ["one"]
     assert stream.feed(b"o\n") == ["two"]
     assert stream.finish() == []
@@ -41,8 +44,32 @@ def test_windows_line_endings_are_stripped_wherever_chunks_end() -> None:
     assert capture(b"a\r", b"\nb\r\n", b"c\r\n")[0] == ["a", "b", "c"]
 
 
-def test_a_carriage_return_inside_a_line_stays() -> None:
-    assert capture(b"10%\r20%\n")[0] == ["10%\r20%"]
+@pytest.mark.parametrize(
+    ("data", "line"),
+    [
+        (b"10%\r20%\n", "20%"),
+        (b"\r100 left\r9 left\r\r\n", "9 left"),
+        (b"10%\r\x1b[K\x1b[32mdone\x1b[0m", "\x1b[K\x1b[32mdone\x1b[0m"),
+        (b"error\r     \r\x1b[K\n", "error"),
+        (b"99%\r", "99%"),
+    ],
+)
+def test_a_carriage_return_redraws_the_line(data, line):
+    lines, stream = capture(data)
+    assert (lines, stream.text().rstrip("\n")) == ([line], line)
+
+
+def test_a_line_that_is_being_redrawn_has_a_state_until_it_ends():
+    stream, states = StreamCapture(10, 100, Mask([SECRET]).apply), []
+    for data in (b"1%", b"\r2", b"%", b"\r", b"3% hunter-22", b"22-secret \xc3", b"\xa4\r" + b"x" * 50, b"\n"):
+        stream.feed(data)
+        states.append(stream.format_unfinished(40))
+    assert states == [None, "2", "2%", "2%", "3% [redacted]", "3% [redacted] ", "3% [redacted] ä", None]
+
+
+def test_the_states_of_a_progress_bar_do_not_count_for_its_length():
+    lines, stream = capture(*(b"\rrecord %d" % n for n in range(1000)), b" failed\n", longest=20)
+    assert (lines, stream.overlong) == (["record 999 failed"], 0)
 
 
 def test_undecodable_bytes_are_replaced() -> None:
@@ -85,18 +112,27 @@ def test_an_empty_line_is_output() -> None:
 
 
 @pytest.mark.parametrize(
-    "chunks",
+    ("chunks", "cut", "end"),
     [
-        [b"ok\n123456\nend\n"],
-        [b"ok\n12345", b"6\nend\n"],
-        [b"ok\n123456789", b"123456789", b"1\nend\n"],
-        [b"ok\n123456\r", b"\nend\n"],
+        ([b"ok\n123456\nend\n"], 1, "23456"),
+        ([b"ok\n12345", b"6\nend\n"], 1, "23456"),
+        ([b"ok\n123456789", b"123456789", b"1\nend\n"], 14, "67891"),
+        ([b"ok\n123456\r", b"\nend\n"], 1, "23456"),
+        (["ok\näää\nend\n".encode()], 1, "ää"),
     ],
 )
-def test_a_line_that_is_too_long_is_left_out_and_counted(chunks: list[bytes]) -> None:
+def test_a_line_that_is_too_long_keeps_its_end_and_is_counted(chunks, cut, end):
     lines, stream = capture(*chunks, longest=5)
-    assert lines == ["ok", "end"]
+    assert lines == ["ok", f"[.... {cut} bytes cut by maxLineLength ...] {end}", "end"]
     assert (stream.overlong, stream.produced) == (1, 3)
+    assert [Line(1, "stdout", text, 0).cut_reason is None for text in lines] == [True, False, True]
+
+
+@pytest.mark.parametrize("kept", range(4, len(SECRET) + 1))
+def test_the_cut_leaves_no_part_of_a_secret(kept):
+    stream = StreamCapture(10, kept + 4, Mask([SECRET]).apply)
+    (line,) = stream.feed(f"token {SECRET} end\n".encode())
+    assert line.endswith("...] [redacted] end")
 
 
 @pytest.mark.parametrize("chunks", [[b"12345\r\n"], [b"12345\r", b"\n"], [b"12345", b"\r\n"], [b"12345"]])
@@ -107,7 +143,8 @@ def test_the_ending_does_not_count_for_the_length(chunks: list[bytes]) -> None:
 
 def test_a_last_line_that_is_too_long_is_counted() -> None:
     lines, stream = capture(b"123456789", longest=5)
-    assert (lines, stream.overlong, stream.text()) == ([], 1, "")
+    cut = "[.... 4 bytes cut by maxLineLength ...] 56789"
+    assert (lines, stream.overlong, stream.text()) == ([cut], 1, cut)
 
 
 @given(st.lists(st.text(alphabet="abä\r\n\ufffd ", max_size=8), max_size=12), st.integers(0, 6), st.integers(1, 30))
@@ -122,7 +159,7 @@ def test_chunks_make_no_difference(parts: list[str], limit: int, cut: int) -> No
 
 @pytest.mark.slow
 def test_memory_is_bounded_by_what_is_kept() -> None:
-    stream = StreamCapture(4096, 1 << 24, str)
+    stream = StreamCapture(4096, 1 << 24, NO_MASK)
     chunk = b"line\n" * 50_000
     tracemalloc.start()
     try:
@@ -136,8 +173,8 @@ def test_memory_is_bounded_by_what_is_kept() -> None:
     assert peak < 16 * 1024 * 1024
 
 
-def test_an_endless_line_is_dropped_incrementally() -> None:
-    stream = StreamCapture(10, 1000, str)
+def test_an_endless_line_is_cut_incrementally() -> None:
+    stream = StreamCapture(10, 1000, NO_MASK)
     tracemalloc.start()
     try:
         for _ in range(1000):
@@ -146,7 +183,7 @@ def test_an_endless_line_is_dropped_incrementally() -> None:
     finally:
         tracemalloc.stop()
     assert peak < 100_000
-    assert stream.feed(b"\nafter\n") == ["after"]
+    assert stream.feed(b"\nafter\n") == [f"[.... 9999000 bytes cut by maxLineLength ...] {'x' * 1000}", "after"]
     assert stream.overlong == 1
 
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from datetime import UTC
 from itertools import pairwise
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import anyio
 import pytest
@@ -42,6 +43,7 @@ from cronstable.system.event_bus import EventBus
 from cronstable.system.files import SystemFiles
 from cronstable.testing.clock import VirtualClock, run_virtual, until
 from cronstable.testing.host import FakeHost
+from tests.masks import make_secrets
 
 INFO = PluginInfo(name="post", distribution="acme-post", version="1.0", module="m", builtin=False)
 
@@ -129,13 +131,18 @@ def world(body: Callable[[World], Awaitable[None]]) -> World:
             current=current,
             notifiers={"post": Provided(backend, INFO), "fax": Provided(other, INFO)},
             make=make,
+            mask=make_secrets(host.clock, host.threads).mask_answer,
             host=host,
             observers=Observers(host.log),
         )
         created = World(host, bus, current, reports)
         async with tasks:
             host.events = bus.subscribe
-            tasks.start_soon(ClusterEvents(current=current, cluster=None, reports=reports, host=host).run)
+            tasks.start_soon(
+                ClusterEvents(
+                    current=current, cluster=None, state=Mock(status=lambda: None), reports=reports, host=host
+                ).run
+            )
             await anyio.lowlevel.checkpoint()
             await body(created)
             tasks.cancel_scope.cancel()
@@ -297,6 +304,7 @@ def test_a_notifier_can_set_its_own_timeout() -> None:
             current=Current(configure(None), "host-1"),
             notifiers={"post": backend},
             make=lambda provided, settings, host: SlowNotifier(),
+            mask=make_secrets(host.clock, host.threads).mask_answer,
             host=host,
             observers=Observers(host.log),
         )
@@ -327,6 +335,7 @@ def test_an_exception_in_longest_send_loses_only_that_message() -> None:
             current=Current(configure(None), "host-1"),
             notifiers={"post": backend},
             make=lambda provided, settings, host: Broken(),
+            mask=make_secrets(host.clock, host.threads).mask_answer,
             host=host,
             observers=Observers(host.log),
         )

@@ -47,8 +47,6 @@ class FakeThreads:
 class Sink:
     """An output sink that is congested until ``flow`` is set."""
 
-    is_stored = False
-
     def __init__(self) -> None:
         self.texts: list[str] = []
         self.flow = anyio.Event()

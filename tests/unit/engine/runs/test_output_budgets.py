@@ -13,6 +13,7 @@ from cronstable.engine.state.rules.records import WriteKind
 from cronstable.engine.state.write_queue import Write, WriteQueue
 from cronstable.model.events import RunFinished
 from cronstable.model.output import BYTES_PER_QUEUE, DISCARDED, measure_output, truncate_output
+from cronstable.model.redaction import Mask
 from cronstable.model.runs import Outcome, RunKey, RunRecord
 from cronstable.system.clock import SystemClock
 from cronstable.system.delivery_queue import DeliveryQueue
@@ -30,7 +31,7 @@ def make_run(job, number, stdout=MEGABYTE, outcome=Outcome.FAILURE):
 
 
 def save(text, chunk):
-    stream, data = StreamCapture(4096, 1 << 24, str), text.encode()
+    stream, data = StreamCapture(4096, 1 << 24, Mask(()).apply), text.encode()
     for start in range(0, len(data), chunk):
         stream.feed(data[start : start + chunk])
     stream.finish()
