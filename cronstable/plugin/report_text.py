@@ -10,7 +10,8 @@ from typing import Final, TypeAlias
 from cronstable.model.account import Series, is_dropped, judge_row
 from cronstable.model.decision import STUCK, UNSTORED, Reason, because
 from cronstable.model.hooks import Alert
-from cronstable.model.output import DISCARDED, explain_missing_output, is_shortened
+from cronstable.model.output import DISCARDED, explain_missing_output, is_shortened, split_lines
+from cronstable.model.plain_text import strip_controls
 from cronstable.model.printable import format_count
 from cronstable.model.runs import INTERRUPTED, Outcome, RunRecord, Trigger
 from cronstable.plugin.contract.notifier import SAMPLE_NAME, Report
@@ -20,6 +21,8 @@ NAMED_SERIES: Final = 5
 MAX_ERROR_LENGTH: Final = 300
 LONG_OUTPUT: Final = 1_000
 """Characters of output above which a chat or paging service may shorten the message."""
+CHAT_LINES: Final = 20
+CHAT_LINE_LENGTH: Final = 200
 _EVENT_PHRASES: Final = {
     "onSuccess": "succeeded",
     "onFailure": "failed",
@@ -78,8 +81,26 @@ def describe_missed(record: RunRecord, zone: tzinfo | None = UTC) -> str:
     return f"missed {runs}, due {due}: {because(reason, record.skip_detail)} ({reason})"
 
 
-def format_message(report: Report, reason: str, stdout: str | None, stderr: str | None) -> str:
-    """Return the report as text. A success without output gives an empty string, which suppresses the mail."""
+def format_short_message(report: Report, reason: str, stdout: str | None, stderr: str | None) -> str:
+    """Return the report for a chat, with at most ``CHAT_LINES`` last lines of its output. stderr gets half or more."""
+    out, err = (split_lines(strip_controls(text or "").rstrip()) for text in (stdout, stderr))
+    err_count = min(len(err), max(CHAT_LINES // 2, CHAT_LINES - len(out)))
+    tails = out[max(0, len(out) - CHAT_LINES + err_count) :], err[len(err) - err_count :]
+    stdout, stderr = ("\n".join(_cut_middle(line, CHAT_LINE_LENGTH) for line in lines) for lines in tails)
+    is_cut = (stdout, stderr) != ("\n".join(out), "\n".join(err))
+    reason = _cut_middle(" ".join(strip_controls(reason).split()), LONG_OUTPUT)
+    return format_message(report, reason, stdout, stderr, is_cut=is_cut)
+
+
+def _cut_middle(line: str, length: int) -> str:
+    return line if len(line) <= length else f"{line[: length // 2]} [...] {line[-length // 2 :]}"
+
+
+def format_message(report: Report, reason: str, stdout: str | None, stderr: str | None, *, is_cut: bool = False) -> str:
+    """Return the report as text. A success without output gives an empty string, which suppresses the mail.
+
+    ``is_cut``: the streams are only a part of the record's, and have no marker for that.
+    """
     if report.alert is not None and (report.alert.undone or report.alert.kind == "recovered"):
         return _format_recovery(report, report.alert) + "\n"
     streams = [f"{name}:\n{text.rstrip()}" for name, text in (("stderr", stderr), ("stdout", stdout)) if text]
@@ -90,7 +111,7 @@ def format_message(report: Report, reason: str, stdout: str | None, stderr: str 
         lines += [("run", report.record.key.run_id), ("details", report.url or "")]
     else:
         lines += [*_list_advice(report), ("details", report.url or ""), *_list_streak(report), *_list_run(report)]
-        lines += _list_output_advice(report, "\n".join(streams))
+        lines += _list_output_advice(report, "\n".join(streams), is_cut=is_cut)
     return "\n\n".join([_join_lines(lines), *streams]) + "\n"
 
 
@@ -153,7 +174,7 @@ def _list_run(report: Report) -> Iterator[_Line]:
         yield "run", record.key.run_id
 
 
-def _list_output_advice(report: Report, output: str) -> Iterator[_Line]:
+def _list_output_advice(report: Report, output: str, *, is_cut: bool) -> Iterator[_Line]:
     """Say why a failure's output is missing, and how to read the rest of a long or an interrupted one."""
     job, record = report.job, report.record
     is_failure = record.outcome is Outcome.FAILURE and report.event != "onLate" and job.name != SAMPLE_NAME
@@ -162,7 +183,7 @@ def _list_output_advice(report: Report, output: str) -> Iterator[_Line]:
         yield "output", explain_missing_output(job.options, is_empty=not output) or ""
     is_long = len(output) > LONG_OUTPUT or DISCARDED.strip() in output or any(map(is_shortened, output.split("\n")))
     may_have_log = record.interrupted and job.options.capture_stdout
-    if (is_long or may_have_log) and record.key.run_id:
+    if (is_cut or is_long or may_have_log) and record.key.run_id:
         yield "to read the log", f"cronstable logs {shlex.quote(job.name)} --run {record.key.run_id}"
 
 

@@ -21,13 +21,13 @@ from cronstable.plugin.contract.notifier import (
     QuorumLoss,
     Report,
 )
-from cronstable.plugin.report_text import describe_missed, format_message, format_subject
+from cronstable.plugin.report_text import describe_missed, format_message, format_short_message, format_subject
 
 _EMPTY_ENVIRONMENT: Final[Mapping[str, str]] = MappingProxyType({})
 _HEALTH_TEXTS: Final[Mapping[HealthEvent, tuple[str, str]]] = {
     "quorum_recovery": (
         "node {node} is in contact with the cluster again",
-        "Node {node} has its quorum, and Leader jobs run again.",
+        "Node {node} is in contact with the cluster again, and Leader jobs run again.",
     ),
     "state_store_failure": (
         "the state store of node {node} fails",
@@ -48,6 +48,7 @@ def template_variables(message: Message, environ: Mapping[str, str] = _EMPTY_ENV
 
     ``environment`` is ``environ`` overlaid with the job's environment. ``stdout`` and ``stderr`` keep their last 16
     KiB, after a truncation notice. Times are RFC 3339 in UTC. ``subject`` and ``message`` are ready-made text.
+    ``short_message`` has only the last lines of the output, for a chat.
     ``fail_text`` is ``fail_reason`` in plain words.
     """
     variables = _build_variables(message, environ)
@@ -75,7 +76,7 @@ def _build_variables(message: Message, environ: Mapping[str, str]) -> dict[str, 
             facts = {
                 "event": "quorum_loss",
                 "subject": f"node {node} has lost contact with the cluster",
-                "message": f"Node {node} has no quorum{why}. Its Leader jobs do not run until contact is back.",
+                "message": f"Node {node} is out of contact{why}. Its Leader jobs do not run until contact is back.",
                 "quorate": message.quorate,
             }
             if message.quorate:
@@ -104,6 +105,7 @@ def _build_event_variables(
     return {
         **dict.fromkeys(_RUN_VARIABLES),
         **facts,
+        "short_message": facts["message"],
         "fail_reason": facts["message"],
         "fail_text": facts["message"],
         "name": node,
@@ -211,6 +213,7 @@ def _build_report_variables(report: Report, environ: Mapping[str, str]) -> dict[
     variables["fail_text"] = reason or None
     variables["subject"] = format_subject(report)
     variables["message"] = format_message(report, reason, stdout, stderr)
+    variables["short_message"] = format_short_message(report, reason, stdout, stderr)
     return variables
 
 

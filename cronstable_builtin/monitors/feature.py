@@ -59,6 +59,7 @@ class MonitorsFeature:
             current=core.current,
             state=core.state_client,
             manifests=core.manifests,
+            cluster_events=core.cluster_events,
             reports=core.reports,
             clock=core.clock,
         )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from attrs import define
 
 from cronstable.config.current import Current
+from cronstable.engine.reporting.cluster_events import ClusterEvents
 from cronstable.engine.reporting.reports import Reports
 from cronstable.engine.reporting.rules.outages import CHECK_INTERVAL, Outage
 from cronstable.engine.state.client import StateClient
@@ -21,6 +22,7 @@ class StoreEvents:
     _current: Current
     _state: StateClient
     _manifests: Manifests
+    _cluster_events: ClusterEvents
     _reports: Reports
     _clock: Clock
 
@@ -33,7 +35,7 @@ class StoreEvents:
 
     async def run(self) -> None:
         """Check until cancelled."""
-        outage = Outage()
+        outage, is_announced, began = Outage(), False, 0.0
         while True:
             while not (self._current.config.state or outage.is_open):
                 self._loaded.clear()
@@ -42,7 +44,11 @@ class StoreEvents:
             status, now = self._state.status(), self._clock.now()
             error = None if status is None else status.error or status.write_error
             if outage.check(now.boot, is_failing=error is not None):
-                event: HealthEvent = "state_store_failure" if outage.is_open else "state_store_recovery"
+                began = now.boot
+            is_news = error is not None and not self._cluster_events.covers_store_failure(now.boot - began)
+            if outage.is_open != is_announced and (is_announced or is_news):
+                is_announced = outage.is_open
+                event: HealthEvent = "state_store_failure" if is_announced else "state_store_recovery"
                 node, hostname = self._current.node, self._current.hostname
                 self._reports.announce(HealthChange(event, node, now.wall, error or "", hostname))
             if status is not None and status.write_error and not status.pending:

@@ -5,6 +5,7 @@ import pytest
 
 from cronstable.api import ClusterView, FleetReport, Pause, StoreUnavailable, template_variables
 from cronstable.builtin.notify import EVENTS
+from cronstable.leadership import LeaseTiming
 from cronstable_builtin.web.documents.health import count_nodes
 from tests.daemons import REPORT, Fleet, Node, virtual
 
@@ -141,21 +142,47 @@ async def test_the_new_events_are_off_unless_listed(events):
 
 
 @virtual
-async def test_a_node_that_is_cut_off_announces_its_own_problems_and_their_ends():
+async def test_a_node_that_is_cut_off_announces_its_own_problem_and_its_end():
     async with Site(EVENTS[1:], election="claims", state="shared").running() as site:
         nodes = await site.start_all()
         nodes["a"].cut_off = True
-        assert sorted(await site.take(200)) == [
-            ("node_silence", "a"),
-            ("quorum_loss", "a"),
-            ("state_store_failure", "a"),
-        ]
+        assert sorted(await site.take(200)) == [("node_silence", "a"), ("quorum_loss", "a")]
         nodes["a"].heal()
-        assert sorted(await site.take(200)) == [
-            ("node_recovery", "a"),
-            ("quorum_recovery", "a"),
-            ("state_store_recovery", "a"),
-        ]
+        assert sorted(await site.take(200)) == [("node_recovery", "a"), ("quorum_recovery", "a")]
+
+
+@pytest.mark.parametrize(("ttl", "seconds"), [(15, 24), (5, 24), (60, 90), (15, 600)])
+@virtual
+async def test_an_outage_of_the_one_database_gets_one_message_from_each_node_and_one_end(ttl, seconds):
+    async with Site(EVENTS[1:], election="claims", state="shared").running() as site:
+        site.timing = LeaseTiming.for_ttl(ttl)
+        nodes = await site.start_all()
+        for node in nodes.values():
+            node.cut_off = True
+        await anyio.sleep(seconds)
+        for node in nodes.values():
+            node.heal()
+        await anyio.sleep(300)
+        found = [template_variables(message) for message in site.messages]
+        for name in nodes:
+            assert [each["event"] for each in found if each["name"] == name] == ["quorum_loss", "quorum_recovery"]
+        assert [each for each in found if "quorum" in each["subject"] + each["message"]] == []
+        assert any("a restart can lose them" in each["message"] for each in found)
+
+
+@pytest.mark.parametrize("events", [EVENTS[1:], STORE_EVENTS])
+@virtual
+async def test_a_store_that_fails_for_longer_than_the_election_is_announced(events):
+    async with Site(events, election="claims", state="shared").running() as site:
+        node = await site.start(wait=30)
+        node.election_down = node.state_down = True
+        first = await site.take(100)
+        node.election_down = False
+        later = [("quorum_recovery", "a"), ("state_store_failure", "a")]
+        expected = ([("quorum_loss", "a")], later) if "quorum_loss" in events else (later[1:], [])
+        assert (first, await site.take(100)) == expected
+        node.state_down = False
+        assert await site.take(100) == [("state_store_recovery", "a")]
 
 
 @pytest.mark.slow

@@ -35,7 +35,7 @@ def test_the_default_request_posts_slack_style_json(send: Send, network: Network
     assert headers["Content-Type"] == "application/json"
     text = json.loads(content)["text"]
     assert text.startswith(
-        "node node-a has lost contact with the cluster\n\nNode node-a has no quorum (the view changed)."
+        "node node-a has lost contact with the cluster\n\nNode node-a is out of contact (the view changed)."
     )
 
 

@@ -202,3 +202,28 @@ def test_a_tail_is_never_longer_than_its_limit_and_never_half_a_character(text: 
         assert text.encode("utf-8", "replace").decode().endswith(end)
     else:
         assert kept == text
+
+
+@pytest.mark.parametrize(
+    ("out", "err", "shown"), [(2000, 1, (19, 1)), (2000, 2000, (10, 10)), (3, 99, (3, 17)), (0, 21, (0, 20))]
+)
+def test_a_chat_gets_twenty_last_lines_and_the_way_to_the_rest(out, err, shown):
+    texts = {name: "".join(f"{name} {n}\n" for n in range(count)) for name, count in (("stdout", out), ("stderr", err))}
+    failed = replace(report("onPermanentFailure", replace(RECORD, **texts)), url="https://cron/#/run")
+    found = template_variables(failed)
+    lines = found["short_message"].splitlines()
+    for name, count, kept in zip(texts, (out, err), shown, strict=True):
+        assert [line for line in lines if line.startswith(f"{name} ")] == [
+            f"{name} {n}" for n in range(count - kept, count)
+        ]
+    labels = {line.partition(": ")[0] for line in lines}
+    assert labels >= {"job", "error", "to repair", "details", "to read the log"}
+    assert found["message"].count("\nstd") > 20 + sum(map(bool, shown))
+
+
+def test_a_chat_gets_short_lines_without_controls_and_a_short_report_whole():
+    assert template_variables(report())["short_message"] == template_variables(report())["message"]
+    record = replace(RECORD, stderr=f"\x1b[31mstart{'x' * 9000}end\n", fail_reason="a\n" * 5000)
+    text = template_variables(report(record=record))["short_message"]
+    assert (len(text) < 2000, text.count("\n") < 20, "\x1b" in text) == (True, True, False)
+    assert f"stderr:\nstart{'x' * 95} [...] {'x' * 97}end\n" in text

@@ -57,7 +57,8 @@ def find_syntax_error(text: str) -> str | None:
 
 def render_default(variables: Mapping[str, Json], *, as_json: bool) -> str:
     """Return the body to send when there is no template or the template fails."""
-    text = f"{variables['subject']}\n\n{variables['message']}".rstrip()
+    message = variables.get("short_message", variables["message"])  # Hosts up to 2.4 have no short one.
+    text = f"{variables['subject']}\n\n{message}".rstrip()
     return json.dumps({"text": _escape_chat(text)}) if as_json else text
 
 
