@@ -23,6 +23,7 @@ import flow
 import idle
 import once
 import psutil
+import reading
 import runners
 import setups
 import sustained
@@ -35,6 +36,8 @@ SCENARIOS = (
     *burst.OUTPUTS,
     "logs",
     "logs-bucket",
+    "search",
+    "runs",
     "sustained",
     "after",
     "pool",
@@ -97,6 +100,10 @@ def build_scenario(name: str, options: argparse.Namespace) -> Scenario:
     if name in ("logs", "logs-bucket"):
         measure = partial(whole_logs.measure, in_bucket=name == "logs-bucket")
         return Scenario(whole_logs.COLUMNS, measure, whole_logs.SIZES, unit="Output (MiB)")
+    if name == "search":
+        return Scenario(reading.COLUMNS, reading.measure_search, reading.LOGS, unit="Logs")
+    if name == "runs":
+        return Scenario(reading.COLUMNS, reading.measure_runs, reading.ROWS, unit="Rows")
     if name == "sustained":
         return Scenario(sustained.COLUMNS, partial(sustained.measure, seconds=options.seconds), (300,))
     if name == "audit":
