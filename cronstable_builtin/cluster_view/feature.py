@@ -10,13 +10,14 @@ from cronstable.daemon.phases import Phases
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.system.shared_call import SharedCall
 from cronstable_builtin.cluster_view.output.log_copies import NearCopies
+from cronstable_builtin.cluster_view.output.messages import AskLogs, AskOutput
 from cronstable_builtin.cluster_view.output.remote_copies import RemoteCopies
 from cronstable_builtin.cluster_view.output.run_output import RunOutput
 from cronstable_builtin.cluster_view.own_work import OwnWork
 from cronstable_builtin.cluster_view.requests.handlers import RequestHandlers
 from cronstable_builtin.cluster_view.requests.messenger import Messenger
 from cronstable_builtin.cluster_view.requests.store_requests import StoreRequests
-from cronstable_builtin.cluster_view.rules.messages import AskLogs, AskOutput, AskRuns, Changed, Stopping
+from cronstable_builtin.cluster_view.rules.messages import AskRuns, Changed, Stopping
 from cronstable_builtin.cluster_view.rules.waits import WaitLog
 from cronstable_builtin.cluster_view.runs.channels import Channels
 from cronstable_builtin.cluster_view.runs.listening import Listening

@@ -19,9 +19,9 @@ from cronstable.model.job import Job
 from cronstable.plugin.contract.cluster_runs import OutputPage
 from cronstable.plugin.contract.host import Host
 from cronstable.system.shared_call import MAX_WAIT
+from cronstable_builtin.cluster_view.output.messages import AskOutput
 from cronstable_builtin.cluster_view.output.run_output import RunOutput
 from cronstable_builtin.cluster_view.requests.handlers import RequestHandlers
-from cronstable_builtin.cluster_view.rules.messages import AskOutput
 from cronstable_builtin.cluster_view.runs.channels import Channels
 from cronstable_builtin.cluster_view.runs.peer_feed import PeerFeed
 from cronstable_builtin.cluster_view.runs.replica import Replica

@@ -19,7 +19,7 @@ from cronstable.model.runs import Line, RunRecord
 from cronstable.plugin.contract.cluster_runs import RunLog
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.log_store import StoredLog
-from cronstable_builtin.cluster_view.rules.messages import AskOutput
+from cronstable_builtin.cluster_view.output.messages import AskOutput
 
 BATCH_LINES: Final = 1000
 POLL_INTERVAL: Final[Seconds] = 0.25

@@ -19,8 +19,9 @@ from cronstable.plugin.contract.cluster_runs import OutputPage, RunLog
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.log_store import StoredLog
 from cronstable_builtin.cluster_view.output.log_copies import NO_LOG, join, pick
+from cronstable_builtin.cluster_view.output.messages import AskLogs, AskOutput, LogList
 from cronstable_builtin.cluster_view.requests.messenger import Messenger
-from cronstable_builtin.cluster_view.rules.messages import AskLogs, AskOutput, LogList, Update, decode, describe_error
+from cronstable_builtin.cluster_view.rules.messages import Update, decode, describe_error
 from cronstable_builtin.cluster_view.runs.replica import Replica
 from cronstable_builtin.cluster_view.runs.store_feed import BUSY_INTERVAL, IDLE_INTERVAL
 

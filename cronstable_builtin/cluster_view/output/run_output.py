@@ -28,9 +28,10 @@ from cronstable.plugin.contract.log_store import StoredLog
 from cronstable.system.bounded_dict import BoundedDict
 from cronstable_builtin.cluster_view.output.catalog import LogCatalog
 from cronstable_builtin.cluster_view.output.log_copies import NO_LOG, NearCopies, is_known, pick, wrap_saved
+from cronstable_builtin.cluster_view.output.messages import AskLogs, AskOutput, LogList
 from cronstable_builtin.cluster_view.output.remote_copies import LINE_WAIT, NOT_IN_MEMORY, RemoteCopies, continue_after
 from cronstable_builtin.cluster_view.own_work import OwnWork
-from cronstable_builtin.cluster_view.rules.messages import PAGE_BYTES, AskLogs, AskOutput, LogList, encode, take_page
+from cronstable_builtin.cluster_view.rules.messages import PAGE_BYTES, encode, take_page
 from cronstable_builtin.cluster_view.runs.replica import Replica
 
 FOLLOW_INTERVAL: Final[Seconds] = 0.3
@@ -235,7 +236,7 @@ class RunOutput:
             return replace(near, problem=None, gap_hint=explain_inner_gap(self._stores.section))
         if not is_known(log) and await catalog.is_silent(ask.run):
             return _SILENT
-        if name != self._replica.node and not near.is_complete:
+        if name != self._replica.node:
             ask = structs.replace(ask, listed=await catalog.find_on_peer(name, ask.run))
             log = await self._remote.add_copy(near, name, ask, saved, wake=False)
         if node is None and self._stores.section is not None:
