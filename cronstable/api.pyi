@@ -99,8 +99,8 @@ from cronstable.model.metrics import Metrics as Metrics
 from cronstable.model.metrics import NotifierMetrics as NotifierMetrics
 from cronstable.model.metrics import NotifierTally as NotifierTally
 from cronstable.model.metrics import Tally as Tally
-from cronstable.model.plain_text import strip_controls as strip_controls
 from cronstable.model.printable import is_printable as is_printable
+from cronstable.model.printable import strip_controls as strip_controls
 from cronstable.model.redaction import is_secret_variable as is_secret_variable
 from cronstable.model.redaction import list_secret_parts as list_secret_parts
 from cronstable.model.results import LastRun as LastRun

@@ -13,8 +13,7 @@ import click
 from msgspec import Struct
 
 from cronstable.model.job import Json
-from cronstable.model.plain_text import ESCAPE, strip_controls
-from cronstable.model.printable import is_printable
+from cronstable.model.printable import ESCAPE, is_printable, strip_controls
 
 if TYPE_CHECKING:
     from rich.console import Console

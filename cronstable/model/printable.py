@@ -1,4 +1,4 @@
-"""Helpers for messages: finding text that would disturb a log line or a terminal, and formatting counts."""
+"""Finds and removes text that would disturb a log line or a terminal, and formats counts."""
 
 from __future__ import annotations
 
@@ -6,6 +6,14 @@ import re
 from typing import Final
 
 _UNPRINTABLE: Final = "[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff\ufeff\ufffe\uffff]"
+# The dashboard's ansi.js has the same rules for output.
+ESCAPE: Final = re.compile(
+    r"\x1b\[[0-?]*[ -/]*[@-~]"  # colours and cursor movements
+    r"|\x1b[\]PX^_][^\x07\x1b\n]*(?:\x07|\x1b\\)"  # titles and links
+    r"|\x1b[ -/]*[0-~]"  # other escape sequences
+)
+_CONTROL: Final = re.compile(rf"{ESCAPE.pattern}|[\x00-\x08\x0b-\x1f\x7f-\x9f\ud800-\udfff]")
+_COLOUR: Final = re.compile(r"\x1b\[[0-9;]*m")
 
 
 def is_printable(text: str) -> bool:
@@ -14,6 +22,28 @@ def is_printable(text: str) -> bool:
     Unlike ``str.isprintable``, this accepts the spaces and joiners of all scripts, and emoji newer than Python.
     """
     return text.isprintable() or re.search(_UNPRINTABLE, text) is None
+
+
+def redraw(line: str) -> str:
+    """Return the last state of a line in which each carriage return begins a new one. A blank state erases nothing."""
+    if "\r" not in line:
+        return line
+    states = [state for state in reversed(line.split("\r")) if state]
+    return next((state for state in states if _CONTROL.sub("", state).strip()), states[0] if states else "")
+
+
+def strip_controls(text: str, *, keep_colours: bool = False) -> str:
+    """Return text without terminal controls. Of a line that carriage returns redraw, only the last state is left.
+
+    Line feeds, tabs, and the spaces, joiners and direction marks of all scripts stay.
+    """
+    if text.isprintable():
+        return text
+    if "\r" in text:
+        text = "\n".join(map(redraw, text.split("\n")))
+    if keep_colours:
+        return _CONTROL.sub(lambda match: match[0] if _COLOUR.fullmatch(match[0]) else "", text)
+    return _CONTROL.sub("", text)
 
 
 def format_count(count: object, noun: str) -> str:

@@ -11,8 +11,7 @@ from cronstable.model.account import Series, is_dropped, judge_row
 from cronstable.model.decision import STUCK, UNSTORED, Reason, because
 from cronstable.model.hooks import Alert
 from cronstable.model.output import DISCARDED, explain_missing_output, is_shortened, split_lines
-from cronstable.model.plain_text import strip_controls
-from cronstable.model.printable import format_count
+from cronstable.model.printable import format_count, strip_controls
 from cronstable.model.runs import INTERRUPTED, Outcome, RunRecord, Trigger
 from cronstable.plugin.contract.notifier import SAMPLE_NAME, Report
 

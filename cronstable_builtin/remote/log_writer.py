@@ -11,7 +11,7 @@ from typing import TextIO
 import click
 
 from cronstable.cli.terminal import sanitize
-from cronstable.model.plain_text import strip_controls
+from cronstable.model.printable import strip_controls
 
 
 class LineWriter:

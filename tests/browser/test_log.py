@@ -217,7 +217,7 @@ def test_scrolling_back_passes_a_gap_and_pages_that_are_cut_short(node, open_pag
         scroll(page, to_top=True)
         expect(page.locator(".lines .n").first).not_to_have_text(str(first))
     assert list_numbers(page) == kept
-    expect(page.locator(".s-note")).to_have_text("lines 301 to 900000 are not kept; too long")
+    expect(page.locator(".s-note")).to_have_text("lines 301 to 900000 are missing; too long")
     expect(page.locator(".log-status")).to_contain_text("some lines are missing")
 
 

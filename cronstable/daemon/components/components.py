@@ -176,6 +176,7 @@ class Components:
     admissions: Admissions
 
     # runs.build_reporting
+    secrets: Secrets
     reports: Reports
     cluster_events: ClusterEvents
     alerts: Alerts
@@ -215,7 +216,6 @@ class Components:
     """The task group of the runs. The daemon enters it."""
     lease_guard: LeaseGuard
     output_sink: OutputSink
-    secrets: Secrets
     runner_factories: RunnerFactories
     lost_runs: LostRuns
     remote_runs: RemoteRuns

@@ -8,7 +8,7 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from cronstable.model.plain_text import redraw
+from cronstable.model.printable import redraw
 from cronstable.model.runs import Line, RunKey
 
 SAVED_CHARACTERS = 1 << 20

@@ -15,7 +15,7 @@ from cronstable.config.envfile import EnvFileError, read_env_file
 from cronstable.engine.journal.request import RunRequest
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.job import Job, JobOptions, Json
-from cronstable.model.plain_text import strip_controls
+from cronstable.model.printable import strip_controls
 from cronstable.model.redaction import Mask, find_secret_sources, is_secret_variable
 from cronstable.plugin.connection import redact_urls
 from cronstable.plugin.contract.notifier import Message, Report

@@ -20,7 +20,7 @@ from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.output_archive import ArchiveReader
 from cronstable.model.clock import Seconds
 from cronstable.model.output import ADD_LOGS, NO_END, explain_inner_gap, explain_lost_output, explain_missing_output
-from cronstable.model.plain_text import strip_controls
+from cronstable.model.printable import strip_controls
 from cronstable.model.runs import Line
 from cronstable.plugin.contract.cluster_runs import OutputPage, RunLog
 from cronstable.plugin.contract.host import Host

@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 
-// These are the rules of model/plain_text.py, by which the node searches.
+// These are the rules of model/printable.py, by which the node searches.
 // ESCAPE matches colours and cursor movements, titles and links, and other escape sequences.
 const ESCAPE = /\x1b\[([0-?]*)[ -/]*([@-~])|\x1b[\]PX^_][^\x07\x1b]*(?:\x07|\x1b\\)|\x1b[ -/]*[0-~]/g;
 const CONTROL = /[\x00-\x08\x0b-\x1f\x7f-\x9f]/g;
