@@ -1,6 +1,10 @@
-"""Reads the YAML files of test cases."""
+"""Finds and reads the files of test cases."""
+
+from pathlib import Path
 
 import yaml
+
+CASES = Path(__file__).with_name("cases")
 
 
 def read_case(path):

@@ -19,8 +19,10 @@ RELEASES = {"2.0.0": "e49558c", "2.1.0": "408771c", "2.2.0": "bef17a9", "2.3.0":
 """The commit of each release, oldest first."""
 LAST_RELEASE = list(RELEASES)[-1]
 """The release that upgrades start from. The work tree has the same version number until the next release."""
-WHOLE_DAEMONS = ("tests/scenarios/", "tests/lost_work/", "tests/stories/", "tests/unit/engine/")
-WHOLE_DAEMONS += tuple(f"tests/unit/builtin/{name}/" for name in ("cluster_view", "control", "monitors"))
+WHOLE_DAEMONS = (
+    "tests/scenarios/",
+    "tests/lost_work/",
+)
 """The folders whose tests on virtual time run whole daemons. One case costs about a quarter of a CPU second."""
 
 

@@ -46,7 +46,7 @@ def count_claim_records(store: Store) -> int | None:
     ("fresh_store", "unfinished"),
     [
         ("filesystem", "skip"),
-        pytest.param("etcd", "rerun", marks=pytest.mark.release("tests/unit/engine/claims/test_bursts.py")),
+        pytest.param("etcd", "rerun", marks=pytest.mark.release("tests/scenarios/claims/test_bursts.py")),
     ],
     indirect=["fresh_store"],
 )

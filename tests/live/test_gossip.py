@@ -956,7 +956,7 @@ ONCE = (
 )
 
 
-@pytest.mark.release("plugins/cronstable-gossip/tests/test_cluster.py", "tests/unit/engine/schedule/test_reboot.py")
+@pytest.mark.release("plugins/cronstable-gossip/tests/test_cluster.py", "tests/scenarios/schedule/test_reboot.py")
 def test_a_prefer_leader_reboot_job_runs_once_when_nodes_start_one_after_another(
     make_fleet: Callable[..., Fleet], make_mesh: Callable[..., Mesh], waiting: Wait
 ) -> None:

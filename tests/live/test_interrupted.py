@@ -15,7 +15,7 @@ from cronstable_builtin.check_ins.observer import make_run_uuid
 pytestmark = [
     pytest.mark.integration,
     pytest.mark.release(
-        "tests/scenarios/test_interrupted_runs.py",
+        "tests/scenarios/recovery/test_interrupted_runs.py",
         "tests/live/test_upgrade.py::test_one_version_reports_and_adopts_the_runs_of_the_other",
     ),
 ]

@@ -62,7 +62,7 @@ def cluster(make_fleet, tmp_path):
     return make_fleet(jobs=f"{jobs}state: {{path: {tmp_path}/state, topology: shared}}\n")
 
 
-@pytest.mark.release("tests/scenarios/test_pinned_jobs.py")
+@pytest.mark.release("tests/scenarios/gate/test_pinned_jobs.py")
 def test_a_pinned_job_stays_on_its_node_through_a_failover(cluster, waiting):
     a, b, c = cluster.nodes
     a.start()

@@ -249,7 +249,7 @@ SLOTS = """\
 """
 
 
-@pytest.mark.release("tests/unit/engine/state/test_slots.py")
+@pytest.mark.release("tests/scenarios/state/test_slots.py")
 def test_cluster_scope_applies_forbid_and_replace_across_nodes(
     make_fleet: Callable[..., Fleet], directory: SharedStore, waiting: Wait
 ) -> None:

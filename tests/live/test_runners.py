@@ -13,7 +13,7 @@ import pytest
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.release("tests/integration/test_http_runner.py", "tests/scenarios/test_takeover.py"),
+    pytest.mark.release("tests/integration/test_http_runner.py", "tests/scenarios/recovery/test_takeover.py"),
 ]
 
 KILLS = int(os.environ.get("CRONSTABLE_ENDURANCE_ROUNDS", "1"))

@@ -13,7 +13,7 @@ import pytest
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.release("tests/live/test_operate_directory.py", "tests/unit/builtin/remote/test_why.py"),
+    pytest.mark.release("tests/live/test_operate_directory.py", "tests/integration/remote/test_why.py"),
 ]
 STAMP = (
     "  - name: tick\n"

@@ -15,13 +15,11 @@ from cronstable.cli.main import run
 from cronstable.config import LoadResult, format_findings, load
 from cronstable.model.finding import Severity, format_key_path
 from cronstable.plugin.manager import Plugins
-from tests.case_files import read_case
-
-_CASES = Path(__file__).resolve().parents[2] / "cases"
+from tests.case_files import CASES, read_case
 
 
 def _cases() -> Iterator[Any]:
-    for path in sorted([*_CASES.glob("config-*.yaml"), *(_CASES / "extra").glob("config-*.yaml")]):
+    for path in sorted([*CASES.glob("config-*.yaml"), *(CASES / "extra").glob("config-*.yaml")]):
         case = read_case(path)
         if isinstance(case["input"]["command"], str):
             yield pytest.param(case, id=case["id"])
@@ -96,7 +94,7 @@ def _check_accepted(expected: Mapping[str, Any], result: LoadResult) -> None:
 
 
 def _list_command_cases() -> Iterator[Any]:
-    for path in sorted([*_CASES.glob("config-*.yaml"), *(_CASES / "extra").glob("config-*.yaml")]):
+    for path in sorted([*CASES.glob("config-*.yaml"), *(CASES / "extra").glob("config-*.yaml")]):
         case = read_case(path)
         if isinstance(case["input"]["command"], list):
             yield pytest.param(case, id=case["id"])

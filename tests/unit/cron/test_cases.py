@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
-from pathlib import Path
 from typing import Any
 from zoneinfo import ZoneInfo
 
@@ -11,9 +10,8 @@ import pytest
 
 from cronstable.cron.calendar import Calendar
 from cronstable.cron.expression import Schedule, ScheduleError
-from tests.case_files import read_case
+from tests.case_files import CASES, read_case
 
-CASES = Path(__file__).parents[2] / "cases"
 JOB = "nightly-backup"
 
 

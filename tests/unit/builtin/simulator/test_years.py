@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
 from cronstable.testing.memory import MemoryLeaseStore
 from cronstable.testing.sim import Setup
 from cronstable_builtin.simulator.years import MONTH, run, split_into_months, sum_months
+from tests.case_files import CASES
 
 Make = Callable[..., Setup]
 BACKENDS = ("filesystem", "etcd", "kubernetes")
@@ -60,6 +60,6 @@ def test_failed_worker_is_an_error(make_setup: Make) -> None:
 
 
 def test_sample_year_covers_every_policy() -> None:
-    text = (Path(__file__).parents[3] / "cases" / "simulator" / "year.yaml").read_text()
+    text = (CASES / "simulator" / "year.yaml").read_text()
     for policy in ("Forbid", "Queue", "Replace", "PreferLeader", "EveryNode", "rerun"):
         assert policy in text

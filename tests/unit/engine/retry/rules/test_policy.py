@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 import yaml
 from hypothesis import given
@@ -37,8 +35,8 @@ from cronstable.engine.retry.rules.sequence import (
 )
 from cronstable.model.cluster_view import SPREAD, ClusterView
 from cronstable.model.runs import RunKey, Trigger
+from tests.case_files import CASES
 
-CASES = Path(__file__).resolve().parents[4] / "cases"
 THREE = RetryPolicy(maximum=3, initial=2.0, longest=300.0, multiplier=2.0)
 FIRST = RunKey("r0", "job", 60)
 

@@ -1,1 +1,0 @@
-"""The same stories on four set-ups. See docs/design/testing.md."""
