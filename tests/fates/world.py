@@ -24,8 +24,8 @@ from cronstable.plugin.manager import Provided
 from cronstable.testing.clock import VirtualClock
 from cronstable.testing.memory import MemoryLeaseStore, Point
 from tests.daemons import DUE, Fleet, Node, get_plugins
+from tests.expiry import set_expiry
 from tests.fates.evidence import Append, Episode, Evidence, Life, Message, Row, Run, get_machine
-from tests.fates.expiry import set_expiry
 from tests.fates.plan import SETUPS, TTL, WINDOW
 
 BEGINNING = DUE + 0.3

@@ -257,7 +257,9 @@ def test_a_leader_frozen_while_another_took_over_starts_nothing_on_its_old_view(
 
 
 @short_timeout
-@pytest.mark.release("tests/lost_work/test_cases.py::test_a_short_freeze_of_the_leader_is_caught_up")
+@pytest.mark.release(
+    "tests/scenarios/leaseless/test_gossip_lost_work.py::test_a_short_freeze_of_the_leader_is_caught_up"
+)
 def test_short_stalls_cause_no_duplicate_runs(fleet: Fleet, waiting: Wait, rounds: int) -> None:
     pause = threading.Event()
     for turn in range(4 * rounds):
@@ -363,7 +365,7 @@ def test_a_node_with_a_certificate_of_another_ca_is_untrusted_and_leads_nothing(
             assert (done.returncode, cause in said, "store" in said) == (code, True, False), said
 
 
-@pytest.mark.release("tests/lost_work/test_cases.py", "tests/lost_work/test_seeds.py")
+@pytest.mark.release("tests/scenarios/leaseless/test_gossip_lost_work.py", "tests/lost_work/test_seeds.py")
 def test_a_job_due_while_the_leader_was_stopped_runs_once(
     make_fleet: Callable[..., Fleet], make_mesh: Callable[..., Mesh], waiting: Wait
 ) -> None:

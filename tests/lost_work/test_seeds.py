@@ -10,7 +10,7 @@ import pytest
 
 from cronstable.api import Outcome
 from tests.daemons import DUE, virtual
-from tests.lost_work.world import NAMES, Gossip, every, once
+from tests.gossip import NAMES, Gossip, every, once
 
 SEEDS = range(*map(int, os.environ.get("CRONSTABLE_LOST_WORK_SEEDS", "0-14").split("-")))
 QUICK = range(1)

@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from random import Random
 
 from tests.daemons import DUE, REPORT
-from tests.fates.expiry import EXPIRIES
+from tests.expiry import EXPIRIES
 from tests.fates.flow.plan import WHEN, Pool
 
 SETUPS = ("single", "both", "log")

@@ -4,7 +4,7 @@ from dataclasses import dataclass, field, replace
 from random import Random
 
 from tests.daemons import REPORT
-from tests.fates.expiry import EXPIRIES
+from tests.expiry import EXPIRIES
 from tests.fates.plan import HOUR, KINDS, SETUPS, Fault
 
 NIGHTS = (30, 260)

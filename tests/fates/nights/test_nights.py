@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from tests.fates.expiry import EXPIRIES
+from tests.expiry import EXPIRIES
 from tests.fates.nights.plan import DRAWN_SETUPS, NIGHTS, Plan, draw_plan, list_jobs
 from tests.fates.nights.run import run_plan
 from tests.fates.plan import Fault

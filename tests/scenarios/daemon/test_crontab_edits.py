@@ -9,7 +9,7 @@ from cronstable.config import load
 from cronstable.model.fingerprint import compute_job_set_id
 from cronstable_builtin.web.documents.as_json import describe_job_parts
 from tests.daemons import DUE, Fleet, virtual
-from tests.lost_work.world import Gossip
+from tests.gossip import Gossip
 
 COPY, PURGE, OTHER = (f"* * * * * echo {word}" for word in ("copy", "purge", "other"))
 BEFORE, AFTER = [COPY, PURGE], ["# nightly work", COPY, PURGE]

@@ -5,7 +5,7 @@ import json
 from cronstable_builtin.web.documents.health import list_problems
 from cronstable_builtin.web.documents.peer_conditions import describe_peers
 from tests.daemons import virtual
-from tests.lost_work.world import Gossip, GossipNode, every
+from tests.gossip import Gossip, GossipNode, every
 
 JOB = every("job", "* * * * *")
 

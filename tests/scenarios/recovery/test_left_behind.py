@@ -7,7 +7,7 @@ import pytest
 
 from cronstable.api import CancelRun, Outcome
 from tests.daemons import DUE, REPORT, Fleet, Node, virtual
-from tests.fates.expiry import EXPIRIES, set_expiry
+from tests.expiry import EXPIRIES, set_expiry
 
 SLOT = {"concurrencyPolicy": "Forbid", "concurrencyScope": "cluster"}
 

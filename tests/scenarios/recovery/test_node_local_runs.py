@@ -8,7 +8,7 @@ import pytest
 
 from cronstable.api import Done, Drain, Outcome, RunEnd
 from tests.daemons import DUE, REPORT, Fleet, virtual
-from tests.lost_work.world import Gossip
+from tests.gossip import Gossip
 from tests.scenarios.recovery import test_takeover
 from tests.scenarios.recovery.test_takeover import RETRY, list_reports
 

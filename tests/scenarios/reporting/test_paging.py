@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from cronstable.api import DismissOccurrences, NotDelivered, RerunOccurrence
 from cronstable_builtin import mail
 from tests.daemons import DUE, Fleet, Node, virtual
-from tests.lost_work.world import NAMES, Gossip, GossipNode
+from tests.gossip import NAMES, Gossip, GossipNode
 
 PAGER = {"report": {"apprise": {"url": {"fromEnvVar": "PAGER"}}}}
 MINUTE = 60

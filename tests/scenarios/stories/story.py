@@ -14,7 +14,7 @@ from cronstable.engine.missed.rules.missed import compute_catch_up_delay
 from cronstable.model.decision import is_missed
 from cronstable.model.events import Decided
 from tests.daemons import DUE, REPORT, Fleet
-from tests.lost_work.world import Gossip
+from tests.gossip import Gossip
 
 SETUPS = ALONE, SHARED, LEASE, GOSSIP = "One daemon", "Lease, shared store", "Lease, no store", "Gossip"
 POLICIES = ("Allow", "Forbid", "Queue", "Replace")

@@ -5,7 +5,7 @@ import pytest
 
 from cronstable.api import Pause
 from tests.daemons import DUE, virtual
-from tests.lost_work.world import NAMES, Gossip, every
+from tests.gossip import NAMES, Gossip, every
 
 DAY = 86_400
 

@@ -5,7 +5,7 @@ import pytest
 
 from cronstable.api import Outcome, StartRun
 from tests.daemons import DUE, virtual
-from tests.lost_work.world import NAMES, Gossip, GossipNode, every, once
+from tests.gossip import NAMES, Gossip, GossipNode, every, once
 
 RETRY = {"retry": {"maximumRetries": 3, "initialDelay": 100, "maximumDelay": 100}}
 each_store = pytest.mark.parametrize("state", [None, "shared"])

@@ -10,7 +10,7 @@ import pytest
 from cronstable.api import LeaderChanged, Outcome, QuorumChanged
 from cronstable.engine.gate.gate import Gate
 from tests.daemons import DUE, virtual
-from tests.lost_work.world import NAMES, Gossip, GossipNode, every, once
+from tests.gossip import NAMES, Gossip, GossipNode, every, once
 
 SEEDS = sorted({*range(*map(int, os.environ.get("CRONSTABLE_GOSSIP_SEEDS", "0-11").split("-"))), 47})
 """In seed 47, a node is asked by a peer that it has not polled yet."""
