@@ -7,7 +7,6 @@ from dataclasses import replace
 import pytest
 from cronstable_docker import cronstable_runners
 from cronstable_docker.address import choose_address
-from cronstable_docker.connection import Chunks
 from cronstable_docker.execs import _WRAPPER
 from cronstable_docker.images import HUB, split_image
 from cronstable_docker.processes import Members, Process, parse_listing
@@ -142,20 +141,6 @@ def test_the_members_of_a_run_never_include_the_application():
     assert members.select([*application, Process(10, 0, 10, 10)]) == []
 
 
-@pytest.mark.parametrize("size", [1, 2, 3, 7, 100])
-def test_chunks_are_decoded_wherever_a_read_ends(size):
-    body, chunks = b"3\r\none\r\nA;name=1\r\n\r\n0\r\n\r\ntwo\r\n0\r\n\r\n", Chunks()
-    pieces = [(chunks.feed(body[at : at + size]), chunks.is_complete) for at in range(0, len(body), size)]
-    assert b"".join(piece for piece, _ in pieces) == b"one\r\n0\r\n\r\ntwo"
-    assert [is_complete for _, is_complete in pieces] == [False] * (len(pieces) - 1) + [True]
-
-
-@pytest.mark.parametrize("body", [b"x\r\na\r\n", b"-4\r\n\r\n", b"1\r\nabc\r\n", b"1" * 2000])
-def test_a_chunk_with_a_wrong_size_is_an_error(body):
-    with pytest.raises(ValueError):
-        Chunks().feed(body)
-
-
 def test_values_that_cannot_reach_a_started_container_are_named():
     job = JobOptions(environment=(("MODE", "full"),), raw={"params": {"day": {}}})
     found = [(problem.path, problem.severity) for problem in check_job(parse({"container": "dump"}), job)]
@@ -177,5 +162,5 @@ def test_the_wrapper_of_an_exec_leaves_its_exit_code_and_follows_no_link(tmp_pat
 
 
 def test_the_hooks_do_not_load_the_client():
-    code = "import sys, cronstable_docker; print({'anyio', 'click', 'h11', 'yaml'} & set(sys.modules))"
+    code = "import sys, cronstable_docker; print({'aiohttp', 'anyio', 'click', 'yaml'} & set(sys.modules))"
     assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout == "set()\n"

@@ -1,6 +1,6 @@
 """A client of the Docker Engine API.
 
-Each request has a connection of its own, and is sent once. An error therefore tells whether it can have arrived.
+Each request has a connection of its own, and a POST is sent once. An error therefore tells whether it can have arrived.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ import msgspec
 
 from cronstable.api import Clock, RunnerUnavailable, Seconds
 from cronstable_docker.address import Address
-from cronstable_docker.connection import ConnectionBroke, Exchange, NotSent, connect
+from cronstable_docker.connection import ConnectionBroke, NotSent, Response, send
 from cronstable_docker.objects import Container, Event, Item, Message
 
 T = TypeVar("T")
@@ -69,7 +69,7 @@ class Engine:
     @asynccontextmanager
     async def open(
         self, method: str, path: str, body: object = None, headers: Mapping[str, str] | None = None, **query: object
-    ) -> AsyncIterator[Exchange]:
+    ) -> AsyncIterator[Response]:
         """Send a request, and yield the response with its body unread. The caller must limit the wait."""
         if self._prefix is None:
             await self.ping()
@@ -103,22 +103,18 @@ class Engine:
     @asynccontextmanager
     async def _send(
         self, method: str, target: str, body: object, headers: Mapping[str, str] | None
-    ) -> AsyncIterator[Exchange]:
+    ) -> AsyncIterator[Response]:
         content = b"" if body is None else json.dumps(body).encode()
         fields = {**({"Content-Type": "application/json"} if content else {}), **(headers or {})}
-        stream = await connect(self.address, self._context)
         try:
-            exchange = Exchange(stream, self.address)
-            await exchange.send(method, target, fields, content)
-            if exchange.status >= 300 and exchange.status != 304:
-                raise self._explain_status(exchange.status, await exchange.read())
-            yield exchange
+            async with send(self.address, self._context, method, target, fields, content) as response:
+                if response.status >= 300 and response.status != 304:
+                    raise self._explain_status(response.status, await response.read())
+                yield response
         except ConnectionBroke as error:
             if self._prefix is None and not self.address.socket:
                 raise ConnectionBroke(f"{error}; does it need a client certificate?") from None
             raise
-        finally:
-            await anyio.aclose_forcefully(stream)
 
     def _explain_status(self, status: int, content: bytes) -> RunnerUnavailable:
         try:

@@ -1,27 +1,23 @@
 """One HTTP request on a connection of its own.
 
-Docker sends each line of a log as an HTTP chunk, and h11 and httpx spend about 75 microseconds on each. So h11 does
-everything here but the chunks, which are decoded in batches.
+Docker sends each line of a log as an HTTP chunk. aiohttp decodes chunks in C, and httpx needs 75 microseconds for each.
 """
 
 from __future__ import annotations
 
 import ssl
 from collections.abc import AsyncIterator, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import asynccontextmanager, contextmanager
 from typing import Final
-from urllib.parse import urlsplit
 
+import aiohttp
 import anyio
-import h11
-from anyio.abc import ByteStream
+from yarl import URL
 
 from cronstable.api import RunnerUnavailable, Seconds
 from cronstable_docker.address import Address
 
 CONNECT_TIMEOUT: Final[Seconds] = 4.0
-READ_SIZE: Final = 65_536
-_MAX_SIZE_LINE: Final = 1024
 
 
 class NotSent(RunnerUnavailable):
@@ -32,116 +28,59 @@ class ConnectionBroke(RunnerUnavailable):
     """The connection has failed. The request may have reached the engine."""
 
 
-class Chunks:
-    """Decodes a chunked body. ``is_complete`` is set by its last chunk."""
+class Response:
+    """A response whose body is unread. Its methods raise ``ConnectionBroke``."""
 
-    def __init__(self) -> None:
-        self._rest = b""
-        self.is_complete = False
-
-    def feed(self, data: bytes) -> bytes:
-        """Return the content of the chunks that ``data`` completes. Raise ``ValueError`` for a wrong size."""
-        data, at, contents = self._rest + data, 0, []
-        while not self.is_complete and (line_end := data.find(b"\r\n", at)) >= 0:
-            size = int(data[at:line_end].partition(b";")[0], 16)
-            end = line_end + 2 + size
-            if end + 2 > len(data):
-                break
-            if size < 0 or (size and data[end] != ord("\r")):
-                raise ValueError("a chunk has the wrong size")
-            contents.append(data[line_end + 2 : end])
-            self.is_complete, at = not size, end + 2
-        self._rest = data[at:]
-        if len(self._rest) > _MAX_SIZE_LINE and b"\r\n" not in self._rest:
-            raise ValueError("a chunk has no size")
-        return b"".join(contents)
-
-
-class Exchange:
-    """A request and its response. ``send`` sets ``status`` and ``headers``. Methods raise ``ConnectionBroke``."""
-
-    def __init__(self, stream: ByteStream, address: Address) -> None:
-        self._stream, self._address = stream, address
-        self._http = h11.Connection(h11.CLIENT)
-        self._chunks: Chunks | None = None
-        self._unread = b""
-        self._is_over = False
-        self.status = 0
-        self.headers: dict[str, str] = {}
-
-    async def send(self, method: str, target: str, headers: Mapping[str, str], body: bytes) -> None:
-        """Send the request, and read the head of the response."""
-        url = urlsplit(self._address.url)
-        fields = {"Host": url.netloc, "Content-Length": str(len(body)), **headers}
-        with self._report_break():
-            request = h11.Request(method=method, target=url.path + target, headers=[*fields.items()])
-            await self._stream.send(self._http.send(request) + body)
-            while not isinstance(head := await self._receive_event(), h11.Response):
-                continue
-        self.status = head.status_code
-        self.headers = {name.decode(): value.decode("latin-1") for name, value in head.headers}
-        if "transfer-encoding" in self.headers and self.status not in (204, 304):
-            self._chunks, self._unread = Chunks(), self._http.trailing_data[0]
+    def __init__(self, response: aiohttp.ClientResponse, address: Address) -> None:
+        self._body, self._address = response.content, address
+        self.status = response.status
+        self.headers: Mapping[str, str] = response.headers
 
     async def receive(self) -> bytes:
         """Return the next piece of the body, or nothing at its end."""
-        with self._report_break():
-            if self._chunks is None:
-                event = None if self._is_over else await self._receive_event()
-                self._is_over = not isinstance(event, h11.Data)
-                return bytes(event.data) if isinstance(event, h11.Data) else b""
-            piece, self._unread = self._chunks.feed(self._unread), b""
-            while not piece and not self._chunks.is_complete:
-                piece = self._chunks.feed(await self._stream.receive(READ_SIZE))
-            return piece
+        with _explain_errors(self._address):
+            return await self._body.readany()
 
     async def read(self) -> bytes:
         """Return the whole body."""
-        pieces = []
-        while piece := await self.receive():
-            pieces.append(piece)
-        return b"".join(pieces)
+        with _explain_errors(self._address):
+            return await self._body.read()
 
     async def read_lines(self) -> AsyncIterator[bytes]:
         """Yield the body's lines as they arrive."""
-        rest = b""
-        while piece := await self.receive():
-            *lines, rest = (rest + piece).split(b"\n")
-            for line in lines:
+        with _explain_errors(self._address):
+            async for line in self._body:
                 yield line
-        yield rest
-
-    async def _receive_event(self) -> object:
-        while (event := self._http.next_event()) is h11.NEED_DATA:
-            data = b""
-            # The end of the connection is the regular end of an exec's output.
-            with suppress(anyio.EndOfStream):
-                data = await self._stream.receive(READ_SIZE)
-            self._http.receive_data(data)
-        return event
-
-    @contextmanager
-    def _report_break(self) -> Iterator[None]:
-        try:
-            yield
-        except (OSError, ValueError, anyio.BrokenResourceError, anyio.EndOfStream, h11.ProtocolError) as error:
-            cause = type(error).__name__
-            raise ConnectionBroke(f"the connection to the engine at {self._address} broke ({cause})") from None
 
 
-async def connect(address: Address, context: ssl.SSLContext | None) -> ByteStream:
-    """Connect to an engine, with TLS if there is a context. Raise ``NotSent``."""
+@asynccontextmanager
+async def send(
+    address: Address, context: ssl.SSLContext | None, method: str, target: str, headers: Mapping[str, str], body: bytes
+) -> AsyncIterator[Response]:
+    """Send a request, with TLS if there is a context. Raise ``NotSent`` or ``ConnectionBroke``."""
+    connector = aiohttp.UnixConnector(address.socket) if address.socket else aiohttp.TCPConnector(ssl=context or True)
+    session = aiohttp.ClientSession(connector=connector, timeout=aiohttp.ClientTimeout(connect=CONNECT_TIMEOUT))
+    url = URL(address.url + target, encoded=True)
     try:
-        with anyio.fail_after(CONNECT_TIMEOUT):
-            if address.socket is not None:
-                return await anyio.connect_unix(address.socket)
-            url = urlsplit(address.url)
-            name, port = url.hostname or "", url.port or 0
-            if context is None:
-                return await anyio.connect_tcp(name, port)
-            return await anyio.connect_tcp(name, port, ssl_context=context, tls_standard_compatible=False)
-    except (OSError, ValueError, anyio.BrokenResourceError, anyio.EndOfStream) as error:
-        raise NotSent(explain_connection(address, error)) from None
+        with _explain_errors(address):
+            response = await session.request(method, url, headers=headers, data=body or None, allow_redirects=False)
+        try:
+            yield Response(response, address)
+        finally:
+            response.close()
+    finally:
+        with anyio.move_on_after(CONNECT_TIMEOUT, shield=True):
+            await session.close()
+
+
+@contextmanager
+def _explain_errors(address: Address) -> Iterator[None]:
+    try:
+        yield
+    except (aiohttp.ClientConnectorError, aiohttp.ServerTimeoutError) as error:
+        raise NotSent(explain_connection(address, error.__cause__ or error)) from None
+    except (aiohttp.ClientError, aiohttp.http.HttpProcessingError, OSError, ValueError) as error:
+        raise ConnectionBroke(f"the connection to the engine at {address} broke ({type(error).__name__})") from None
 
 
 def explain_connection(address: Address, error: BaseException) -> str:

@@ -12,7 +12,7 @@ from typing import Final, Literal, TypeAlias
 import anyio
 
 from cronstable.api import RunnerUnavailable, Seconds, WriteOutput
-from cronstable_docker.connection import READ_SIZE, Exchange
+from cronstable_docker.connection import Response
 
 Stream: TypeAlias = Literal["stdout", "stderr"]
 Source: TypeAlias = Callable[[WriteOutput], Awaitable[None]]
@@ -23,7 +23,7 @@ MAX_PIECES: Final = 64
 """How many pieces wait for the follower at most."""
 BATCH_DELAY: Final[Seconds] = 0.002
 """The wait after a short read. The engine sends a log line by line, and each read costs as much as a hundred lines."""
-_SHORT_READ: Final = READ_SIZE // 4
+_SHORT_READ: Final = 16_384
 _HEADER: Final = struct.Struct(">B3xI")
 """The number of a frame's stream, and the size of its content."""
 _STREAMS: Final[dict[int, Stream]] = {0: "stdout", 1: "stdout", 2: "stderr"}
@@ -33,7 +33,7 @@ class DamagedOutput(RunnerUnavailable):
     """The rest of the output cannot be had. The text says why."""
 
 
-async def copy_frames(response: Exchange, write: WriteOutput, *, is_terminal: bool = False, batch: int = 1) -> None:
+async def copy_frames(response: Response, write: WriteOutput, *, is_terminal: bool = False, batch: int = 1) -> None:
     """Pass on the content of the frames, with neighbours of one stream joined. A terminal's output has no frames.
 
     Output is held back until there are ``batch`` bytes of it, or the response ends.
@@ -51,7 +51,7 @@ async def copy_frames(response: Exchange, write: WriteOutput, *, is_terminal: bo
         raise RunnerUnavailable("the output broke off")
 
 
-async def _gather(response: Exchange, size: int) -> bytes:
+async def _gather(response: Response, size: int) -> bytes:
     data = bytearray()
     while len(data) < size and (piece := await response.receive()):
         data += piece
