@@ -234,8 +234,9 @@ def test_the_output_validates_without_importing_celery(tmp_path):
     (tmp_path / "store").mkdir()
     (tmp_path / "store/celery.py").write_text(APP)
     imported = cronstable("import", "celery-beat", "store")
-    assert yaml.safe_load(imported.stdout)["defaults"] == {"captureStdout": True}
+    assert list(yaml.safe_load(imported.stdout)) == ["jobs"]
     jobs = yaml.safe_load(imported.stdout)["jobs"]
+    assert all(job["captureStdout"] for job in jobs)
     names = ["friday", "store.celery.greet('you')", "added", "too late", "celery.backend_cleanup"]
     assert [job["name"] for job in jobs] == names
     assert [job["name"] for job in jobs if job.get("enabled") is False] == ["too late"]

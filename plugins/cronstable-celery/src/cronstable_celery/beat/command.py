@@ -57,11 +57,12 @@ def import_beat(module: str) -> int:
         except Inexpressible as error:
             errors.append(f"{name!r} is left out: {error}")
         else:
-            jobs.append(job)
+            # Without `defaults`, the output can be appended to a file that has its own.
+            jobs.append({**job, "captureStdout": True})
             notes += (f"{name!r}: {remark}" for remark in remarks)
     for line in (*notes, *errors):
         click.echo(f"{path}: {line}", err=True)
-    click.echo((_HEAD + format_config({"defaults": {"captureStdout": True}, "jobs": jobs})).encode(), nl=False)
+    click.echo((_HEAD + format_config({"jobs": jobs})).encode(), nl=False)
     return 1 if errors else 0
 
 
