@@ -118,13 +118,10 @@ class _Commands(click.Group):
 
 def _list_targets() -> dict[str, str]:
     """Return the ``module:attribute`` of every subcommand, including those of plugins."""
-    from cronstable.cli.loading import load_plugins_and_warn
+    from cronstable.cli.plugin_commands import list_plugin_commands
 
-    provided = load_plugins_and_warn(lambda _: None).cli_commands
-    builtin = list_commands()
-    usable = [name for name in provided if " " not in name and (name not in builtin or builtin[name].replaceable)]
-    targets = {name: command.target for name, command in builtin.items()}
-    return targets | {name: provided[name].descriptor.target for name in usable}
+    targets = {name: command.target for name, command in list_commands().items()}
+    return targets | {name: command.target for name, command in list_plugin_commands().items()}
 
 
 def _build_root() -> click.Group:

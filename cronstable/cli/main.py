@@ -25,24 +25,36 @@ class _Parser(argparse.ArgumentParser):
         self.print_usage(sys.stderr)
         self.exit(USAGE, f"cronstable: {message}\n")
 
+    def format_help(self) -> str:
+        """Add the subcommands. Listing them imports the plugins, so it waits until the help is asked for."""
+        return (
+            f"{super().format_help()}\n{_format_commands()}\n\nEach command has its own --help.\n"
+            "exit codes: 0 success, 1 invalid configuration or failure, 2 wrong usage\n"
+        )
+
 
 def _format_commands() -> str:
-    """Return the help lines of the subcommands, in one paragraph per task."""
-    commands = sorted(list_commands().items(), key=lambda item: item[1].place)
-    paragraphs = []
-    for task in Task:
-        if lines := [f"  {name:<12}{command.help}" for name, command in commands if command.task is task]:
-            paragraphs.append("\n".join([f"{task.value}:", *lines]))
-    return "\n\n".join(paragraphs)
+    """Return the help lines of the subcommands, in one paragraph per task and one for those of plugins."""
+    from cronstable.cli.plugin_commands import list_plugin_commands
+
+    added = {name: command.help for name, command in sorted(list_plugin_commands().items())}
+    builtin = sorted(list_commands().items(), key=lambda item: item[1].place)
+    groups = {
+        task.value: {name: command.help for name, command in builtin if command.task is task and name not in added}
+        for task in Task
+    }
+    groups["from plugins"] = added
+    return "\n\n".join(
+        "\n".join([f"{heading}:", *(f"  {name:<10}  {text}" for name, text in commands.items())])
+        for heading, commands in groups.items()
+        if commands
+    )
 
 
 def _build_parser() -> _Parser:
     parser = _Parser(
         prog="cronstable",
         description="A cron daemon whose replicas agree on who runs each occurrence.",
-        epilog=f"{_format_commands()}\n\nEach command has its own --help.\n"
-        "exit codes: 0 success, 1 invalid configuration or failure, 2 wrong usage",
-        formatter_class=argparse.RawDescriptionHelpFormatter,
         allow_abbrev=False,
     )
     parser.add_argument("-c", "--config", metavar="PATH", help=f"file or directory (default: {DEFAULT_CONFIG})")

@@ -116,7 +116,7 @@ def test_the_help_lists_each_command_once_and_the_daily_ones_first(capsys: pytes
         run(["--help"])
     assert stop.value.code == 0
     listed = re.findall(r"(?m)^  ([a-z][a-z-]*)  ", capsys.readouterr().out)
-    assert (sorted(listed), listed[0]) == (sorted(list_commands()), "status")
+    assert (sorted(listed), listed[0]) == (sorted([*list_commands(), "certs", "once", "postgres"]), "status")
 
 
 @pytest.mark.parametrize(
