@@ -177,12 +177,19 @@ REASON_TEXTS: Final[Mapping[str, str]] = MappingProxyType({reason.value: reason.
 """The clause of each reason code. Keys are strings, because a newer node may send unknown codes."""
 
 
+NEW_CLUSTER: Final = "the cluster was new"
+"""The detail of an unknown fate in a cluster's first seconds. Such a skip causes no alert."""
+_SAID_BY_DETAIL: Final = frozenset(
+    {Reason.WAITING, Reason.NOT_ADMITTED, Reason.MISSED_BY_RULE, Reason.PAUSED, Reason.FATE_UNKNOWN, STUCK}
+)
+
+
 def because(reason: str, detail: str | None = None) -> str:
     """Return the clause that explains a reason code, or a generic one if the code is unknown.
 
     ``detail`` is the explanation of an admission rule or a pause. It replaces a clause that says less.
     """
-    if detail and reason in (Reason.WAITING, Reason.NOT_ADMITTED, Reason.MISSED_BY_RULE, Reason.PAUSED, STUCK):
+    if detail and reason in _SAID_BY_DETAIL:
         return detail
     clause = REASON_TEXTS.get(reason, "for a reason that this version of cronstable does not know")
     return f"{clause}: {detail}" if detail else clause

@@ -4,13 +4,19 @@ from __future__ import annotations
 
 import codecs
 import errno
+import os
 import re
+import select
+import stat
+from contextlib import suppress
 from typing import BinaryIO, Final
 
 MAX_CONFIG_BYTES: Final = 64 << 20
 """Maximum bytes of one YAML file or crontab. Ten thousand realistic jobs take a few MiB."""
 MAX_SMALL_FILE_BYTES: Final = 1 << 20
 """Maximum bytes of one env file or secret file."""
+PIPE_TIMEOUT: Final = 2
+"""Seconds for which a named pipe may have no writer."""
 
 # The little-endian mark of UTF-32 starts with that of UTF-16, so it comes first.
 _MARKS: Final = {
@@ -40,10 +46,26 @@ def read_secret_file(path: str) -> str:
 def read_leniently(path: str, limit: int = MAX_SMALL_FILE_BYTES) -> str:
     """Open a file and return the result of ``read_stream``."""
     try:
-        with open(path, "rb") as file:
+        with open(path, "rb", opener=_open) as file:
             return read_stream(file, limit)
     except ValueError:
         raise OSError(errno.EINVAL, "not a usable path") from None
+
+
+def _open(path: str, flags: int) -> int:
+    """Work like ``os.open``, which would wait for ever for the writer of a named pipe."""
+    if not stat.S_ISFIFO(os.stat(path).st_mode):
+        return os.open(path, flags)
+    descriptor, poll = os.open(path, flags | os.O_NONBLOCK), select.poll()
+    poll.register(descriptor, select.POLLIN)
+    # Reading would block if there is a writer, however slow it is.
+    with suppress(BlockingIOError):
+        if not poll.poll(PIPE_TIMEOUT * 1000):
+            os.read(descriptor, 1)
+            os.close(descriptor)
+            raise OSError(errno.EPIPE, "it is a named pipe without a writer; use a regular file")
+    os.set_blocking(descriptor, True)
+    return descriptor
 
 
 def read_stream(file: BinaryIO, limit: int) -> str:

@@ -31,6 +31,8 @@ MAX_RESPONSE_BYTES: Final = 64 << 20
 """Maximum bytes read from a response. The largest real response, 10,000 decisions, has a few MiB."""
 MAX_TOKEN_BYTES: Final = 64 << 10
 """Maximum bytes read from a token file, which could be an endless device such as /dev/zero."""
+MAX_PATH_BYTES: Final = 8_190
+"""A node refuses a request whose path and query are longer."""
 READ_BYTES: Final = 256 << 10
 LOOPBACK_FOR_WILDCARD: Final = {"0.0.0.0": "127.0.0.1", "*": "127.0.0.1", "::": "::1"}
 RECONNECT_INTERVAL: Final[Seconds] = 1.0
@@ -176,6 +178,9 @@ class NodeClient:
     def _send(
         self, connection: http.client.HTTPConnection, method: str, path: str, body: bytes, headers: dict[str, str]
     ) -> tuple[socket.socket, http.client.HTTPResponse]:
+        if len(path) > MAX_PATH_BYTES:
+            excess = f"the request has {len(path):,} characters, and a node accepts {MAX_PATH_BYTES:,}"
+            raise NodeError(f"{excess}; name fewer jobs, or use a pattern such as 'billing-*'")
         try:
             connection.request(method, self.prefix + path, body=body or None, headers=headers)
             # Keep the socket. getresponse() detaches it if the response ends the connection, as streams do.

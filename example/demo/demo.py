@@ -20,7 +20,7 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import Any
 
-from fleet import BACKENDS, FIRST_PORT, JOBS, LEADER_JOB, MAX_NODES, OTHER_JOBS, Fleet, Node
+from fleet import BACKENDS, FIRST_PORT, JOBS, LEADER_JOB, MAX_NODES, OTHER_JOBS, PREFER_JOB, Fleet, Node
 from stores import DemoError, Directory, Peers
 
 MAX_FIRST_PORT = 65536 - MAX_NODES
@@ -126,6 +126,8 @@ class Demo:
         self._last_signal: tuple[str, float, str] | None = None
         self._last_leader_run: Run | None = None
         self._gap: Gap | None = None
+        self._preferred_nodes: dict[str, str] = {}
+        """The first node that ran the PreferLeader job, by scheduled time."""
         self._reasons: dict[str, str] = {}
         self._runs_seen: set[tuple[str, str]] = set()
         """The node and reason of each run of the Leader job since the latest fault or repair."""
@@ -258,6 +260,8 @@ class Demo:
         self._screen.show(f"{due[11:19]}  {run.node}  ran  {run.job}{' (late)' if reason == LATE_START else ''}")
         if run.job == LEADER_JOB:
             self._runs_seen.add((run.node, reason))
+        elif run.job == PREFER_JOB and self._preferred_nodes.setdefault(run.scheduled_at, run.node) != run.node:
+            self._screen.announce(f"{run.job} ran twice: its policy, PreferLeader, allows that during a fault")
 
     def _note_gap(self, run: Run) -> None:
         """Track the times that were due during a handover, until each has had its run."""

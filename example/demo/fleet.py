@@ -24,9 +24,10 @@ MAX_NODES = 10
 FIRST_PORT = 8080
 BACKENDS = ("filesystem", "etcd", "gossip", "kubernetes", "postgres")
 LEADER_JOB = "leader-every-second"
+PREFER_JOB = "prefer-every-5-seconds"
 OTHER_JOBS = "other-jobs.yaml"
 """A second job file with one changed schedule, and therefore a different job-set ID."""
-JOBS = (LEADER_JOB, "prefer-every-5-seconds", "all-every-10-seconds")
+JOBS = (LEADER_JOB, PREFER_JOB, "all-every-10-seconds")
 START_TIMEOUT = 60.0
 STOP_TIMEOUT = 10.0
 REQUEST_TIMEOUT = 0.5

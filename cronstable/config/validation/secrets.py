@@ -15,6 +15,8 @@ from cronstable.plugin.text_files import read_text_file
 
 SOURCES: Final = ("value", "fromFile", "fromEnvVar")
 """The keys that can supply a secret, in order of priority."""
+MAX_VARIABLE_BYTES: Final = 127 << 10
+"""Linux starts no process if the name and the value of one variable have more than 128 KiB."""
 
 
 def _find_secrets(value: Json, rule: Rule, path: KeyPath = ()) -> Iterator[tuple[KeyPath, Mapping[str, Json]]]:
@@ -87,6 +89,9 @@ def check_secret_file(where: KeyPath, name: str, *, is_variable: bool = False) -
         return describe(f"cannot be read: {error.strerror}", hint=hint_at_home(name))
     if is_variable and "\0" in text:
         return describe("contains a NUL character")
+    if is_variable and len(text.encode()) > MAX_VARIABLE_BYTES:
+        state = f"has more than {MAX_VARIABLE_BYTES >> 10} KiB, and a process cannot start with so long a variable"
+        return describe(state, Severity.ADVISORY, "pass the file's path as `value`, and read the file in the job")
     if remark := check_value(text):
         return describe(remark, Severity.ADVISORY)
     return None if text else describe("is empty")

@@ -69,7 +69,9 @@ class Journal:
             row = RunRecord(key, Outcome.SKIPPED, None, None, now, None, skip_reason=decision.reason.value)
             self.add_row(replace(row, skip_detail=words) if words else row)
 
-    def record_gap(self, job: Job, first: EpochSeconds, last: EpochSeconds, count: int, reason: Reason) -> RunRecord:
+    def record_gap(
+        self, job: Job, first: EpochSeconds, last: EpochSeconds, count: int, reason: Reason, detail: str | None = None
+    ) -> RunRecord:
         """Record the skip of ``count`` consecutive occurrences as one decision and one row. Return the row."""
         now = self._clock.now().wall
         evidence = MappingProxyType({"first": first, "last": last, "count": count, "late_by": now - last})
@@ -78,7 +80,7 @@ class Journal:
             self._observers.notify(RunObserver.on_decided, record)
         key, why = RunKey("", job.name, first), reason.value
         row = RunRecord(key, Outcome.SKIPPED, None, None, now, None, None, why, skipped_until=last, skipped_count=count)
-        self.add_row(row)
+        self.add_row(row := replace(row, skip_detail=detail))
         return row
 
     def add_row(self, record: RunRecord) -> None:

@@ -28,7 +28,7 @@ from cronstable.engine.occurrences.ids import format_scheduled_at
 from cronstable.engine.occurrences.ranges import TimeRange, span
 from cronstable.engine.state.client import StateClient
 from cronstable.model.clock import Clock, Seconds
-from cronstable.model.decision import Reason
+from cronstable.model.decision import NEW_CLUSTER, Reason
 from cronstable.model.job import Job, OnMissed
 from cronstable.model.printable import format_count
 from cronstable.model.runs import RunRecord
@@ -97,7 +97,8 @@ class MissedRuns(RunObserver):
         rows = [*((each, Reason.PAUSED) for each in plan.paused), *((each, reason) for each in plan.missed)]
         rows += [(each, Reason.COALESCED) for each in plan.coalesced]
         for stretch, why in sorted(rows, key=lambda row: row[0].first):
-            row = self._journal.record_gap(job, stretch.first, stretch.last, stretch.count, why)
+            detail = NEW_CLUSTER if is_expected and why is reason else None
+            row = self._journal.record_gap(job, stretch.first, stretch.last, stretch.count, why, detail)
             (self._report if row.missed and not is_expected else self._note)(job, row)
 
     async def wait_for_capacity(self) -> None:

@@ -26,7 +26,7 @@ from cronstable.cli.terminal import (
     show_json,
     show_table,
 )
-from cronstable.model.decision import is_missed
+from cronstable.model.decision import NEW_CLUSTER, is_missed
 from cronstable.model.job import Json
 from cronstable.model.printable import format_count
 from cronstable_builtin.remote.client import ErrorResponse, NodeClient, build_job_path, to_rows
@@ -209,7 +209,8 @@ def _get_label(row: Row, key: str) -> str:
 def format_run(row: Row, zone: tzinfo | None, *, keeps_unknown: bool = False) -> list[Cell]:
     """Return the cells that every list of runs has."""
     outcome, code = str(row.get("outcome")) if keeps_unknown else name_outcome(row), row.get("exit_code")
-    outcome = "missed" if is_missed(str(row.get("skip_reason"))) else outcome
+    if is_missed(str(row.get("skip_reason"))) and row.get("skip_detail") != NEW_CLUSTER:
+        outcome = "missed"
     by = (name_attempt(row) if keeps_unknown else name_run(row)) or str(row.get("trigger") or "")
     if starter := _get_label(row, "started_by"):
         by = f"{by} ({starter})" if by else starter

@@ -13,7 +13,8 @@ const SUMMARY_POLL_MS = 5_000;
 const HANDOVER_WATCH_MS = 120_000; // late starts are collected for this long after a change of leader or quorum
 const MAX_HANDOVER_ROWS = 100;
 
-const SAID_BY_RULE = new Set(["waiting", "not-admitted", "missed-by-rule", "stuck"]); // the rule's words say it all
+// For these reasons, the detail says it all.
+const SAID_BY_RULE = new Set(["waiting", "not-admitted", "missed-by-rule", "fate-unknown", "stuck"]);
 const EVENT_KINDS = "started,finished,skipped,leadership,quorum,cluster,reloaded,remote";
 
 /** The label, icon and colour tone of each job state. */

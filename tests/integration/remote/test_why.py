@@ -369,6 +369,12 @@ def test_a_file_without_a_token_is_refused_before_anything_is_sent(
     assert "cannot be read: No such file or directory" in missing.stderr
 
 
+def test_a_request_that_is_too_long_names_the_limit(served: FakeNode) -> None:
+    result = why("x" * 9000, "--url", served.url)
+    assert (result.exit_code, served.asked) == (1, [])
+    assert "a node accepts 8,190" in result.stderr
+
+
 @pytest.mark.parametrize(
     ("refusal", "said"),
     [

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import os
+import threading
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from cronstable.config import format_findings
+from cronstable.plugin import text_files
 
 _SECRET = "hunter2-do-not-print"
 
@@ -44,6 +47,25 @@ def test_an_empty_source_is_rejected(load_files: Any, source: str, says: str) ->
     assert result.config is None
     assert says in text
     assert "cronstable.yaml:3:" in text
+
+
+def test_a_named_pipe_needs_a_writer(load_files: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    os.mkfifo(pipe := tmp_path / "pipe")
+    writer = threading.Thread(target=pipe.write_text, args=[_SECRET])
+    writer.start()
+    assert text_files.read_secret_file(str(pipe)) == _SECRET
+    writer.join()
+    monkeypatch.setattr(text_files, "PIPE_TIMEOUT", 0)
+    result = load_files(_job(f"{{fromFile: {pipe}}}"))
+    assert result.config is None
+    assert "a named pipe without a writer" in format_findings(result.findings)
+
+
+@pytest.mark.parametrize(("size", "warns"), [(100_000, False), (200_000, True)])
+def test_a_variable_that_is_too_long_for_a_process_is_a_finding(load_files: Any, size: int, warns: bool) -> None:
+    job = "jobs: [{name: a, command: echo, schedule: '@daily', environment: [{key: A, fromFile: long}]}]"
+    result = load_files({"cronstable.yaml": job, "long": "x" * size})
+    assert ("more than 127 KiB" in format_findings(result.findings)) is warns
 
 
 def test_the_first_source_that_is_given_counts(load_files: Any) -> None:
