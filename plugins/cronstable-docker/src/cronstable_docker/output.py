@@ -21,9 +21,6 @@ IDLE_CHECK: Final[Seconds] = 2.0
 """How often the state of a silent run is read. A stream can be dead without an error."""
 MAX_PIECES: Final = 64
 """How many pieces wait for the follower at most."""
-BATCH_DELAY: Final[Seconds] = 0.002
-"""The wait after a short read. The engine sends a log line by line, and each read costs as much as a hundred lines."""
-_SHORT_READ: Final = 16_384
 _HEADER: Final = struct.Struct(">B3xI")
 """The number of a frame's stream, and the size of its content."""
 _STREAMS: Final[dict[int, Stream]] = {0: "stdout", 1: "stdout", 2: "stderr"}
@@ -45,8 +42,6 @@ async def copy_frames(response: Response, write: WriteOutput, *, is_terminal: bo
             if number not in _STREAMS:
                 raise DamagedOutput("the engine has sent an error in its place, as for a log that a full disk has cut")
             await write(_STREAMS[number], b"".join(map(itemgetter(1), neighbours)))
-        if len(data) < _SHORT_READ:
-            await anyio.sleep(BATCH_DELAY)
     if rest:
         raise RunnerUnavailable("the output broke off")
 
@@ -55,8 +50,6 @@ async def _gather(response: Response, size: int) -> bytes:
     data = bytearray()
     while len(data) < size and (piece := await response.receive()):
         data += piece
-        if len(data) < size and len(piece) < _SHORT_READ:
-            await anyio.sleep(BATCH_DELAY)
     return bytes(data)
 
 
