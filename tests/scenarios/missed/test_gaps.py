@@ -103,7 +103,8 @@ async def test_an_orderly_stop_spares_the_next_daemon_the_search():
 async def test_runs_and_idle_time_write_no_job_set_snapshot():
     async with World(job()).running() as world:
         await world.live(-30, 7200)
-    assert len([call for call in world.state_calls if call[1] == "append" and call[2].startswith("roster/")]) == 1
+    written = [call[2] for call in world.state_calls if call[1] == "append" and call[2].startswith("roster/")]
+    assert sorted(written) == ["roster/all", "roster/versions"]
 
 
 @virtual

@@ -88,7 +88,7 @@ async def test_another_daemon_finishes_an_interrupted_collection():
     async with after_old_pod() as fleet:
         fleet.node_class = Interrupted
         await run_pod(fleet, "a", 60)
-        assert find_names(fleet) == {"manifests/old-pod", "roster/node/old-pod"}
+        assert find_names(fleet) == {"manifests/old-pod", "roster/node/old-pod", "roster/versions/old-pod"}
         fleet.node_class = Node
         await run_pod(fleet, "b", 3)
         assert not find_names(fleet)
