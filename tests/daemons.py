@@ -610,3 +610,12 @@ def _make_slow_to_prepare(job):
     if job.runner is not None or job.options.working_directory is not None:
         return job
     return replace(job, options=replace(job.options, working_directory="/"))
+
+
+async def pass_hours(node, hours):
+    """Let the daemon work for only a second in each hour, which saves its idle timers."""
+    for _ in range(hours):
+        node.pause()
+        await anyio.sleep(3599)
+        node.heal()
+        await anyio.sleep(1)

@@ -65,3 +65,7 @@ def test_opening_a_store_loads_none_of_the_daemons_values(imported_by: ImportedB
     loaded = imported_by("-c", f"import cronstable_once.command, {stores}")
     assert "cronstable.config.state_section" in loaded
     assert not loaded & {"cronstable.plugin.contract.host", "cronstable.model.runs", "cronstable.engine"}
+
+
+def test_the_hooks_of_the_web_import_no_aiohttp(imported_by: ImportedBy) -> None:
+    assert "aiohttp" not in imported_by("-c", "import cronstable_builtin.web as web; list(web.cronstable_services())")

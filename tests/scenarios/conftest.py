@@ -5,6 +5,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from tests.daemons import DUE, REPORT, Fleet
+from tests.scenarios.runners import Engine
 
 
 class OneJobFleet(Fleet):
@@ -40,3 +41,8 @@ class OneJobFleet(Fleet):
 @pytest.fixture
 def fleet(setup):
     return OneJobFleet(setup)
+
+
+@pytest.fixture
+def engine(fleet):
+    return Engine(fleet)

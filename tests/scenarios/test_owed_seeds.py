@@ -15,8 +15,7 @@ import pytest
 
 from tests.audits import to_seconds
 from tests.daemons import DUE, virtual
-from tests.scenarios.audit.test_audit import running
-from tests.scenarios.audit.test_owed_work import deploy
+from tests.scenarios.audit.cluster import deploy, running
 from tests.terminal import type_in
 
 DAY, NIGHTS, RUN_TIME = 300, 3, 2

@@ -10,7 +10,7 @@ import pytest
 from cronstable.api import CancelRun, Done, Drain, OccurrenceStatus, RerunOccurrence, StartRun
 from cronstable.testing.clock import until
 from tests.daemons import DUE, Fleet, virtual
-from tests.scenarios.admission.test_waiting import child, job
+from tests.scenarios.flows import child, job
 
 RARE = (66, 92, 150, 258)
 """Each has a rare case, such as a repair at the moment of a retry, a stop or a handover."""

@@ -8,7 +8,7 @@ import pytest
 from cronstable.api import Drain, Undrain
 from cronstable.testing.clock import until
 from tests.daemons import DUE, Node, virtual
-from tests.scenarios.admission.test_waiting import Flow, child, job, list_skips
+from tests.scenarios.flows import Flow, child, job, list_skips
 
 ONE = {"db": {"limit": 1}}
 

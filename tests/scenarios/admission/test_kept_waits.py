@@ -6,7 +6,7 @@ import pytest
 from cronstable.api import Done, Pause, PauseJobs, Refused, Resume, ResumeJobs, StartRun
 from cronstable.model.admission import MAX_WAITING
 from tests.daemons import DUE, REPORT, virtual
-from tests.scenarios.admission.test_waiting import LASTING, SETUPS, Flow, child, job, list_skips
+from tests.scenarios.flows import LASTING, SETUPS, Flow, child, job, list_skips
 
 ONE = {"db": {"limit": 1}}
 TELL = {"alert": {**REPORT, "onMissed": True}}

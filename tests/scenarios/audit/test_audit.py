@@ -1,83 +1,22 @@
 """The account of a period and the list of all runs, from whole daemons on virtual time."""
 
-from contextlib import asynccontextmanager
 from datetime import UTC, datetime
-from types import MappingProxyType
 
 import anyio
 import pytest
 
-from cronstable.api import Done, FleetReport, Outcome, Pause, RerunOccurrence, RunKey, RunRecord, StartRun
+from cronstable.api import Done, Outcome, Pause, RerunOccurrence, RunKey, RunRecord, StartRun
 from cronstable.engine.state.rules.records import encode_run
-from cronstable.leadership import LeaseTiming
 from cronstable_builtin.web.server.responses import ApiError
 from tests.audits import ask, count, to_seconds
-from tests.daemons import DUE, Fleet, Node, virtual
-from tests.scenarios.daemon.test_crontab_edits import COPY, OTHER, PURGE, Crontabs
+from tests.daemons import DUE, Fleet, virtual
+from tests.scenarios.audit.cluster import Cluster, everywhere, job, running, with_stores
+from tests.scenarios.crontabs import COPY, OTHER, PURGE, Crontabs
 
-SETUPS = {
-    "alone": {"state": "local"},
-    "alone without a store": {},
-    "shared store": {"election": "claims", "state": "shared"},
-    "peers": {"election": "scripted", "state": "local"},
-    "peers without a store": {"election": "scripted"},
-}
 EACH_SECOND = "* * * * * * *"
-everywhere = pytest.mark.parametrize("setup", SETUPS)
-with_stores = pytest.mark.parametrize("setup", ["alone", "shared store", "peers"])
-
-
-class Peer(Node):
-    """A daemon that is its own ``PeerExchange`` in a scripted election. It may refuse questions about rows."""
-
-    refuses = False
-
-    async def run(self):
-        if self.fleet.election == "scripted":
-            self.host.publish(FleetReport("test", ({"node_name": self.name},), exchange=self))
-        await super().run()
-
-    def list_peers(self):
-        return [node.name for node in self.fleet.nodes if node.is_running and node is not self]
-
-    async def ask(self, name, request):
-        await anyio.sleep(0.01)
-        node = [node for node in self.fleet.nodes if node.name == name][-1]
-        if not node.is_running or (node.refuses and b'"history"' in request):
-            raise OSError("refused")
-        answer = await node.snapshot().cluster_runs.answer(request)
-        assert len(answer) <= 256 * 1024
-        return answer
-
-
-class Cluster(Fleet):
-    """``failures`` has the job and the minute of each first attempt that fails."""
-
-    node_class = Peer
-    failures = ()
-
-    def script(self, process):
-        if process.at and not process.attempt and (process.job, (process.at - DUE) // 60) in self.failures:
-            process.exit_code = 3
-
-
-def job(name, schedule="* * * * *", **keys):
-    return {"name": name, "command": "true", **({} if "after" in keys else {"schedule": schedule}), **keys}
 
 
 CHAIN = (job("invoice"), job("charge", after=["invoice"]), job("page", after=[{"job": "invoice", "when": "failure"}]))
-
-
-@asynccontextmanager
-async def running(setup, *jobs, failures=(), kept=None, setups=SETUPS, **keys):
-    """Yield the fleet and the node to ask. In a cluster, that is the follower ``b``."""
-    fleet = Cluster(*jobs, at=DUE - 30, **setups[setup], **keys)
-    fleet.timing = LeaseTiming.for_ttl(15)
-    fleet.failures, fleet.state_keys = failures, MappingProxyType({"maxRunsPerJob": kept} if kept else {})
-    async with fleet.running():
-        for name in "ab" if fleet.election else "a":
-            node = await fleet.start(name, wait=1)
-        yield fleet, node
 
 
 async def audit(node, **query):
@@ -262,7 +201,7 @@ async def test_a_store_that_does_not_answer_is_a_problem(setup):
 async def test_a_peer_that_cannot_be_asked_is_a_problem(how, why):
     async with running("peers", job("a", "*/5 * * * * * *")) as (fleet, node):
         await fleet.wait_until(297)
-        fleet.nodes[0].kill() if how == "dead" else setattr(fleet.nodes[0], "refuses", True)
+        fleet.nodes[0].kill() if how == "dead" else setattr(fleet.nodes[0], "hides_rows", True)
         await anyio.sleep(2)
         account = await audit(node)
         assert account["problems"] == [f"a cannot be asked for its runs: {why}"]

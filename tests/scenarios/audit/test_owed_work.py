@@ -11,7 +11,7 @@ import pytest
 
 from cronstable.api import Pause, StartRun, template_variables
 from tests.daemons import DUE, REPORT, virtual
-from tests.scenarios.audit.test_audit import running
+from tests.scenarios.audit.cluster import deploy, running
 from tests.terminal import type_in
 
 NIGHT = "2027-01-15T08:00:00+00:00"
@@ -37,19 +37,6 @@ async def after_a_failure(setup, failing="invoice", jobs=None, **keys):
         await fleet.wait_until(20)
         fleet.failures = ()
         yield fleet, node
-
-
-async def deploy(fleet, jobs, how="reload"):
-    """Put the jobs into force on each node, and return the one to ask."""
-    fleet.jobs = jobs
-    for node in [each for each in fleet.nodes if each.is_running]:
-        if how == "reload":
-            await node.reload()
-        else:
-            await node.stop()
-            node = await fleet.start(node.name, wait=10)
-    await anyio.sleep(10)
-    return node
 
 
 async def paste(node, audit="audit"):

@@ -10,7 +10,7 @@ from cronstable.api import DismissOccurrences, Done, NoSuchJob, Refused, RerunOc
 from cronstable_builtin.web.documents.as_json import describe_job
 from cronstable_builtin.web.documents.health import HealthJudge
 from tests.daemons import DUE, REPORT, virtual
-from tests.scenarios.audit.test_audit import everywhere, job, running, with_stores
+from tests.scenarios.audit.cluster import everywhere, job, running, with_stores
 
 ALERT = {"onMissed": True, **REPORT}
 EACH = {"onMissed": "run-all", "alert": ALERT}

@@ -13,7 +13,7 @@ from cronstable.model.runs import Outcome
 from cronstable.testing.clock import VirtualClock, until
 from cronstable.testing.memory import MemoryLeaseStore
 from tests.daemons import DUE, make_job, virtual
-from tests.scenarios.claims.test_driver import MINUTELY, RETRIED, Cluster, job
+from tests.scenarios.claims.cluster import MINUTELY, RETRIED, Cluster, job
 
 TEN, YEAR = "*/10 * * * * * *", 365 * 86400
 WINDOW = {"catchUp": {"window": 20}}

@@ -3,7 +3,7 @@
 import anyio
 
 from tests.daemons import REPORT, virtual
-from tests.scenarios.claims.test_driver import MINUTELY, RETRIED, RETRY, Cluster, job
+from tests.scenarios.claims.cluster import MINUTELY, RETRIED, RETRY, Cluster, job
 
 
 @virtual

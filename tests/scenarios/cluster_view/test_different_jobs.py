@@ -7,7 +7,7 @@ import pytest
 
 from cronstable.api import JobDifference
 from tests.daemons import Fleet, make_job, virtual
-from tests.scenarios.control.test_cluster_pauses import Exchange
+from tests.scenarios.peers import Peer
 
 OLD = [make_job("same"), make_job("edited"), make_job("removed")]
 NEW = [OLD[0], replace(OLD[1], command="false"), make_job("added")]
@@ -22,9 +22,8 @@ def list_nodes(node):
 @virtual
 async def test_every_node_names_the_difference_until_the_rollout_is_complete(election, state):
     async with Fleet(*OLD, election=election, state=state).running() as fleet:
+        fleet.node_class = Peer
         a, b, c = nodes = [await fleet.start(name) for name in "abc"]
-        for node in nodes if election == "scripted" else ():
-            Exchange(node)
         await anyio.sleep(60)
         await b.reload(*NEW)
         await anyio.sleep(29)

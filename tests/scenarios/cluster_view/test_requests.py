@@ -14,7 +14,7 @@ from cronstable_builtin.cluster_view.requests import store_requests
 from cronstable_builtin.cluster_view.runs import store_feed
 from cronstable_builtin.control.cancelling import NOT_CONNECTED
 from tests.daemons import DUE, Fleet, Node, make_job, virtual
-from tests.scenarios.cluster_view.test_sharing import SOURCES, Cluster, Member
+from tests.scenarios.cluster_view.cluster import SOURCES, Cluster, Member
 
 RETRY = {"retry": {"maximumRetries": 3, "initialDelay": 60, "maximumDelay": 60, "backoffMultiplier": 1}}
 SECRET = {"captureStdout": True, "environment": [{"key": "DB_PASSWORD", "value": "hunter22"}]}

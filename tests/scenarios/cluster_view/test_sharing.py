@@ -5,73 +5,13 @@ import math
 import anyio
 import pytest
 
-from cronstable.api import FleetReport, Line, Outcome, OutputPage, RunKey, RunRecord, StartRun
-from cronstable.engine.state.rules.records import encode_run
+from cronstable.api import Line, OutputPage
 from cronstable.testing.clock import run_virtual
 from cronstable_builtin.cluster_view.rules import messages
 from cronstable_builtin.cluster_view.runs.self_description import find_web_address
 from cronstable_builtin.cluster_view.runs.store_feed import KEPT, STREAM
-from tests.daemons import DUE, Fleet, Node
-
-SOURCES = pytest.mark.parametrize("source", ["store", "peers"])
-
-
-class Member(Node):
-    """A daemon that also is its own ``PeerExchange``."""
-
-    async def run(self):
-        if self.fleet.state is None:
-            self.host.publish(FleetReport("test", ({"node_name": self.name},), exchange=self))
-        await super().run()
-
-    def list_peers(self):
-        return [node.name for node in self.fleet.nodes if node.is_running and node is not self]
-
-    async def ask(self, name, request):
-        await anyio.sleep(0.01)
-        node = next(node for node in self.fleet.nodes if node.name == name)
-        if not node.is_running:
-            raise OSError("refused")
-        answer = await node.runs.answer(request)
-        assert len(answer) <= 256 * 1024
-        return answer
-
-    async def reach_state(self, operation, *arguments):
-        await super().reach_state(operation, *arguments)
-        if operation == "read" and self.fleet.hangs:
-            await anyio.sleep_forever()
-
-    @property
-    def runs(self):
-        return self.snapshot().cluster_runs
-
-    async def start(self, job="j0"):
-        """Start a run, and return its id."""
-        return (await self.do(StartRun(job))).detail
-
-    async def show(self, job="j0"):
-        await self.runs.refresh()
-        return self.runs.get_job(self.snapshot().jobs[job])
-
-    async def read_output(self, run_id, node, *, saved=False):
-        return [page async for page in self.runs.read_output("j0", run_id, node, 0, saved=saved)]
-
-
-class Cluster(Fleet):
-    """``behavior`` holds the attributes of each new process. ``hangs`` makes every read of the store hang."""
-
-    node_class = Member
-    hangs = False
-
-    def script(self, process):
-        vars(process).update(self.behavior)
-
-    def add_old_row(self, outcome):
-        """Store a row like a node that dies before its update."""
-        now = self.clock.now().wall
-        row = RunRecord(RunKey(f"old-{now}", "j0", int(now)), Outcome(outcome), 1, now, now, 0.0, node="old")
-        self.add_record("runs/j0", encode_run(row, "old"))
-        return row
+from tests.daemons import DUE
+from tests.scenarios.cluster_view.cluster import SOURCES, Cluster
 
 
 def play(scenario, source="store", jobs=1, **keys):

@@ -9,7 +9,7 @@ import pytest
 from cronstable_builtin.cluster_view.runs.store_feed import KEPT, STREAM
 from cronstable_builtin.web.documents.admission import find_waiting
 from tests.daemons import DUE, virtual
-from tests.scenarios.cluster_view.test_sharing import SOURCES, Cluster
+from tests.scenarios.cluster_view.cluster import SOURCES, Cluster
 
 COUNT = 30
 

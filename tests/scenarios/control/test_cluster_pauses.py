@@ -5,9 +5,10 @@ import json
 import anyio
 import pytest
 
-from cronstable.api import Done, FleetReport, NoSuchJob, Pause, PauseJobs, Refused, Resume, ResumeJobs
+from cronstable.api import Done, NoSuchJob, Pause, PauseJobs, Refused, Resume, ResumeJobs
 from cronstable.testing.clock import VirtualClock, until
 from tests.daemons import DUE, Fleet, Node, make_job, virtual
+from tests.scenarios.peers import Peer
 
 EVERY_SECOND = "* * * * * * *"
 HOUR = DUE + 3600
@@ -229,41 +230,18 @@ async def test_without_a_claim_log_the_answer_says_what_holds(state, words):
         assert bool(await list_started(fleet, 2)) == (state is None)
 
 
-class Exchange:
-    """Connects the running daemons of a fleet, as gossip does."""
-
-    def __init__(self, node):
-        self.node = node
-        node.host.publish(FleetReport("test", ({"node_name": node.name},), exchange=self))
-
-    def _find_peers(self):
-        return {each.name: each for each in self.node.fleet.nodes if each is not self.node and each.is_running}
-
-    def list_peers(self):
-        return list(self._find_peers())
-
-    async def ask(self, name, request):
-        await anyio.sleep(0.001)
-        peer = self._find_peers().get(name)
-        if peer is None or peer.cut_off:
-            raise OSError("cut off")
-        return await peer.snapshot().cluster_runs.answer(request)
-
-
 @pytest.mark.slow
 @virtual
 async def test_peers_pass_a_pause_on_and_the_answer_names_them():
     async with make_fleet(election="scripted").running() as fleet:
+        fleet.node_class = Peer
         nodes = [await fleet.start(name) for name in "abc"]
-        for node in nodes:
-            Exchange(node)
         await anyio.sleep(40)
         nodes[2].cut_off = True
         done = await nodes[1].do(Pause("job", HOUR))
         assert (done.confirmed, done.message.endswith("known to a, b")) == (False, True)
         assert not await list_started(fleet, 40)
         late = await fleet.start("d")
-        Exchange(late)
         await anyio.sleep(6)
         assert set(late.snapshot().paused) == {"job"}
 

@@ -6,8 +6,7 @@ import pytest
 from cronstable.api import Done, Refused, RerunOccurrence, StartRun, template_variables
 from cronstable_builtin.web.documents.health import HealthJudge
 from tests.daemons import DUE, virtual
-from tests.scenarios.admission.test_waiting import child, job
-from tests.scenarios.monitors.test_health import ALERT, CLUSTER, Site
+from tests.scenarios.flows import ALERT, CLUSTER, Site, child, job
 
 PINNED = {"clusterPolicy": "EveryNode", "onNodes": ["store-1"]}
 PATTERN = {**PINNED, "onNodes": ["store-*"]}

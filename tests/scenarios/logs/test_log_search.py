@@ -10,7 +10,7 @@ from cronstable.api import Line, StoredLog
 from cronstable.cli.terminal import sanitize_output
 from cronstable_builtin.cluster_view.output import catalog
 from tests.daemons import DUE, virtual
-from tests.scenarios.logs.test_log_reading import LONG, SOURCES, Cluster
+from tests.scenarios.logs.cluster import LONG, SOURCES, Cluster
 
 LETTERS = ("abcXYZ019%", "äßİıÖ", "ΟΔΣσςα", "Ждёт", "山田太郎", "می\u200cخواهم", "שלום\u200f", "👩\u200d💻")
 SPACES = " \t\u00a0\u202f\u3000\u2028"

@@ -8,7 +8,7 @@ from cronstable.config import load
 from cronstable.engine.journal.log_stores import CLOSE_TIMEOUT, WRITE_TIMEOUT
 from tests.daemons import DUE, Fleet, virtual
 from tests.log_stores import Places, add_plugin
-from tests.scenarios.recovery.test_interrupted_runs import add_engine
+from tests.scenarios.runners import add_engine
 
 
 class Printing(Fleet):

@@ -2,20 +2,21 @@
 
 import logging
 import math
+from dataclasses import replace
 
 import anyio
 import pytest
 
-from cronstable.api import Pause
+from cronstable.api import Outcome, Pause, RunKey, RunRecord
 from cronstable.engine.missed.rules.missed import Checkpoint
 from cronstable.engine.occurrences.ranges import TimeRange
 from cronstable.engine.state import write_queue
+from cronstable.engine.state.rules.records import encode_run
 from cronstable.model.decision import Reason
-from cronstable.model.runs import Outcome
 from cronstable.testing.clock import VirtualClock, until
 from cronstable.testing.memory import MemoryLease
-from tests.daemons import DUE, make_job, virtual
-from tests.scenarios.missed.test_missed import ELECTED, TEN_MINUTES, World, job
+from tests.daemons import DUE, Fleet, make_job, virtual
+from tests.scenarios.missed.world import ELECTED, TEN_MINUTES, World, job
 
 SECONDS = "* * * * * * *"
 YEAR = 365 * 86_400
@@ -624,3 +625,25 @@ async def test_a_store_that_began_under_a_fast_clock_still_finds_downtime():
         async with world.life(130, 5) as node:
             await anyio.sleep(1)
             assert list_gaps(node) == [("downtime", 60, 120, 2)]
+
+
+def gap(count, node="a", reason="outside-window", at=DUE - 30):
+    first = DUE - 3600
+    row = RunRecord(RunKey("", "job", first), Outcome.SKIPPED, None, None, at, None, skip_reason=reason, node=node)
+    return replace(row, skipped_until=first + 60 * (count - 1), skipped_count=count) if count > 1 else row
+
+
+@pytest.mark.parametrize(("policy", "counts"), [("Leader", [7]), ("EveryNode", [5, 7])])
+@virtual
+async def test_a_daemon_shows_a_repeated_gap_once(policy, counts):
+    job = {"name": "job", "command": "true", "schedule": "0 0 31 2 *", "clusterPolicy": policy}
+    async with Fleet(job, election="scripted", state="shared").running() as fleet:
+        for row in (gap(5, "b"), gap(5, "b", at=DUE - 25), gap(7, "c", at=DUE - 20)):
+            fleet.add_record("runs/job", encode_run(row, ""))
+        node = await fleet.start(wait=1)
+        snapshot = node.snapshot()
+        shared = snapshot.cluster_runs.get_job(snapshot.jobs["job"], None).history
+        for rows in (node.get_rows(), (await node.read_rows())[::-1], shared):
+            assert [row.skipped_count for row in rows] == counts
+        day = snapshot.cluster_runs.get_day("job", None, None)
+        assert sum(skipped for _, (*_, skipped) in day.quarters(DUE)) == sum(counts)

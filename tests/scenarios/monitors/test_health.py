@@ -9,29 +9,9 @@ from cronstable.api import CancelRun, Drain, QuorumLoss, Report, RerunOccurrence
 from cronstable_builtin.remote.list_status import _format_nodes
 from cronstable_builtin.web.documents.health import HealthJudge, count_nodes, list_problems
 from tests.daemons import DUE, REPORT, virtual
-from tests.scenarios.admission.test_waiting import Flow, child, job
+from tests.scenarios.flows import ALERT, CLUSTER, Site, child, job
 
-ALERT = {"onMissed": True, **REPORT}
 RETRY = {"retry": {"maximumRetries": 1, "initialDelay": 600, "maximumDelay": 600, "backoffMultiplier": 1}}
-CLUSTER = {"election": "claims", "state": "shared"}
-
-
-class Site(Flow):
-    async def start_all(self, names="ab"):
-        return [await self.start(name) for name in names]
-
-    async def judge(self, name):
-        """Return the job's health, on which all running nodes must agree."""
-        found = set()
-        for node in (node for node in self.nodes if node.is_running):
-            await node.snapshot().cluster_runs.refresh(name)
-            found.add(HealthJudge(snapshot := node.snapshot(), None).judge(snapshot.jobs[name]).name)
-        (health,) = found
-        return health
-
-    @property
-    def subjects(self):
-        return [template_variables(message)["subject"] for message in self.messages]
 
 
 async def describe_nodes(node):

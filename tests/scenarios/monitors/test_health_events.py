@@ -3,11 +3,12 @@
 import anyio
 import pytest
 
-from cronstable.api import ClusterView, FleetReport, Pause, StoreUnavailable, template_variables
+from cronstable.api import ClusterView, Pause, StoreUnavailable, template_variables
 from cronstable.builtin.notify import EVENTS
 from cronstable.leadership import LeaseTiming
 from cronstable_builtin.web.documents.health import count_nodes
-from tests.daemons import REPORT, Fleet, Node, virtual
+from tests.daemons import REPORT, Fleet, virtual
+from tests.scenarios.peers import Peer
 
 NIGHTLY = {"name": "job", "command": "true", "schedule": "0 8 * * *"}
 NODE_EVENTS = ["node_silence", "node_recovery"]
@@ -17,26 +18,11 @@ LINKS = pytest.mark.parametrize(
 )
 
 
-class Machine(Node):
-    """With a scripted election, it exchanges messages with its peers as gossip does."""
+class Machine(Peer):
+    latency = 0.001
 
-    async def run(self):
-        if self.fleet.election == "scripted":
-            self.host.publish(FleetReport("test", ({"node_name": self.name},), exchange=self))
-        await super().run()
-
-    def _find_peers(self):
-        nodes = () if self.cut_off else self.fleet.nodes
-        return {each.name: each for each in nodes if each is not self and each.is_running and not each.cut_off}
-
-    def list_peers(self):
-        return list(self._find_peers())
-
-    async def ask(self, name, request):
-        await anyio.sleep(0.001)
-        if (peer := self._find_peers().get(name)) is None:
-            raise OSError("refused")
-        return await peer.snapshot().cluster_runs.answer(request)
+    def find_peers(self):
+        return {name: peer for name, peer in super().find_peers().items() if not (self.cut_off or peer.cut_off)}
 
     def view(self):
         if self.cut_off:

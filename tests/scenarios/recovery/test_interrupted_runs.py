@@ -2,15 +2,13 @@
 
 import json
 import signal
-from dataclasses import replace
 
 import pytest
-from msgspec import structs
 
 from cronstable.model.runs import Outcome
 from cronstable.testing.clock import run_virtual
-from cronstable.testing.memory_runner import MemoryEngine
 from tests.daemons import DUE
+from tests.scenarios.runners import add_engine
 
 EVERY_SETUP = pytest.mark.parametrize("setup", ["log", "shared", "log shared", "log local"])
 
@@ -181,16 +179,6 @@ def test_a_dead_follower_is_reported_with_redacted_output_and_polling_ends(fleet
 
 
 # -- runs in an engine ------------------------------------------------------------------------------------------------
-
-
-def add_engine(fleet, **declared):
-    engine = MemoryEngine()
-    provided = structs.replace(fleet.plugins.runners["http"], descriptor=replace(engine.backend, **declared))
-    fleet.plugins, fleet.work = (
-        structs.replace(fleet.plugins, runners={"memory": provided}),
-        {"memory": {}, "captureStdout": True},
-    )
-    return engine
 
 
 @pytest.mark.slow

@@ -9,15 +9,15 @@ import pytest
 from cronstable.api import Done, Drain, Outcome, RunEnd
 from tests.daemons import DUE, REPORT, Fleet, virtual
 from tests.gossip import Gossip
-from tests.scenarios.recovery import test_takeover
-from tests.scenarios.recovery.test_takeover import RETRY, list_reports
+from tests.scenarios import runners
+from tests.scenarios.runners import RETRY, list_reports
 
 CLUSTERS = ["log", "log shared", "gossip", "gossip shared"]
 ORDERLY = [*((setup, "stop") for setup in CLUSTERS), ("log", "drain"), ("log shared", "drain")]
 LASTS = 70
 
 
-class Runner(test_takeover.Runner):
+class Runner(runners.Runner):
     def __init__(self, engine, settings, host):
         super().__init__(engine, settings, host)
         self.machine = "all" if engine.is_shared else host.snapshot().node_name
@@ -32,7 +32,7 @@ class Runner(test_takeover.Runner):
         return await super().follow(handle, write)
 
 
-class Engines(test_takeover.Engine):
+class Engines(runners.Engine):
     """One engine for each node, or one for all with ``is_shared``."""
 
     def __init__(self, fleet, is_shared):
@@ -121,7 +121,7 @@ async def test_a_failure_on_a_stopping_node_is_retried(setup):
     async with site.running() as (a, *_):
         a.request_stop()
         await site.wait_until(LASTS)
-        assert list_reports(site) == site.list_spans() == test_takeover.THREE_FAILURES
+        assert list_reports(site) == site.list_spans() == runners.THREE_FAILURES
 
 
 @pytest.mark.parametrize("setup", ["log", "gossip shared"])

@@ -1,8 +1,6 @@
 """Tests recovery of the runs of a killed daemon. A survivor is a run whose process is still alive."""
 
 import math
-import os
-import subprocess
 from signal import SIGCONT, SIGKILL, SIGTERM
 
 import anyio
@@ -11,7 +9,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from cronstable.api import CancelRun, Done, RecordsUnreadable, Refused, StartRun, StoreUnavailable
-from cronstable.process.process_table import ProcTable
 from cronstable.testing.clock import run_virtual, until
 from tests.daemons import REPORT, Fleet, Node
 
@@ -527,26 +524,6 @@ def test_a_slot_takeover_closes_only_the_previous_holders_run(host, survives, is
         assert rows == ([(fleet.starts[1].run_id, "unknown")] if is_closed else [])
 
     Crashes(state="shared", election="scripted").play(scenario)
-
-
-def test_a_process_is_known_by_its_start_and_a_zombie_is_gone():
-    table = ProcTable(None)
-    own = table.identify(os.getpid())
-    assert own is not None
-    assert own == table.identify(os.getpid())
-    child = subprocess.Popen(["sleep", "60"], start_new_session=True)
-    mark = table.identify(child.pid)
-    assert mark is not None
-    assert mark != own
-    child.kill()
-    os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)
-    assert table.identify(child.pid) is None
-    child.wait()
-    assert table.identify(child.pid) is None
-
-
-def test_a_machine_without_proc_knows_no_processes(tmp_path):
-    assert ProcTable(None, str(tmp_path)).identify(os.getpid()) is None
 
 
 def test_a_stopped_survivor_is_continued_so_that_it_can_handle_sigterm():

@@ -4,7 +4,7 @@ import pytest
 
 from cronstable.api import CancelRun, Done, OccurrenceStatus, Refused, RerunOccurrence, StartRun, template_variables
 from tests.daemons import DUE, REPORT, virtual
-from tests.scenarios.admission.test_waiting import Flow, child, job
+from tests.scenarios.flows import Flow, child, job
 
 RETRY = {"retry": {"maximumRetries": 2, "initialDelay": 60, "maximumDelay": 60, "backoffMultiplier": 1}}
 CUSTOMER = (("CUSTOMER", "7"),)

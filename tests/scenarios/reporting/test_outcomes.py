@@ -1,10 +1,12 @@
 """Tests which reports a whole daemon makes of the outcomes of its runs."""
 
+import anyio
 import pytest
 
-from cronstable.api import CancelRun
+from cronstable.api import CancelRun, StartRun
+from cronstable.system.event_bus import SUBSCRIBER_QUEUE_LIMIT
 from cronstable.testing.clock import until
-from tests.daemons import REPORT, Fleet, virtual
+from tests.daemons import REPORT, Fleet, make_job, virtual
 
 RETRY = {"maximumRetries": 1, "initialDelay": 5, "maximumDelay": 5, "backoffMultiplier": 1}
 JOB = {"name": "job", "command": "true", "schedule": "* * * * *"}
@@ -72,3 +74,15 @@ async def test_a_report_has_the_local_host_name():
         await fleet.start("host-1")
         await fleet.wait_until(155)
         assert [(each.event, each.host) for each in fleet.messages] == [("onLate", "host-1"), ("onSuccess", "host-1")]
+
+
+@pytest.mark.slow
+@virtual
+async def test_counts_do_not_go_through_a_queue_that_can_drop() -> None:
+    count = SUBSCRIBER_QUEUE_LIMIT + 10
+    async with Fleet(make_job("a", "0 0 1 1 *"), lasts=1.0).running() as fleet:
+        node = await fleet.start()
+        for _ in range(count):
+            await node.do(StartRun("a"))
+        await anyio.sleep(10)
+        assert node.snapshot().tally.jobs["a"].success == count

@@ -6,8 +6,7 @@ import pytest
 from cronstable.engine.claims.rules import metadata
 from cronstable.testing.clock import until
 from tests.daemons import virtual
-from tests.scenarios.retry.test_ends import World, count_cancelled, job
-from tests.scenarios.retry.test_persistence import FENCED
+from tests.scenarios.retry.world import FENCED, World, count_cancelled, reported_job
 
 TICK = {"name": "tick", "command": "true", "schedule": "*/20 * * * * * *"}
 LOST_AT = 400
@@ -39,7 +38,7 @@ async def test_the_next_leader_finds_the_run(names, outage, is_running):
             if process.attempt and is_running:
                 process.lasts = 1000.0
 
-    async with Slow(job(), TICK, **FENCED).running() as world:
+    async with Slow(reported_job(), TICK, **FENCED).running() as world:
         others = await lose_the_leader_in_an_outage(world, names)
         await world.wait_until(LOST_AT + outage)
         for node in others:
@@ -53,7 +52,7 @@ async def test_the_next_leader_finds_the_run(names, outage, is_running):
 @virtual
 async def test_a_retry_is_given_up_if_the_log_had_no_capacity_for_its_row(monkeypatch):
     monkeypatch.setattr(metadata, "OUTBOX_BYTES", 200)
-    async with World(job(), TICK, **FENCED).running() as world:
+    async with World(reported_job(), TICK, **FENCED).running() as world:
         (successor,) = await lose_the_leader_in_an_outage(world, "ab")
         successor.state_down = False
         await world.wait_until(LOST_AT + 120)
@@ -64,7 +63,7 @@ async def test_a_retry_is_given_up_if_the_log_had_no_capacity_for_its_row(monkey
 
 @virtual
 async def test_a_retry_that_nobody_could_start_still_starts_long_after_it_was_due():
-    async with World(job(), TICK, **FENCED).running() as world:
+    async with World(reported_job(), TICK, **FENCED).running() as world:
         (node,) = await world.start_until(20)
         node.kill()
         await world.wait_until(LOST_AT)
@@ -74,7 +73,7 @@ async def test_a_retry_that_nobody_could_start_still_starts_long_after_it_was_du
 
 @virtual
 async def test_a_due_retry_starts_as_soon_as_a_slow_leader_has_opened_its_term():
-    async with World(job(), **FENCED).running() as world:
+    async with World(reported_job(), **FENCED).running() as world:
         first, second = await world.start_until(58, "ab")
         second.slow_claims = 10.0
         first.kill()
@@ -88,7 +87,7 @@ async def test_a_due_retry_starts_as_soon_as_a_slow_leader_has_opened_its_term()
 @pytest.mark.parametrize("slow_state", [0.0, 3.0])
 @virtual
 async def test_a_leader_that_trims_the_claim_at_once_has_seen_it_before(slow_state):
-    async with World(job(), TICK, **FENCED).running() as world:
+    async with World(reported_job(), TICK, **FENCED).running() as world:
         (first,) = await world.start_until(20)
         first.state_down = True
         await world.wait_until(70)

@@ -10,36 +10,10 @@ from cronstable.model.runs import Outcome, Trigger
 from cronstable.testing.clock import VirtualClock, until
 from cronstable.testing.memory import MemoryLease
 from tests.daemons import DUE, REPORT, virtual
-from tests.scenarios.retry import test_persistence
-from tests.scenarios.retry.test_persistence import ALONE, ELECTED, FENCED
+from tests.scenarios.retry.world import ALONE, ELECTED, FENCED, SlowNode, World, count_cancelled, reported_job
 
 LOG_ONLY = {"election": "claims"}
 LOG_AND_LOCAL = {"election": "claims", "state": "local"}
-
-
-def job(schedule="0 8 * * *", *, retries=1, delay=60, **keys):
-    return test_persistence.job(schedule, retries=retries, delay=delay, onPermanentFailure=REPORT, **keys)
-
-
-class World(test_persistence.World):
-    @property
-    def given_up(self):
-        """The position in ``starts`` of each run that was reported as a permanent failure."""
-        ids = [start.run_id for start in self.starts]
-        return [ids.index(each.run_id) for each in self.reports]
-
-    @property
-    def reports(self):
-        return [each.record.key for each in self.messages if each.event == "onPermanentFailure"]
-
-    @property
-    def numbers(self):
-        """The node, the second of the occurrence and the attempt number of each start."""
-        return [(start.node, start.at and start.at - DUE, start.attempt) for start in self.starts]
-
-
-def count_cancelled(node):
-    return sum(row.outcome is Outcome.CANCELLED for row in node.get_rows())
 
 
 async def end(node, how):
@@ -52,7 +26,7 @@ async def end(node, how):
 @pytest.mark.parametrize(("setup", "latest"), [(FENCED, 27), (ELECTED, 82)])
 @virtual
 async def test_the_next_leader_retries_a_run_that_fails_while_its_daemon_stops(setup, latest):
-    async with World(job(delay=2), lasts=20.0, **setup).running() as world:
+    async with World(reported_job(delay=2), lasts=20.0, **setup).running() as world:
         first, _ = await world.start_until(1, "ab")
         world.leader = "b"
         await first.stop()
@@ -65,7 +39,7 @@ async def test_the_next_leader_retries_a_run_that_fails_while_its_daemon_stops(s
 @pytest.mark.parametrize("setup", [ALONE, FENCED, LOG_AND_LOCAL])
 @virtual
 async def test_a_run_that_fails_while_its_daemon_stops_is_retried_after_the_restart(setup):
-    async with World(job(delay=10), lasts=20.0, **setup).running() as world:
+    async with World(reported_job(delay=10), lasts=20.0, **setup).running() as world:
         (node,) = await world.start_until(1)
         await node.stop()
         await world.start_until(200)
@@ -75,7 +49,7 @@ async def test_a_run_that_fails_while_its_daemon_stops_is_retried_after_the_rest
 
 @virtual
 async def test_a_stop_reports_a_retry_that_the_store_never_got():
-    async with World(job(), **ALONE).running() as world:
+    async with World(reported_job(), **ALONE).running() as world:
         (node,) = await world.start_until(-1)
         node.state_down = True
         await world.wait_until(10)
@@ -86,7 +60,7 @@ async def test_a_stop_reports_a_retry_that_the_store_never_got():
 
 @virtual
 async def test_a_retry_that_ends_while_it_waits_for_its_claim_does_not_look_lost():
-    async with World(job(), **FENCED).running() as world:
+    async with World(reported_job(), **FENCED).running() as world:
         (node,) = await world.start_until(59.9)
         node.election_down = True
         await world.wait_until(60.5)
@@ -105,7 +79,7 @@ async def test_a_retry_that_ends_while_it_waits_for_its_claim_does_not_look_lost
 @pytest.mark.parametrize("how", ["kill", "stop"])
 @virtual
 async def test_the_next_leader_continues_an_attempt_that_only_the_log_knows(how, state_stays_away):
-    async with World(job(), **FENCED).running() as world:
+    async with World(reported_job(), **FENCED).running() as world:
         first, second = await world.start_until(-1, "ab")
         first.state_down, second.state_down = True, state_stays_away
         await world.wait_until(2)
@@ -121,7 +95,7 @@ async def test_the_next_leader_continues_an_attempt_that_only_the_log_knows(how,
 @pytest.mark.parametrize("attempt", [0, 1])
 @virtual
 async def test_the_next_leader_retries_a_failure_that_only_the_history_knows(attempt, is_planned):
-    async with World(job(retries=2, delay=20), lasts=1.0, **FENCED).running() as world:
+    async with World(reported_job(retries=2, delay=20), lasts=1.0, **FENCED).running() as world:
         first, _ = await world.start_until(21 * attempt + 0.9, "ab")
         first.election_down = True
         await world.wait_until(21 * attempt + 1.5)
@@ -137,7 +111,7 @@ async def test_the_next_leader_retries_a_failure_that_only_the_history_knows(att
 @pytest.mark.parametrize("how", ["kill", "stop", "cut off"])
 @virtual
 async def test_without_a_shared_store_a_handover_abandons_the_retry_once(how, setup):
-    async with World(job(), **setup).running() as world:
+    async with World(reported_job(), **setup).running() as world:
         first, second = await world.start_until(5, "ab")
         if how == "cut off":
             first.cut_off = True
@@ -157,7 +131,7 @@ async def test_without_a_shared_store_a_handover_abandons_the_retry_once(how, se
 @pytest.mark.parametrize("other_led", [False, True])
 @virtual
 async def test_a_restarted_leader_with_a_local_store_resumes_only_what_nobody_has_abandoned(how, other_led):
-    async with World(job(), **LOG_AND_LOCAL).running() as world:
+    async with World(reported_job(), **LOG_AND_LOCAL).running() as world:
         (node,) = await world.start_until(5)
         await end(node, how)
         if other_led:
@@ -170,7 +144,7 @@ async def test_a_restarted_leader_with_a_local_store_resumes_only_what_nobody_ha
 
 @virtual
 async def test_a_restarted_leader_with_a_local_store_resumes_its_retry_on_a_new_log():
-    async with World(job(), **LOG_AND_LOCAL).running() as world:
+    async with World(reported_job(), **LOG_AND_LOCAL).running() as world:
         (node,) = await world.start_until(5)
         await node.stop()
         world.lease = MemoryLease()
@@ -182,13 +156,13 @@ async def test_a_restarted_leader_with_a_local_store_resumes_its_retry_on_a_new_
 @pytest.mark.parametrize(("setup", "restarts"), [(LOG_ONLY, False), (LOG_AND_LOCAL, False), (LOG_AND_LOCAL, True)])
 @virtual
 async def test_a_leader_that_is_cut_off_while_its_retry_awaits_the_claim_leaves_the_report_to_the_next(setup, restarts):
-    async with World(job(delay=10), **setup).running() as world:
+    async with World(reported_job(delay=10), **setup).running() as world:
         first, _ = await world.start_until(9.9, "ab")
         first.election_down = True
         await world.wait_until(30)
         if restarts:
             await first.stop()
-            world.jobs = [job(command="other")]
+            world.jobs = [reported_job(command="other")]
             await world.start("a")
         first.election_down = False
         await world.wait_until(60)
@@ -197,12 +171,12 @@ async def test_a_leader_that_is_cut_off_while_its_retry_awaits_the_claim_leaves_
 
 @virtual
 async def test_a_retry_is_not_abandoned_while_the_lease_still_names_its_node():
-    class Deposed(test_persistence.SlowNode):
+    class Deposed(SlowNode):
         def view(self):
             leads = not DUE + 59 < self.clock.now().wall < DUE + 61
             return replace(super().view(), is_leader=leads, available=leads)
 
-    async with World(job(), election="scripted").running() as world:
+    async with World(reported_job(), election="scripted").running() as world:
         world.node_class = Deposed
         await world.start_until(130)
     assert (world.numbers, world.given_up) == ([("a", 0, 0), ("a", 0, 1)], [1])
@@ -210,7 +184,7 @@ async def test_a_retry_is_not_abandoned_while_the_lease_still_names_its_node():
 
 @virtual
 async def test_a_leader_that_returns_reports_the_retry_that_it_had_left_to_the_next():
-    async with World(job(), **LOG_AND_LOCAL).running() as world:
+    async with World(reported_job(), **LOG_AND_LOCAL).running() as world:
         first, second = await world.start_until(5, "ab")
         first.election_down = True
         await until(lambda: second.leads, within=10)
@@ -226,7 +200,7 @@ async def test_a_leader_that_returns_reports_the_retry_that_it_had_left_to_the_n
 @pytest.mark.parametrize("setup", [FENCED, ELECTED])
 @virtual
 async def test_a_late_write_about_an_older_occurrence_cancels_no_retry(setup):
-    async with World(job("0,1 8 * * *", delay=100), **setup).running() as world:
+    async with World(reported_job("0,1 8 * * *", delay=100), **setup).running() as world:
         first, _ = await world.start_until(-1, "ab")
         first.state_down = True
         await world.wait_until(2)
@@ -242,7 +216,7 @@ async def test_a_late_write_about_an_older_occurrence_cancels_no_retry(setup):
 @pytest.mark.slow
 @virtual
 async def test_a_job_that_failed_on_all_nodes_during_an_outage_is_retried_once():
-    async with World(job(clusterPolicy="PreferLeader"), at=DUE - 20, **FENCED).running() as world:
+    async with World(reported_job(clusterPolicy="PreferLeader"), at=DUE - 20, **FENCED).running() as world:
         nodes = await world.start_until(-15, "abc")
         for node in nodes:
             node.cut_off = True
@@ -257,7 +231,7 @@ async def test_a_job_that_failed_on_all_nodes_during_an_outage_is_retried_once()
 @pytest.mark.parametrize("setup", [FENCED, ALONE])
 @virtual
 async def test_an_attempt_whose_daemon_dies_just_before_the_start_is_reported(setup):
-    async with World(job(), **setup).running() as world:
+    async with World(reported_job(), **setup).running() as world:
         (node,) = await world.start_until(20)
         node.slow_claims = world.prepare = 3.0
         await world.wait_until(61)
@@ -277,10 +251,10 @@ async def test_an_attempt_whose_daemon_dies_just_before_the_start_is_reported(se
 @pytest.mark.parametrize(("setup", "names"), [(ALONE, "a"), (FENCED, "ab"), (FENCED, "b"), (LOG_AND_LOCAL, "ab")])
 @virtual
 async def test_an_edit_by_restart_reports_the_failure_once(edit, setup, names):
-    async with World(job(), **setup).running() as world:
+    async with World(reported_job(), **setup).running() as world:
         (node,) = await world.start_until(20)
         await node.stop()
-        world.jobs = [job(**edit)]
+        world.jobs = [reported_job(**edit)]
         await world.start_until(300, names)
     assert (len(world.starts), world.given_up) == (1, [0])
 
@@ -288,10 +262,10 @@ async def test_an_edit_by_restart_reports_the_failure_once(edit, setup, names):
 @pytest.mark.parametrize(("setup", "name"), [(ALONE, "a"), (FENCED, "b"), (LOG_ONLY, "b")])
 @virtual
 async def test_the_retry_of_a_job_that_a_restart_removed_ends_with_a_row(setup, name):
-    async with World(job(), **setup).running() as world:
+    async with World(reported_job(), **setup).running() as world:
         (node,) = await world.start_until(20)
         node.kill()
-        world.jobs = [{**job("0 0 1 1 *"), "name": "other"}]
+        world.jobs = [{**reported_job("0 0 1 1 *"), "name": "other"}]
         (node,) = await world.start_until(300, name)
         assert [row.outcome for row in await node.read_rows()].count(Outcome.CANCELLED) == 1
 
@@ -299,7 +273,7 @@ async def test_the_retry_of_a_job_that_a_restart_removed_ends_with_a_row(setup, 
 @pytest.mark.parametrize(("setup", "name"), [(ALONE, "a"), (FENCED, "b")])
 @virtual
 async def test_a_retry_that_is_too_late_reports_the_last_failed_run(setup, name):
-    async with World(job(retries=3, startingDeadlineSeconds=30), **setup).running() as world:
+    async with World(reported_job(retries=3, startingDeadlineSeconds=30), **setup).running() as world:
         (node,) = await world.start_until(70)
         node.kill()
         await world.wait_until(200)
@@ -310,7 +284,7 @@ async def test_a_retry_that_is_too_late_reports_the_last_failed_run(setup, name)
 @pytest.mark.parametrize("boots", [("b0070001", "b0070002"), (None, None)])
 @virtual
 async def test_a_reboot_job_that_runs_again_ends_its_old_sequence(boots):
-    async with World(job("@reboot"), **ALONE).running() as world:
+    async with World(reported_job("@reboot"), **ALONE).running() as world:
         world.boot_id = boots[0]
         (node,) = await world.start_until(20)
         node.kill()
@@ -324,12 +298,12 @@ async def test_a_reboot_job_that_runs_again_ends_its_old_sequence(boots):
 @pytest.mark.slow
 @virtual
 async def test_a_former_leader_does_not_report_what_the_next_one_has_retried():
-    async with World(job(), **FENCED).running() as world:
+    async with World(reported_job(), **FENCED).running() as world:
         first, _ = await world.start_until(20, "ab")
         first.election_down = True
         world.failing.clear()
         await world.wait_until(70)
-        await first.reload(job(command="other"))
+        await first.reload(reported_job(command="other"))
         await world.wait_until(200)
     assert (world.numbers, world.given_up) == ([("a", 0, 0), ("b", 0, 1)], [])
 
@@ -340,7 +314,7 @@ async def test_a_former_leader_does_not_report_what_the_next_one_has_retried():
 @pytest.mark.parametrize("setup", [{}, ALONE, FENCED])
 @virtual
 async def test_the_next_occurrence_reports_the_sequence_that_it_cuts_short(setup):
-    async with World(job("* 8 * * *", retries=5, delay=40), **setup).running() as world:
+    async with World(reported_job("* 8 * * *", retries=5, delay=40), **setup).running() as world:
         await world.start_until(130)
     assert [start.attempt for start in world.starts] == [0, 1, 0, 1, 0]
     assert world.given_up == [1, 3]
@@ -349,7 +323,7 @@ async def test_the_next_occurrence_reports_the_sequence_that_it_cuts_short(setup
 @pytest.mark.parametrize("how", ["kill", "stop"])
 @virtual
 async def test_another_leaders_occurrence_reports_the_sequence_that_it_cuts_short(how):
-    async with World(job("0,1 8 * * *", delay=3600), **FENCED).running() as world:
+    async with World(reported_job("0,1 8 * * *", delay=3600), **FENCED).running() as world:
         first, _ = await world.start_until(20, "ab")
         await end(first, how)
         world.failing.clear()
@@ -368,7 +342,7 @@ async def test_a_retry_that_outlasts_its_sequence_ends_it_with_its_own_result(po
         if (process.at, process.attempt) == (DUE, 1):
             process.lasts, process.exit_code = 20.0, code
 
-    async with World(job("0,1 8 * * *", delay=50, concurrencyPolicy=policy)).running() as world:
+    async with World(reported_job("0,1 8 * * *", delay=50, concurrencyPolicy=policy)).running() as world:
         world.script = script
         await world.start_until(200)
     assert world.given_up == given_up
@@ -376,7 +350,7 @@ async def test_a_retry_that_outlasts_its_sequence_ends_it_with_its_own_result(po
 
 @virtual
 async def test_the_last_failed_run_is_reported_even_if_it_was_manual():
-    async with World(job("0,1 8 * * *", delay=100)).running() as world:
+    async with World(reported_job("0,1 8 * * *", delay=100)).running() as world:
         (node,) = await world.start_until(10)
         await node.do(StartRun("job"))
         await world.wait_until(70)
@@ -389,7 +363,7 @@ async def test_the_last_failed_run_is_reported_even_if_it_was_manual():
 @pytest.mark.parametrize("setup", [FENCED, LOG_ONLY])
 @virtual
 async def test_a_late_start_is_retried(setup):
-    async with World(job(delay=5), **setup).running() as world:
+    async with World(reported_job(delay=5), **setup).running() as world:
         (node,) = await world.start_until(-2)
         await node.stop()
         await world.wait_until(3)
@@ -400,7 +374,9 @@ async def test_a_late_start_is_retried(setup):
 
 @virtual
 async def test_a_rerun_is_retried():
-    async with World(job(retries=2, delay=5, onUnfinishedClaim="rerun"), lasts=10.0, **FENCED).running() as world:
+    async with World(
+        reported_job(retries=2, delay=5, onUnfinishedClaim="rerun"), lasts=10.0, **FENCED
+    ).running() as world:
         first, _ = await world.start_until(5, "ab")
         first.kill()
         await world.wait_until(100)
@@ -410,7 +386,7 @@ async def test_a_rerun_is_retried():
 
 @virtual
 async def test_of_several_missed_occurrences_only_the_newest_is_retried():
-    async with World(job("0-3 8 * * *", delay=5, onMissed="run-all"), **ALONE).running() as world:
+    async with World(reported_job("0-3 8 * * *", delay=5, onMissed="run-all"), **ALONE).running() as world:
         world.failing.clear()
         (node,) = await world.start_until(5)
         await node.stop()
@@ -429,7 +405,7 @@ async def test_an_older_late_start_is_not_retried_and_displaces_no_sequence(newe
         # The first run outlasts the period, so a due occurrence does not wait for the backlog.
         process.lasts = {DUE: 100.0, DUE + 60: 30.0}.get(process.at, 0.0)
 
-    async with World(job("0-3 8 * * *", onMissed="run-all"), **ALONE).running() as world:
+    async with World(reported_job("0-3 8 * * *", onMissed="run-all"), **ALONE).running() as world:
         world.script = script
         (node,) = await world.start_until(5)
         node.request_stop()
@@ -442,7 +418,7 @@ async def test_an_older_late_start_is_not_retried_and_displaces_no_sequence(newe
 
 @virtual
 async def test_an_older_occurrence_that_a_thawed_leader_starts_last_displaces_no_sequence():
-    late = job("0,6,12,18 0 8 * * * *", delay=10, clusterPolicy="PreferLeader")
+    late = reported_job("0,6,12,18 0 8 * * * *", delay=10, clusterPolicy="PreferLeader")
     async with World(late, lasts=1.0, **FENCED).running() as world:
         (node,) = await world.start_until(5.99)
         node.pause()
@@ -458,7 +434,7 @@ async def test_an_older_occurrence_that_a_thawed_leader_starts_last_displaces_no
 @pytest.mark.parametrize("ahead", [3600, 365 * 86400])
 @virtual
 async def test_an_attempt_that_a_fast_clock_has_dated_is_taken_over_after_its_delay(ahead):
-    async with World(job("0 0 1 1 *"), **ELECTED).running() as world:
+    async with World(reported_job("0 0 1 1 *"), **ELECTED).running() as world:
         first = await world.start("a", clock=VirtualClock.of_loop(wall=world.at + ahead))
         await first.do(StartRun("job"))
         await anyio.sleep(1)
@@ -470,7 +446,7 @@ async def test_an_attempt_that_a_fast_clock_has_dated_is_taken_over_after_its_de
 
 @virtual
 async def test_the_late_end_of_an_old_sequence_raises_no_alert_after_a_success():
-    async with World(job("0,1 8 * * *", delay=3600, alert=REPORT), **FENCED).running() as world:
+    async with World(reported_job("0,1 8 * * *", delay=3600, alert=REPORT), **FENCED).running() as world:
         first, _ = await world.start_until(20, "ab")
         first.kill()
         world.failing.clear()
@@ -480,7 +456,7 @@ async def test_the_late_end_of_an_old_sequence_raises_no_alert_after_a_success()
 
 @virtual
 async def test_an_inherited_report_is_not_repeated_for_an_end_that_was_not_stored():
-    async with World(job("0,1,2 8 * * *", delay=3600), **ALONE).running() as world:
+    async with World(reported_job("0,1,2 8 * * *", delay=3600), **ALONE).running() as world:
         (first,) = await world.start_until(50)
         first.refuses_retries, first.send = True, lambda _: anyio.sleep_forever()
         await world.wait_until(62)

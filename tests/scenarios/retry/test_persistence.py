@@ -1,7 +1,6 @@
 """Tests stored retries across restarts and takeovers, on virtual time."""
 
 from copy import deepcopy
-from dataclasses import replace
 from uuid import UUID
 
 import anyio
@@ -11,70 +10,9 @@ from cronstable.api import CancelRun, Done, StartRun, StoreUnavailable
 from cronstable.model.lease import Full
 from cronstable.model.runs import Outcome
 from cronstable.testing.clock import until
-from cronstable.testing.memory import MemoryLeaseStore, Point
-from tests.daemons import DUE, Fleet, Node, virtual
-
-ALONE = {"state": "local"}
-ELECTED = {"state": "shared", "election": "scripted"}
-FENCED = {"state": "shared", "election": "claims"}
-
-
-def job(schedule="0 8 * * *", *, retries=3, delay=60, **keys):
-    retry = {"maximumRetries": retries, "initialDelay": delay, "maximumDelay": delay, "backoffMultiplier": 1}
-    return {"name": "job", "command": "false", "schedule": schedule, "onFailure": {"retry": retry}, **keys}
-
-
-class SlowNode(Node):
-    """A node whose appends take ``slow_state`` seconds in the state store and ``slow_claims`` in the claim log."""
-
-    slow_state = slow_claims = 0.0
-    refuses_retries = False
-
-    async def reach_state(self, operation, *arguments):
-        await super().reach_state(operation, *arguments)
-        if operation == "append":
-            if self.refuses_retries and arguments[0].startswith("retries/"):
-                raise StoreUnavailable("full")
-            await anyio.sleep(self.slow_state)
-
-    async def reach_election(self, point, operation):
-        await super().reach_election(point, operation)
-        if (point, operation) == (Point.BEFORE_COMMIT, "append"):
-            await anyio.sleep(self.slow_claims)
-
-    def view(self):
-        view = super().view()
-        return replace(view, is_leader=True, available=True) if self.fleet.leader == "all" else view
-
-
-class World(Fleet):
-    """Nodes whose job fails."""
-
-    node_class = SlowNode
-
-    def __init__(self, *jobs, **keys):
-        super().__init__(*(jobs or [job()]), **keys)
-        self.failing.add("job")
-
-    async def start_until(self, second, names="a"):
-        nodes = [await self.start(name) for name in names]
-        await self.wait_until(second)
-        return nodes
-
-    @property
-    def attempts(self):
-        return [(start.node, round(start.when - DUE, 3), start.attempt) for start in self.starts]
-
-    @property
-    def story(self):
-        """The reason, or else the kind, of each stored record of the job's retries."""
-        return [record.get("reason", record["kind"]) for record in self.read_stream("retries/job")]
-
-    def assert_one_sequence(self):
-        assert {start.at for start in self.starts} == {DUE}
-        assert len({start.env["CRONSTABLE_OCCURRENCE_ID"] for start in self.starts}) == 1
-        assert {record["firstRunId"] for record in self.read_stream("retries/job")} == {self.starts[0].run_id}
-
+from cronstable.testing.memory import MemoryLeaseStore
+from tests.daemons import DUE, virtual
+from tests.scenarios.retry.world import ALONE, ELECTED, FENCED, SlowNode, World, job
 
 # -- one host
 

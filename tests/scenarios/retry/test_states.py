@@ -14,7 +14,7 @@ from cronstable.engine.retry.saved.states import RetryState, SavedRetry
 from cronstable.model.lease import Full
 from cronstable.testing.memory import MemoryLeaseStore
 from tests.daemons import virtual
-from tests.scenarios.retry.test_persistence import ALONE, ELECTED, FENCED, World, job
+from tests.scenarios.retry.world import ALONE, ELECTED, FENCED, World, job
 
 TABLE = set(re.findall(r"^([A-Z]{2,}|held) +([A-Z]+) .* (\w+\.\w+)$", states.__doc__, re.MULTILINE))
 """The state before, the state after and the method of each row."""

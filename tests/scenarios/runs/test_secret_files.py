@@ -8,7 +8,7 @@ from cronstable.api import StartRefused
 from cronstable.config import format_findings, load
 from cronstable.model.definition import definitions
 from tests.daemons import REPORT, Fleet, get_plugins, virtual
-from tests.scenarios.recovery import test_takeover
+from tests.scenarios import runners
 
 JOB = "jobs: [{name: a, command: work, schedule: '@hourly', %s}]"
 
@@ -115,7 +115,7 @@ def test_an_entry_that_a_runner_does_not_get_is_named(read, runner, remedy):
     )
 
 
-class Echo(test_takeover.Runner):
+class Echo(runners.Runner):
     """Prints the variable of its start, and quotes it in a refusal."""
 
     async def start(self, request):
@@ -134,9 +134,9 @@ class Echo(test_takeover.Runner):
 def make_site(secret, on_start, **keys):
     secret.write_text("sesame-one\n")
     environment = [{"key": "LOGIN", "fromFile": str(secret)}]
-    job = test_takeover.make_job("job", captureStdout=True, archiveOutput=True, environment=environment)
+    job = runners.make_job("job", captureStdout=True, archiveOutput=True, environment=environment)
     fleet = Fleet(job | {"schedule": "* * * * *"}, **keys)
-    engine = test_takeover.Engine(fleet)
+    engine = runners.Engine(fleet)
     engine.logins, engine.on_start = [], on_start
     engine.declare(parse=lambda keys: partial(Echo, engine, keys), secret_variables=True)
     return fleet, engine

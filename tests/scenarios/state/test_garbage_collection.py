@@ -7,8 +7,7 @@ import pytest
 
 from cronstable.api import StartRun, StoreUnavailable
 from cronstable.engine.state.rules.retention import Manifest
-from tests.daemons import REPORT, Fleet, Node, virtual
-from tests.scenarios.state.test_node_records import pass_hours
+from tests.daemons import REPORT, Fleet, Node, pass_hours, virtual
 
 JOB = {"name": "job", "command": "true", "schedule": "@yearly", "clusterPolicy": "EveryNode", "onMissed": "run-once"}
 

@@ -18,7 +18,7 @@ from cronstable.engine.state.rules.counters import (
 from cronstable.engine.state.rules.records import decode, encode
 from cronstable.model.metrics import Histogram, JobMetrics
 from cronstable.testing.clock import run_virtual
-from tests.daemons import Fleet, make_job
+from tests.daemons import Fleet, make_job, pass_hours
 
 
 def play(scenario, *names, more=()):
@@ -32,15 +32,6 @@ def play(scenario, *names, more=()):
 async def run_once(node, job):
     await node.do(StartRun(job))
     await anyio.sleep(1)
-
-
-async def pass_hours(node, hours):
-    """Let the daemon work for only a second in each hour, which saves its idle timers."""
-    for _ in range(hours):
-        node.pause()
-        await anyio.sleep(3599)
-        node.heal()
-        await anyio.sleep(1)
 
 
 @pytest.mark.parametrize("trouble", ["kill", "late store"])

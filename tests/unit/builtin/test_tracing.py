@@ -17,7 +17,6 @@ from cronstable.cron.expression import Schedule
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import Outcome, RunKey, RunRecord, Trigger
 from cronstable_builtin.tracing.observer import RunSpans, create_tracer
-from tests.daemons import Fleet, virtual
 
 JOB = Job("a", "true", Schedule.parse("* * * * *", job_name="a", zone=UTC), JobOptions())
 KEY = RunKey("r1", "a", 1_800_000_000, 1, Trigger.RETRY)
@@ -152,19 +151,3 @@ def test_the_user_s_service_name_and_attributes_win(monkeypatch, name, attribute
     tracer.close()
     found = only(exporter).resource.attributes
     assert (found["service.name"], found["team"]) == (wanted, "a")
-
-
-@virtual
-async def test_a_daemon_traces_its_runs_and_exports_the_spans_when_it_stops(monkeypatch) -> None:
-    exporter = InMemorySpanExporter()
-    module = SimpleNamespace(OTLPSpanExporter=lambda: exporter)
-    monkeypatch.setitem(sys.modules, "opentelemetry.exporter.otlp.proto.http.trace_exporter", module)
-    monkeypatch.setenv("OTEL_BSP_SCHEDULE_DELAY", "3600000")
-    async with Fleet(JOB, lasts=5.0).running() as fleet:
-        fleet.environ["OTEL_EXPORTER_OTLP_ENDPOINT"] = "unused"
-        node = await fleet.start()
-        await fleet.wait_until(1)
-        await node.stop()
-    span = only(exporter)
-    assert span.attributes["cronstable.outcome"] == "success"
-    assert f"-{span.context.span_id:016x}-" in fleet.starts[0].env["TRACEPARENT"]

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -99,66 +97,12 @@ def test_the_schema_is_json_and_names_its_fragments(capsys: pytest.CaptureFixtur
     assert "jobs" in schema["properties"]
 
 
-def test_a_broken_pipe_prints_no_traceback(tmp_path: Path) -> None:
-    done = subprocess.run(
-        ["sh", "-c", f"{sys.executable} -m cronstable schema | head -n 1"],
-        capture_output=True,
-        text=True,
-        check=True,
-        cwd=tmp_path,
-    )
-    assert done.stdout == "{\n"
-    assert "Traceback" not in done.stderr
-
-
 def test_the_help_lists_each_command_once_and_the_daily_ones_first(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as stop:
         run(["--help"])
     assert stop.value.code == 0
     listed = re.findall(r"(?m)^  ([a-z][a-z-]*)  ", capsys.readouterr().out)
     assert (sorted(listed), listed[0]) == (sorted([*list_commands(), "certs", "once", "postgres"]), "status")
-
-
-@pytest.mark.parametrize(
-    ("arguments", "unused"),
-    [
-        ("-v -c {file}", "anyio asyncio click rich cronstable.model.admission cronstable.model.runs"),
-        ("--log-level none", "click msgspec pluggy cronstable.model cronstable_builtin.remote.client"),
-        ("status --socket {file}.sock", "anyio jsonschema yaml pluggy stevedore cronstable_fs"),
-        ("health --socket {file}.sock", "anyio jsonschema"),
-    ],
-)
-def test_a_command_loads_only_what_it_uses(tmp_path: Path, arguments: str, unused: str) -> None:
-    (file := tmp_path / "a.yaml").write_text(GOOD)
-    code = "import sys; from cronstable.cli import main; main(); print(*sys.modules)"
-    command = [sys.executable, "-c", code, *arguments.format(file=file).split()]
-    loaded = subprocess.run(command, capture_output=True, text=True, check=True, timeout=60).stdout.split()
-    libraries = "cronstable.engine aiohttp httpx jinja2 psycopg redis celery apprise holidays oncalendar kubernetes"
-    assert "cronstable.cli.main" in loaded
-    assert sorted(set(loaded).intersection([*unused.split(), *libraries.split()])) == []
-
-
-@pytest.mark.parametrize(
-    ("arguments", "code", "text"),
-    [
-        ("--help", 0, "see what happened:\n  next "),
-        ("next hello -c {file}", 0, "hello: "),
-        ("explain hello -c {file}", 0, "(UTC)"),
-        ("status", 2, "there is no command 'status'"),
-    ],
-)
-def test_the_local_commands_work_without_the_builtin_plugins(
-    tmp_path: Path, arguments: str, code: int, text: str
-) -> None:
-    (file := tmp_path / "a.yaml").write_text(
-        "jobs: [{name: hello, command: 'true', schedule: '@daily', timezone: UTC}]"
-    )
-    program = "import sys; sys.modules['cronstable_builtin'] = None; from cronstable.cli import main; sys.exit(main())"
-    command = [sys.executable, "-c", program, *arguments.format(file=file).split()]
-    done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
-    assert done.returncode == code, done.stderr
-    assert text in done.stdout + done.stderr
-    assert "warning" not in done.stderr
 
 
 def test_the_commands_of_a_task_have_different_places() -> None:

@@ -1,12 +1,8 @@
 """Help, unquoted expressions and the precedence of plugin commands."""
 
-import subprocess
-import sys
-
 import pytest
 
 from cronstable.cli.main import run
-from cronstable.cli.registry import list_commands
 
 PLUGIN = """
 import click
@@ -30,26 +26,6 @@ def probe(host):
 def wrap(word):
     click.echo(word)
 """
-
-
-PRINT_HELP = """
-import sys
-from cronstable.cli.main import run
-
-for command in sys.argv[1:]:
-    print("exit", run([*command.split(), "-h"]), end="\\0")
-"""
-
-
-def test_every_command_has_short_help():
-    # This needs a new process. click caches a command's help option, and other tests invoke commands without -h.
-    commands = [*list_commands(), "state gc", "state migrate", "import crontab"]
-    output = subprocess.check_output([sys.executable, "-c", PRINT_HELP, *commands], text=True, timeout=100)
-    for command, text in zip(commands, output.split("\0")[:-1], strict=True):
-        assert text.startswith(f"Usage: cronstable {command}")
-        assert text.endswith("exit 0")
-        assert [line for line in text.splitlines() if len(line) > 80] == []
-        assert "..." not in text.partition("\nCommands:")[2], "shorten the first sentence of the subcommand's help"
 
 
 @pytest.fixture

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
 from typing import Any
 
 import pytest
@@ -106,34 +105,3 @@ def test_a_crontab_with_any_name_is_detected_by_its_first_line(text: str, cronta
 
 def test_names_of_crontabs() -> None:
     assert [is_crontab(f"/x/{name}") for name in ("crontab", "a.crontab", "a.cron", "a.yaml")] == [True] * 3 + [False]
-
-
-@pytest.mark.parametrize(
-    ("line", "stdin"),
-    [
-        ("cat%hello", "hello\n"),
-        ("cat%hello%world", "hello\nworld\n"),
-        ("cat%hello%", "hello\n"),
-        ("cat%", ""),
-        ("cat % a  b", " a  b\n"),
-        ("cat%100\\% of $HOME `x` \\", "100% of $HOME `x` \\\n"),
-        ("cat # comment%text", "text\n"),
-        ("cat%INPUT%INPUT_", "INPUT\nINPUT_\n"),
-        ("printf '%s' a\\%b; true%x", None),
-    ],
-)
-def test_what_follows_a_percent_sign_is_standard_input(load_files: Any, line: str, stdin: str | None) -> None:
-    line = line if stdin is not None else line.replace("'%s'", "'\\%s'")
-    result = load_files({"c.cron": f"@daily {line}\n"}, path="c.cron", environ={"PATH": "/usr/bin:/bin"})
-    assert result.config is not None, format_findings(result.findings)
-    command = result.config.jobs[0].command
-    assert isinstance(command, str)
-    done = subprocess.run(["/bin/sh", "-c", command], capture_output=True, text=True, check=True, timeout=20)
-    assert done.stdout == ("a%b" if stdin is None else stdin)
-    assert done.stderr == ""
-
-
-def test_a_command_with_standard_input_keeps_its_exit_code(load_files: Any) -> None:
-    result = load_files({"c.cron": "@daily cat > /dev/null; exit 3%x\n"}, path="c.cron")
-    assert result.config is not None
-    assert subprocess.run(["/bin/sh", "-c", result.config.jobs[0].command], check=False, timeout=20).returncode == 3

@@ -1,13 +1,11 @@
 """Crontabs written for other crons either keep their meaning or get a finding with the fix."""
 
-import subprocess
-
 import pytest
 import yaml
 
 from cronstable.cli.main import run
 from cronstable.config import format_findings
-from cronstable.config.shell_text import remove_quoted, uses_relative_path
+from cronstable.config.shell_text import uses_relative_path
 
 JANUARY_10 = 1_799_539_200
 SWITCH = "CRONSTABLE_LIKE_CRON=1"
@@ -66,14 +64,6 @@ def test_relative_paths_are_recognised():
     relative = ["A=1 bin/job", "cd app && make", "python3 jobs/a.py", "date >> out", "find . -delete", "sh '../a b'"]
     others = ["cd /srv && ./a", "cd; ./a", "~/a >/dev/null 2>&1", "sed s/a/b/ /a", "curl a.org/b.php", "a.sh # ./b"]
     assert list(filter(uses_relative_path, relative + others)) == relative
-
-
-@pytest.mark.parametrize(
-    "command", ["a $(b", "a 'b", 'a "$(b "c")', "a `b", "a ${b", 'a "it\'s"', "a \\'", "a # it's", "a '\\' $((1))"]
-)
-def test_open_quotes_agree_with_the_shell(command):
-    shell = subprocess.run(["/bin/sh", "-nc", command], capture_output=True, check=False, timeout=20)
-    assert (remove_quoted(command)[1] is None) == (shell.returncode == 0)
 
 
 @pytest.mark.parametrize(

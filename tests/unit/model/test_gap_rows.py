@@ -3,12 +3,9 @@
 from dataclasses import replace
 from itertools import permutations
 
-import pytest
-
 from cronstable.api import Outcome, RunKey, RunRecord, merge_rows
-from cronstable.engine.state.rules.records import encode_run
 from cronstable_builtin.web.documents.as_json import describe_run
-from tests.daemons import DUE, Fleet, virtual
+from tests.daemons import DUE
 
 
 def gap(count, node="a", reason="outside-window", at=DUE - 30):
@@ -33,19 +30,3 @@ def test_a_row_without_a_node_is_this_nodes():
 def test_only_a_gap_has_the_gap_fields():
     assert describe_run(gap(3)).items() >= {"skipped_until": "2027-01-15T07:02:00+00:00", "skipped_count": 3}.items()
     assert not describe_run(gap(1)).keys() & {"skipped_until", "skipped_count"}
-
-
-@pytest.mark.parametrize(("policy", "counts"), [("Leader", [7]), ("EveryNode", [5, 7])])
-@virtual
-async def test_a_daemon_shows_a_repeated_gap_once(policy, counts):
-    job = {"name": "job", "command": "true", "schedule": "0 0 31 2 *", "clusterPolicy": policy}
-    async with Fleet(job, election="scripted", state="shared").running() as fleet:
-        for row in (gap(5, "b"), gap(5, "b", at=DUE - 25), gap(7, "c", at=DUE - 20)):
-            fleet.add_record("runs/job", encode_run(row, ""))
-        node = await fleet.start(wait=1)
-        snapshot = node.snapshot()
-        shared = snapshot.cluster_runs.get_job(snapshot.jobs["job"], None).history
-        for rows in (node.get_rows(), (await node.read_rows())[::-1], shared):
-            assert [row.skipped_count for row in rows] == counts
-        day = snapshot.cluster_runs.get_day("job", None, None)
-        assert sum(skipped for _, (*_, skipped) in day.quarters(DUE)) == sum(counts)

@@ -3,8 +3,6 @@
 import os
 import re
 import shutil
-import signal
-import subprocess
 import sys
 from pathlib import Path
 
@@ -13,15 +11,6 @@ import pytest
 from cronstable.system.node_lock import NodeLockFile
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="node locks need /proc")
-
-WRITER = """
-import subprocess, sys
-from cronstable.system.node_lock import NodeLockFile
-NodeLockFile(sys.argv[1], "node").write(["last"])
-subprocess.Popen(["cat"], close_fds=False)
-print(flush=True)
-sys.stdin.read()
-"""
 
 
 class Machine:
@@ -148,22 +137,3 @@ def test_a_place_whose_lock_is_no_proof_is_neither_read_nor_written(machine, spo
         with pytest.raises(OSError):
             call()
     assert machine.file.read_text().endswith(" a\n")
-
-
-@pytest.mark.integration
-def test_a_frozen_process_keeps_the_lock_and_its_child_does_not(tmp_path):
-    lock = NodeLockFile(str(tmp_path), "node")
-    with subprocess.Popen(
-        [sys.executable, "-c", WRITER, tmp_path], stdin=subprocess.PIPE, stdout=subprocess.PIPE
-    ) as one:
-        try:
-            assert one.stdout.readline()
-            one.send_signal(signal.SIGSTOP)
-            os.waitid(os.P_PID, one.pid, os.WSTOPPED)
-            with pytest.raises(BlockingIOError):
-                lock.take()
-        finally:
-            one.kill()
-        one.wait(30)
-        assert lock.take() == ["last"]
-    lock.remove()

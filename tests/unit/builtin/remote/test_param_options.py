@@ -9,7 +9,7 @@ from click.testing import CliRunner
 from cronstable_builtin.remote import node_options
 from cronstable_builtin.remote.repair import backfill
 from cronstable_builtin.remote.run import run_command
-from tests.unit.builtin.remote.test_backfill import FakeNode
+from tests.unit.builtin.remote.fake_node import FakeNode
 
 SECRET = "made up 4711"
 

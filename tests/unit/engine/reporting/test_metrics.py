@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import anyio
 import pytest
 
-from cronstable.api import Metrics, StartRun
+from cronstable.api import Metrics
 from cronstable.config.current import Current
 from cronstable.engine.journal.recent_runs import RecentRuns
 from cronstable.engine.reporting.metrics import (
@@ -24,9 +24,8 @@ from cronstable.model.hooks import JobEvent, Lateness
 from cronstable.model.metrics import DURATION_BOUNDS, Histogram, HistogramBuilder, JobMetrics, NotifierMetrics
 from cronstable.model.runs import LAUNCH_FAILED, LiveRun, Outcome, Resources, RunKey, RunRecord, Trigger
 from cronstable.plugin.contract.notifier import Report
-from cronstable.system.event_bus import SUBSCRIBER_QUEUE_LIMIT
 from cronstable.testing.clock import VirtualClock
-from tests.daemons import Fleet, make_job, virtual
+from tests.daemons import make_job
 
 NOON = 1_800_000_000.0
 
@@ -173,18 +172,6 @@ def test_a_bucket_includes_its_upper_bound() -> None:
     for value in (0.0, 1.0, 1.5, 2.0, 2.1):
         seen.add(value)
     assert seen.freeze().counts == (2, 2, 1)
-
-
-@pytest.mark.slow
-@virtual
-async def test_counts_do_not_go_through_a_queue_that_can_drop() -> None:
-    count = SUBSCRIBER_QUEUE_LIMIT + 10
-    async with Fleet(make_job("a", "0 0 1 1 *"), lasts=1.0).running() as fleet:
-        node = await fleet.start()
-        for _ in range(count):
-            await node.do(StartRun("a"))
-        await anyio.sleep(10)
-        assert node.snapshot().tally.jobs["a"].success == count
 
 
 class LateClock:

@@ -7,7 +7,7 @@ from cronstable.engine.state.rules.records import decode
 from cronstable.model.lease import StoreUnavailable
 from cronstable.plugin.contract.state_store import BATCH_BYTES, BATCH_STREAMS
 from cronstable.testing.clock import until
-from tests.unit.engine.state.test_client import RUNS, Store, play, policy
+from tests.unit.engine.state.world import RUNS, Store, play, policy
 
 
 class BatchStore(Store):

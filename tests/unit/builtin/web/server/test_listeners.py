@@ -10,8 +10,6 @@ import resource
 import socket
 import ssl
 import stat
-import subprocess
-import sys
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -454,9 +452,3 @@ async def test_a_connection_accepted_just_before_shutdown_is_closed(
     await asyncio.get_running_loop().connect_accepted_socket(factories[-1], ours)
     with theirs, anyio.fail_after(20):
         assert await asyncio.get_running_loop().sock_recv(theirs, 1) == b""
-
-
-def test_the_hooks_import_no_aiohttp() -> None:
-    code = "import sys, cronstable_builtin.web as w; list(w.cronstable_services()); print('aiohttp' in sys.modules)"
-    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True, timeout=60)
-    assert done.stdout.strip() == "False"

@@ -1,0 +1,87 @@
+"""The command line as a process of its own."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from cronstable.cli.registry import list_commands
+
+GOOD = "jobs:\n  - name: a\n    command: 'true'\n    schedule: '* * * * *'\n"
+
+
+def test_a_broken_pipe_prints_no_traceback(tmp_path: Path) -> None:
+    done = subprocess.run(
+        ["sh", "-c", f"{sys.executable} -m cronstable schema | head -n 1"],
+        capture_output=True,
+        text=True,
+        check=True,
+        cwd=tmp_path,
+    )
+    assert done.stdout == "{\n"
+    assert "Traceback" not in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("arguments", "unused"),
+    [
+        ("-v -c {file}", "anyio asyncio click rich cronstable.model.admission cronstable.model.runs"),
+        ("--log-level none", "click msgspec pluggy cronstable.model cronstable_builtin.remote.client"),
+        ("status --socket {file}.sock", "anyio jsonschema yaml pluggy stevedore cronstable_fs"),
+        ("health --socket {file}.sock", "anyio jsonschema"),
+    ],
+)
+def test_a_command_loads_only_what_it_uses(tmp_path: Path, arguments: str, unused: str) -> None:
+    (file := tmp_path / "a.yaml").write_text(GOOD)
+    code = "import sys; from cronstable.cli import main; main(); print(*sys.modules)"
+    command = [sys.executable, "-c", code, *arguments.format(file=file).split()]
+    loaded = subprocess.run(command, capture_output=True, text=True, check=True, timeout=60).stdout.split()
+    libraries = "cronstable.engine aiohttp httpx jinja2 psycopg redis celery apprise holidays oncalendar kubernetes"
+    assert "cronstable.cli.main" in loaded
+    assert sorted(set(loaded).intersection([*unused.split(), *libraries.split()])) == []
+
+
+@pytest.mark.parametrize(
+    ("arguments", "code", "text"),
+    [
+        ("--help", 0, "see what happened:\n  next "),
+        ("next hello -c {file}", 0, "hello: "),
+        ("explain hello -c {file}", 0, "(UTC)"),
+        ("status", 2, "there is no command 'status'"),
+    ],
+)
+def test_the_local_commands_work_without_the_builtin_plugins(
+    tmp_path: Path, arguments: str, code: int, text: str
+) -> None:
+    (file := tmp_path / "a.yaml").write_text(
+        "jobs: [{name: hello, command: 'true', schedule: '@daily', timezone: UTC}]"
+    )
+    program = "import sys; sys.modules['cronstable_builtin'] = None; from cronstable.cli import main; sys.exit(main())"
+    command = [sys.executable, "-c", program, *arguments.format(file=file).split()]
+    done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
+    assert done.returncode == code, done.stderr
+    assert text in done.stdout + done.stderr
+    assert "warning" not in done.stderr
+
+
+PRINT_HELP = """
+import sys
+from cronstable.cli.main import run
+
+for command in sys.argv[1:]:
+    print("exit", run([*command.split(), "-h"]), end="\\0")
+"""
+
+
+def test_every_command_has_short_help():
+    # This needs a new process. click caches a command's help option, and other tests invoke commands without -h.
+    commands = [*list_commands(), "state gc", "state migrate", "import crontab"]
+    output = subprocess.check_output([sys.executable, "-c", PRINT_HELP, *commands], text=True, timeout=100)
+    for command, text in zip(commands, output.split("\0")[:-1], strict=True):
+        assert text.startswith(f"Usage: cronstable {command}")
+        assert text.endswith("exit 0")
+        assert [line for line in text.splitlines() if len(line) > 80] == []
+        assert "..." not in text.partition("\nCommands:")[2], "shorten the first sentence of the subcommand's help"
