@@ -35,13 +35,6 @@ def plugin_sources(repo: Path) -> Sources:
     return {path.relative_to(repo): tree for path, tree in trees(*roots)}
 
 
-@pytest.fixture(scope="session")
-def suite_sources(repo: Path) -> Sources:
-    """Every test, of the host and of the plugins."""
-    roots = [repo / "tests", *sorted((repo / "plugins").glob("*/tests"))]
-    return {path.relative_to(repo): tree for path, tree in trees(*roots)}
-
-
 @pytest.fixture
 def imported_by(tmp_path: Path) -> Callable[..., frozenset[str]]:
     """Return a function that runs Python with the given arguments and lists the imported modules."""

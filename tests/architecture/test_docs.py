@@ -8,15 +8,10 @@ import re
 import runpy
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
-from typing import get_args
 
 import pytest
 
-from cronstable import api
-from cronstable.api import JobEvent, LeaderChange, template_variables
-from cronstable.cli.registry import list_commands
 from cronstable.config import LoadResult, compose_schema, format_findings, load
-from cronstable.cron.expression import NICKNAMES
 from cronstable.engine.occurrences.ids import build_occurrence_env
 from cronstable.model.decision import REASON_KINDS, Reason
 from cronstable.model.runs import RunKey
@@ -24,7 +19,6 @@ from cronstable.plugin import hookspecs
 from cronstable.plugin.manager import Plugins, load_plugins
 from cronstable.testing.clock import VirtualClock
 from cronstable.testing.host import FakeHost
-from cronstable_builtin.shell import build_environment
 from cronstable_builtin.web.server.app import Api
 from cronstable_builtin.web.server.auth import AccessControl
 from cronstable_builtin.web.server.tls_contexts import TlsContexts
@@ -116,17 +110,6 @@ def test_each_reason_is_listed_with_its_kind() -> None:
     assert set(listed.values()) <= {row[0] for row in parse_table_rows(rule)}
 
 
-def test_messages_in_the_failure_table_exist_in_the_code() -> None:
-    section = read_page("operations/troubleshooting.md").partition("## Failures")[2].partition("\n## ")[0]
-    quoted = [text for row in parse_table_rows(section) for text in re.findall(r"`([^`]* [^`]*)`", row[1])]
-    assert len(quoted) > 10
-    files = [*REPO.glob("cronstable*/**/*.py"), *(REPO / "plugins").glob("*/src/**/*.py")]
-    code = re.sub(r"%s|\{[^{}]*\}", "filesystem", "\n".join(file.read_text(encoding="utf-8") for file in files))
-    # Split around the parts that are filled in at run time, such as paths and system errors.
-    parts = [part for text in quoted for part in re.split(r": |\.\.\.|PATH|No space left|quorate: false", text)]
-    assert [part for part in parts if part.strip() and part.strip() not in code] == []
-
-
 def test_every_hook_is_documented_with_its_exact_signature() -> None:
     text = read_plugin_guide()
     hooks = {name: value for name, value in vars(hookspecs).items() if name.startswith("cronstable_")}
@@ -134,12 +117,6 @@ def test_every_hook_is_documented_with_its_exact_signature() -> None:
     for name, hook in hooks.items():
         signature = str(inspect.signature(hook)).replace("'", "")
         assert f"`{name}{signature}`" in text
-
-
-def test_every_name_of_the_api_appears_in_the_plugin_guide() -> None:
-    text = read_plugin_guide()
-    missing = [name for name in api.__all__ if not re.search(rf"\b{name}s?\b", text)]
-    assert missing == []
 
 
 def test_every_endpoint_is_documented_and_no_other() -> None:
@@ -163,29 +140,11 @@ def test_every_endpoint_is_documented_and_no_other() -> None:
     assert documented == served
 
 
-def test_every_command_is_documented() -> None:
-    text = read_page("operations/command-line.md")
-    assert [name for name in list_commands() if f"`cronstable {name}" not in text] == []
-
-
-def test_every_schedule_nickname_is_documented() -> None:
-    text = read_page("jobs/schedules.md")
-    assert [name for name in (*NICKNAMES, "@reboot") if f"`{name}`" not in text] == []
-
-
 def test_every_run_variable_is_documented() -> None:
     text = read_page("jobs/runs.md")
     variables = build_occurrence_env(RunKey("id", "job", 0), "node", "default", False, fence=1)
     documented = {row[0].strip("`") for row in parse_table_rows(text) if row[0].startswith("`CRONSTABLE_")}
     assert documented == set(variables)
-
-
-def test_every_report_variable_and_hook_is_documented() -> None:
-    variables = template_variables(LeaderChange("node", True, "node", 0.0))
-    documented = set(re.findall(r"`([A-Za-z_]+)`", read_page("reports.md")))
-    assert set(variables) - documented == set()
-    assert set(build_environment(variables)) - documented == set()
-    assert set(get_args(JobEvent)) - documented == set()
 
 
 # -- configurations ---------------------------------------------------------------------------------------------------

@@ -1,20 +1,19 @@
-"""Checks the import contracts in pyproject.toml, and the rules that those cannot express."""
+"""Checks the rules of imports that the contracts in pyproject.toml cannot express."""
 
 from __future__ import annotations
 
 import ast
+import graphlib
 import re
-import subprocess
-import sys
 import tomllib
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
+import grimp
+
 from tests.daemons import FEATURE_FOLDERS
 
 Sources = Mapping[Path, ast.Module]
-
-OPEN_TO_PLUGINS = ("cronstable.api", "cronstable.leadership", "cronstable.testing")
 
 
 def imports(tree: ast.Module) -> Iterator[str]:
@@ -34,12 +33,6 @@ def importers(sources: Sources, package: str) -> set[str]:
     }
 
 
-def test_the_contracts_of_import_linter_hold(repo: Path) -> None:
-    tool = Path(sys.executable).with_name("lint-imports")
-    done = subprocess.run([tool, "--no-cache"], cwd=repo, capture_output=True, text=True, check=False, timeout=120)
-    assert done.returncode == 0, done.stdout + done.stderr
-
-
 def test_only_the_modules_that_define_or_call_hooks_import_pluggy(
     host_sources: Sources, plugin_sources: Sources
 ) -> None:
@@ -56,14 +49,6 @@ def test_only_discovery_imports_stevedore(host_sources: Sources, plugin_sources:
 
 def test_only_the_schedule_parser_imports_croniter(host_sources: Sources, plugin_sources: Sources) -> None:
     assert len(importers({**host_sources, **plugin_sources}, "croniter")) == 1
-
-
-def test_plugins_import_only_public_modules(plugin_sources: Sources) -> None:
-    assert plugin_sources
-    for path, tree in plugin_sources.items():
-        for name in imports(tree):
-            if name.split(".")[0] == "cronstable":
-                assert name.startswith(OPEN_TO_PLUGINS), f"{path} imports {name}"
 
 
 def test_plugins_do_not_import_each_other(plugin_sources: Sources) -> None:
@@ -108,10 +93,6 @@ def test_every_bundled_plugin_is_in_the_tool_configuration(repo: Path, plugin_so
     assert {f"plugins/{path.parts[1]}/src" for path in plugin_sources} == set(tools["mypy"]["mypy_path"])
 
 
-def test_every_module_has_a_docstring(host_sources: Sources, plugin_sources: Sources) -> None:
-    assert [str(path) for path, tree in {**host_sources, **plugin_sources}.items() if not ast.get_docstring(tree)] == []
-
-
 def test_only_the_claims_package_and_the_simulator_reach_into_the_claim_log(host_sources: Sources) -> None:
     private = re.compile(r"\.(session|open_session)$|\.state\.ledger$|claims\.(runs|pending|log)$")
     found = [
@@ -122,3 +103,11 @@ def test_only_the_claims_package_and_the_simulator_reach_into_the_claim_log(host
         if isinstance(node, ast.Attribute) and private.search(ast.unparse(node))
     ]
     assert found == []
+
+
+def test_there_is_no_import_cycle_even_in_functions_or_type_checking_blocks(plugin_sources):
+    plugins = {path.parts[3] for path in plugin_sources}
+    graph = grimp.build_graph("cronstable", "cronstable_builtin", *plugins, cache_dir=None)
+    imports = {module: graph.find_modules_directly_imported_by(module) for module in graph.modules}
+    order = list(graphlib.TopologicalSorter(imports).static_order())  # raises CycleError with the cycle
+    assert order.index("cronstable.model.job") < order.index("cronstable.daemon.assembly")

@@ -116,10 +116,3 @@ def test_the_example_plugin_of_each_hook_loads(hook: str, tmp_path: Path, monkey
         assert [problem.path for problem in found] == [("jobs", 0, "name")]
     else:
         assert len(health.provides) == 1
-
-
-@pytest.mark.parametrize("hook", sorted(HOOKS))
-def test_every_hook_is_in_the_documentation_with_its_signature(hook: str, repo: Path) -> None:
-    pages = {path: path.read_text(encoding="utf-8") for path in sorted((repo / "docs").rglob("*.md"))}
-    signature = f"{hook}({', '.join(inspect.signature(HOOKS[hook]).parameters)})"
-    assert [path for path, text in pages.items() if signature in text], f"no page of docs/ shows {signature}"

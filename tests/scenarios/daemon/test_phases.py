@@ -8,6 +8,9 @@ import pytest
 from msgspec import structs
 
 from cronstable.api import LeaderChanged, Pause, StartRun
+from cronstable.daemon import assembly
+from cronstable.daemon.components.build import build_components
+from cronstable.daemon.phases import Phases
 from cronstable.engine.state.rules.counters import decode_counters
 from cronstable.testing.clock import until
 from tests.daemons import DUE, REPORT, Fleet, Node, virtual
@@ -228,3 +231,14 @@ async def test_a_stopping_daemon_releases_its_slot_and_says_that_it_has_stopped(
         await b.do(StartRun("job"))
         await anyio.sleep(0.5)
         assert [start.node for start in fleet.starts] == ["a", "b"]
+
+
+@virtual
+async def test_the_daemon_passes_on_every_kind_of_call_of_a_feature():
+    """The lists of ``Phases`` have defaults, so mypy would accept an assembly that forgets one."""
+    added = Phases(**{name: [object()] for name in Phases.__struct_fields__})
+    async with Fleet().running() as fleet:
+        node = await fleet.start()
+        first = node.load()
+        joined = assembly.list_phases(build_components(first, first.config, node.make_dependencies()), added)
+    assert [name for name in added.__struct_fields__ if getattr(added, name)[0] not in getattr(joined, name)] == []
