@@ -224,6 +224,8 @@ def _check_dropping_policies(job_set: JobCollector, jobs: Sequence[Job]) -> None
         ):
             message = f"`{policy.value}` drops an occurrence when runs overlap, but `onMissed: run-all` needs each"
             hint = "write `concurrencyPolicy: Queue` in that job, which lets the occurrence wait"
+            if job.options.cluster_scoped:
+                hint = "keep it if the job needs `concurrencyScope: cluster`, which `Queue` does not support"
             job_set.report_once(layer, _advise(path, message, hint))
 
 

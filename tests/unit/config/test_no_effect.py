@@ -41,6 +41,11 @@ def check(tmp_path):
 NAMED = [
     (STATE + one("onMissed: run-all, concurrencyPolicy: Forbid"), "concurrencyPolicy", "concurrencyPolicy: Queue"),
     (STATE + one("onMissed: run-all, concurrencyPolicy: Replace"), "concurrencyPolicy", "concurrencyPolicy: Queue"),
+    (
+        STATE + one("onMissed: run-all, concurrencyPolicy: Forbid, concurrencyScope: cluster"),
+        "concurrencyPolicy",
+        "keep",
+    ),
     (one("failsWhen: {producesStdout: true}"), "failsWhen.producesStdout", "captureStdout: true"),
     (one("captureStderr: false, failsWhen: {producesStderr: true}"), "failsWhen.producesStderr", "captureStderr"),
     (one("captureStderr: false, saveLimit: 10"), "saveLimit", "no output is captured"),

@@ -59,7 +59,8 @@ def test_a_durable_runner_needs_a_shared_store(tmp_path):
 @pytest.mark.parametrize(
     ("job", "sections", "cluster"),
     [
-        ({"onlyIfLastSucceeded": True, "onMissed": "run-all", **SCOPED, **ALERT}, SHARED | NOTIFY, GOSSIP),
+        ({"onlyIfLastSucceeded": True, "onMissed": "run-all", **ALERT}, SHARED | NOTIFY, GOSSIP),
+        (SCOPED, SHARED, GOSSIP),
         ({"onlyIfLastSucceeded": True, "onMissed": "run-all", "clusterPolicy": "EveryNode"}, LOCAL, GOSSIP),
         ({"onlyIfLastSucceeded": True, "enabled": False}, {}, GOSSIP),
         ({"onFailure": {"retry": {"maximumRetries": 2}}, "onLeaseLost": "term"}, {}, GOSSIP),

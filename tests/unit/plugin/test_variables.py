@@ -116,7 +116,9 @@ def test_an_alert_names_its_node_and_has_times_in_the_zone_of_its_job() -> None:
 def test_the_repair_of_an_unknown_fate_is_forced() -> None:
     row = replace(RECORD, outcome=Outcome.SKIPPED, skip_reason="fate-unknown")
     text = str(template_variables(report("onPermanentFailure", row))["message"])
-    assert "needs --force\nto repair: cronstable rerun backup --scheduled-at 2026-01-01T00:00:00+00:00 --force" in text
+    occurrence = "backup --scheduled-at 2026-01-01T00:00:00+00:00"
+    assert f"needs --force\nif it has succeeded: cronstable dismiss {occurrence} --succeeded\n" in text
+    assert f"to repair: cronstable rerun {occurrence} --force" in text
 
 
 def test_all_documented_variables_are_present() -> None:
