@@ -36,7 +36,7 @@ NOT_CONNECTED: Final = (
     "this holds for this node only, because nothing connects the nodes; a shared `state` store is needed"
 )
 
-ONLY_LEADER: Final = "only this node and the leader were asked, because nothing else connects the nodes"
+ONLY_LEADER: Final = "only this node and the leader were asked; the others need a shared `state` store"
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)

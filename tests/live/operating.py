@@ -78,9 +78,12 @@ class Operator:
     def follow_and_cancel(self, node, other):
         run_id = self.ask(other, "run", "slow")["run_id"]
         if not self.shares_runs:
+            self.waiting(self.fleet.occurrences, 60, "a leader's run")
             assert NEEDS_STORE in self.send(node, "logs", "slow")
-            assert NEEDS_STORE in self.send(node, "cancel", "slow", code=1)
-            assert NEEDS_STORE in self.send(other, "cancel", "slow")
+            # The lease store carries a call to the leader, and to no other node.
+            is_led_by_other = self.fleet.occurrences()[-1][0] == other.name
+            assert NEEDS_STORE in self.send(node, "cancel", "slow", code=0 if is_led_by_other else 1)
+            assert is_led_by_other or NEEDS_STORE in self.send(other, "cancel", "slow")
             self.waiting(lambda: self.is_cancelled(other, run_id), 30, "the end")
             return
         self.waiting(lambda: run_id in self.send(node, "list", "slow", "--json"), 30, "the run")
