@@ -15,15 +15,18 @@ PYTEST_ARGS ?=
 WORKERS ?= 6
 # The tests of `make test` mostly compute, and each worker takes seconds to collect them.
 QUICK_WORKERS ?= 3
-SLOW := integration or slow or endurance
-PYTEST = $(BIN)/python -m pytest --dist loadfile --no-loadscope-reorder
+# The markers decide which target runs a test.
+CHEAP := not (integration or slow or endurance or release)
+IN_MAKE_TEST := $(CHEAP) and (smoke or not scenario)
+# Without -c, pytest would take the settings of a plugin whose folder is selected, and skip conftest.py.
+PYTEST = $(BIN)/python -m pytest -c pyproject.toml --dist loadfile --no-loadscope-reorder
 MAKEFLAGS += --no-print-directory
 # The tests start hundreds of daemons. Without cached bytecode, each one would compile all the sources.
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help venv lint format typecheck test test-slow test-release pytest bench years endurance test-kubernetes test-install test-image dist snapshot snapshot-excused clean
+.PHONY: help venv lint format typecheck quick test test-slow test-release pytest bench years endurance test-kubernetes test-install test-image dist snapshot snapshot-excused clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 20
@@ -58,15 +61,27 @@ format: $(READY) ## format the code and apply safe fixes
 pytest: $(READY) ## run tests only; select with PYTEST_ARGS="tests/unit -x"
 	$(PYTEST) -n $(WORKERS) $(PYTEST_ARGS)
 
-# The tests run even if lint fails, so the last line is always pytest's summary.
-# A collection beside lint compiles the tests once. Otherwise each worker would compile them.
-test: $(READY) ## run lint and the quick tests, which need no server
-	@$(BIN)/python -m pytest --collect-only >/dev/null 2>&1 & \
-	status=0; $(MAKE) lint || status=$$?; wait; \
-	$(PYTEST) -n $(QUICK_WORKERS) -m "not ($(SLOW) or release)" $(PYTEST_ARGS) || status=$$?; exit $$status
+# Where `make quick` looks for changes. By default they are the uncommitted ones, or else the last commit.
+BASE ?=
 
-test-slow: $(READY) ## run the other tests of CI: real daemons, servers and browsers, the other cases of the scenarios and more seeds
-	$(PYTEST) -n $(WORKERS) -m "($(SLOW)) and not release" $(PYTEST_ARGS)
+quick: $(READY) ## run ruff, the tests of the folders that have changed, and a few seeds; BASE=main compares with main
+	$(BIN)/ruff check .
+	$(BIN)/ruff format --check .
+	@changed=$$($(BIN)/python -m tests.changed $(BASE)) && set -- $$changed $(wildcard tests/seeded) tests/ordinary && echo "selected: $$*" && \
+	$(PYTEST) -n $(QUICK_WORKERS) -m "$(CHEAP)" "$$@" $(PYTEST_ARGS)
+
+# One collection compiles the tests. Otherwise each worker would compile them.
+$(VENV)/.compiled: $(READY)
+	@$(BIN)/python -m pytest --collect-only >/dev/null 2>&1; touch $@
+
+# Lint runs beside the tests, and a failure of one does not stop the other.
+test: $(READY) ## run lint, the unit tests, the plugins' quick tests, a few seeds and a few scenarios; needs no server
+	@$(MAKE) lint & lint=$$!; $(MAKE) -s $(VENV)/.compiled; \
+	$(PYTEST) -n $(QUICK_WORKERS) -m "$(IN_MAKE_TEST)" $(PYTEST_ARGS); status=$$?; \
+	wait $$lint || { echo "make lint failed; its messages are above"; exit 1; }; exit $$status
+
+test-slow: $(READY) ## run the other tests of CI: real daemons, servers and browsers, the scenarios and more seeds
+	$(PYTEST) -n $(WORKERS) -m "not (($(IN_MAKE_TEST)) or release)" $(PYTEST_ARGS)
 
 test-release: $(READY) ## run the tests that repeat others on more backends or with real daemons; CI leaves them out
 	$(PYTEST) -n $(WORKERS) -m release $(PYTEST_ARGS)

@@ -17,12 +17,9 @@ ORDER = (
     "tests/packaging/",
     "tests/browser/",
     "plugins/",
-    "tests/fates/",
-    "tests/ordinary/",
-    "tests/unit/testing/",
-    "tests/lost_work/",
+    "tests/seeded/",
     "tests/scenarios/",
-    "tests/unit/engine/",
+    "tests/unit/testing/",
     "",
 )
 """The order of the folders. Those with long waits or long files come first."""

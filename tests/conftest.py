@@ -5,7 +5,6 @@ from __future__ import annotations
 import shutil
 import signal
 import subprocess
-from collections import defaultdict
 from collections.abc import Callable
 from functools import cache
 from pathlib import Path
@@ -19,30 +18,12 @@ RELEASES = {"2.0.0": "e49558c", "2.1.0": "408771c", "2.2.0": "bef17a9", "2.3.0":
 """The commit of each release, oldest first."""
 LAST_RELEASE = list(RELEASES)[-1]
 """The release that upgrades start from. The work tree has the same version number until the next release."""
-WHOLE_DAEMONS = (
-    "tests/scenarios/",
-    "tests/lost_work/",
-)
-"""The folders whose tests on virtual time run whole daemons. One case costs about a quarter of a CPU second."""
 
 
 def pytest_configure() -> None:
     """Restore SIGINT. A suite started with "&" ignores it, and the tests' processes would inherit that."""
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
-
-
-@pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Leave ``make test`` only the first and the last case of each test of whole daemons. Mark the others ``slow``."""
-    cases = defaultdict(list)
-    for item in items:
-        is_virtual = hasattr(item.module, "virtual") or hasattr(item.module, "run_virtual")
-        if is_virtual and item.nodeid.startswith(WHOLE_DAEMONS) and not item.get_closest_marker("slow"):
-            cases[item.nodeid.partition("[")[0]].append(item)
-    for group in cases.values():
-        for item in group[1:-1]:
-            item.add_marker(pytest.mark.slow)
 
 
 class IdleTimeLoop(VirtualLoop):

@@ -7,6 +7,8 @@ import pytest
 
 from tests.architecture import complexity
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize(
     ("header", "name"),

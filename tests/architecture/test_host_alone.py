@@ -5,8 +5,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from cronstable import api, cluster, leadership
 from tests.daemons import get_plugins
+
+pytestmark = pytest.mark.slow
 
 BLOCKED = ("cronstable.engine", "cronstable.daemon", "cronstable.cli", "cronstable.testing")
 # With None in sys.modules, the import of a package, or of anything in it, raises ModuleNotFoundError.

@@ -10,8 +10,11 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 import grimp
+import pytest
 
 from tests.daemons import FEATURE_FOLDERS
+
+pytestmark = pytest.mark.slow
 
 Sources = Mapping[Path, ast.Module]
 

@@ -6,6 +6,10 @@ import ast
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
+import pytest
+
+pytestmark = pytest.mark.slow
+
 Sources = Mapping[Path, ast.Module]
 
 SEAM = Path("cronstable/system/clock.py")

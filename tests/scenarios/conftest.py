@@ -1,4 +1,4 @@
-"""Two daemons and one job, for the tests of runs that lose their node. A test's ``setup`` names its stores."""
+"""The marker and the fixtures of the tests that run whole daemons on virtual time."""
 
 from contextlib import asynccontextmanager
 
@@ -8,8 +8,12 @@ from tests.daemons import DUE, REPORT, Fleet
 from tests.scenarios.runners import Engine
 
 
+def pytest_itemcollected(item):
+    item.add_marker(pytest.mark.scenario)
+
+
 class OneJobFleet(Fleet):
-    """Nodes with one job that is due at second 0. Node "a" leads then."""
+    """Nodes with one job that is due at second 0. Node "a" leads then. ``setup`` names their stores."""
 
     def __init__(self, setup):
         election = None if "single" in setup else "claims" if "log" in setup else "lease"

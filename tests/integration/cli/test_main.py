@@ -10,6 +10,8 @@ import pytest
 
 from cronstable.cli.registry import list_commands
 
+pytestmark = pytest.mark.slow
+
 GOOD = "jobs:\n  - name: a\n    command: 'true'\n    schedule: '* * * * *'\n"
 
 

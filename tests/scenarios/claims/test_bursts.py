@@ -7,6 +7,8 @@ from cronstable.model.events import RunFinished, RunStarted
 from cronstable.model.runs import Outcome
 from tests.daemons import DUE, Fleet, virtual
 
+pytestmark = pytest.mark.smoke
+
 
 def make_fleet(count, *others, **keys):
     jobs = [{"name": f"job{number}", "command": "true", "schedule": "* * * * *"} for number in range(count)]

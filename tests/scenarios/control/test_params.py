@@ -9,6 +9,8 @@ from cronstable.api import Actor, CancelRun, Done, StartRun
 from cronstable.model.fingerprint import hash_job
 from tests.daemons import DUE, Fleet, make_job, virtual
 
+pytestmark = pytest.mark.smoke
+
 PARAMS = {"REGION": {"default": "eu", "choices": ["eu", "us"]}, "NOTE": {"default": ""}}
 JOB = {"name": "job", "command": "true", "schedule": "0 * * * *", "params": PARAMS}
 US = (("REGION", "us"),)

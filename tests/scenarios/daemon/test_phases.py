@@ -15,6 +15,8 @@ from cronstable.engine.state.rules.counters import decode_counters
 from cronstable.testing.clock import until
 from tests.daemons import DUE, REPORT, Fleet, Node, virtual
 
+pytestmark = pytest.mark.smoke
+
 JOB = {"name": "job", "command": "true", "schedule": "* * * * *"}
 RETRY = {"maximumRetries": 1, "initialDelay": 5, "maximumDelay": 5, "backoffMultiplier": 1}
 PHASES = pytest.mark.parametrize("phase", [0.1, 0.6])

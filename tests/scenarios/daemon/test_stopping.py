@@ -12,6 +12,8 @@ from cronstable.testing.clock import run_virtual, until
 from cronstable.testing.memory import Point
 from tests.daemons import DUE, REPORT, Fleet, Node
 
+pytestmark = pytest.mark.smoke
+
 JOB = {"name": "job", "command": "true", "schedule": "0 8 * * *", "concurrencyPolicy": "Forbid"}
 RELEASE_TAKES = 2.0
 

@@ -8,6 +8,8 @@ from cronstable.system.event_bus import SUBSCRIBER_QUEUE_LIMIT
 from cronstable.testing.clock import until
 from tests.daemons import REPORT, Fleet, make_job, virtual
 
+pytestmark = pytest.mark.smoke
+
 RETRY = {"maximumRetries": 1, "initialDelay": 5, "maximumDelay": 5, "backoffMultiplier": 1}
 JOB = {"name": "job", "command": "true", "schedule": "* * * * *"}
 JOB |= dict.fromkeys(("onFailure", "onPermanentFailure", "onSuccess"), REPORT)

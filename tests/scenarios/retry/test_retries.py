@@ -19,6 +19,8 @@ from cronstable.testing.clock import run_virtual, until
 from tests.case_files import CASES
 from tests.daemons import DUE, REPORT, Fleet, Node, virtual
 
+pytestmark = pytest.mark.smoke
+
 NEVER = "0 0 1 1 *"
 ALL_ATTEMPTS = [(0, 0), (2, 1), (6, 2), (14, 3)]
 

@@ -10,6 +10,8 @@ from cronstable.model.runs import Outcome
 from cronstable.testing.clock import run_virtual
 from tests.daemons import DUE, REPORT, Fleet, virtual
 
+pytestmark = pytest.mark.smoke
+
 
 def make_fleet(**keys):
     """Return a fleet in which ``bad`` and ``good`` start together each minute, and run for ten seconds."""

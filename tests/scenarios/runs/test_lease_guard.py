@@ -14,6 +14,8 @@ from cronstable.api import StartRun
 from cronstable.engine.runs.rules.lease_loss import KILL_MARGIN
 from tests.daemons import DUE, Fleet, Node, ScriptedElection, virtual
 
+pytestmark = pytest.mark.smoke
+
 TERM = 14.0
 """Seconds from a renewal to the deadline, as with a ttl of 15."""
 GONE_BY = TERM - KILL_MARGIN

@@ -11,6 +11,8 @@ from cronstable.model.decision import Reason
 from cronstable.model.events import Decided
 from tests.daemons import Fleet, Node, ScriptedElection, virtual
 
+pytestmark = pytest.mark.smoke
+
 
 def reboot(name="job", **keys):
     return {"name": name, "command": "true", "schedule": "@reboot", **keys}

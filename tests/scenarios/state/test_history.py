@@ -16,6 +16,8 @@ from cronstable.model.runs import Outcome, Resources, RunKey, RunRecord, Trigger
 from cronstable.testing.clock import run_virtual, until
 from tests.daemons import DUE, Fleet, Node, make_job
 
+pytestmark = pytest.mark.smoke
+
 
 class Reader(Node):
     async def reach_state(self, operation, *arguments):
