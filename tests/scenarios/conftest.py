@@ -1,15 +1,48 @@
-"""The marker and the fixtures of the tests that run whole daemons on virtual time."""
+"""The markers and the fixtures of the tests that run whole daemons on virtual time."""
 
+from collections import defaultdict
 from contextlib import asynccontextmanager
+from dataclasses import replace
 
 import pytest
 
+from cronstable.leadership import LeaseTiming
 from tests.daemons import DUE, REPORT, Fleet
 from tests.scenarios.runners import Engine
 
 
 def pytest_itemcollected(item):
     item.add_marker(pytest.mark.scenario)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items):
+    """Apply ``rotate("setup")``: the set-ups take turns among the cases, and the other combinations get ``release``.
+
+    So CI runs each case and each set-up at least once.
+    """
+    tests = defaultdict(dict)
+    for item in items:
+        if marker := item.get_closest_marker("rotate"):
+            values = dict(item.callspec.params)
+            setup = [values.pop(name) for name in marker.args]
+            tests[item.function].setdefault(repr(values), {})[repr(setup)] = item
+    for cases in tests.values():
+        for number, by_setup in enumerate(cases.values()):
+            turns = min(len(cases), len(by_setup))
+            # Each round begins one later. Otherwise two set-ups would keep step with a flag of the cases.
+            turn = (number + number // turns) % turns
+            for position, item in enumerate(by_setup.values()):
+                if position % turns != turn:
+                    item.add_marker(pytest.mark.release)
+
+
+@pytest.fixture
+def poll_rarely(monkeypatch):
+    """Halve the CPU time of an idle cluster. A node then needs up to two seconds to notice a new leader."""
+    for_ttl = LeaseTiming.for_ttl
+    monkeypatch.setattr(LeaseTiming, "for_ttl", lambda *arguments: replace(for_ttl(*arguments), poll=1.5))
+    monkeypatch.setattr("cronstable.election.manager.POLL_INTERVAL", 2.0)
 
 
 class OneJobFleet(Fleet):

@@ -80,6 +80,7 @@ async def test_a_start_into_a_full_pool_is_refused_unless_it_is_forced(setup):
         assert [(start.job, start.node) for start in fleet.starts] == [("x", "a"), ("y", node.name)]
 
 
+@pytest.mark.rotate("setup")
 @everywhere
 @pytest.mark.parametrize("force", [False, True])
 @virtual

@@ -43,6 +43,7 @@ async def replace_node(flow, node, how, *jobs):
 # -- pauses
 
 
+@pytest.mark.rotate("election", "state")
 @pytest.mark.parametrize(("election", "state"), SETUPS)
 @pytest.mark.parametrize("ends", ["by hand", "by itself"])
 @virtual
@@ -114,6 +115,7 @@ async def test_a_wait_outlasts_a_restart_inside_a_pause(election, state):
 # -- restarts
 
 
+@pytest.mark.rotate("keys")
 @pytest.mark.parametrize(("election", "state"), [*LASTING, (None, "shared")])
 @pytest.mark.parametrize("how", ["stop", "rename", "kill"])
 @pytest.mark.parametrize("keys", [{"pool": "db"}, {"concurrencyPolicy": "Queue"}], ids=["pool", "queue"])
@@ -205,6 +207,7 @@ async def test_a_queued_run_is_missed_if_its_job_moves_to_a_node_that_shares_no_
 # -- taking turns
 
 
+@pytest.mark.rotate("election", "state")
 @pytest.mark.parametrize(("election", "state"), SETUPS)
 @pytest.mark.parametrize("policy", ["Forbid", "Queue"])
 @pytest.mark.parametrize("limit", [1, 2])
@@ -219,6 +222,7 @@ async def test_the_waiting_runs_of_one_job_take_turns(election, state, policy, l
         assert list_runs(flow, "a") == [(1, 10), (3, 12), (5, 14), (7, 16)]
 
 
+@pytest.mark.rotate("election", "state")
 @pytest.mark.parametrize(("election", "state"), SETUPS)
 @pytest.mark.parametrize(
     ("policy", "times", "skip"), [("Forbid", [0], "concurrency-forbid"), ("Queue", [0, 2], "queue-full")]
@@ -234,6 +238,7 @@ async def test_a_time_that_falls_into_a_run_is_still_skipped(election, state, po
         assert {row.skip_reason for row in node.get_rows("a")} == {None, skip}
 
 
+@pytest.mark.rotate("election", "state")
 @pytest.mark.parametrize(("election", "state"), SETUPS)
 @pytest.mark.parametrize("first", ["manual", "scheduled"])
 @virtual
@@ -315,6 +320,7 @@ async def apply_edit(flow, node, how, jobs):
 EDITS = [(*setup, "reload") for setup in SETUPS] + [(*setup, "restart") for setup in LASTING]
 
 
+@pytest.mark.rotate("election", "state", "how")
 @pytest.mark.parametrize(("election", "state", "how"), EDITS)
 @pytest.mark.parametrize("fails", [False, True])
 @virtual
@@ -336,6 +342,7 @@ async def test_children_follow_the_run_of_a_parent_that_is_renamed_meanwhile(ele
         assert min(when for _, when in children) >= 30
 
 
+@pytest.mark.rotate("election", "state", "how")
 @pytest.mark.parametrize(("election", "state", "how"), EDITS)
 @pytest.mark.parametrize("moved_to", [[-900], [15], [1800], [0, 15]], ids=["earlier", "later", "ahead", "added"])
 @pytest.mark.parametrize("fails", [False, True])
@@ -366,6 +373,7 @@ async def test_an_older_success_does_not_stand_in_for_a_result_that_is_lost():
         assert [row.missed for row in node.get_rows("report")] == [True]
 
 
+@pytest.mark.rotate("election", "state")
 @pytest.mark.parametrize(("election", "state"), SETUPS)
 @pytest.mark.parametrize("is_paused", [False, True])
 @virtual

@@ -30,6 +30,7 @@ async def test_a_pool_starts_the_oldest_first_and_a_child_follows_its_last_paren
         assert (use.active, use.waits, round(use.waited), dict(node.snapshot().waiting)) == ((), 1, 10, {})
 
 
+@pytest.mark.rotate("election", "state")
 @pytest.mark.parametrize(("election", "state"), SETUPS)
 @pytest.mark.parametrize("recovers", [True, False])
 @virtual
@@ -57,6 +58,7 @@ async def test_children_wait_for_retries_and_only_the_failed_job_alerts(election
         assert not node.logged("missed")
 
 
+@pytest.mark.rotate("election", "state")
 @pytest.mark.parametrize(("election", "state"), SETUPS)
 @pytest.mark.parametrize(
     ("pool", "keys", "reason"),
@@ -77,6 +79,7 @@ async def test_a_wait_past_its_limit_is_missed(election, state, pool, keys, reas
         assert len(node.logged("job b: missed")) == 1
 
 
+@pytest.mark.rotate("election", "state")
 @pytest.mark.parametrize(("election", "state"), SETUPS)
 @pytest.mark.parametrize(("longest", "last"), [(100, [("a", 70)]), (5, [])])
 @virtual

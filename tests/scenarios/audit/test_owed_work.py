@@ -59,6 +59,7 @@ def list_subjects(fleet):
 # -- deployments -------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.rotate("setup")
 @with_stores
 @pytest.mark.parametrize("how", ["reload", "restart"])
 @pytest.mark.parametrize(
@@ -197,6 +198,7 @@ async def test_diff_warns_of_the_work_that_an_edit_leaves_behind(tmp_path, jobs,
 # -- what nobody chose -------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.rotate("setup")
 @with_stores
 @pytest.mark.parametrize("policy", ["Forbid", "Replace"])
 @pytest.mark.parametrize("on_missed", ["run-all", "run-once"])
@@ -265,6 +267,7 @@ async def test_rerun_calls_a_missed_night_missed():
 # -- dismissals --------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.rotate("setup")
 @with_one_store
 @pytest.mark.parametrize(
     ("command", "ran"),
@@ -291,6 +294,7 @@ async def test_only_force_on_the_job_itself_starts_a_dismissed_occurrence(setup,
         assert (list_successes(fleet), "dismissed" in said or "charge" in ran) == (ran, True), said
 
 
+@pytest.mark.rotate("setup")
 @with_stores
 @pytest.mark.parametrize(("force", "charges"), [("", 1), ("--force", 2)])
 @virtual

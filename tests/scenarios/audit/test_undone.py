@@ -56,6 +56,7 @@ def count_reads(fleet):
     return sum(call[1] == "read" and call[2].startswith("runs/") for call in fleet.state_calls)
 
 
+@pytest.mark.rotate("setup")
 @everywhere
 @pytest.mark.parametrize("remedy", ["rerun", "dismiss"])
 @virtual
@@ -256,6 +257,7 @@ async def test_a_dismissal_is_a_row_and_can_be_followed_by_a_rerun_and_another(s
         assert await judge(fleet) == [("ok", 0), ("ok", 0)]
 
 
+@pytest.mark.rotate("setup")
 @everywhere
 @pytest.mark.parametrize("keys", [EACH, {"alert": ALERT}])
 @virtual

@@ -60,6 +60,7 @@ def dump_store(fleet):
 # -- cancel
 
 
+@pytest.mark.rotate("source")
 @SOURCES
 @pytest.mark.parametrize("age", [0, 0.3, 7.1, 100])
 def test_any_node_cancels_a_run_within_three_seconds_and_only_then_says_so(source, age):

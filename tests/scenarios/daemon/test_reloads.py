@@ -100,6 +100,7 @@ LAYOUTS = {
 }
 
 
+@pytest.mark.rotate("layout")
 @pytest.mark.parametrize("accident", ACCIDENTS)
 @pytest.mark.parametrize("layout", LAYOUTS)
 @virtual
@@ -340,6 +341,7 @@ SETUPS = {
 }
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize(("offset", "update_at"), [(300, -200), (300, -20), (-300, -20), (-300, 20), (-300, 280)])
 @pytest.mark.parametrize("setup", SETUPS)
 @virtual

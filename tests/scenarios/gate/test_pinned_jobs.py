@@ -17,6 +17,7 @@ def list_runs(site):
     return sorted((start.at - DUE, start.node) for start in site.starts)
 
 
+@pytest.mark.rotate("state")
 @pytest.mark.parametrize("state", [None, "local", "shared"])
 @pytest.mark.parametrize("on_missed", ["skip", "run-all"])
 @virtual
@@ -55,6 +56,7 @@ async def test_its_failure_is_an_incident_on_every_node_and_one_message():
         assert (await site.judge("tape"), site.subjects[1:]) == ("ok", ["Cron job 'tape' has recovered"])
 
 
+@pytest.mark.rotate("keys")
 @pytest.mark.parametrize("keys", [PINNED, PATTERN])
 @pytest.mark.parametrize("event", ["killed", "stopped", "never started"])
 @virtual

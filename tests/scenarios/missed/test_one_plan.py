@@ -40,6 +40,7 @@ async def stay_down(fleet, until):
     return await fleet.start()
 
 
+@pytest.mark.rotate("setup")
 @every_setup
 @pytest.mark.parametrize("policy", ["Allow", "Forbid", "Replace", "Queue"])
 @virtual
@@ -109,6 +110,7 @@ async def test_after_a_suspension_the_time_that_is_due_goes_last():
         assert list_minutes(fleet) == list(range(5))
 
 
+@pytest.mark.rotate("setup")
 @every_setup
 @pytest.mark.parametrize("policy", ["Allow", "Forbid"])
 @pytest.mark.parametrize("back_at", [130, 350])

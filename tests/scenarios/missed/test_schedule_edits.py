@@ -45,6 +45,7 @@ async def restart(fleet, node, at, *jobs, how="stop"):
     return await fleet.start()
 
 
+@pytest.mark.rotate("setup")
 @every_setup
 @pytest.mark.parametrize("edit", EDITS)
 @virtual
@@ -69,6 +70,7 @@ async def test_what_a_removed_calendar_excluded_was_never_due(setup):
         assert (list_minutes(fleet), count_missed(node)) == ([6], 0)
 
 
+@pytest.mark.rotate("setup")
 @every_setup
 @pytest.mark.parametrize("how", ["stop", "kill"])
 @virtual
@@ -92,6 +94,7 @@ async def test_without_on_missed_the_window_runs_them_and_the_rest_is_missed(set
         assert (list_minutes(fleet), count_missed(node)) == (([0], 2) if setup == "single" else ([0, 4], 1))
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", ["cluster", "log-only"])
 @pytest.mark.parametrize("how", ["reload", "restart"])
 @pytest.mark.parametrize("on_missed", ["skip", "run-once", "run-all"])
@@ -115,6 +118,7 @@ async def test_an_edit_in_a_handover_gap_loses_nothing(setup, how, on_missed):
         assert not [row for row in follower.get_rows() if row.skip_reason and row.key.scheduled_at > DUE]
 
 
+@pytest.mark.rotate("setup")
 @every_setup
 @pytest.mark.parametrize("how", ["reload", "restart", "both"])
 @virtual

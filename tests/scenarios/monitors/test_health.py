@@ -20,6 +20,7 @@ async def describe_nodes(node):
     return _format_nodes(count_nodes(node.snapshot())["nodes"], summary).text
 
 
+@pytest.mark.rotate("successes")
 @pytest.mark.parametrize(
     "keys",
     [

@@ -171,6 +171,7 @@ async def test_a_store_that_fails_for_longer_than_the_election_is_announced(even
         assert await site.take(100) == [("state_store_recovery", "a")]
 
 
+@pytest.mark.rotate("election", "state")
 @pytest.mark.slow
 @LINKS
 @pytest.mark.parametrize("victim", ["a", "c"])

@@ -13,6 +13,7 @@ from tests.scenarios.runners import add_engine
 EVERY_SETUP = pytest.mark.parametrize("setup", ["log", "shared", "log shared", "log local"])
 
 
+@pytest.mark.rotate("setup")
 @EVERY_SETUP
 @pytest.mark.parametrize(("policy", "restart_at"), [("skip", 5), ("skip", 25), ("rerun", 5), ("rerun", 25)])
 def test_concurrent_runs_of_a_killed_node_are_each_reported_once(fleet, policy, restart_at):
@@ -46,6 +47,7 @@ def test_a_run_that_ended_just_before_the_kill_is_not_interrupted(fleet):
     run_virtual(scenario)
 
 
+@pytest.mark.rotate("setup")
 @EVERY_SETUP
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_a_draining_node_is_interrupted_only_if_it_is_killed(fleet, is_killed):
@@ -181,6 +183,7 @@ def test_a_dead_follower_is_reported_with_redacted_output_and_polling_ends(fleet
 # -- runs in an engine ------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.slow
 @EVERY_SETUP
 @pytest.mark.parametrize(("restart_at", "ends_at"), [(3, 40), (15, 40), (3, 3)])

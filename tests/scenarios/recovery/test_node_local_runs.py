@@ -88,6 +88,7 @@ async def hand_over(node, event):
         assert isinstance(await node.do(Drain()), Done)
 
 
+@pytest.mark.rotate("keys", "code")
 @pytest.mark.parametrize(("setup", "event"), ORDERLY)
 @pytest.mark.parametrize(("keys", "code"), [({}, 0), ({"executionTimeout": 60, "onFailure": REPORT}, -100)])
 @virtual
@@ -103,6 +104,7 @@ async def test_an_orderly_event_keeps_the_result_the_timeout_and_forbid(setup, e
         assert (a.has_exited, b.logged("following run")) == (event == "stop", [])
 
 
+@pytest.mark.rotate("policy", "first")
 @pytest.mark.parametrize(("setup", "event"), ORDERLY[1:5])
 @pytest.mark.parametrize(("policy", "first"), [("Replace", 143), ("Queue", 0)])
 @virtual

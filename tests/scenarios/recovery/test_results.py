@@ -67,6 +67,7 @@ async def lose(node, how):
 # -- reports
 
 
+@pytest.mark.rotate("setup")
 @pytest.mark.parametrize("setup", [BOTH, ("claims", None), ("claims", "local"), ("lease", "shared")])
 @pytest.mark.parametrize(("how", "at"), [("kill", 2), ("kill", 40), ("stop", 0.5), ("stop", 40)])
 @virtual
@@ -259,6 +260,7 @@ async def test_a_failure_during_a_stop_is_reported_once_although_the_last_note_e
         assert f.told == [("b" if is_down else "a", "onFailure", "failure")]
 
 
+@pytest.mark.rotate("retries")
 @pytest.mark.slow
 @pytest.mark.parametrize("retries", [0, 1])
 @pytest.mark.parametrize("is_down", [False, True])

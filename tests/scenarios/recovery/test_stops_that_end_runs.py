@@ -56,6 +56,7 @@ async def test_a_single_daemon_reports_before_it_exits_and_the_next_one_reruns(s
         assert not [name for name in fleet.get_contents().documents if name.startswith("running/")]
 
 
+@pytest.mark.rotate("policy")
 @CLUSTERS
 @pytest.mark.parametrize("policy", ["skip", "rerun"])
 @virtual
@@ -152,6 +153,7 @@ async def test_a_stop_signal_that_reaches_the_command_too_is_reported(policy):
         assert len(fleet.starts) == 1 + (policy == "rerun")
 
 
+@pytest.mark.rotate("event")
 @CLUSTERS
 @pytest.mark.parametrize("event", ["stop", "drain", "outage"])
 @virtual

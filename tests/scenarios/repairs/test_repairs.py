@@ -38,6 +38,7 @@ class Night(Flow):
         return [message.alert.kind for message in self.messages if message.alert]
 
 
+@pytest.mark.rotate("at")
 @pytest.mark.parametrize(("election", "state"), [(None, None), *CLUSTERS])
 @pytest.mark.parametrize("at", [None, DUE])
 @pytest.mark.parametrize("succeeds", [True, False])

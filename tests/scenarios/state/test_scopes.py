@@ -116,6 +116,7 @@ async def test_the_retry_of_a_live_daemon_starts_once(is_frozen):
     assert (fleet.list_starts(), len(fleet.messages)) == ([(0, 0, "a"), (0, 1, "a")], is_frozen)
 
 
+@pytest.mark.rotate("is_killed")
 @ROWS
 @NAMES
 @ENDS

@@ -83,6 +83,7 @@ def draw_exclusion(rng, change, zone):
     return Exclusion(start, end), lambda t: low <= t < high
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "day"), CHANGES)
 def test_times_and_counts_are_those_of_rrule(name, day):
     zone, change = ZoneInfo(name), datetime.fromisoformat(day)

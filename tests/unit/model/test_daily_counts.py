@@ -67,6 +67,7 @@ MOVES = st.lists(
 )
 
 
+@pytest.mark.slow
 @given(moves=MOVES)
 @example(moves=[(899.0, step, Outcome.SUCCESS, 10) for step in (0.0, 0.0, 0.0, 0.0, 0.0, 1e7, 0.0, -1e7, 0.0, HOUR)])
 def test_counts_stay_bounded_and_correct_under_clock_jumps(
@@ -170,6 +171,7 @@ def test_history_extends_the_counted_period_once() -> None:
     assert day.recalling([row(NOON + 10)], now) is day
 
 
+@pytest.mark.slow
 @given(st.lists(st.floats(-40 * HOUR, 2 * HOUR), max_size=200), st.floats(0.0, 30 * HOUR))
 def test_history_within_the_counted_period_counts_once(ends: list[float], passes: float) -> None:
     now = Instant(NOON + passes, 50.0 + passes)

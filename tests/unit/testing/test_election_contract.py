@@ -25,6 +25,7 @@ def memory_world(kind: type[MemoryLeaseStore] = MemoryLeaseStore, ttl: float = 1
     return make
 
 
+@pytest.mark.slow
 class TestLeaseBackend(ElectionContract):
     @pytest.fixture(params=[(15.0, True), (15.0, False), (3.0, True)], ids=["wall expiry", "no expiry", "shortest ttl"])
     def make_world(self, request: pytest.FixtureRequest) -> MakeWorld:

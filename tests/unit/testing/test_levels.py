@@ -53,6 +53,7 @@ class TestMemoryMarks(RebootMarksContract):
         return MemoryHarness()
 
 
+@pytest.mark.slow
 class TestMemoryElection(ElectionContract):
     @pytest.fixture
     def make_world(self) -> MakeWorld:

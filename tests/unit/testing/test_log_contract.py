@@ -13,6 +13,7 @@ class TestMemoryLogStore(LogStoreContract):
         return MemoryLogs()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bug", BUGS)
 def test_a_planted_bug_is_caught(bug, monkeypatch):
     monkeypatch.setattr("cronstable.testing.log_contract._TIMEOUT", 1.0)

@@ -18,6 +18,7 @@ def test_the_reference_store_violates_nothing() -> None:
     assert violations(ClaimLogContract, MemoryHarness) == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bug", sorted(PLANTED_BUGS))
 def test_the_contract_catches(bug: str) -> None:
     assert violations(LeaseStoreContract, lambda: MemoryHarness(PLANTED_BUGS[bug]))
@@ -28,6 +29,7 @@ def test_the_marks_contract_catches(bug: str) -> None:
     assert violations(RebootMarksContract, lambda: MemoryHarness(PLANTED_MARK_BUGS[bug]))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bug", sorted(PLANTED_CLAIM_BUGS))
 def test_the_claims_contract_catches(bug: str) -> None:
     assert violations(ClaimLogContract, lambda: MemoryHarness(PLANTED_CLAIM_BUGS[bug]))

@@ -461,6 +461,7 @@ def test_the_memory_store_violates_nothing() -> None:
     assert violations(LeaseStoreContract, LeaseHarness) == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bug", sorted(PLANTED))
 def test_the_contract_catches(bug: str) -> None:
     assert violations(StateStoreContract, lambda: StateHarness(PLANTED[bug]))

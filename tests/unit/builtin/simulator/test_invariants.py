@@ -41,6 +41,7 @@ def test_no_invariant_breaks_on_any_seed(backend: str, seeds: int, make_setup: M
     assert len(moments_hit) >= len(MOMENTS) - 3, f"never struck: {sorted(set(MOMENTS) - set(moments_hit))}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("backend", sorted(FLAVOURS))
 def test_without_faults_everything_is_started_on_time_by_one_leader(backend: str, make_setup: Make) -> None:
     result = simulate(make_setup(1, backend=backend, kinds=(), failing=0.0))

@@ -12,6 +12,8 @@ from cronstable.engine.admission.rules.view import View
 from cronstable.testing.sim import Kind, Setup, simulate
 from tests.daemons import get_plugins
 
+pytestmark = pytest.mark.slow
+
 RETRY = {"maximumRetries": 1, "initialDelay": 2, "maximumDelay": 5, "backoffMultiplier": 2}
 POLICIES = ("Allow", "Forbid", "Queue", "Replace")
 DOCUMENT = {

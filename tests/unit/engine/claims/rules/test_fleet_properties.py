@@ -684,6 +684,7 @@ def find_failing_seed(options: Options, seeds: int) -> int | None:
     return None
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("plant", PLANTED, ids=lambda plant: plant.__name__)
 def test_a_planted_bug_is_found(plant: Plant) -> None:
     with planted(plant) as options:
