@@ -93,14 +93,8 @@ bench: $(READY) ## print the figures of the docs (20 minutes); select with BENCH
 REPEATS ?= 50
 # The number of simulator seeds per backend. 2,000 seeds cover half a cluster-month.
 SEEDS ?= 2000
-# The number of seeds of tests/fates for each of its set-ups, without and with pools and parents.
-# A seed takes one to two seconds, and all of them over an hour on two cores.
-FATE_SEEDS ?= 700
-FLOW_SEEDS ?= 300
-# The number of seeds of tests/fates/nights.
-NIGHT_SEEDS ?= 300
-# The number of seeds of tests/ordinary, and of the repairs. A seed takes about a second.
-ORDINARY_SEEDS ?= 1000
+# The seeds of tests/seeded. A seed takes one or two seconds, so these take about two hours on two cores.
+PLAN_SEEDS ?= 0-9999
 
 # The number of simulated cluster-years. The backend changes each month.
 YEARS ?= 10
@@ -112,7 +106,7 @@ years: $(READY) ## ten simulated cluster-years under faults, in two processes (a
 LONG_PYTEST = $(BIN)/python -m pytest -o faulthandler_timeout=1800
 
 # Each step is a target, so that a step that failed can be repeated alone.
-ENDURANCE_STEPS := endurance-faults endurance-simulator endurance-fates endurance-ordinary endurance-repeats
+ENDURANCE_STEPS := endurance-faults endurance-simulator endurance-seeds endurance-repeats
 .PHONY: $(ENDURANCE_STEPS)
 
 endurance: years test-install $(ENDURANCE_STEPS) ## ten faults of each kind on real daemons, thousands of simulations, the live tests fifty times (hours)
@@ -124,13 +118,8 @@ endurance-faults: $(READY)
 endurance-simulator: $(READY)
 	CRONSTABLE_SIM_SEEDS=$(SEEDS) $(LONG_PYTEST) -n $(WORKERS) tests/unit/builtin/simulator plugins/cronstable-gossip
 
-endurance-fates: $(READY)
-	CRONSTABLE_FATE_SEEDS=$(FATE_SEEDS) CRONSTABLE_FLOW_SEEDS=$(FLOW_SEEDS) CRONSTABLE_NIGHT_SEEDS=$(NIGHT_SEEDS) $(LONG_PYTEST) -n $(WORKERS) tests/fates
-
-endurance-ordinary: $(READY)
-	CRONSTABLE_ORDINARY_SEEDS=$(ORDINARY_SEEDS) $(LONG_PYTEST) -n $(WORKERS) tests/ordinary
-	CRONSTABLE_REPAIR_SEEDS=0-$(ORDINARY_SEEDS) $(LONG_PYTEST) -n $(WORKERS) tests/scenarios/test_repair_seeds.py
-	CRONSTABLE_LOST_WORK_SEEDS=0-$(ORDINARY_SEEDS) $(LONG_PYTEST) -n $(WORKERS) tests/lost_work/test_seeds.py
+endurance-seeds: $(READY)
+	CRONSTABLE_SEEDS=$(PLAN_SEEDS) $(LONG_PYTEST) -n $(WORKERS) tests/seeded/test_seeds.py
 
 endurance-repeats: $(READY)
 	for i in $$(seq $(REPEATS)); do $(BIN)/python -m pytest -q -x tests/live || exit 1; done
@@ -176,8 +165,8 @@ snapshot: $(READY) ## update the snapshot of the public API after an addition; i
 	$(BIN)/python -m pytest tests/architecture/test_released_surfaces.py
 	CRONSTABLE_WRITE_SNAPSHOTS=1 $(BIN)/python -m pytest tests/architecture/test_public_surface.py
 
-snapshot-excused: $(READY) ## count the excused findings of CI's seeds again, into tests/fates/excused.yaml
-	$(BIN)/python -m tests.fates --write-excused
+snapshot-excused: $(READY) ## count the excused findings of CI's seeds again, into tests/seeded/excused.yaml
+	$(BIN)/python -m tests.seeded --write-excused
 
 clean: ## remove .venv, .demo, build output and caches
 	rm -rf $(VENV) $(DEMO) build dist .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache

@@ -31,7 +31,7 @@ echo end $CRONSTABLE_JOB_NAME $CRONSTABLE_NODE $$ >> events
         pytest.param(
             "etcd",
             marks=pytest.mark.release(
-                "::test_a_fan_in_completes_once_through_a_stop_and_a_kill", "tests/fates/flow/test_seeds.py"
+                "::test_a_fan_in_completes_once_through_a_stop_and_a_kill", "tests/seeded/test_seeds.py"
             ),
         ),
     ]

@@ -365,7 +365,7 @@ def test_a_node_with_a_certificate_of_another_ca_is_untrusted_and_leads_nothing(
             assert (done.returncode, cause in said, "store" in said) == (code, True, False), said
 
 
-@pytest.mark.release("tests/scenarios/leaseless/test_gossip_lost_work.py", "tests/lost_work/test_seeds.py")
+@pytest.mark.release("tests/scenarios/leaseless/test_gossip_lost_work.py", "tests/seeded/test_seeds.py")
 def test_a_job_due_while_the_leader_was_stopped_runs_once(
     make_fleet: Callable[..., Fleet], make_mesh: Callable[..., Mesh], waiting: Wait
 ) -> None:

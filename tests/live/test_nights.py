@@ -102,7 +102,7 @@ def test_the_night_after_the_death_of_the_leader_is_whole(nights):
     assert sorted(job for job, _ in nights.list_starts()) == ["export", "export", "orders", "orders", "report"]
 
 
-@pytest.mark.release("::test_the_night_after_the_death_of_the_leader_is_whole", "tests/fates/nights/test_nights.py")
+@pytest.mark.release("::test_the_night_after_the_death_of_the_leader_is_whole", "tests/seeded/test_rare_cases.py")
 def test_both_nights_are_whole_if_the_leader_was_only_frozen(nights):
     leader = nights.fleet.wait_for_leader(30)
     leader.freeze()

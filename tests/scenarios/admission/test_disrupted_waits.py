@@ -1,4 +1,4 @@
-"""Waiting attempts under the rarer faults, each first found by a seed of ``tests/fates``."""
+"""Waiting attempts under the rarer faults, each first found by a seed of ``tests/seeded``."""
 
 import copy
 

@@ -1,7 +1,5 @@
 """An edit of the jobs or an orderly restart costs a gossip cluster no run, and starts none twice."""
 
-import os
-import random
 from collections import Counter
 
 import anyio
@@ -10,10 +8,10 @@ import pytest
 from cronstable.api import LeaderChanged, Outcome, QuorumChanged
 from cronstable.engine.gate.gate import Gate
 from tests.daemons import DUE, virtual
-from tests.gossip import NAMES, Gossip, GossipNode, every, once
+from tests.gossip import Gossip, GossipNode, every, once
 
-SEEDS = sorted({*range(*map(int, os.environ.get("CRONSTABLE_GOSSIP_SEEDS", "0-11").split("-"))), 47})
-"""In seed 47, a node is asked by a peer that it has not polled yet."""
+pytestmark = pytest.mark.slow
+
 POLICIES = ("Leader", "PreferLeader")
 DISTRIBUTIONS = ("single-leader", "spread")
 ADDED = every("added", "0 3 1 1 *")
@@ -39,22 +37,19 @@ async def restart(world, name, downtime):
     await world.start(name, wait=0)
 
 
-@pytest.mark.parametrize("seed", [pytest.param(n, marks=() if n < 4 else pytest.mark.slow) for n in SEEDS])
 @virtual
-async def test_a_rollout_in_any_order_runs_each_occurrence_once(seed):
-    draw, is_restart = random.Random(seed), seed % 4 > 1
-    jobs = [every(f"{p}{n}", "* * * * * * *", clusterPolicy=p) for p in POLICIES for n in range(3)]
-    state = draw.choice([None, None, "local", "shared"])
-    jobs = [{**job, "onMissed": draw.choice(["skip", "run-once"])} for job in jobs]
-    world = Gossip(*jobs, seed=seed, at=DUE - 20, distribution=DISTRIBUTIONS[seed % 2], state=state)
-    world.prepare = draw.choice([0, 0.05])
+async def test_a_node_that_is_asked_by_a_peer_before_it_has_polled_that_peer_costs_no_run():
+    jobs = [every(f"{p}{n}", "* * * * * * *", clusterPolicy=p, onMissed="run-once") for p in POLICIES for n in range(3)]
+    jobs[0]["onMissed"] = "skip"
+    world = Gossip(*jobs, seed=47, at=DUE - 20, distribution="spread", state="local")
+    world.prepare = 0.05
     async with world.running():
         await world.start_all()
-        await world.wait_until(draw.choice([0, 0.002, 0.02, 0.5, 0.99]))
+        await world.wait_until(0.99)
         world.jobs.append(ADDED)
-        for name in draw.sample(NAMES, 3):
-            await (restart(world, name, draw.choice([0, 0.3, 2, 6])) if is_restart else world.up[name].reload())
-            await anyio.sleep(draw.choice([0, 0.01, 1, 3, 4.99, 5, 8]) + is_restart)
+        for name, downtime, gap in (("a", 0, 1), ("b", 2, 9), ("c", 6, 6)):
+            await restart(world, name, downtime)
+            await anyio.sleep(gap)
         end = int(world.clock.now().wall) + 18
         await world.wait_until(end - DUE + 0.5)
 

@@ -7,6 +7,8 @@ from cronstable.api import Outcome, StartRun
 from tests.daemons import DUE, virtual
 from tests.gossip import NAMES, Gossip, GossipNode, every, once
 
+pytestmark = pytest.mark.slow
+
 RETRY = {"retry": {"maximumRetries": 3, "initialDelay": 100, "maximumDelay": 100}}
 each_store = pytest.mark.parametrize("state", [None, "shared"])
 
@@ -139,7 +141,6 @@ async def test_an_owner_that_returns_from_a_freeze_starts_nothing_twice():
 # -- no false alarm ---------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("state", "distribution"), [(None, "single-leader"), (None, "spread"), ("shared", "spread")])
 @virtual
 async def test_the_first_start_and_a_new_job_miss_nothing(state, distribution):
@@ -158,7 +159,6 @@ async def test_the_first_start_and_a_new_job_miss_nothing(state, distribution):
         assert [each for each in world.list_missed("job") if each[0] < 10 and each[2] != "downtime"] == []
 
 
-@pytest.mark.slow
 @virtual
 async def test_a_follower_that_was_cut_off_hides_no_result_and_tells_no_miss():
     async with Gossip(every("job", "*/2 * * * * * *"), interval=5).running() as world:

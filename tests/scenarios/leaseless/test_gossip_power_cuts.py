@@ -7,6 +7,8 @@ from cronstable.api import Pause
 from tests.daemons import DUE, virtual
 from tests.gossip import NAMES, Gossip, every
 
+pytestmark = pytest.mark.slow
+
 DAY = 86_400
 
 

@@ -11,8 +11,8 @@ from cronstable.engine.retry.retries import Retries
 from cronstable.engine.state.history import RunHistory
 from cronstable.testing.clock import run_virtual
 from tests.daemons import DUE, REPORT, Fleet, virtual
-from tests.fates.flow.plan import draw_plan
-from tests.fates.flow.run import run_plan
+from tests.seeded.draw import Mix, draw_plan
+from tests.seeded.run import run_plan
 
 RETRY = {"retry": {"maximumRetries": 1, "initialDelay": 7, "maximumDelay": 7, "backoffMultiplier": 1}}
 
@@ -74,7 +74,8 @@ def test_the_order_of_the_observers_changes_no_start_row_or_message(monkeypatch,
 @pytest.mark.parametrize("setup", ["both", "log", "single"])
 def test_the_promises_hold_under_faults_with_shuffled_observers(monkeypatch, setup):
     reorder_observers(monkeypatch, Random(setup).shuffle)
-    assert [str(each) for each in run_plan(draw_plan(setup, 2))[1] if not each.excuse] == []
+    plan = draw_plan(2, mix=Mix("graph", "faults", setup))
+    assert [str(each) for each in run_plan(plan)[1] if not each.excuse] == []
 
 
 @pytest.mark.parametrize(
