@@ -8,14 +8,9 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import expect
 
+from tests.browser.checks import AXE, OVERFLOWING, SERIOUS
 from tests.browser.conftest import confirm
 
-AXE = Path(__file__).parents[2] / "node_modules/axe-core/axe.min.js"
-SERIOUS = """async () => (await axe.run({ resultTypes: ["violations"] })).violations
-    .filter(({ impact }) => impact === "serious" || impact === "critical")
-    .map(({ id, nodes }) => `${id}: ${nodes[0].html}`)"""
-OVERFLOWING = """() => [...document.querySelectorAll("html, .lead, .tabs, .tablist, .panel, .card, .row > *")]
-    .filter((box) => box.scrollWidth > box.clientWidth + 1).map((box) => box.className || box.tagName)"""
 VIEWS = ("jobs", "incidents", "cluster", "timeline", "schedule", "jobs/job/x-exit/history", "jobs/job/x-exit/log")
 LONG_NAME = "z_" + "inventory_snapshot_" * 5
 WHILE_DAEMON_LIVES = "while kill -0 $PPID; do sleep 1; done"

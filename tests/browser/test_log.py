@@ -10,7 +10,7 @@ from urllib.parse import parse_qsl, urlsplit
 import pytest
 from playwright.sync_api import Page, Route, expect
 
-from tests.browser.test_incident import AXE, OVERFLOWING, SERIOUS
+from tests.browser.checks import AXE, OVERFLOWING, SERIOUS
 
 
 def drop_once(page: Page, path: str, *lines: str, run: str) -> None:

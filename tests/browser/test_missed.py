@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import expect
 
-from tests.browser.test_page import CLUSTER
+from tests.browser.checks import CLUSTER
 
 CHECKS = Path(__file__).with_name("checks.js").read_text("utf-8")
 CLAUSE = "no daemon was running when it was due"

@@ -11,9 +11,8 @@ from urllib.parse import quote
 import pytest
 from playwright.sync_api import expect
 
+from tests.browser.checks import AXE, CHECKS, OVERFLOWING, SERIOUS, injected
 from tests.browser.conftest import HOSTILE, Daemon, confirm, running_daemons
-from tests.browser.test_incident import AXE, OVERFLOWING, SERIOUS
-from tests.browser.test_page import CHECKS, injected
 
 WIDE, PHONE = (1280, 800), (390, 740)
 STEPS = ("invoice", "charge", "mail")

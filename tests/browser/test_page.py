@@ -10,11 +10,11 @@ from typing import Any
 from zoneinfo import ZoneInfo
 
 import pytest
-from playwright.sync_api import Page, expect
+from playwright.sync_api import expect
 
-from tests.browser.conftest import confirm
+from tests.browser.checks import CHECKS, CLUSTER, PEER, injected
+from tests.browser.conftest import HOSTILE, confirm
 
-HOSTILE = '<img src=x onerror="window.pwned=1">'
 ANIMATIONS_DONE = """() => Promise.all(document.getAnimations()
     .filter((one) => one.effect.getTiming().iterations !== Infinity).map((one) => one.finished.catch(() => null)))"""
 TOO_TALL = """() => [...document.querySelectorAll('.rows > .row')]
@@ -24,7 +24,6 @@ BANNERS_GONE = """() => {
     new MutationObserver((all) => all.forEach((one) => { window.gone += one.removedNodes.length; }))
         .observe(document.getElementById('banners'), {childList: true});
 }"""
-CHECKS = Path(__file__).with_name("checks.js").read_text("utf-8")
 VIEWS = (
     "jobs",
     "cluster",
@@ -39,45 +38,6 @@ VIEWS = (
     "jobs/job/bad/why",
     "jobs/job/bad/resources",
 )
-PEER = {
-    "host": "node-b:8443",
-    "status": "agreed",
-    "node_name": "node-b",
-    "job_set_id": "v1:" + "a" * 64,
-    "last_seen": "2026-01-01T00:00:00+00:00",
-    "last_error": None,
-    "mismatch_streak": 0,
-}
-CLUSTER = {
-    "enabled": True,
-    "backend": "gossip",
-    "node_name": "node-a",
-    "job_set_id": "v1:" + "a" * 64,
-    "cluster_size": 3,
-    "quorum": 2,
-    "elect_leader": True,
-    "distribution": "single-leader",
-    "conflict": False,
-    "conflict_names": [],
-    "size_conflict": False,
-    "conflicting_sizes": [],
-    "policy_conflict": False,
-    "conflicting_policies": [],
-    "candidates_truncated": 0,
-    "quorate": True,
-    "leader": "node-b",
-    "is_leader": False,
-    "peers": [
-        PEER,
-        {
-            **PEER,
-            "host": "node-c:8443",
-            "node_name": "node-c",
-            "status": "unreachable",
-            "last_error": "connection refused",
-        },
-    ],
-}
 RUN = {"running": 0, "enabled": True, "scheduled_in": 60.0}
 LAST = {"outcome": "failure", "finished_at": "2026-01-01T00:00:00+00:00", "duration": 2.0, "exit_code": 1}
 NODE = {
@@ -105,12 +65,6 @@ FLEET = {
         {**NODE, "node_name": None, "host": "node-c:8443", "status": "unreachable", "as_of": None, "jobs": None},
     ],
 }
-
-
-def injected(page: Page) -> Any:
-    return page.evaluate(
-        "[window.pwned ?? null, document.querySelectorAll('img, iframe, object, script:not([src])').length]"
-    )
 
 
 # -- escaping --

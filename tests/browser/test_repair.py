@@ -2,7 +2,6 @@
 
 import re
 import signal
-from contextlib import closing
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -10,9 +9,7 @@ import yaml
 from playwright.sync_api import expect
 
 from cronstable.cli.main import run
-from tests.live.test_postgres import Server
-
-pytestmark = pytest.mark.skipif(not Server.find(), reason=Server.MISSING)
+from tests.live.backends import create_postgres
 
 STEPS = ("usage", "invoice", "charge", "receipt")
 RETRY = {"retry": {"maximumRetries": 2, "initialDelay": 600, "maximumDelay": 600, "backoffMultiplier": 1}}
@@ -25,7 +22,7 @@ def billing(daemons, free_ports, tmp_path_factory):
     The chain ``plain`` has failed for good, and ``retried`` and ``dropped`` have a pending retry.
     """
     folder = tmp_path_factory.mktemp("billing")
-    with closing(Server(*free_ports(1))) as server:
+    with create_postgres(free_ports) as server:
         server.start()
         store = {"backend": "postgres", "postgres": {"url": server.url}}
         nodes = [daemons({"name": "idle"}, name=n, cluster={**store, "nodeName": n}, state=store) for n in "abc"]

@@ -10,7 +10,8 @@ from pathlib import Path
 import httpx
 
 from tests.compatibility.stores import STORES
-from tests.live.conftest import get, wait_until
+from tests.integration.daemon import wait_until
+from tests.live.fleet import get
 
 MAIN = """
 import runpy, socket

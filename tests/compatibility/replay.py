@@ -10,14 +10,17 @@ import anyio
 from click.testing import CliRunner
 
 from cronstable.cli.state.commands import state_command
+from cronstable.config import load
 from cronstable.engine.claims.rules import clocks
 from cronstable.leadership import CasBackend
+from cronstable.plugin.manager import load_factory
 from cronstable.testing.clock import VirtualLoop
 from cronstable.testing.host import RealHttp
 from tests.compatibility.stores import STORES
-from tests.compatibility.test_released_data import CONFIG, ReleasedNode
 from tests.conftest import IdleTimeLoop
+from tests.daemons import Node
 
+CONFIG = "cronstable.yaml"
 SERVERLESS = ("single", "directory")
 
 
@@ -52,6 +55,21 @@ async def expect_logs(node, released):
         shown = [(line["stream"], line["number"], line["line"]) for line in page["lines"]]
         assert [(line.stream, line.number, line.text) for line in lines] == shown
         assert log.is_complete is not page["active"]
+
+
+class ReleasedNode(Node):
+    """A daemon with the real filesystem election and store, on the working copy."""
+
+    def load(self):
+        return load(CONFIG, plugins=self.fleet.plugins, environ={}, hostname=self.name, now=0)
+
+    def make_election(self, config, context, host):
+        provided = self.fleet.plugins.election_backends[config.backend.name]
+        return load_factory(provided.descriptor.factory, provided)(context, host)
+
+    def make_store(self, config, host):
+        provided = self.fleet.plugins.state_stores[config.backend.name]
+        return load_factory(provided.descriptor.factory, provided)(config.settings, host)
 
 
 class ConnectedNode(ReleasedNode):

@@ -1,24 +1,17 @@
 """The stores of the recordings. Each starts its server, and dumps or loads its raw contents without cronstable."""
 
 import base64
-import runpy
-import shutil
 import ssl
 import subprocess
-from contextlib import closing
 from functools import partial
 from pathlib import Path
 
 import httpx
-import pytest
 import redis
 import yaml
 
-from tests.live import test_kubernetes as kubernetes
-from tests.live.conftest import Etcd as EtcdServer
-from tests.live.conftest import wait_until
+from tests.live.backends import create_postgres, load_support, open_backend, run_etcd
 
-PLUGINS = Path(__file__).parents[2] / "plugins"
 TTL = 3
 
 
@@ -36,10 +29,6 @@ def encode_base64(text):
 
 def decode_base64(text):
     return to_text(base64.b64decode(text))
-
-
-def load_server_class(path):
-    return runpy.run_path(str(PLUGINS / path))["Server"]
 
 
 def dump_files():
@@ -87,12 +76,7 @@ class Directory(Single):
 
 class Etcd(Store):
     def __init__(self, stack, free_ports):
-        if not shutil.which("etcd"):
-            pytest.skip("etcd is not installed: apt-get install etcd-server")
-        self.server = EtcdServer("etcd", Path.cwd(), *free_ports(2))
-        self.server.bring_up()
-        stack.callback(self.server.take_down)
-        wait_until(lambda: self.server.call("/v3/kv/range", {"key": "eA=="}), 30, "etcd to answer")
+        self.server = stack.enter_context(run_etcd(Path.cwd(), free_ports))
         self.sections = {
             "cluster": {"backend": "etcd", "etcd": {"endpoints": [self.server.url], "ttl": TTL}},
             "state": {"backend": "etcd", "etcd": {"endpoints": [self.server.url]}},
@@ -117,17 +101,11 @@ class Kubernetes(Store):
     LEASES = "/apis/coordination.k8s.io/v1/namespaces/default/leases"
 
     def __init__(self, stack, free_ports):
-        if kubernetes.REAL:
-            server, cluster = kubernetes.start_real(Path.cwd(), free_ports(3))
-            stack.callback(cluster.stop)
-        else:
-            server = kubernetes.start_stand_in(Path.cwd(), *free_ports(1))
-            stack.enter_context(server.process)
-            stack.callback(server.process.kill)
+        server = stack.enter_context(open_backend("kubernetes", Path.cwd(), free_ports))
         self.sections = {"cluster": yaml.safe_load(server.section(0))}
         self.client = httpx.Client(
             base_url=f"https://127.0.0.1:{server.port}",
-            headers={"authorization": f"Bearer {server.token_file.read_text()}"},
+            headers={"authorization": f"Bearer {server.token}"},
             verify=ssl.create_default_context(cafile="ca.pem"),
             trust_env=False,
             timeout=30,
@@ -146,10 +124,7 @@ class Kubernetes(Store):
 
 class Postgres(Store):
     def __init__(self, stack, free_ports):
-        kind = load_server_class("cronstable-postgres/tests/postgres_server.py")
-        if not kind.find():
-            pytest.skip(kind.MISSING)
-        self.server = stack.enter_context(closing(kind(*free_ports(1))))
+        self.server = stack.enter_context(create_postgres(free_ports))
         self.server.start()
         self.sections = {
             "cluster": {"backend": "postgres", "postgres": {"url": self.server.url, "ttl": TTL}},
@@ -169,7 +144,7 @@ class Postgres(Store):
 
 class Redis(Store):
     def __init__(self, stack, free_ports):
-        server = load_server_class("cronstable-redis/tests/server.py")(Path.cwd(), free_ports, {}, durable=False)
+        server = load_support("redis", "server.py")["Server"](Path.cwd(), free_ports, {}, durable=False)
         stack.enter_context(server)
         client = redis.Redis.from_url(server.url, protocol=2, decode_responses=True, encoding_errors="surrogateescape")
         self.client = stack.enter_context(client)
@@ -197,7 +172,7 @@ class Redis(Store):
 
 class Consul(Store):
     def __init__(self, stack, free_ports):
-        kind = load_server_class("cronstable-consul/tests/server.py")
+        kind = load_support("consul", "server.py")["Server"]
         self.server = stack.enter_context(kind(Path.cwd(), free_ports, {}, durable=False))
         self.sections = {"cluster": {"backend": "consul", "consul": {"url": self.server.url, "ttl": TTL}}}
 

@@ -32,6 +32,8 @@ from cronstable.engine.retry.rules import records as retry_records
 from cronstable.engine.state.rules import counters, records, retention, slots
 from tests.state_items import read_backup, write_backup
 
+pytestmark = pytest.mark.slow
+
 DATA = Path(__file__).with_name("data")
 HOLE = "<hole>"
 VALUES = [

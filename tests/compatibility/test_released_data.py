@@ -12,7 +12,6 @@ from click.testing import CliRunner
 
 from cronstable.api import ConfiguredStore
 from cronstable.cli.state.commands import state_command
-from cronstable.config import load
 from cronstable.engine.claims.rules import records as claim_records
 from cronstable.engine.gate.rules import pauses
 from cronstable.engine.missed.rules import missed
@@ -21,12 +20,13 @@ from cronstable.engine.retry.rules import records as retry_records
 from cronstable.engine.schedule.rules import reboot
 from cronstable.engine.state.rules import counters, records, retention
 from cronstable.model.runs import Outcome, RunKey, Trigger
-from cronstable.plugin.manager import load_factory
 from cronstable.testing.clock import run_virtual
-from tests.daemons import Fleet, Node
+from tests.compatibility.replay import CONFIG, ReleasedNode
+from tests.daemons import Fleet
+
+pytestmark = pytest.mark.slow
 
 HERE = Path(__file__).parent
-CONFIG = "cronstable.yaml"
 FIRST_TICK, LAST_TICK = 1798162382, 1798162392
 LAST_FENCE = 1798162386
 RETRY_DUE = 1798165980.84221
@@ -67,21 +67,6 @@ def read_released_json():
 def read_claims():
     paths = sorted(Path("election/default/claims/cluster%2Fleader").glob("0*"))
     return [claim_records.decode(path.read_bytes()) for path in paths]
-
-
-class ReleasedNode(Node):
-    """A daemon with the real filesystem election and store, on the working copy."""
-
-    def load(self):
-        return load(CONFIG, plugins=self.fleet.plugins, environ={}, hostname=self.name, now=0)
-
-    def make_election(self, config, context, host):
-        provided = self.fleet.plugins.election_backends[config.backend.name]
-        return load_factory(provided.descriptor.factory, provided)(context, host)
-
-    def make_store(self, config, host):
-        provided = self.fleet.plugins.state_stores[config.backend.name]
-        return load_factory(provided.descriptor.factory, provided)(config.settings, host)
 
 
 def run_daemon(wall, seconds):

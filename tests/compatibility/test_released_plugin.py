@@ -15,15 +15,7 @@ import pytest
 from tests.conftest import LAST_RELEASE
 from tests.nested import run_pytest
 
-pytestmark = [
-    pytest.mark.integration,
-    pytest.mark.release(
-        "tests/architecture/test_released_surfaces.py",
-        "tests/unit/testing/test_released_names.py",
-        "tests/unit/testing/test_unsafe_stores.py",
-        "tests/live/test_upgrade.py",
-    ),
-]
+pytestmark = [pytest.mark.integration, pytest.mark.release]
 
 RELEASED = Path(__file__).with_name("plugin-lease")
 # The kit of the release passed both of these bugs.

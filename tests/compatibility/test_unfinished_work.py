@@ -23,6 +23,8 @@ from tests.compatibility.replay import (
 from tests.compatibility.stores import STORES, load_files
 from tests.daemons import Fleet
 
+pytestmark = pytest.mark.slow
+
 NAMES = [name if name in SERVERLESS else pytest.param(name, marks=pytest.mark.integration) for name in STORES]
 RETRY_DELAY = 60
 PARAMS = (("CITY", "Zürich"),)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from tests.compatibility.recording import run_release
 from tests.compatibility.stores import Single, dump_files
-from tests.live.conftest import wait_until
+from tests.integration.daemon import wait_until
 
 RETRY = {"retry": {"maximumRetries": 1, "initialDelay": 60, "maximumDelay": 60, "backoffMultiplier": 1}}
 WINDOW = 30

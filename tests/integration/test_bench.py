@@ -24,6 +24,7 @@ def test_each_program_gets_its_figures_or_its_error():
     assert done.stdout.count("/false | exit code 1") == 2
 
 
+@pytest.mark.slow
 def test_a_failure_of_the_measured_program_fails_the_command():
     done = run_bench("burst", "burst-directory", "filesystem", "--program", "false")
     assert (done.returncode, done.stdout.count("| 3 | exit code 1")) == (1, 3)

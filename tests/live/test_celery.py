@@ -1,22 +1,21 @@
 """Real daemons publish tasks to a real Celery worker on Redis, through a failover, a rerun and a warm shutdown."""
 
 import json
-import os
-import runpy
-import signal
 import threading
 from collections import Counter
 from datetime import datetime
 from http.server import BaseHTTPRequestHandler, HTTPServer
-from pathlib import Path
 
 import httpx
 import pytest
 
+from tests.integration.daemon import wait_until
+from tests.live.backends import load_support
+from tests.live.fleet import ROUNDS
+
 pytestmark = pytest.mark.integration
 
-KILLS = int(os.environ.get("CRONSTABLE_ENDURANCE_ROUNDS", "1"))
-SERVERS = runpy.run_path(str(Path(__file__).parents[2] / "plugins/cronstable-celery/tests/celery_servers.py"))
+SERVERS = load_support("celery", "celery_servers.py")
 
 
 @pytest.fixture
@@ -46,11 +45,8 @@ def to_seconds(text):
     return int(datetime.fromisoformat(text).timestamp())
 
 
-@pytest.mark.release(
-    "plugins/cronstable-celery/tests/test_runner.py",
-    "tests/integration/test_demo.py::test_the_runners_demo_shows_a_takeover_on_each_durable_runner",
-)
-def test_no_task_is_doubled_or_lost_without_a_report(broker, receiver, make_fleet, waiting):
+@pytest.mark.release
+def test_no_task_is_doubled_or_lost_without_a_report(broker, receiver, make_fleet):
     # A kill may lose the report of a success, but not that of a failure. The followed task therefore ends with one.
     sections = {"followed": {"args": [2, True], "resultBackend": broker.url}, "accepted": {"args": [0.01]}}
     url = {"value": f"http://127.0.0.1:{receiver.server_port}"}
@@ -75,16 +71,15 @@ def test_no_task_is_doubled_or_lost_without_a_report(broker, receiver, make_flee
         def count_terms():
             return len({fence for job, _, fence in list_tasks() if job == "followed"})
 
-        waiting(lambda: count_terms() >= number, 60, "a task from the leader")
+        wait_until(lambda: count_terms() >= number, 60, "a task from the leader")
 
-    for kill in range(KILLS):
+    for kill in range(ROUNDS):
         fleet.heal()
         fleet.wait_until_whole(60)
         wait_for_term(kill + 1)
         (leader,) = fleet.leaders()
-        leader.send(signal.SIGKILL)
-        leader.wait(10)
-    wait_for_term(KILLS + 1)
+        leader.kill()
+    wait_for_term(ROUNDS + 1)
 
     times = [at for _, at, _ in list_tasks()]
     due = {(job, at) for job in sections for at in range(min(times), max(times) + 1)}
@@ -96,7 +91,7 @@ def test_no_task_is_doubled_or_lost_without_a_report(broker, receiver, make_flee
         return [run for run in due - failed if run not in executed or (run[0] == "followed" and run not in ended)]
 
     try:
-        waiting(lambda: not list_unexplained(), 60, "each task's execution and end, or a report of its loss")
+        wait_until(lambda: not list_unexplained(), 60, "each task's execution and end, or a report of its loss")
     finally:
         print(len(due), "due; unexplained:", list_unexplained(), Counter(row[::2] for row in list_reports()))
     assert set(Counter(task[:2] for task in list_tasks()).values()) == {1}
@@ -119,14 +114,14 @@ def list_outcomes(call, run_id):
 
 
 @pytest.mark.endurance
-def test_a_manual_start_for_the_time_of_a_failed_run_gets_its_own_result(broker, make_fleet, waiting):
+def test_a_manual_start_for_the_time_of_a_failed_run_gets_its_own_result(broker, make_fleet):
     call = start_daemon(make_fleet, broker.url, "*/5 * * * * * *", task="shop.wait")
 
     def finish_next(known, code):
         def list_new():
             return set(broker.call("KEYS", "celery-task-meta-*")) - known
 
-        waiting(list_new, 60, "a task")
+        wait_until(list_new, 60, "a task")
         for key in list_new():
             broker.call("RPUSH", key.replace(b"celery-task-meta-", b"end:"), json.dumps([code, ""]))
             known.add(key)
@@ -136,7 +131,7 @@ def test_a_manual_start_for_the_time_of_a_failed_run_gets_its_own_result(broker,
 
     known = set()
     finish_next(known, 1)
-    waiting(list_failures, 60, "the failure")
+    wait_until(list_failures, 60, "the failure")
     run_id = call("POST", "/start", {"scheduledAt": list_failures()[0]["scheduled_at"]})["run_id"]
     while not list_outcomes(call, run_id):
         finish_next(known, 0)
@@ -144,14 +139,14 @@ def test_a_manual_start_for_the_time_of_a_failed_run_gets_its_own_result(broker,
 
 
 @pytest.mark.endurance
-def test_the_result_of_a_draining_worker_corrects_the_lost_run(tmp_path, free_ports, make_fleet, waiting):
+def test_the_result_of_a_draining_worker_corrects_the_lost_run(tmp_path, free_ports, make_fleet):
     with SERVERS["Redis"](tmp_path, free_ports, {}, durable=False) as server, SERVERS["run_worker"](server) as worker:
         call = start_daemon(make_fleet, server.url, "@yearly", task="shop.wait", lostAfter=2)
         run_id = call("POST", "/start")["run_id"]
         server.wait_for(lambda: any(client["cmd"] == "blpop" for client in server.call("CLIENT LIST")))
         worker.terminate()
-        waiting(lambda: list_outcomes(call, run_id), 60, "the loss")
+        wait_until(lambda: list_outcomes(call, run_id), 60, "the loss")
         (row,) = call("GET", "/runs")["runs"]
         assert (row["outcome"], "draining" in row["fail_reason"]) == ("failure", True)
         server.call("RPUSH", f"end:{row['handle']}", json.dumps([0, ""]))
-        waiting(lambda: list_outcomes(call, run_id) == ["success"], 60, "the correction")
+        wait_until(lambda: list_outcomes(call, run_id) == ["success"], 60, "the correction")

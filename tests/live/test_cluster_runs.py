@@ -1,24 +1,17 @@
 """Any of three real daemons answers for the cluster, over a shared store and over the peer exchange."""
 
 import json
-import signal
-import urllib.request
 
 import pytest
-import trustme
 from click.testing import CliRunner
 
 from cronstable_builtin.remote.list_status import list_command, status_command
 from cronstable_builtin.remote.logs import logs_command
+from tests.integration.daemon import wait_until
+from tests.live.fleet import call, invoke, request
+from tests.live.mesh import Mesh
 
-pytestmark = [
-    pytest.mark.integration,
-    pytest.mark.release(
-        "tests/live/test_operate_postgres.py",
-        "tests/live/test_operate_gossip.py",
-        "tests/live/test_operate_directory.py",
-    ),
-]
+pytestmark = [pytest.mark.integration, pytest.mark.release]
 
 JOBS = """\
   - {name: close/ledger, command: 'echo ORA-01653 >&2; exit 3', schedule: '0 0 29 2 *', archiveOutput: ARCHIVE}
@@ -31,22 +24,8 @@ JOBS = """\
 LEDGER = "/jobs/close%2Fledger"
 
 
-def request(node, path, data=None):
-    return urllib.request.urlopen(f"http://127.0.0.1:{node.port}{path}", data, timeout=30)
-
-
-def call(node, path, data=None):
-    with request(node, path, data) as response:
-        return json.load(response)
-
-
 def read_events(response):
     return (json.loads(line[5:]) for line in response if line.startswith(b"data:"))
-
-
-def invoke(command, node, *arguments):
-    result = CliRunner().invoke(command, [*arguments, "--url", f"http://127.0.0.1:{node.port}"], catch_exceptions=False)
-    return result.output
 
 
 @pytest.fixture(params=["store", "peers"])
@@ -60,27 +39,18 @@ def cluster(source, make_fleet, tmp_path, free_ports):
         state = f"state: {{path: {tmp_path}/state, topology: shared}}\n"
         fleet = make_fleet(jobs=JOBS.replace("ARCHIVE", "true") + state)
     else:
-        ca, ports = trustme.CA(), free_ports(3)
-        ca.cert_pem.write_to_path(tmp_path / "ca")
-        ca.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(tmp_path / "pem")
-        tls = f"{{ca: {tmp_path}/ca, cert: {tmp_path}/pem, key: {tmp_path}/pem}}"
-
-        def section(i):
-            peers = json.dumps([{"host": f"127.0.0.1:{port}"} for port in ports if port != ports[i]])
-            return (
-                f"  listen: 127.0.0.1:{ports[i]}\n  tls: {tls}\n  peers: {peers}\n  interval: 1\n  electLeader: true\n"
-            )
-
-        fleet = make_fleet(backend_of=section, jobs=JOBS.replace("ARCHIVE", "false"))
+        fleet = make_fleet(backend_of=Mesh(tmp_path, free_ports(3)).cluster_of, jobs=JOBS.replace("ARCHIVE", "false"))
     for node in fleet.nodes:
         node.start()
     return fleet
 
 
-def test_any_node_answers_for_the_cluster(cluster, source, waiting):
+def test_any_node_answers_for_the_cluster(cluster, source):
     a, b, c = nodes = cluster.nodes
     cluster.wait_until_whole(90)
-    waiting(lambda: sum(m["status"] == "up" for n in nodes for m in call(n, "/members")["members"]) == 9, 30, "members")
+    wait_until(
+        lambda: sum(m["status"] == "up" for n in nodes for m in call(n, "/members")["members"]) == 9, 30, "members"
+    )
     members = call(c, "/members")
     assert members["source"] == source
     assert [m["address"] for m in members["members"]] == [f"http://127.0.0.1:{n.port}" for n in nodes]
@@ -102,7 +72,7 @@ def test_any_node_answers_for_the_cluster(cluster, source, waiting):
     # One node's success does not hide another's failure.
     for count, node in enumerate((b, a), 1):
         call(node, "/jobs/disk/start", b"")
-        waiting(lambda count=count: len(call(c, "/jobs/disk")["history"]) == count, 30, "the run")
+        wait_until(lambda count=count: len(call(c, "/jobs/disk")["history"]) == count, 30, "the run")
     disk = call(c, "/jobs/disk")
     assert (disk["failing"], disk["last_run"]["node"]) == (True, "node-b")
     assert [part["failing"] for part in disk["nodes"]] == [False, True, False]
@@ -113,15 +83,14 @@ def test_any_node_answers_for_the_cluster(cluster, source, waiting):
 
     # A failure outlives its node.
     failed = call(a, f"{LEDGER}/start", b"")["run_id"]
-    waiting(lambda: all(call(n, "/summary")["jobs"]["failing"] == 2 for n in nodes), 30, "the failure")
+    wait_until(lambda: all(call(n, "/summary")["jobs"]["failing"] == 2 for n in nodes), 30, "the failure")
     last = call(a, LEDGER)["last_run"]
     heading = f"cronstable: run {failed} on node-a, started {last['started_at'][:19]}Z: failure"
     notice = "cronstable: stdout is not kept; set `captureStdout: true`"
     assert invoke(logs_command, b, "close/ledger") == f"{heading}\nORA-01653\n{notice}\n"
     if source == "store":
-        waiting(lambda: call(b, "/state/records?prefix=logs/")["total"], 30, "the archive")
-    a.send(signal.SIGKILL)
-    a.wait(10)
+        wait_until(lambda: call(b, "/state/records?prefix=logs/")["total"], 30, "the archive")
+    a.kill()
     assert [call(n, "/jobs")[0]["last_run"] for n in (b, c)] == [last, last]
     row = invoke(status_command, c, "close/*").splitlines()[-1]
     assert row.startswith("failed")
@@ -129,7 +98,7 @@ def test_any_node_answers_for_the_cluster(cluster, source, waiting):
     result = CliRunner().invoke(logs_command, ["close/ledger", "--url", f"http://127.0.0.1:{c.port}"])
     code, text = (0, "ORA-01653") if source == "store" else (1, "not archived")
     assert (result.exit_code, text in result.output) == (code, True)
-    assert not [n.name for n in nodes if "Traceback" in n.log.read_text()]
+    cluster.expect_no_traceback()
 
 
 def test_a_node_says_that_nothing_connects_it_to_the_others(make_fleet):

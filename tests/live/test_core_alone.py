@@ -8,7 +8,8 @@ from collections import Counter
 
 import pytest
 
-from tests.live.conftest import Node, wait_until
+from tests.integration.daemon import wait_until
+from tests.live.fleet import Node
 
 pytestmark = pytest.mark.integration
 

@@ -1,19 +1,15 @@
-"""Tests a real daemon that keeps its election and state in a real etcd."""
-
-from __future__ import annotations
+"""Tests a real daemon whose etcd is away, nearly full or full."""
 
 import base64
-import http.client
-import json
-import shutil
 import signal
-from collections.abc import Callable
-from typing import Any
 
 import pytest
-from click.testing import CliRunner
 
 from cronstable_builtin.remote.list_status import status_command
+from cronstable_builtin.remote.why import why_command
+from tests.integration.daemon import wait_until
+from tests.live.backends import run_etcd
+from tests.live.fleet import call, invoke
 
 pytestmark = pytest.mark.integration
 
@@ -24,69 +20,89 @@ JOBS = """\
     clusterPolicy: EveryNode
 """
 
-Etcd = Any
-Fleet = Any
-Wait = Callable[[Callable[[], object], float, str], None]
+
+@pytest.fixture
+def etcd(tmp_path, free_ports):
+    with run_etcd(tmp_path, free_ports) as server:
+        yield server
 
 
-def fetch_run_ids(port: int) -> list[str]:
-    """Return the run ids in the node's history."""
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=10)
-    try:
-        connection.request("GET", "/jobs/everywhere/runs?limit=1000")
-        return [run["run_id"] for run in json.loads(connection.getresponse().read())["runs"]]
-    finally:
-        connection.close()
+def fetch_run_ids(node):
+    return [run["run_id"] for run in call(node, "/jobs/everywhere/runs?limit=1000")["runs"]]
 
 
-def read_run_records(etcd: Etcd) -> list[bytes]:
+def read_run_records(etcd):
     prefix = b"cronstable/state/records/runs%2Feverywhere/"
     return list(etcd.values(prefix, prefix[:-1] + b"0"))
 
 
-def test_runs_continue_during_an_etcd_outage_and_history_survives_sigkill(
-    make_fleet: Callable[..., Fleet], etcd: Etcd, waiting: Wait
-) -> None:
-    state = f"state:\n  backend: etcd\n  etcd:\n    endpoints:\n      - {etcd.url}\n"
-    fleet = make_fleet(1, backend_of=lambda i: etcd.section(i) + state, jobs=JOBS)
+def test_runs_continue_during_an_etcd_outage_and_history_survives_sigkill(make_fleet, etcd):
+    fleet = make_fleet(1, backend_of=etcd.section, jobs=JOBS + etcd.state)
     (node,) = fleet.nodes
     fleet.start()
-    waiting(lambda: len(read_run_records(etcd)) >= 3, 60, "the records of three runs")
+    wait_until(lambda: len(read_run_records(etcd)) >= 3, 60, "the records of three runs")
     etcd.take_down()
     count = len(fleet.occurrences())
-    waiting(lambda: len(fleet.occurrences()) >= count + 6, 30, "runs without etcd")
+    wait_until(lambda: len(fleet.occurrences()) >= count + 6, 30, "runs without etcd")
     etcd.bring_up()
-    waiting(lambda: len(read_run_records(etcd)) >= count + 6, 60, "the queued records to be written")
-    known, written = set(fetch_run_ids(node.port)), len(read_run_records(etcd))
+    wait_until(lambda: len(read_run_records(etcd)) >= count + 6, 60, "the queued records to be written")
+    known, written = set(fetch_run_ids(node)), len(read_run_records(etcd))
     # Records are written in order, a moment after their run.
-    waiting(lambda: len(read_run_records(etcd)) >= written + 3, 30, "the records of these runs")
-    node.send(signal.SIGKILL)
-    node.wait(10)
+    wait_until(lambda: len(read_run_records(etcd)) >= written + 3, 30, "the records of these runs")
+    node.kill()
     node.start()
-    waiting(lambda: node.cluster() is not None and known <= set(fetch_run_ids(node.port)), 60, "the history")
+    wait_until(lambda: node.cluster() is not None and known <= set(fetch_run_ids(node)), 60, "the history")
     assert len(known) >= 9
 
 
-def test_status_warns_while_etcd_still_has_room(make_fleet, etcd, waiting, free_ports, tmp_path, monkeypatch):
-    def ask_status():
-        return CliRunner().invoke(status_command, ["--url", f"http://127.0.0.1:{node.port}"]).output
-
+def test_status_warns_while_etcd_still_has_room(make_fleet, free_ports, tmp_path, monkeypatch):
     monkeypatch.setenv("ETCD_QUOTA_BACKEND_BYTES", str(16 << 20))
-    small = type(etcd)(shutil.which("etcd") or "/usr/bin/etcd", tmp_path, *free_ports(2))
-    small.bring_up()
-    try:
-        waiting(lambda: small.call("/v3/kv/range", {"key": "eA=="}), 30, "etcd to answer")
+    with run_etcd(tmp_path, free_ports) as small:
         for _ in range(180):
             small.call("/v3/kv/put", {"key": "eA==", "value": base64.b64encode(b"x" * 50_000).decode()})
-        state = f"state:\n  backend: etcd\n  etcd:\n    endpoints:\n      - {small.url}\n"
-        fleet = make_fleet(1, backend_of=lambda i: small.section(i) + state, jobs=JOBS)
+        fleet = make_fleet(1, backend_of=small.section, jobs=JOBS + small.state)
         (node,) = fleet.nodes
         fleet.start()
-        waiting(lambda: ask_status().count("of its quota of 16 MiB") == 2, 60, "both warnings")
-        waiting(lambda: "this node leads" in ask_status(), 30, "the election")
-        assert "--auto-compaction-retention=1h" in ask_status()
+        wait_until(lambda: invoke(status_command, node).count("of its quota of 16 MiB") == 2, 60, "both warnings")
+        wait_until(lambda: "this node leads" in invoke(status_command, node), 30, "the election")
+        assert "--auto-compaction-retention=1h" in invoke(status_command, node)
         reasons = [row["reason"] for row in node.cluster()["conditions"]]
         assert reasons == ["cluster-store-warning", "state-store-warning"]
-        fleet.stop()
+
+
+TICK_AND_LONG = """\
+  - {name: tick, command: "true", schedule: "* * * * * * *"}
+  - name: long
+    command: touch STAMPS; while [ -e STAMPS ]; do sleep 0.2; done
+    schedule: "@reboot"
+    clusterPolicy: EveryNode
+"""
+
+
+def test_a_full_etcd_and_a_shutdown_are_explained(make_fleet, etcd):
+    fleet = make_fleet(1, backend_of=etcd.section, jobs=TICK_AND_LONG)
+    (node,) = fleet.nodes
+
+    def set_alarm(action):
+        member = etcd.call("/v3/maintenance/status", {})["header"]["member_id"]
+        assert etcd.call("/v3/maintenance/alarm", {"action": action, "alarm": "NOSPACE", "memberID": member})
+
+    set_alarm("ACTIVATE")
+    try:
+        node.start()
+        wait_until(lambda: "store_error: " in invoke(why_command, node, "tick"), 60, "a skip with the store's error")
+        wait_until(lambda: "space exceeded" in invoke(status_command, node), 30, "the error in status")
+        assert "now on this node: the cluster's store fails" in invoke(why_command, node, "tick")
+        assert [row["reason"] for row in node.cluster()["conditions"]] == ["cluster-store"]
+        assert "work again" not in node.log.read_text()
     finally:
-        small.take_down()
+        set_alarm("DEACTIVATE")
+    wait_until(lambda: "conditions" not in node.cluster() and fleet.stamps.exists(), 30, "the recovery")
+    try:
+        node.send(signal.SIGTERM)
+        wait_until(lambda: node.cluster().get("error") == "stopping, waiting for 1 run", 30, "the release")
+        wait_until(lambda: "stopping, waiting for 1 run" in invoke(status_command, node), 30, "the shutdown in status")
+        assert "no quorum" not in invoke(status_command, node)
+    finally:
+        fleet.stamps.unlink()
+    assert node.wait(30) == 0

@@ -2,19 +2,16 @@
 
 import json
 import os
-import runpy
 import signal
 import time
-from contextlib import closing
 from itertools import accumulate
-from pathlib import Path
 
 import pytest
 import yaml
 
-Server = runpy.run_path(str(Path(__file__).parents[2] / "plugins/cronstable-postgres/tests/postgres_server.py"))[
-    "Server"
-]
+from tests.integration.daemon import wait_until
+from tests.live.backends import on_backends
+from tests.live.fleet import STAMP
 
 pytestmark = pytest.mark.integration
 
@@ -23,30 +20,6 @@ echo start $CRONSTABLE_JOB_NAME $CRONSTABLE_NODE $$ >> events
 while [ ! -e $CRONSTABLE_JOB_NAME.may-end ]; do sleep 0.05; done
 echo end $CRONSTABLE_JOB_NAME $CRONSTABLE_NODE $$ >> events
 """
-
-
-@pytest.fixture(
-    params=[
-        "postgres",
-        pytest.param(
-            "etcd",
-            marks=pytest.mark.release(
-                "::test_a_fan_in_completes_once_through_a_stop_and_a_kill", "tests/seeded/test_seeds.py"
-            ),
-        ),
-    ]
-)
-def section(request, free_ports):
-    """Provide the YAML below ``cluster``. PostgreSQL is also the state store, and etcd has only its claim log."""
-    if request.param == "etcd":
-        yield request.getfixturevalue("etcd").section(0)
-        return
-    if not Server.find():
-        pytest.skip(Server.MISSING)
-    with closing(Server(*free_ports(1))) as server:
-        server.start()
-        backend = f"  backend: postgres\n  postgres:\n    url: {server.url}\n"
-        yield f"{backend}    ttl: 4\nstate:\n{backend}"
 
 
 class FanIn:
@@ -84,11 +57,12 @@ class FanIn:
             events.write(f"killed {job} {node} {pid}\n")
 
 
-def test_a_fan_in_completes_once_through_a_stop_and_a_kill(make_fleet, section, tmp_path, waiting):
+@on_backends(release=["postgres", "etcd"])
+def test_a_fan_in_completes_once_through_a_stop_and_a_kill(make_fleet, backend, tmp_path):
     def run_fan_in(graph, number):
-        waiting(lambda: len(graph.read_events("start")) >= 2, 60, "the first two exports")
+        wait_until(lambda: len(graph.read_events("start")) >= 2, 60, "the first two exports")
         graph.let_end(*(job for _, job, _, _ in graph.read_events("start")))
-        waiting(lambda: len(graph.read_events("start")) >= 4, 60, "the next two exports")
+        wait_until(lambda: len(graph.read_events("start")) >= 4, 60, "the next two exports")
         leader, running = fleet.wait_for_leader(30), graph.read_events("start")[2:]
         leader.send(number)
         if number == signal.SIGKILL:
@@ -97,9 +71,11 @@ def test_a_fan_in_completes_once_through_a_stop_and_a_kill(make_fleet, section, 
             for _, *run in running:
                 graph.kill_run(*run)
         successor = fleet.wait_for_leader(60, other_than=leader)
-        waiting(lambda: any(node == successor.name for node, *_ in fleet.occurrences()[-1:]), 60, "a run of the next")
+        wait_until(
+            lambda: any(node == successor.name for node, *_ in fleet.occurrences()[-1:]), 60, "a run of the next"
+        )
         graph.let_end(*graph.exports, graph.report)
-        waiting(lambda: len(graph.read_events("end")) >= 7, 60, "the report")
+        wait_until(lambda: len(graph.read_events("end")) >= 7, 60, "the report")
         leader.wait(30)
         fleet.wait_for_next_run()
         events = graph.read_events()
@@ -110,7 +86,10 @@ def test_a_fan_in_completes_once_through_a_stop_and_a_kill(make_fleet, section, 
         assert len(graph.read_events("start")) == 7 + len(graph.read_events("killed"))
         assert max(accumulate(1 if kind == "start" else -1 for kind, *_ in events)) == 2
 
-    fleet = make_fleet(2, backend_of=lambda i: section)
+    # PostgreSQL is also the state store, and etcd has only its claim log.
+    fleet = make_fleet(
+        2, backend_of=backend.section, jobs=STAMP + (backend.state if "postgres" in backend.state else "")
+    )
     for number in (signal.SIGTERM, signal.SIGKILL):
         fleet.heal() if fleet.occurrences() else fleet.start()
         fleet.wait_until_whole(60)
@@ -120,4 +99,4 @@ def test_a_fan_in_completes_once_through_a_stop_and_a_kill(make_fleet, section, 
             run_fan_in(graph, number)
         finally:
             graph.let_end(*graph.exports, graph.report)
-    assert not any("Traceback" in node.log.read_text() for node in fleet.nodes)
+    fleet.expect_no_traceback()

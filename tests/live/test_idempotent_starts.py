@@ -1,10 +1,11 @@
 """Tests that repeated deliveries to real daemons start one run."""
 
-import signal
 from concurrent.futures import ThreadPoolExecutor
 
 import httpx
 import pytest
+
+from tests.integration.daemon import wait_until
 
 pytestmark = pytest.mark.integration
 
@@ -52,59 +53,38 @@ def deliver_everywhere(deliver, nodes, key):
     return run_id
 
 
-def start_without_election(fleet, waiting):
+def start_without_election(fleet):
     for node in fleet.nodes:
         node.config.write_text(node.config.read_text().replace(f"cluster:\n  nodeName: {node.name}\n", ""))
         node.start()
-    waiting(lambda: all(node.cluster() for node in fleet.nodes), 60, "the daemons")
+    wait_until(lambda: all(node.cluster() for node in fleet.nodes), 60, "the daemons")
 
 
-@pytest.mark.release(
-    "tests/live/test_kubernetes.py::test_concurrent_deliveries_start_one_run_per_key",
-    "tests/unit/builtin/control/test_idempotent_starts.py",
-)
-def test_a_claim_log_alone_gives_one_run_also_across_a_failover(make_fleet, fresh_store, deliver, waiting):
-    fleet = make_fleet(backend_of=fresh_store.section, jobs=JOBS)
-    fleet.start()
-    fleet.wait_until_whole(60)
-    runs = [deliver_everywhere(deliver, fleet.nodes, key) for key in ("a", "b", "c", None)]
-    old = fleet.wait_for_leader(30)
-    before = deliver(old, "before").json()
-    old.send(signal.SIGKILL)
-    others = [node for node in fleet.nodes if node is not old]
-    runs += [before["run_id"], deliver_everywhere(deliver, others, "during")]
-    fleet.wait_for_leader(30, other_than=old)
-    assert [deliver(node, "before").json() for node in others] == [before | {"duplicate": True}] * 2
-    waiting(lambda: len(fleet.occurrences()) >= len(runs), 30, "the runs")
-    assert sorted(row[0] for row in fleet.occurrences()) == sorted(runs)
-    assert (runs[3], f"at={TIME}", 0) in fleet.occurrences()
-
-
-def test_a_shared_state_store_alone_gives_one_run_and_a_refusal_frees_the_key(make_fleet, tmp_path, deliver, waiting):
+def test_a_shared_state_store_alone_gives_one_run_and_a_refusal_frees_the_key(make_fleet, tmp_path, deliver):
     state = f"state:\n  path: {tmp_path / 'state'}\n  topology: shared\n"
     fleet = make_fleet(backend_of=lambda i: state, jobs=JOBS + EXCLUSIVE)
-    start_without_election(fleet, waiting)
-    waiting(lambda: all(deliver(node, "ready").is_success for node in fleet.nodes), 30, "the store")
+    start_without_election(fleet)
+    wait_until(lambda: all(deliver(node, "ready").is_success for node in fleet.nodes), 30, "the store")
     for key in ("a", "b", None):
         deliver_everywhere(deliver, fleet.nodes, key)
     first, second, _ = fleet.nodes
     assert [deliver(first, "one", "exclusive").json()["duplicate"] for _ in range(2)] == [False, True]
     assert [deliver(node, "two", "exclusive").status_code for node in (first, second)] == [409, 409]
     fleet.stamps.with_name("stamps.gate").touch()
-    waiting(lambda: deliver(second, "two", "exclusive").json().get("duplicate") is False, 30, "the second run")
-    waiting(lambda: len(fleet.occurrences()) == 4, 30, "four runs")
+    wait_until(lambda: deliver(second, "two", "exclusive").json().get("duplicate") is False, 30, "the second run")
+    wait_until(lambda: len(fleet.occurrences()) == 4, 30, "four runs")
 
 
-def test_a_single_node_says_its_scope_and_a_retry_keeps_the_time(make_fleet, client, deliver, waiting):
+def test_a_single_node_says_its_scope_and_a_retry_keeps_the_time(make_fleet, client, deliver):
     fleet = make_fleet(1, backend_of=lambda i: "", jobs=JOBS)
-    start_without_election(fleet, waiting)
+    start_without_election(fleet)
     (node,) = fleet.nodes
     answers = [deliver(node, job="flaky").json() for _ in range(2)]
     assert [(answer["duplicate"], answer["idempotency_scope"]) for answer in answers] == [
         (False, "node"),
         (True, "node"),
     ]
-    waiting(lambda: len(fleet.occurrences()) == 2, 30, "the retry")
+    wait_until(lambda: len(fleet.occurrences()) == 2, 30, "the retry")
     occurrence = fleet.occurrences()[0][0]
     assert fleet.occurrences() == [(occurrence, TIME, 0), (occurrence, TIME, 1)]
     runs = client.get(f"http://127.0.0.1:{node.port}/jobs/flaky/runs").json()["runs"]

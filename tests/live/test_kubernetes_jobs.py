@@ -1,8 +1,6 @@
 """Real daemons run Kubernetes Jobs: alone on the stand-in, and through kills on a real control plane."""
 
 import json
-import os
-import runpy
 import signal
 import subprocess
 import sys
@@ -17,16 +15,17 @@ import yaml
 from cronstable_k8s.jobs.spec import name_job
 
 from cronstable.api import Occurrence
+from tests.integration.daemon import wait_until
+from tests.live.backends import KUBE_APISERVER, load_support
+from tests.live.fleet import ROUNDS
 
 pytestmark = pytest.mark.integration
 
 REPO = Path(__file__).parents[2]
 SUPPORT = REPO / "plugins/cronstable-k8s/tests/jobs"
-BINARY = os.environ.get("CRONSTABLE_KUBE_APISERVER")
-KILLS = int(os.environ.get("CRONSTABLE_ENDURANCE_ROUNDS", "1"))
 
 
-def test_a_daemon_without_a_cluster_times_out_retries_and_shows_logs(make_fleet, waiting, tmp_path, free_ports):
+def test_a_daemon_without_a_cluster_times_out_retries_and_shows_logs(make_fleet, tmp_path, free_ports):
     kubeconfig = tmp_path / "kubeconfig"
     job = {"schedule": "@reboot", "captureStdout": True, "kubernetesJob": {"image": "a", "kubeconfig": str(kubeconfig)}}
     stuck = {"kubernetesJob": job["kubernetesJob"] | {"serviceAccountName": "missing"}, "executionTimeout": 1}
@@ -39,8 +38,8 @@ def test_a_daemon_without_a_cluster_times_out_retries_and_shows_logs(make_fleet,
         try:
             assert server.stdout.readline() == b"ready\n"
             node.start()
-            waiting(lambda: "[good stdout] done" in node.log.read_text(), 60, "the pod's log")
-            waiting(lambda: node.log.read_text().count("failed: timed out after 1 s") == 2, 60, "two attempts")
+            wait_until(lambda: "[good stdout] done" in node.log.read_text(), 60, "the pod's log")
+            wait_until(lambda: node.log.read_text().count("failed: timed out after 1 s") == 2, 60, "two attempts")
             node.send(signal.SIGTERM)
             assert node.wait(30) == 0
         finally:
@@ -52,15 +51,15 @@ def test_a_daemon_without_a_cluster_times_out_retries_and_shows_logs(make_fleet,
 @pytest.fixture
 def plane(tmp_path, free_ports):
     """A control plane on which each pod succeeds after 13 s, so that a run is active at all times."""
-    if not BINARY:
+    if not KUBE_APISERVER:
         pytest.skip("kube-apiserver is not installed: make test-kubernetes")
-    start, done = runpy.run_path(str(SUPPORT / "control_plane.py"))["open_control_plane"], threading.Event()
+    start, done = load_support("k8s", "jobs/control_plane.py")["open_control_plane"], threading.Event()
 
     def play_kubelet():
         while not done.wait(0.5):
             plane.kubelet.advance("default", 13)
 
-    with start(tmp_path, BINARY, free_ports(4)) as plane, ThreadPoolExecutor(1) as pool:
+    with start(tmp_path, KUBE_APISERVER, free_ports(4)) as plane, ThreadPoolExecutor(1) as pool:
         kubelet = pool.submit(play_kubelet)
         yield plane
         done.set()
@@ -71,7 +70,7 @@ def read_variables(pod):
     return {one["name"].removeprefix("CRONSTABLE_"): one.get("value") for one in pod["spec"]["containers"][0]["env"]}
 
 
-def test_a_second_start_for_a_scheduled_time_gets_a_job_of_its_own(plane, make_fleet, waiting):
+def test_a_second_start_for_a_scheduled_time_gets_a_job_of_its_own(plane, make_fleet):
     roles = yaml.safe_load_all((REPO / "example/kubernetes/rbac-jobs.yaml").read_text())
     section = {"image": "a", "kubeconfig": str(plane.create_account("default", roles))}
     (node,) = make_fleet(1).nodes
@@ -79,7 +78,7 @@ def test_a_second_start_for_a_scheduled_time_gets_a_job_of_its_own(plane, make_f
     job = {"name": "job", "schedule": "*/5 * * * * * *", "kubernetesJob": section}
     node.config.write_text(json.dumps({"jobs": [job], "web": {"listen": [url], "scheduledAtHeader": "X-Time"}}))
     node.start()
-    waiting(lambda: plane.kubelet.list_pods("default"), 60, "a scheduled run")
+    wait_until(lambda: plane.kubelet.list_pods("default"), 60, "a scheduled run")
     first = plane.kubelet.list_pods("default")[0]
     variables = read_variables(first)
     at = int(datetime.fromisoformat(variables["SCHEDULED_AT"]).timestamp())
@@ -93,9 +92,9 @@ def test_a_second_start_for_a_scheduled_time_gets_a_job_of_its_own(plane, make_f
         return {row["run_id"]: row["exit_code"] for row in client.get("/jobs/job/runs").json()["runs"]}
 
     def finish(run_id, code):
-        waiting(lambda: find_pods(run_id), 60, "the run's own pod")
+        wait_until(lambda: find_pods(run_id), 60, "the run's own pod")
         plane.kubelet.finish(*find_pods(run_id), code)
-        waiting(lambda: run_id in read_codes(), 60, "the run's end")
+        wait_until(lambda: run_id in read_codes(), 60, "the run's end")
         assert read_codes()[run_id] == code
 
     headers = {"X-Time": variables["SCHEDULED_AT"], "accept": "application/json"}
@@ -104,7 +103,7 @@ def test_a_second_start_for_a_scheduled_time_gets_a_job_of_its_own(plane, make_f
         finish(client.post("/jobs/job/start", json={}).json()["run_id"], 4)
 
 
-def test_each_occurrence_has_one_job_whose_end_the_next_leader_records(plane, make_fleet, waiting):
+def test_each_occurrence_has_one_job_whose_end_the_next_leader_records(plane, make_fleet):
     texts = [(REPO / f"example/kubernetes/{name}.yaml").read_text() for name in ("deployment", "rbac-jobs")]
     roles = [item for text in texts for item in yaml.safe_load_all(text) if item["kind"].startswith("Role")]
     access = {"kubeconfig": str(plane.create_account("default", roles))}
@@ -140,28 +139,29 @@ def test_each_occurrence_has_one_job_whose_end_the_next_leader_records(plane, ma
         fleet.heal()
         fleet.wait_until_whole(60)
         started = len(plane.kubelet.started_at)
-        waiting(lambda: len(plane.kubelet.started_at) > started, 60, "the next pod")
+        wait_until(lambda: len(plane.kubelet.started_at) > started, 60, "the next pod")
         (old,) = fleet.leaders()
         has_recorded(old, ())
-        old.send(signal.SIGKILL)
-        old.wait(10)
+        old.kill()
         pods = [pod for pod in plane.kubelet.list_pods("default") if pod["status"]["phase"] == "Running"]
         assert pods
-        waiting(fleet.leaders, 60, "a new leader")
+        wait_until(fleet.leaders, 60, "a new leader")
         (new,) = fleet.leaders()
         run_ids = [read_variables(pod)["RUN_ID"] for pod in pods]
-        waiting(lambda: has_recorded(new, run_ids), 60, "the ends in the new leader's history")
+        wait_until(lambda: has_recorded(new, run_ids), 60, "the ends in the new leader's history")
         assert all(f"pod {pod['metadata']['name']} started" in new.log.read_text() for pod in pods)
         return new
 
-    leader = [kill_once() for _ in range(KILLS)][-1]
+    leader = [kill_once() for _ in range(ROUNDS)][-1]
     jobs = plane.call("GET", "/apis/batch/v1/namespaces/default/jobs")["items"]
     runs = [read_variables(one["spec"]["template"]) for one in jobs]
     times = sorted(int(datetime.fromisoformat(run["SCHEDULED_AT"]).timestamp()) for run in runs)
     assert times == list(range(times[0], times[-1] + 1, 10))
-    waiting(lambda: has_recorded(leader, {run["RUN_ID"] for run in runs} - outcomes.keys()), 60, "the end of every run")
+    wait_until(
+        lambda: has_recorded(leader, {run["RUN_ID"] for run in runs} - outcomes.keys()), 60, "the end of every run"
+    )
     assert set().union(*outcomes.values()) == {"success"}
     # A new cluster skips an occurrence that falls into its first seconds.
     assert unknown <= {times[0] - 10}
     assert not any("kubernetesJob: " in node.log.read_text() for node in fleet.nodes)
-    print(f"{KILLS} kills, {len(jobs)} Jobs")
+    print(f"{ROUNDS} kills, {len(jobs)} Jobs")

@@ -1,40 +1,27 @@
 """Reschedules 100,000 jobs by reload beside a per-second job, on the stores that limit the size of a write."""
 
-import os
-import runpy
 import signal
-from pathlib import Path
 
 import pytest
 
+from tests.integration.daemon import wait_until
+from tests.live.backends import load_support, run_apiserver
+
 pytestmark = [pytest.mark.integration, pytest.mark.endurance]
 
-PLUGINS = Path(__file__).parents[2] / "plugins"
 JOBS = 100_000
 
 
 @pytest.fixture(params=["consul", "redis", "kubernetes"])
 def section(request, tmp_path, free_ports):
     """Start a real server, and provide the YAML below ``cluster``."""
-    backend = request.param
-    if backend != "kubernetes":
-        server_class = runpy.run_path(str(PLUGINS / f"cronstable-{backend}/tests/server.py"))["Server"]
-        options = {"maxmemory": "4mb"} if backend == "redis" else {}
-        with server_class(tmp_path, free_ports, options, durable=True) as server:
-            yield f"  backend: {backend}\n  {backend}: {{url: '{server.url}'}}\n"
+    if request.param == "kubernetes":
+        with run_apiserver(tmp_path, free_ports) as server:
+            yield f"  backend: kubernetes\n  kubernetes: {{kubeconfig: {server.kubeconfig}, clientLibrary: http}}\n"
         return
-    binary = os.environ.get("CRONSTABLE_KUBE_APISERVER")
-    if not binary:
-        pytest.skip("kube-apiserver is not installed: make test-kubernetes")
-    cluster_class = runpy.run_path(str(PLUGINS / "cronstable-k8s/tests/servers/cluster.py"))["Cluster"]
-    cluster = cluster_class(tmp_path, binary, free_ports(3))
-    try:
-        cluster.start_etcd()
-        cluster.start_apiserver()
-        cluster.wait_ready()
-        yield f"  backend: kubernetes\n  kubernetes: {{kubeconfig: {cluster.kubeconfig()}, clientLibrary: http}}\n"
-    finally:
-        cluster.stop()
+    options = {"maxmemory": "4mb"} if request.param == "redis" else {}
+    with load_support(request.param, "server.py")["Server"](tmp_path, free_ports, options, durable=True) as server:
+        yield f"  backend: {request.param}\n  {request.param}: {{url: '{server.url}'}}\n"
 
 
 def write_jobs(node, base, hour):
@@ -45,13 +32,13 @@ def write_jobs(node, base, hour):
     draft.replace(node.config)
 
 
-def test_an_unchanged_job_loses_no_occurrence(section, make_fleet, waiting):
+def test_an_unchanged_job_loses_no_occurrence(section, make_fleet):
     fleet = make_fleet(2, backend_of=lambda i: section)
     bases = [node.config.read_text() for node in fleet.nodes]
 
     def wait_for_runs(count):
         total = len(fleet.occurrences()) + count
-        waiting(lambda: len(fleet.occurrences()) >= total, 120 + count, f"{count} more runs")
+        wait_until(lambda: len(fleet.occurrences()) >= total, 120 + count, f"{count} more runs")
         fleet.wait_for_next_run()
 
     for node, base in zip(fleet.nodes, bases, strict=True):
@@ -62,7 +49,7 @@ def test_an_unchanged_job_loses_no_occurrence(section, make_fleet, waiting):
     for node, base in zip(fleet.nodes, bases, strict=True):
         write_jobs(node, base, 4)
         node.send(signal.SIGHUP)
-    waiting(lambda: all("reloaded" in node.log.read_text() for node in fleet.nodes), 180, "the reloads")
+    wait_until(lambda: all("reloaded" in node.log.read_text() for node in fleet.nodes), 180, "the reloads")
     wait_for_runs(60)
     # The successor must be able to read and continue what the reload left in the log.
     (leader,) = fleet.leaders()

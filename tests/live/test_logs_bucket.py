@@ -1,19 +1,19 @@
 """Three real daemons keep their logs in a real bucket. The log of a run outlives its node."""
 
 import json
-import runpy
-import signal
 import subprocess
 import sys
-import urllib.request
 from contextlib import closing
 
 import pytest
 from playwright.sync_api import expect, sync_playwright
 
 from tests.browser.conftest import CHROMIUM, INSTALL, launch_chromium
+from tests.integration.daemon import wait_until
+from tests.live.backends import load_support
+from tests.live.fleet import call
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.release]
 
 ERROR = "ERROR: the ledger does not balance"
 JOBS = f"""\
@@ -21,11 +21,6 @@ JOBS = f"""\
     command: 'seq 1 99999; echo "{ERROR}"; seq 100001 200000; exit 3'
     schedule: '0 0 29 2 *'
 """
-
-
-def call(node, path, data=None):
-    with urllib.request.urlopen(f"http://127.0.0.1:{node.port}{path}", data, timeout=60) as response:
-        return json.load(response)
 
 
 def run_logs(node, *arguments):
@@ -37,8 +32,8 @@ def run_logs(node, *arguments):
 
 
 @pytest.fixture
-def bucket(repo, tmp_path, free_ports, monkeypatch):
-    server_class = runpy.run_path(str(repo / "plugins/cronstable-logs/tests/server.py"))["Server"]
+def bucket(tmp_path, free_ports, monkeypatch):
+    server_class = load_support("logs", "server.py")["Server"]
     for name, value in server_class.ENVIRON.items():
         monkeypatch.setenv(name, value)
     (tmp_path / "s3").mkdir()
@@ -47,7 +42,7 @@ def bucket(repo, tmp_path, free_ports, monkeypatch):
 
 
 @pytest.fixture
-def survivor(bucket, make_fleet, tmp_path, waiting):
+def survivor(bucket, make_fleet, tmp_path):
     """Run ``export``, whose line 100,000 is ``ERROR``. Then kill its node, and return another one."""
     fleet, section = make_fleet(3, jobs=JOBS), bucket.build_section()
     for node in fleet.nodes:
@@ -65,12 +60,11 @@ def survivor(bucket, make_fleet, tmp_path, waiting):
     def is_uploaded():
         return any(key.endswith(".log") and ".parts/" not in key for key in bucket.list_keys(section))
 
-    waiting(lambda: all(map(list_runs, fleet.nodes)), 240, "the end of the run")
-    waiting(is_uploaded, 120, "the upload")
+    wait_until(lambda: all(map(list_runs, fleet.nodes)), 240, "the end of the run")
+    wait_until(is_uploaded, 120, "the upload")
     (run,) = list_runs(fleet.nodes[0])
     victim = next(node for node in fleet.nodes if node.name == run["node"])
-    victim.send(signal.SIGKILL)
-    victim.wait(30)
+    victim.kill()
     return next(node for node in fleet.nodes if node is not victim)
 
 

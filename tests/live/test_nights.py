@@ -4,15 +4,15 @@ import json
 import os
 import signal
 import time
-from contextlib import closing
 
 import pytest
 import yaml
 
-from tests.live.conftest import get, wait_until
-from tests.live.test_postgres import Server
+from tests.integration.daemon import wait_until
+from tests.live.backends import open_backend
+from tests.live.fleet import get
 
-pytestmark = [pytest.mark.integration, pytest.mark.skipif(not Server.find(), reason=Server.MISSING)]
+pytestmark = pytest.mark.integration
 
 JOBS = ("export", "orders", "report")
 LEAD_TIME = 8
@@ -69,13 +69,9 @@ def wait_for_outcomes(node, **wanted):
 @pytest.fixture
 def nights(make_fleet, free_ports, tmp_path):
     """Provide the jobs, while the runs of their first night are going on."""
-    with closing(Server(*free_ports(1))) as server:
-        server.start()
-        backend = f"  backend: postgres\n  postgres:\n    url: {server.url}\n"
-        section = f"{backend}    ttl: 5\nstate:\n{backend}  slotTtlSeconds: 5\n"
-        fleet = make_fleet(
-            backend_of=lambda i: section, jobs='  - {name: idle, command: "true", schedule: "@manual"}\n'
-        )
+    with open_backend("postgres", tmp_path, free_ports) as backend:
+        idle = '  - {name: idle, command: "true", schedule: "@manual"}\n'
+        fleet = make_fleet(backend_of=backend.section, jobs=f"{idle}{backend.state}  slotTtlSeconds: 5\n")
         fleet.start()
         fleet.wait_until_whole(60)
         nights = Nights(fleet, tmp_path)
@@ -89,8 +85,7 @@ def nights(make_fleet, free_ports, tmp_path):
 
 def test_the_night_after_the_death_of_the_leader_is_whole(nights):
     leader = nights.fleet.wait_for_leader(30)
-    leader.send(signal.SIGKILL)
-    leader.wait(10)
+    leader.kill()
     for _, pid in nights.list_starts():
         os.killpg(int(pid), signal.SIGKILL)
     nights.let_end()
@@ -102,7 +97,7 @@ def test_the_night_after_the_death_of_the_leader_is_whole(nights):
     assert sorted(job for job, _ in nights.list_starts()) == ["export", "export", "orders", "orders", "report"]
 
 
-@pytest.mark.release("::test_the_night_after_the_death_of_the_leader_is_whole", "tests/seeded/test_rare_cases.py")
+@pytest.mark.release
 def test_both_nights_are_whole_if_the_leader_was_only_frozen(nights):
     leader = nights.fleet.wait_for_leader(30)
     leader.freeze()

@@ -2,46 +2,52 @@
 
 import json
 import os
-import runpy
+import re
 import signal
 import subprocess
 import sys
 import time
-from contextlib import closing
-from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
-Server = runpy.run_path(str(Path(__file__).parents[2] / "plugins/cronstable-postgres/tests/postgres_server.py"))[
-    "Server"
-]
+from tests.integration.daemon import wait_until
+from tests.live.backends import create_postgres, find_abandoned
+from tests.live.fleet import ROUNDS
 
-pytestmark = [pytest.mark.integration, pytest.mark.skipif(not Server.find(), reason=Server.MISSING)]
+pytestmark = pytest.mark.integration
 
-ROUNDS = int(os.environ.get("CRONSTABLE_ENDURANCE_ROUNDS", "0"))
-OUTAGE = 10 if ROUNDS else 0
+ENDURANCE = "CRONSTABLE_ENDURANCE_ROUNDS" in os.environ
+OUTAGE = 10 if ENDURANCE else 0
 """Minimum seconds of an outage. It always lasts until the leader has stepped down."""
 
 
 @pytest.fixture
 def primary(free_ports):
-    with closing(Server(*free_ports(1))) as server:
+    with create_postgres(free_ports) as server:
         server.start()
         yield server
 
 
+def wait_for_runs(fleet):
+    since = time.time()
+    wait_until(lambda: any(started > since + 1 for *_, started in fleet.occurrences()), 60, "a new run")
+
+
+def expect_exact(fleet, server):
+    def find_excused():
+        records = server.query("SELECT value FROM cronstable_keys WHERE starts_with(key, 'log/')")
+        # In a long test, only the daemons' logs still show what the store has trimmed.
+        text = "".join(node.log.read_text() for node in fleet.nodes)
+        logged = re.findall(r"(\S+) was claimed and is not known to have started", text)
+        return find_abandoned(value for (value,) in records) | set(logged)
+
+    fleet.expect_each_second_once(find_excused)
+    assert not fleet.two_leaders_at()
+    fleet.expect_no_traceback()
+
+
 @pytest.fixture
-def wait_for_runs(waiting):
-    def wait(fleet):
-        since = time.time()
-        waiting(lambda: any(started > since + 1 for *_, started in fleet.occurrences()), 60, "a new run")
-
-    return wait
-
-
-@pytest.fixture
-def start_fleet(make_fleet, wait_for_runs):
+def start_fleet(make_fleet):
     def start(url):
         section = f"  backend: postgres\n  postgres:\n    url: {url}\n"
         fleet = make_fleet(backend_of=lambda i: f"{section}    ttl: 4\nstate:\n{section}")
@@ -52,39 +58,27 @@ def start_fleet(make_fleet, wait_for_runs):
     return start
 
 
-@pytest.fixture
-def expect_exact(find_abandoned):
-    def expect(fleet, server):
-        statement = "SELECT value FROM cronstable_keys WHERE starts_with(key, 'log/')"
-        log = SimpleNamespace(records=lambda: [value for (value,) in server.query(statement)])
-        fleet.expect_each_second_once(lambda: find_abandoned(log))
-        assert not fleet.two_leaders_at()
-        assert not any("Traceback" in node.log.read_text() for node in fleet.nodes)
-
-    return expect
-
-
-def test_each_occurrence_starts_once_through_server_faults(
-    primary, free_ports, start_fleet, wait_for_runs, expect_exact, waiting
-):
+def test_each_occurrence_starts_once_through_server_faults(primary, free_ports, start_fleet):
     def interrupt(begin, end):
         begin()
         until = time.monotonic() + OUTAGE
-        waiting(lambda: time.monotonic() > until and not fleet.leaders(), 30, "the leader to step down")
+        wait_until(lambda: time.monotonic() > until and not fleet.leaders(), 30, "the leader to step down")
         end()
         wait_for_runs(fleet)
 
-    with closing(Server(*free_ports(1), primary=primary, wal_retrieve_retry_interval=200)) as standby:
+    with create_postgres(free_ports, primary=primary, wal_retrieve_retry_interval=200) as standby:
         standby.start()
         primary.query("ALTER SYSTEM SET synchronous_standby_names = '*'")
         primary.query("SELECT pg_reload_conf()")
-        waiting(lambda: primary.query("SELECT sync_state FROM pg_stat_replication") == [("sync",)], 30, "the standby")
+        wait_until(
+            lambda: primary.query("SELECT sync_state FROM pg_stat_replication") == [("sync",)], 30, "the standby"
+        )
         fleet = start_fleet(f"postgresql://postgres@127.0.0.1:{primary.port},127.0.0.1:{standby.port}/postgres")
         assert primary.query(
             "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'cronstable'"
         )
         wait_for_runs(fleet)
-        for _ in range(ROUNDS):
+        for _ in range(ROUNDS if ENDURANCE else 0):
             interrupt(primary.stop, primary.start)
             interrupt(lambda: primary.send(signal.SIGSTOP), lambda: primary.send(signal.SIGCONT))
             interrupt(standby.stop, standby.start)
@@ -97,24 +91,20 @@ def test_each_occurrence_starts_once_through_server_faults(
         good = leader.config.read_text()
         leader.config.write_text(good.replace(f"127.0.0.1:{primary.port},", "", 1).replace("/postgres\n", "/typo\n", 1))
         leader.send(signal.SIGHUP)
-        waiting(lambda: "cluster section is not in force" in leader.log.read_text(), 30, "the refusal")
+        wait_until(lambda: "cluster section is not in force" in leader.log.read_text(), 30, "the refusal")
         assert 'database "typo" does not exist' in leader.log.read_text()
         wait_for_runs(fleet)
         fleet.wait_until_whole()
 
 
-@pytest.mark.skipif(not Server.find("pgbouncer"), reason="pgbouncer is not installed: apt-get install pgbouncer")
-@pytest.mark.release(
-    "::test_each_occurrence_starts_once_through_server_faults",
-    "plugins/cronstable-postgres/tests/test_server.py::test_pgbouncer_sessions_keep_no_settings_or_subscriptions",
-)
-def test_failover_and_state_commands_through_pgbouncer(
-    primary, free_ports, start_fleet, wait_for_runs, expect_exact, tmp_path
-):
+@pytest.mark.release
+def test_failover_and_state_commands_through_pgbouncer(primary, free_ports, start_fleet, tmp_path):
+    if not primary.find("pgbouncer"):
+        pytest.skip("pgbouncer is not installed: apt-get install pgbouncer")
     with primary.run_pgbouncer(*free_ports(1)) as url:
         fleet = start_fleet(url)
         old = fleet.wait_for_leader(30)
-        old.send(signal.SIGKILL if ROUNDS else signal.SIGTERM)
+        old.send(signal.SIGKILL if ENDURANCE else signal.SIGTERM)
         fleet.wait_for_leader(30, other_than=old)
         wait_for_runs(fleet)
         expect_exact(fleet, primary)
@@ -130,9 +120,9 @@ def test_failover_and_state_commands_through_pgbouncer(
 
 @pytest.mark.endurance
 @pytest.mark.parametrize("options", [["--single-transaction"], ["--exit-on-error"], ["--exit-on-error", "--jobs=2"]])
-def test_the_database_is_restored_while_nodes_run(primary, start_fleet, wait_for_runs, waiting, tmp_path, options):
+def test_the_database_is_restored_while_nodes_run(primary, start_fleet, tmp_path, options):
     def run(program, *arguments):
-        subprocess.run([Server.find(program), "-d", url, *arguments], check=True, timeout=60)
+        subprocess.run([primary.find(program), "-d", url, *arguments], check=True, timeout=60)
 
     url, dump = primary.url.removesuffix("postgres") + "app", tmp_path / "dump"
     primary.query("CREATE DATABASE app")
@@ -140,7 +130,7 @@ def test_the_database_is_restored_while_nodes_run(primary, start_fleet, wait_for
     run("pg_dump", "-Fc", "-f", dump)
     primary.query("DROP DATABASE app WITH (FORCE)")
     primary.query("CREATE DATABASE app")
-    waiting(lambda: all("have disappeared" in str(node.cluster()) for node in fleet.nodes), 60, "the nodes to wait")
-    waiting(lambda: not fleet.leaders(), 30, "the leader to step down")
+    wait_until(lambda: all("have disappeared" in str(node.cluster()) for node in fleet.nodes), 60, "the nodes to wait")
+    wait_until(lambda: not fleet.leaders(), 30, "the leader to step down")
     run("pg_restore", *options, dump)
     wait_for_runs(fleet)

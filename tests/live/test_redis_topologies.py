@@ -1,27 +1,23 @@
 """Runs three daemons with a per-second job through Sentinel's failovers and a TLS cluster's resharding."""
 
-import runpy
 import signal
 import time
 from datetime import datetime
-from pathlib import Path
 
 import pytest
 from redis.crc import key_slot
 
+from tests.integration.daemon import wait_until
+from tests.live.backends import load_support
+
 pytestmark = [pytest.mark.integration, pytest.mark.endurance]
 
-SERVERS = Path(__file__).parents[2] / "plugins/cronstable-redis/tests/server.py"
+SERVERS = load_support("redis", "server.py")
 
 
 @pytest.fixture
-def servers():
-    return runpy.run_path(str(SERVERS))
-
-
-@pytest.fixture
-def group(servers, tmp_path, free_ports):
-    with servers["Group"](tmp_path, free_ports) as group:
+def group(tmp_path, free_ports):
+    with SERVERS["Group"](tmp_path, free_ports) as group:
         yield group
 
 
@@ -60,11 +56,11 @@ def check_fleet(fleet, may_miss, may_repeat=lambda at: False):
 
 
 @pytest.mark.parametrize("fault", ["kill", "freeze", "command"])
-def test_a_sentinel_failover_repeats_only_the_claims_that_redis_lost(fault, group, start_fleet, waiting):
+def test_a_sentinel_failover_repeats_only_the_claims_that_redis_lost(fault, group, start_fleet):
     primary, replica, sentinels = group.start_sentinels(3)
     fleet = start_fleet(sentinels, "sentinel: {name: main}")
     for sentinel in sentinels:
-        waiting(lambda s=sentinel: len(s.call("SENTINEL", "SENTINELS", "main")) == 2, 30, "the other Sentinels")
+        wait_until(lambda s=sentinel: len(s.call("SENTINEL", "SENTINELS", "main")) == 2, 30, "the other Sentinels")
     began = time.time()
     if fault == "command":
         sentinels[1].call("SENTINEL", "FAILOVER", "main")
@@ -77,7 +73,7 @@ def test_a_sentinel_failover_repeats_only_the_claims_that_redis_lost(fault, grou
         ports = [sentinel.call("SENTINEL", "MASTER", "main")[5] for sentinel in sentinels[1:]]
         return set(map(int, ports)) == {replica.tls_port}
 
-    waiting(has_switched, 90, "the failover")
+    wait_until(has_switched, 90, "the failover")
     # The old primary accepts writes until the nodes have asked Sentinel again. A dead one loses only its last write.
     ended = time.time() + 1 if fault == "command" else began
     wait_for_runs(fleet, 2)
@@ -86,17 +82,17 @@ def test_a_sentinel_failover_repeats_only_the_claims_that_redis_lost(fault, grou
     check_fleet(fleet, 0 if fault == "command" else 1, lambda at: began - 1 <= at <= ended)
 
 
-def test_resharding_a_tls_cluster_repeats_nothing(servers, group, start_fleet, waiting):
+def test_resharding_a_tls_cluster_repeats_nothing(group, start_fleet):
     first, second, empty = group.start_cluster((0, 8191), (8192, 16383), None)
     fleet = start_fleet([first])
     slot = key_slot(b"cronstable/leader")
     for source, target in [(second, empty), (empty, first), (first, second)]:
-        for step in servers["move_slot"](slot, source, target):
+        for step in SERVERS["move_slot"](slot, source, target):
             if step in ("begun", "done") or (step == "copied" and target is not empty):
                 wait_for_runs(fleet, 2)
             else:
                 end = time.monotonic() + 2
-                waiting(lambda end=end: time.monotonic() > end, 10, "a slow step of the migration")
+                wait_until(lambda end=end: time.monotonic() > end, 10, "a slow step of the migration")
         assert (source.call("DBSIZE"), target.call("DBSIZE")) == (0, 2)
     check_fleet(fleet, 3)
     assert fleet.two_leaders_at() == []

@@ -2,10 +2,13 @@
 
 import json
 import os
-import runpy
+import shutil
 import signal
-import zipfile
-from contextlib import closing, contextmanager, nullcontext, suppress
+import threading
+from collections import Counter
+from contextlib import contextmanager, nullcontext, suppress
+from functools import cache
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import httpx
 import pytest
@@ -13,10 +16,8 @@ import pytest
 from cronstable import __version__
 from cronstable.plugin.manager import load_plugins
 from tests.conftest import LAST_RELEASE, RELEASES
-from tests.live.test_gossip import Mesh, settle
-from tests.live.test_interrupted import receiver  # noqa: F401 - a fixture
-from tests.live.test_kubernetes import start_stand_in
-from tests.live.test_postgres import Server as Postgres
+from tests.integration.daemon import wait_until
+from tests.live.mesh import Mesh, settle
 
 pytestmark = pytest.mark.integration
 
@@ -35,6 +36,7 @@ JOBS = """\
     onFailure:
       retry: {maximumRetries: 1, initialDelay: 0.2, maximumDelay: 0.2, backoffMultiplier: 1}
 """
+LAST_PLUGINS = (f"plugins-{LAST_RELEASE}",)
 PLUGINS_SINCE_2_0 = tuple(f"plugins-{version}" for version in reversed(RELEASES))
 PLUGINS_SINCE_2_1 = PLUGINS_SINCE_2_0[:-1]
 HANG = """
@@ -46,47 +48,41 @@ fi
 
 
 @pytest.fixture(scope="module")
-def builds(build_release, tmp_path_factory):
-    """The variables that select each build.
+def select_build(build_release, tmp_path_factory):
+    """A function that returns the variables that select a build.
 
     ``old`` is the release, and ``new`` is the work tree. ``plugins-VERSION`` is the new host with released plugins.
     """
 
-    def unpack(wheels):
-        directory = tmp_path_factory.mktemp("site")
-        for wheel in wheels:
-            with zipfile.ZipFile(wheel) as archive:
-                archive.extractall(directory)
-        return directory
+    @cache
+    def select(build):
+        if build == "new":
+            return {}
+        wheels = build_release(LAST_RELEASE if build == "old" else build.removeprefix("plugins-"))
+        site = tmp_path_factory.mktemp("site")
+        for name, wheel in wheels.items():
+            if build == "old" or name != "cronstable":
+                shutil.unpack_archive(wheel, site, "zip")
+        variables = {"PYTHONPATH": os.pathsep.join(filter(None, (str(site), os.environ.get("PYTHONPATH"))))}
+        if build == "old":
+            with (site / "cronstable/__init__.py").open("a") as file:
+                file.write(f"__version__ = {MARKED_RELEASE!r}\n")
+            later = [h.plugin.name for h in load_plugins({}).health if h.plugin.distribution not in wheels]
+            variables["CRONSTABLE_DISABLED_PLUGINS"] = ",".join(later)
+        return variables
 
-    def import_first(directory):
-        return {"PYTHONPATH": os.pathsep.join(filter(None, (str(directory), os.environ.get("PYTHONPATH"))))}
-
-    def unpack_plugins(build):
-        wheels = build_release(build.removeprefix("plugins-"))
-        return unpack(wheel for name, wheel in wheels.items() if name != "cronstable")
-
-    wheels = build_release(LAST_RELEASE)
-    old = unpack(wheels.values())
-    with (old / "cronstable/__init__.py").open("a") as file:
-        file.write(f"__version__ = {MARKED_RELEASE!r}\n")
-    later = [h.plugin.name for h in load_plugins({}).health if h.plugin.distribution not in wheels]
-    return {
-        "old": {**import_first(old), "CRONSTABLE_DISABLED_PLUGINS": ",".join(later)},
-        "new": {},
-        **{build: import_first(unpack_plugins(build)) for build in PLUGINS_SINCE_2_0},
-    }
+    return select
 
 
 @pytest.fixture
-def start(builds, monkeypatch, tmp_path):
+def start(select_build, monkeypatch, tmp_path):
     """A function that starts a node or a fleet on a build."""
     # In the checkout, ``python -m`` would import the current host.
     monkeypatch.chdir(tmp_path)
 
     def start(target, build):
         with monkeypatch.context() as patch:
-            for name, value in {**builds[build], "BUILD": build}.items():
+            for name, value in {**select_build(build), "BUILD": build}.items():
                 patch.setenv(name, value)
             target.start()
 
@@ -94,7 +90,7 @@ def start(builds, monkeypatch, tmp_path):
 
 
 @pytest.fixture
-def restart(start, waiting):
+def restart(start):
     """A function that restarts a node on a build, and waits for the cluster's next run."""
 
     def restart(fleet, node, build, *, gossip=False):
@@ -104,7 +100,7 @@ def restart(start, waiting):
         start(node, build)
         fleet.wait_until_whole(60)
         if gossip:
-            settle(fleet, waiting)
+            settle(fleet)
         fleet.wait_for_next_run()
         assert is_on(node, build)
         assert len({other.cluster()["job_set_id"] for other in fleet.nodes}) == 1
@@ -124,7 +120,7 @@ def carry_pause(leader, successor):
 
 
 @pytest.fixture
-def carry_retry(tmp_path, waiting):
+def carry_retry(tmp_path):
     """Like ``carry_pause``, with a retry that waits for the end of the pause. The other build must start it once."""
     attempts, may_end = tmp_path / "attempts", tmp_path / "may-end"
     attempts.touch()
@@ -140,13 +136,13 @@ def carry_retry(tmp_path, waiting):
         expected.append((is_on(leader, "old"), 0))
         with carry_pause(leader, successor):
             may_end.touch()
-            waiting(lambda: fetch(leader, "/jobs/flaky").json().get("retry"), 30, "the retry to be planned")
+            wait_until(lambda: fetch(leader, "/jobs/flaky").json().get("retry"), 30, "the retry to be planned")
             # A new leader may start a due retry of a manual run before it has read the pauses in the claim log.
-            waiting(lambda: fetch(successor, "/jobs/flaky").json()["paused"], 30, "the pause to reach the successor")
+            wait_until(lambda: fetch(successor, "/jobs/flaky").json()["paused"], 30, "the pause to reach the successor")
             yield
             assert read_attempts() == expected
         expected.append((is_on(successor, "old"), 1))
-        waiting(lambda: read_attempts() == expected, 30, "the retry")
+        wait_until(lambda: read_attempts() == expected, 30, "the retry")
 
     yield carry_retry
     assert read_attempts() == expected == [(True, 0), (False, 1), (False, 0), (True, 1)]
@@ -175,7 +171,7 @@ def roll(start, restart):
         assert leading[0] == leading[-1] == "old"
         fleet.expect_each_second_once()
         assert fleet.two_leaders_at() == []
-        expect_no_traceback(fleet)
+        fleet.expect_no_traceback()
 
     return roll
 
@@ -188,10 +184,6 @@ def is_on(node, build):
     return fetch(node, "/version").text == (MARKED_RELEASE if build == "old" else __version__)
 
 
-def expect_no_traceback(fleet):
-    assert [node.name for node in fleet.nodes if "Traceback" in node.log.read_text()] == []
-
-
 def expect_history(fleet):
     """Check that each node shows the first run of each build."""
     firsts = {build: scheduled[:19] for build, scheduled, _ in reversed(fleet.occurrences())}
@@ -201,80 +193,67 @@ def expect_history(fleet):
 
 
 @pytest.mark.parametrize(
-    "fresh_store",
+    ("backend", "plugins"),
     [
-        "filesystem",
-        pytest.param(
-            "etcd",
-            marks=pytest.mark.release(
-                "::test_postgres_loses_no_run_and_keeps_the_history", "tests/compatibility/test_unfinished_work.py"
-            ),
-        ),
+        ("postgres", LAST_PLUGINS),
+        pytest.param("postgres", PLUGINS_SINCE_2_1, marks=pytest.mark.release),
+        pytest.param("filesystem", PLUGINS_SINCE_2_0, marks=pytest.mark.release),
+        pytest.param("etcd", PLUGINS_SINCE_2_0, marks=pytest.mark.release),
     ],
-    indirect=True,
+    indirect=["backend"],
 )
-def test_a_store_loses_no_run_and_keeps_the_history(roll, carry_retry, fresh_store, make_fleet, tmp_path):
-    url = getattr(fresh_store, "url", None)
-    state = f"backend: etcd, etcd: {{endpoints: ['{url}']}}" if url else f"path: {tmp_path}/state, topology: shared"
-    (tmp_path / "state").mkdir()
-    fleet = make_fleet(2, backend_of=fresh_store.section, jobs=f"{JOBS}state: {{{state}}}\n")
-    roll(fleet, PLUGINS_SINCE_2_0, carry_retry)
+def test_a_store_loses_no_run_and_keeps_the_history(backend, plugins, roll, carry_retry, make_fleet):
+    fleet = make_fleet(2, backend_of=backend.section, jobs=JOBS + backend.state)
+    roll(fleet, plugins, carry_retry)
     expect_history(fleet)
 
 
-@pytest.mark.skipif(not Postgres.find(), reason=Postgres.MISSING)
-def test_postgres_loses_no_run_and_keeps_the_history(roll, carry_retry, make_fleet, free_ports):
-    with closing(Postgres(*free_ports(1))) as server:
-        server.start()
-        section = f"  backend: postgres\n  postgres:\n    url: {server.url}\n"
-        fleet = make_fleet(2, backend_of=lambda i: f"{section}    ttl: 5\nstate:\n{section}", jobs=JOBS)
-        roll(fleet, PLUGINS_SINCE_2_1, carry_retry)
-        expect_history(fleet)
-
-
-@pytest.mark.parametrize("backend", ["redis", "consul"])
-@pytest.mark.release(
-    "::test_postgres_loses_no_run_and_keeps_the_history", "tests/compatibility/test_unfinished_work.py"
+@pytest.mark.release
+@pytest.mark.parametrize(
+    ("backend", "plugins"),
+    [("redis", PLUGINS_SINCE_2_1), ("consul", PLUGINS_SINCE_2_1), ("kubernetes", PLUGINS_SINCE_2_0)],
+    indirect=["backend"],
 )
-def test_a_server_without_a_state_store_loses_no_run(backend, roll, make_fleet, repo, tmp_path, free_ports):
-    script = repo / f"plugins/cronstable-{backend}/tests/server.py"
-    with runpy.run_path(str(script))["Server"](tmp_path, free_ports, {}, durable=True) as server:
-        section = f"  backend: {backend}\n  {backend}: {{url: '{server.url}', ttl: 5}}\n"
-        fleet = make_fleet(2, backend_of=lambda i: section, jobs=JOBS)
-        roll(fleet, PLUGINS_SINCE_2_1)
+def test_a_server_without_a_state_store_loses_no_run(backend, plugins, roll, make_fleet):
+    roll(make_fleet(2, backend_of=backend.section, jobs=JOBS), plugins)
 
 
-@pytest.mark.release(
-    "::test_postgres_loses_no_run_and_keeps_the_history", "tests/compatibility/test_unfinished_work.py"
-)
-def test_kubernetes_loses_no_run(roll, make_fleet, tmp_path, free_ports):
-    server = start_stand_in(tmp_path, *free_ports(1))
-    try:
-        fleet = make_fleet(2, backend_of=server.section, jobs=JOBS)
-        roll(fleet, PLUGINS_SINCE_2_0)
-    finally:
-        server.process.kill()
-        server.process.communicate()
-
-
-def test_gossip_nodes_of_both_versions_agree(start, restart, waiting, make_fleet, tmp_path, free_ports):
-    fleet = make_fleet(3, backend_of=Mesh(tmp_path, free_ports(3), links=False).cluster_of, jobs=JOBS)
+@pytest.mark.parametrize("plugins", [LAST_PLUGINS, pytest.param(PLUGINS_SINCE_2_0, marks=pytest.mark.release)])
+def test_gossip_nodes_of_both_versions_agree(plugins, start, restart, make_fleet, tmp_path, free_ports):
+    fleet = make_fleet(3, backend_of=Mesh(tmp_path, free_ports(3)).cluster_of, jobs=JOBS)
     a, b, c = fleet.nodes
     start(fleet, "old")
     fleet.wait_until_whole(60)
-    settle(fleet, waiting)
+    settle(fleet)
     fleet.wait_for_next_run()
-    upgrade = [(a, "new"), (b, "new"), (c, "new"), *((a, build) for build in PLUGINS_SINCE_2_0)]
+    upgrade = [(a, "new"), (b, "new"), (c, "new"), *((a, build) for build in plugins)]
     for node, build in (*upgrade, (a, "old"), (b, "old"), (c, "old")):
         restart(fleet, node, build, gossip=True)
         assert fleet.wait_for_leader(30) is a
-    assert {build for build, _, _ in fleet.occurrences()} == {"old", "new", *PLUGINS_SINCE_2_0}
+    assert {build for build, _, _ in fleet.occurrences()} == {"old", "new", *plugins}
     assert max(fleet.count_starts()[1].values()) == 1  # Gossip has no catch-up, so a handover may skip a run.
-    expect_no_traceback(fleet)
+    fleet.expect_no_traceback()
 
 
 @pytest.fixture
-def hang(tmp_path, waiting):
+def receiver(free_ports):
+    """Serve HTTP, and provide the address and a count of the requests by path and body."""
+    requests = Counter()
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_POST(self):
+            requests[self.path, self.rfile.read(int(self.headers["content-length"])).decode().strip()] += 1
+            self.send_response(200)
+            self.end_headers()
+
+    with ThreadingHTTPServer(("127.0.0.1", *free_ports(1)), Handler) as server:
+        threading.Thread(target=server.serve_forever).start()
+        yield f"http://127.0.0.1:{server.server_port}", requests
+        server.shutdown()
+
+
+@pytest.fixture
+def hang(tmp_path):
     """A function that makes a job's next run on a node hang. It returns the run id and pid once the run is listed."""
     pids = []
 
@@ -286,10 +265,10 @@ def hang(tmp_path, waiting):
         note = tmp_path / f"{job}.{node.name}.hangs"
         note.write_text("")
         (tmp_path / f"{job}.{node.name}").touch()
-        waiting(note.read_text, 60, f"{job} to hang")
+        wait_until(note.read_text, 60, f"{job} to hang")
         run_id, pid = note.read_text().split()
         pids.append(int(pid))
-        waiting(lambda: is_listed(run_id), 30, "the run to be listed")
+        wait_until(lambda: is_listed(run_id), 30, "the run to be listed")
         return run_id, int(pid)
 
     yield hang
@@ -298,11 +277,9 @@ def hang(tmp_path, waiting):
             os.killpg(pid, signal.SIGKILL)
 
 
-@pytest.mark.parametrize(("lost", "other"), [("old", "new"), ("new", "old")])
-def test_one_version_reports_and_adopts_the_runs_of_the_other(
-    lost, other, start, hang, make_fleet, request, tmp_path, waiting
-):
-    url, reports = request.getfixturevalue("receiver")
+@pytest.mark.parametrize(("lost", "other"), [("old", "new"), pytest.param("new", "old", marks=pytest.mark.release)])
+def test_one_version_reports_and_adopts_the_runs_of_the_other(lost, other, start, hang, make_fleet, receiver, tmp_path):
+    url, reports = receiver
     (tmp_path / "job.sh").write_text(HANG)
     (tmp_path / "state").mkdir()
     common = {
@@ -315,10 +292,6 @@ def test_one_version_reports_and_adopts_the_runs_of_the_other(
     jobs = "".join(f"  - {json.dumps({'name': job, 'clusterPolicy': policies[job], **common})}\n" for job in policies)
     fleet = make_fleet(2, jobs=f"{jobs}state: {{path: {tmp_path}/state, topology: shared}}\n")
     victim, witness = fleet.nodes
-
-    def kill_victim():
-        victim.send(signal.SIGKILL)
-        victim.wait(10)
 
     def start_victim(build):
         start(victim, build)
@@ -338,22 +311,22 @@ def test_one_version_reports_and_adopts_the_runs_of_the_other(
     assert is_on(witness, other)
 
     killed = {job: hang(job, victim) for job in policies}
-    kill_victim()
+    victim.kill()
     for _, pid in killed.values():
         os.killpg(pid, signal.SIGKILL)
     once = {("/report", f'"{run_id}"'): 1 for run_id, _ in killed.values()}
-    waiting(lambda: reports.keys() >= once.keys(), 60, "the reports")
+    wait_until(lambda: reports.keys() >= once.keys(), 60, "the reports")
     # The node that returns finds its own traces of the runs, and must not report them again.
     start_victim(lost)
 
     survivor, pid = hang("unclaimed", victim)
-    kill_victim()
+    victim.kill()
     start_victim(other)
     adopted = f"run {survivor} outlived its daemon and is still running (pid {pid})"
-    waiting(lambda: adopted in victim.log.read_text(), 30, "the adoption")
+    wait_until(lambda: adopted in victim.log.read_text(), 30, "the adoption")
     assert read_rows(victim, "unclaimed", survivor) == []
     os.killpg(pid, signal.SIGKILL)
-    waiting(lambda: read_rows(witness, "unclaimed", survivor), 30, "the end of the adopted run")
+    wait_until(lambda: read_rows(witness, "unclaimed", survivor), 30, "the end of the adopted run")
 
     for node in fleet.nodes:
         assert [outcome for outcome, _, _ in read_rows(node, "unclaimed", survivor)] == ["unknown"]

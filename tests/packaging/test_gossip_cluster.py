@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tests.live.conftest import wait_until
+from tests.integration.daemon import wait_until
 from tests.packaging.machines import NODES, Reader
 from tests.packaging.pages import REPO
 

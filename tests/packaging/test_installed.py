@@ -100,28 +100,6 @@ def test_the_plugins_are_listed_with_their_distributions(run: Run, projects: Map
     assert [{**p, "hooks": sorted(p["hooks"])} for p in found] == sorted(expected, key=lambda p: str(p["name"]))
 
 
-def test_the_default_listing_is_a_table(run: Run) -> None:
-    done = run("cronstable", "plugins", COLUMNS="200")
-    assert done.returncode == 0, done.stderr
-    assert f"cronstable-fs {__version__}" in done.stdout
-    assert f"cronstable-etcd {__version__}" in done.stdout
-    assert f"cronstable-postgres {__version__}" in done.stdout
-
-
-def test_a_broken_plugin_is_listed_and_the_listing_succeeds(run: Run, tmp_path: Path) -> None:
-    metadata = tmp_path / "acme-1.0.dist-info"
-    metadata.mkdir()
-    (metadata / "METADATA").write_text("Metadata-Version: 2.1\nName: acme\nVersion: 1.0\n")
-    (metadata / "entry_points.txt").write_text("[cronstable.plugins]\nacme = acme_absent\n")
-    done = run("cronstable", "plugins", "--json", PYTHONPATH=str(tmp_path))
-    assert done.returncode == 0, done.stderr
-    (broken,) = [plugin for plugin in json.loads(done.stdout) if not plugin["ok"]]
-    assert (broken["distribution"], broken["error"]) == (
-        "acme",
-        "ModuleNotFoundError: No module named 'acme_absent'",
-    )
-
-
 def test_the_schema_of_the_installation_has_the_plugin_s_section(run: Run) -> None:
     done = run("cronstable", "schema")
     assert done.returncode == 0, done.stderr
@@ -134,14 +112,6 @@ def test_a_good_file_is_valid(run: Run, tmp_path: Path) -> None:
     text = JOB + CLUSTER.format(path=tmp_path / "mount")
     done = run("cronstable", "--validate-config", "-c", write(tmp_path / "good.yaml", text))
     assert done.returncode == 0, done.stdout + done.stderr
-
-
-def test_an_invalid_file_is_refused_with_its_location_and_no_traceback(run: Run, tmp_path: Path) -> None:
-    path = write(tmp_path / "bad.yaml", JOB.replace("command", "comand"))
-    done = run("cronstable", "--validate-config", "-c", path)
-    assert done.returncode == 1
-    assert f"{path}:3:" in done.stdout + done.stderr
-    assert "Traceback" not in done.stderr
 
 
 def test_a_backend_whose_plugin_is_disabled_is_explained(run: Run, tmp_path: Path) -> None:

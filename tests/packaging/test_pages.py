@@ -191,3 +191,19 @@ def test_the_systemd_page_installs_what_the_unit_runs(shell, checkout, tmp_path)
     unit.write_text(relocate(unit.read_text()))
     shell.run("cd checkout", *map(relocate, read_blocks("docs/install/systemd.md")["Install"]))
     assert "valid, 1 job" in shell.run(re.search(r"ExecReload=(.*)", unit.read_text())[1])
+
+
+@pytest.mark.integration
+@slow_install
+@pytest.mark.skipif(not shutil.which("micromamba"), reason="micromamba is not installed: conda install micromamba")
+@pytest.mark.parametrize("version", ["3.11", "3.12", "3.13", "3.14", "3.15"])
+def test_the_readme_works_on_each_python(version, shell, free_ports, tmp_path):
+    """The Pythons of conda-forge are built against an older C library than Debian's."""
+    prefix = tmp_path / "conda"
+    options = ["--yes", "--quiet", "--no-pyc", "--override-channels", "--channel", "conda-forge"]
+    subprocess.run(["micromamba", "create", *options, "--prefix", prefix, f"python={version}"], check=True)
+    # Most installed modules are never imported, so pip need not compile them.
+    shell.run(f"export PATH='{prefix}/bin':$PATH PIP_COMPILE=0", f"cd '{REPO}'", *README["Install"])
+    assert shell.run("python --version").startswith(f"Python {version}.")
+    check_failover(shell, free_ports(2))
+    assert "Traceback" not in shell.output

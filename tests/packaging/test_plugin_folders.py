@@ -12,6 +12,8 @@ import pytest
 
 from cronstable import __version__
 
+pytestmark = pytest.mark.slow
+
 REPO = Path(__file__).resolve().parents[2]
 PLUGINS = sorted(path.parent for path in REPO.glob("plugins/*/pyproject.toml"))
 KNOWN_MARKERS = {"anyio", "filterwarnings", "parametrize", "skip", "skipif", "usefixtures", "xfail"}

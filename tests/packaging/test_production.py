@@ -3,17 +3,16 @@
 import json
 import os
 import re
-from contextlib import closing
 from datetime import UTC, datetime, timedelta
 
 import pytest
 import trustme
 
-from tests.live.conftest import wait_until
-from tests.live.test_postgres import Server
+from tests.integration.daemon import wait_until
+from tests.live.backends import create_postgres
 from tests.packaging.machines import NODES, Reader
 
-pytestmark = [pytest.mark.integration, pytest.mark.skipif(not Server.find(), reason=Server.MISSING)]
+pytestmark = pytest.mark.integration
 
 PAGES = ("docs/install/production.md", "docs/operations/daily-tasks.md")
 
@@ -21,7 +20,7 @@ PAGES = ("docs/install/production.md", "docs/operations/daily-tasks.md")
 @pytest.fixture
 def database(free_ports):
     """A server that asks all roles but ``postgres`` for a password, over TLS."""
-    with closing(Server(*free_ports(1), ssl="on", ssl_cert_file="../tls", ssl_key_file="../tls")) as server:
+    with create_postgres(free_ports, ssl="on", ssl_cert_file="../tls", ssl_key_file="../tls") as server:
         server.write_file("tls", trustme.CA().issue_cert("db").private_key_and_cert_chain_pem.bytes().decode())
         server.write_file("data/pg_hba.conf", "host all postgres all trust\nhostssl all all all scram-sha-256\n")
         server.start()

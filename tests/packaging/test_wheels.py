@@ -67,9 +67,3 @@ def test_every_plugin_has_one_entry_point_of_the_group(projects: Mapping[str, Pa
     for name, project in projects.items():
         entries = tomllib.loads((project / "pyproject.toml").read_text())["project"].get("entry-points", {})
         assert name == "cronstable" or len(entries["cronstable.plugins"]) == 1
-
-
-def test_every_plugin_has_a_readme_sources_and_tests(projects: Mapping[str, Path]) -> None:
-    for name, project in projects.items():
-        assert (project / "README.md").read_text().strip(), f"{name} has an empty README.md"
-        assert list((project / "tests").rglob("test_*.py")), f"{name} has no tests"

@@ -16,7 +16,7 @@ from kombu import Connection, Exchange, Queue
 from cronstable.api import Occurrence, RunEnd, StartRefused, StartRequest
 from cronstable.testing.host import FakeHost
 
-pytestmark = [pytest.mark.anyio, pytest.mark.integration]
+pytestmark = [pytest.mark.anyio, pytest.mark.integration, pytest.mark.release]
 SERVERS = runpy.run_path(str(Path(__file__).with_name("celery_servers.py")))
 
 

@@ -27,7 +27,7 @@ FORMS = pytest.mark.parametrize("form", [NEW, RUNNING], ids=["new", "running"])
 WAIT = "until [ -e /shared/{} ]; do sleep 0.2; done"
 GROW = "x=x; while [ ${#x} -lt 99000000 ]; do x=$x$x; done"
 COUNT = "echo >> /shared/count; n=$(busybox wc -l < /shared/count); echo run $n; exit $n"
-ON_PODMAN = pytest.param("Podman", marks=pytest.mark.release("plugins/cronstable-docker/tests/test_engines.py"))
+ON_PODMAN = pytest.param("Podman", marks=pytest.mark.release)
 RECORD = RunRecord(RunKey("run", "backup", 1_800_000_000), Outcome.FAILURE, 1, 1.0, 2.0, 1.0)
 
 

@@ -128,6 +128,7 @@ def test_the_store_is_certified_for_all_that_it_declares() -> None:
     assert certificate.level is Level.FAULTS
 
 
+@pytest.mark.slow
 class TestFilesystemElection(ElectionContract):
     @pytest.fixture
     def make_world(self, tmp_path: Path) -> Callable[[], LeaseWorld]:

@@ -38,7 +38,7 @@ from cronstable.testing.clock import always, until
 from cronstable.testing.host import FakeHost
 from cronstable.testing.state_contract import StateStoreContract
 
-pytestmark = [pytest.mark.integration, pytest.mark.anyio]
+pytestmark = [pytest.mark.integration, pytest.mark.anyio, pytest.mark.release]
 
 STORAGE = """volume posix
   type storage/posix

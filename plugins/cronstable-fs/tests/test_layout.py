@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 
+import pytest
 from cronstable_fs.layout import Layout, decode_name, encode_name
 from hypothesis import given
 from hypothesis import strategies as st
@@ -13,6 +14,7 @@ NAMES = st.text(max_size=120) | st.sampled_from(ODD)
 
 
 @given(NAMES, NAMES)
+@pytest.mark.slow
 def test_two_names_never_share_a_file_even_when_case_is_folded(one: str, other: str) -> None:
     if one != other:
         assert encode_name(one).lower() != encode_name(other).lower()

@@ -17,6 +17,8 @@ from cronstable_fs.process_locks import REPLACED_KEPT_OPEN
 
 from cronstable.api import Held, Seen, StoreUnavailable, Vacant
 
+pytestmark = pytest.mark.slow
+
 HOLDER_ENDED_MESSAGE = " died; "
 
 

@@ -25,6 +25,8 @@ from cronstable.system.files import SystemFiles
 from cronstable.system.threads import ThreadLanes
 from cronstable.testing.host import FakeHost
 
+pytestmark = pytest.mark.slow
+
 SCRIPT = Path(__file__).with_name("holder.py")
 POLL_COUNT = 20
 

@@ -24,6 +24,8 @@ from cronstable.testing.host import FakeHost
 from cronstable.testing.lease_contract import LeaseStoreContract
 from cronstable.testing.state_contract import StateStoreContract
 
+pytestmark = pytest.mark.slow
+
 
 class BreakableFileSystem(SystemFiles):
     """A file system that can be made unavailable, and that skips fsync for speed."""

@@ -22,6 +22,8 @@ from cronstable_gossip.settings import TlsFiles
 
 from cronstable.api import parse_expiry_times
 
+pytestmark = pytest.mark.slow
+
 
 def run(*arguments: str | Path) -> Result:
     return CliRunner().invoke(module.certs, [str(argument) for argument in arguments])

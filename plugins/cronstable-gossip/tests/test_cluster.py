@@ -19,6 +19,8 @@ from cronstable_gossip.payload import BadReport
 from cronstable.api import Job, JobOptions, PeerStatus, Schedule, hrw_owner
 from cronstable.testing.clock import always, until
 
+pytestmark = pytest.mark.slow
+
 Play = Callable[..., Any]
 MARK_DEADLINE, START_DEADLINE = 30.0, 60.0
 """The host's timeout, in seconds, for marking an @reboot run and for starting an election."""
@@ -107,7 +109,6 @@ def test_frequent_refreshes_do_not_prevent_detection_of_silent_peers(cluster: Pl
     assert cluster(scenario, "abcde").double == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_one_way_link_failures_never_give_two_leaders_among_four_nodes(cluster: Play, seed: int) -> None:
     draw = random.Random(seed)
@@ -132,7 +133,6 @@ HOW = ["errors", "silent", "untrusted"]
 """The ways in which a peer can be unreachable: no route, lost responses or a wrong certificate."""
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("how", HOW)
 @pytest.mark.parametrize("names", ["abc", "abcde"])
 def test_a_leader_with_only_outgoing_links_steps_down_before_it_is_replaced(
@@ -206,7 +206,6 @@ def test_an_owner_with_only_outgoing_links_loses_its_jobs(cluster: Play, how: st
     assert cluster(scenario, distribution="spread").double == []
 
 
-@pytest.mark.slow
 def test_nodes_that_come_and_go_never_lead_together(cluster: Play) -> None:
     async def scenario(c: Any) -> None:
         for turn in range(40):
@@ -220,7 +219,6 @@ def test_nodes_that_come_and_go_never_lead_together(cluster: Play) -> None:
     assert cluster(scenario, "abcde").double == []
 
 
-@pytest.mark.slow
 def test_restarts_in_any_order_leave_no_double_leader_and_a_leader_soon(cluster: Play) -> None:
     async def scenario(c: Any) -> None:
         for turn in range(40):
@@ -233,7 +231,6 @@ def test_restarts_in_any_order_leave_no_double_leader_and_a_leader_soon(cluster:
     assert cluster(scenario, "abcde").double == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 def test_random_faults_never_give_two_leaders(cluster: Play, seed: int) -> None:
     draw = random.Random(seed)
@@ -604,7 +601,6 @@ def test_the_fleet_report_covers_all_nodes_and_is_withdrawn_on_stop(cluster: Pla
     cluster(scenario)
 
 
-@pytest.mark.slow
 def test_the_fleet_report_is_at_most_an_interval_and_five_seconds_old(
     cluster: Play,
 ) -> None:
@@ -625,7 +621,6 @@ def test_the_fleet_report_is_at_most_an_interval_and_five_seconds_old(
     cluster(scenario, interval=30.0, timeout=10.0)
 
 
-@pytest.mark.slow
 def test_a_single_node_publishes_its_fleet_report_regularly(cluster: Play) -> None:
     async def scenario(c: Any) -> None:
         await leader(c, "a")
@@ -688,7 +683,6 @@ def test_one_differing_member_is_logged_but_is_not_a_conflict(cluster: Play) -> 
     assert cluster(scenario).double == []
 
 
-@pytest.mark.slow
 def test_twenty_five_nodes_converge_and_poll_once_per_interval(cluster: Play) -> None:
     names = "abcdefghijklmnopqrstuvwxy"
 
@@ -768,7 +762,6 @@ async def restart_in_pairs(c: Any, draw: random.Random) -> None:
         await c.pause(draw.random())
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("hangs_up", "bound"), [(True, 0.3), (False, 1.5)], ids=["hanging up", "silently"])
 @pytest.mark.parametrize("restarts", [restart_singly, restart_in_pairs])
 def test_restarts_leave_no_job_of_a_spread_cluster_without_an_owner_for_two_intervals(
@@ -833,7 +826,6 @@ def test_a_broken_link_does_not_slow_reassignment_under_spread(
     assert 0 < found[0].longest <= 0.3
 
 
-@pytest.mark.slow
 def test_a_stopped_node_is_replaced_within_two_polls(cluster: Play) -> None:
     async def scenario(c: Any) -> None:
         for turn in range(10):

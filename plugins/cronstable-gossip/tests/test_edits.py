@@ -6,6 +6,8 @@ import pytest
 
 from cronstable.testing.clock import always, until
 
+pytestmark = pytest.mark.slow
+
 TIMING = {"interval": 30.0, "timeout": 10.0}
 
 

@@ -16,6 +16,8 @@ from hypothesis import strategies as st
 
 from cronstable.api import hrw_owner
 
+pytestmark = pytest.mark.slow
+
 JOBS = [f"job-{i}" for i in range(5)]
 LIST = Path(__file__).parent.parent / "thin-bridges.txt"
 
@@ -43,7 +45,6 @@ def is_thin_bridge(views: dict[str, ClusterState], links: frozenset[tuple[str, s
     return (one, other) not in links and len(mates[0] & mates[1]) < views[one].quorum - 1
 
 
-@pytest.mark.slow
 def test_no_directed_graph_of_four_nodes_has_two_leaders_or_none_or_two_owners_of_a_job(graph: Any) -> None:
     for edges in subsets(list(permutations("abcd", 2))):
         net = graph("abcd", edges)
@@ -61,7 +62,6 @@ def test_a_link_that_works_one_way_counts_for_nothing(graph: Any) -> None:
         assert {n: (v.live, v.elected) for n, v in views.items()} == {n: (v.live, v.elected) for n, v in plain.items()}
 
 
-@pytest.mark.slow
 def test_two_leaders_among_five_need_a_thin_bridge_and_all_such_graphs_are_listed(graph: Any) -> None:
     lines = []
     for links in subsets(list(combinations("abcde", 2))):
@@ -133,7 +133,6 @@ def test_a_full_mesh_has_one_leader_and_one_owner_for_each_job(graph: Any, count
         assert len(job_owners(net, views, job)) == 1
 
 
-@pytest.mark.slow
 @given(networks(), st.randoms(use_true_random=False))
 def test_the_order_of_the_peers_makes_no_difference(
     graph: Any, network: tuple[str, frozenset[tuple[str, str]]], random: Any

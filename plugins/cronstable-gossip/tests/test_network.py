@@ -34,7 +34,7 @@ from cronstable_gossip.wire import Caller, Reply, Unsupported, Untrusted
 from cronstable.api import ElectionContext, Instant, SupportsPreflight, parse_expiry_times
 from cronstable.testing.host import FakeHost
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 TIMEOUT = 10.0
 BODY = json.dumps({"node_name": "b", "pad": "x" * 2000}).encode()
 
@@ -612,7 +612,6 @@ async def test_a_stalled_request_body_gets_408(pki: Pki) -> None:
     assert responder.pushed == []
 
 
-@pytest.mark.slow
 async def test_the_listener_survives_malformed_requests(pki: Pki, caplog: pytest.LogCaptureFixture) -> None:
     draw = random.Random(6)
     bomb = gzip.compress(b"[" * 3_000_000)

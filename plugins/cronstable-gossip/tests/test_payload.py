@@ -17,6 +17,8 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+pytestmark = pytest.mark.slow
+
 GOOD: dict[str, Any] = {"node_name": "b", "job_set_id": "v1:0", "scheme_version": "v1", "instance_id": "i-b"}
 FULL = Report(
     "b",
@@ -242,7 +244,6 @@ def test_any_bytes_are_a_report_or_refused(data: bytes) -> None:
     assert all(key in payload.NODE_STATS for key in payload.parse_stats(data.decode("latin-1")))
 
 
-@pytest.mark.slow
 @given(st.dictionaries(st.sampled_from(FIELDS), JSON))
 def test_any_values_are_a_report_with_sane_names_or_refused(changes: dict[str, Any]) -> None:
     text = json.dumps({**GOOD, **changes}).encode()
@@ -320,7 +321,6 @@ def test_one_corrupted_value_never_crashes_a_node(make_me: Any, distribution: st
         receive(node, len(odd) + turn / 10, WHOLE, figures)
 
 
-@pytest.mark.slow
 @settings(max_examples=60)
 @given(st.data())
 def test_many_corrupted_values_never_crash_a_node(make_me: Any, data: st.DataObject) -> None:

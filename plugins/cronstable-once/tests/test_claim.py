@@ -445,6 +445,7 @@ async def test_an_edited_schedule_costs_no_night(world, hour):
 
 
 @virtual
+@pytest.mark.slow
 async def test_old_records_go_and_their_times_never_start_again(world):
     kept = SHARDS * RECORDS_PER_SHARD
     for minute in range(kept + 20):

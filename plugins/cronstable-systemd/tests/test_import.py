@@ -12,6 +12,8 @@ import yaml
 from click.testing import CliRunner
 from cronstable_systemd.command import systemd_command
 
+pytestmark = pytest.mark.slow
+
 TIMER = """\
 [Timer]
 OnCalendar=Mon..Fri 03:00 Europe/Berlin

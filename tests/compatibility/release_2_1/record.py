@@ -17,7 +17,7 @@ from pathlib import Path
 import yaml
 
 from tests.compatibility.recording import record_stores, run_release
-from tests.live.conftest import wait_until
+from tests.integration.daemon import wait_until
 
 JOBS = ("tick", "paused", "invoice", "greet", "failing")
 

@@ -23,7 +23,7 @@ from tests.compatibility.unfinished_work import (
     wait_for_start,
     wait_for_time,
 )
-from tests.live.conftest import wait_until
+from tests.integration.daemon import wait_until
 
 
 def make_config(missed, due):

@@ -24,7 +24,7 @@ from tests.compatibility.recording import MAIN, record_stores, run_release
 from tests.compatibility.release_2_3 import record as release_2_3
 from tests.compatibility.stores import Single
 from tests.compatibility.unfinished_work import format_schedule, hold, wait_for_start, wait_for_time
-from tests.live.conftest import wait_until
+from tests.integration.daemon import wait_until
 
 CRONTAB = "0 0 29 2 * echo archive\n"
 ONCE_SCHEDULE = ["--schedule", "0 0 2 1-5 1 * 2024", "--timezone", "UTC"]

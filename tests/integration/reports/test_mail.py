@@ -1,42 +1,14 @@
 """The mail reporter against a real SMTP server."""
 
-from __future__ import annotations
-
 import json
-from collections.abc import Callable
-from email.message import EmailMessage
-from typing import Any, Protocol
+from typing import Any
 
 import pytest
-import trustme
 
 pytestmark = pytest.mark.integration
 
-Case = Callable[[str], dict[str, Any]]
 
-
-class MailServer(Protocol):
-    mails: list[EmailMessage]
-    receivers: list[list[str]]
-    commands: list[str]
-    logins: list[tuple[bytes, bytes]]
-    port: int
-
-    def arrived(self, count: int = 1) -> list[EmailMessage]: ...
-
-
-class Daemon(Protocol):
-    text: str
-
-    def wait_for(self, text: str) -> None: ...
-    def stop(self) -> int: ...
-
-
-StartDaemon = Callable[..., Daemon]
-StartServer = Callable[..., MailServer]
-
-
-def config(port: int, command: str = "exit 3", hook: str = "onFailure", **mail: Any) -> str:
+def config(port, command="exit 3", hook="onFailure", **mail):
     section = {"from": "Cron <cron@example.org>", "to": "ops@example.org", "smtpHost": "localhost", "smtpPort": port}
     job = {
         "name": "loud",
@@ -53,7 +25,7 @@ LOGIN: dict[str, Any] = {"username": "cron", "password": {"fromEnvVar": "MAIL_PA
 SECRETS = {"MAIL_PASSWORD": "sesame street"}
 
 
-def test_a_mail_has_date_and_message_id(daemon: StartDaemon, mail_server: StartServer, case: Case) -> None:
+def test_a_mail_has_date_and_message_id(daemon, mail_server, case):
     wanted = case("report-mail-has-date-and-message-id")["expected"]["headers"]
     server = mail_server()
     running = daemon(config(server.port, "echo 12 files; echo disk full >&2; exit 3"))
@@ -75,15 +47,7 @@ def test_a_mail_has_date_and_message_id(daemon: StartDaemon, mail_server: StartS
         ("extra/report-mail-tls-from-the-first-byte", {"tls": True}, {"tls": True}),
     ],
 )
-def test_the_login_comes_after_tls(
-    daemon: StartDaemon,
-    mail_server: StartServer,
-    authority: tuple[trustme.CA, str],
-    case: Case,
-    name: str,
-    server_has: dict[str, bool],
-    section: dict[str, Any],
-) -> None:
+def test_the_login_comes_after_tls(daemon, mail_server, authority, case, name, server_has, section):
     wanted = case(name)["expected"]
     server = mail_server(login=True, **server_has)
     text = config(server.port, **section, **LOGIN)
@@ -96,9 +60,7 @@ def test_the_login_comes_after_tls(
     assert "sesame" not in running.text
 
 
-def test_a_server_with_an_unknown_certificate_gets_neither_mail_nor_password(
-    daemon: StartDaemon, mail_server: StartServer, case: Case
-) -> None:
+def test_a_server_with_an_unknown_certificate_gets_neither_mail_nor_password(daemon, mail_server, case):
     wanted = case("extra/report-mail-refuses-an-unknown-certificate")["expected"]
     server = mail_server(login=True, starttls=True)
     running = daemon(config(server.port, starttls=True, **LOGIN), level="DEBUG", **SECRETS)
@@ -107,15 +69,13 @@ def test_a_server_with_an_unknown_certificate_gets_neither_mail_nor_password(
     assert "sesame" not in running.text
 
 
-def test_certificate_validation_can_be_disabled(daemon: StartDaemon, mail_server: StartServer) -> None:
+def test_certificate_validation_can_be_disabled(daemon, mail_server):
     server = mail_server(starttls=True)
     daemon(config(server.port, starttls=True, validate_certs=False))
     assert len(server.arrived()) == 1
 
 
-def test_a_wrong_password_is_neither_retried_nor_logged(
-    daemon: StartDaemon, mail_server: StartServer, authority: tuple[trustme.CA, str]
-) -> None:
+def test_a_wrong_password_is_neither_retried_nor_logged(daemon, mail_server, authority):
     server = mail_server(login=True, starttls=True)
     text = config(server.port, starttls=True, **LOGIN)
     running = daemon(text, level="DEBUG", SSL_CERT_FILE=authority[1], MAIL_PASSWORD="open sesame")
@@ -126,7 +86,7 @@ def test_a_wrong_password_is_neither_retried_nor_logged(
     assert set(server.logins) == {(b"cron", b"open sesame")}
 
 
-def test_html_mail_has_a_plain_text_part(daemon: StartDaemon, mail_server: StartServer, case: Case) -> None:
+def test_html_mail_has_a_plain_text_part(daemon, mail_server, case):
     wanted = case("extra/report-mail-html-has-plain-text")
     server = mail_server()
     body = "<p>{{ name }}</p><pre>{{ stderr }}</pre>"
@@ -139,7 +99,7 @@ def test_html_mail_has_a_plain_text_part(daemon: StartDaemon, mail_server: Start
     assert wanted["expected"]["html_contains"] in html.get_content()
 
 
-def test_a_success_without_output_sends_no_mail(daemon: StartDaemon, mail_server: StartServer, case: Case) -> None:
+def test_a_success_without_output_sends_no_mail(daemon, mail_server, case):
     wanted = case("extra/report-mail-success-without-output")["expected"]
     server = mail_server()
     text = json.loads(config(server.port, "true", "onSuccess"))
@@ -151,7 +111,7 @@ def test_a_success_without_output_sends_no_mail(daemon: StartDaemon, mail_server
     assert [mail["Subject"] for mail in server.mails] == ["Cron job 'second' succeeded"] * wanted["mails"]
 
 
-def test_output_cannot_write_headers(daemon: StartDaemon, mail_server: StartServer, case: Case) -> None:
+def test_output_cannot_write_headers(daemon, mail_server, case):
     wanted = case("extra/report-mail-header-injection")
     server = mail_server()
     daemon(config(server.port, wanted["input"]["job"]["command"], subject=wanted["input"]["subject"]))
@@ -161,12 +121,12 @@ def test_output_cannot_write_headers(daemon: StartDaemon, mail_server: StartServ
     assert "Bcc: eve@example.net" in mail["Subject"]
 
 
-def test_an_unreachable_server_is_logged_with_its_address(daemon: StartDaemon) -> None:
+def test_an_unreachable_server_is_logged_with_its_address(daemon):
     running = daemon(config(1))
     running.wait_for("job loud: onFailure: mail: localhost:1: ")
 
 
-def test_a_refused_recipient_is_logged_and_the_others_get_one_mail(daemon, mail_server) -> None:
+def test_a_refused_recipient_is_logged_and_the_others_get_one_mail(daemon, mail_server):
     server = mail_server()
     running = daemon(config(server.port, to="gone@example.org, ops@example.org"))
     running.wait_for("mail could not be told: the server refuses gone@example.org (550)")

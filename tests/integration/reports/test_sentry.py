@@ -1,11 +1,7 @@
 """The Sentry reporter with the real SDK against a local HTTP server."""
 
-from __future__ import annotations
-
 import gzip
 import json
-from collections.abc import Callable
-from typing import Any, Protocol
 
 import pytest
 
@@ -17,30 +13,7 @@ from cronstable_builtin import sentry
 pytestmark = pytest.mark.integration
 
 
-class Request(Protocol):
-    path: str
-    headers: dict[str, str]
-    body: bytes
-
-
-class Endpoint(Protocol):
-    url: str
-    requests: list[Request]
-
-    def arrived(self, count: int = 1, path: str = "/") -> list[Request]: ...
-
-
-class Daemon(Protocol):
-    text: str
-
-    def wait_for(self, text: str) -> None: ...
-    def stop(self) -> int: ...
-
-
-StartDaemon = Callable[..., Daemon]
-
-
-def config(**keys: Any) -> str:
+def config(**keys):
     job = {
         "name": "loud",
         "command": "echo 12 files; echo disk full >&2; exit 3",
@@ -51,13 +24,13 @@ def config(**keys: Any) -> str:
     return json.dumps({"jobs": [job]})
 
 
-def parse_event(request: Request) -> dict[str, Any]:
+def parse_event(request):
     body = gzip.decompress(request.body) if request.headers.get("Content-Encoding") == "gzip" else request.body
     lines = [json.loads(line) for line in body.splitlines()]
     return next(line for line in lines if "event_id" in line and "logger" in line)
 
 
-def test_an_event_has_the_reason_output_and_configured_extras(daemon: StartDaemon, endpoint: Endpoint) -> None:
+def test_an_event_has_the_reason_output_and_configured_extras(daemon, endpoint):
     text = config(
         level="warning",
         environment="production",
@@ -79,7 +52,7 @@ def test_an_event_has_the_reason_output_and_configured_extras(daemon: StartDaemo
     assert len(endpoint.requests) == 1
 
 
-def test_a_redirect_is_not_followed_and_no_part_of_the_dsn_is_logged(daemon: StartDaemon, endpoint: Endpoint) -> None:
+def test_a_redirect_is_not_followed_and_no_part_of_the_dsn_is_logged(daemon, endpoint):
     dsn = endpoint.url.replace("http://", "http://sesame@") + "/away/hush/1"
     running = daemon(config(), level="DEBUG", DSN=dsn)
     running.wait_for("sentry could not be told: the event was not accepted")
@@ -89,7 +62,7 @@ def test_a_redirect_is_not_followed_and_no_part_of_the_dsn_is_logged(daemon: Sta
     assert "hush" not in running.text
 
 
-def test_the_default_fingerprint_is_host_and_job(daemon: StartDaemon, endpoint: Endpoint) -> None:
+def test_the_default_fingerprint_is_host_and_job(daemon, endpoint):
     dsn = endpoint.url.replace("http://", "http://sesame@") + "/1"
     daemon(config(), DSN=dsn, HOSTNAME="host-1")
     (request,) = endpoint.arrived(1, "/api/1/envelope")
@@ -103,20 +76,20 @@ def test_the_default_fingerprint_is_host_and_job(daemon: StartDaemon, endpoint: 
         ("http://sesame@127.0.0.1:1/1", "the event was not accepted (network)"),
     ],
 )
-def test_a_failed_delivery_is_logged_without_the_dsn(daemon: StartDaemon, dsn: str, words: str) -> None:
+def test_a_failed_delivery_is_logged_without_the_dsn(daemon, dsn, words):
     running = daemon(config(), DSN=dsn)
     running.wait_for(words)
     assert "sesame" not in running.text
 
 
-def test_a_refusal_is_an_error(daemon: StartDaemon, endpoint: Endpoint) -> None:
+def test_a_refusal_is_an_error(daemon, endpoint):
     # The path of the DSN becomes the prefix of the request path.
     running = daemon(config(), DSN=endpoint.url.replace("http://", "http://sesame@") + "/no/1")
     running.wait_for("the event was not accepted (status_403)")
 
 
 @pytest.mark.anyio
-async def test_an_event_needs_no_thread_of_the_sdk(endpoint: Endpoint, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_event_needs_no_thread_of_the_sdk(endpoint, monkeypatch):
     from sentry_sdk.worker import BackgroundWorker
 
     # This is what the SDK does when a thread cannot start.

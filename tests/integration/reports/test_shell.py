@@ -1,34 +1,17 @@
 """The shell reporter in a real daemon."""
 
-from __future__ import annotations
-
 import json
 import os
-from collections.abc import Callable
 from datetime import datetime
 from itertools import pairwise
 from pathlib import Path
-from typing import Any, Protocol
 
 import pytest
 
 pytestmark = pytest.mark.integration
 
-Case = Callable[[str], dict[str, Any]]
-Wait = Callable[[Callable[[], object], Callable[[], object]], None]
 
-
-class Daemon(Protocol):
-    text: str
-
-    def wait_for(self, text: str) -> None: ...
-    def stop(self) -> int: ...
-
-
-StartDaemon = Callable[..., Daemon]
-
-
-def alive(pids: list[int]) -> list[int]:
+def alive(pids):
     found = []
     for pid in pids:
         try:
@@ -41,9 +24,7 @@ def alive(pids: list[int]) -> list[int]:
 
 
 @pytest.mark.parametrize("name", ["report-reporter-hang-bounded", "extra/report-reporter-leaves-a-child"])
-def test_a_hanging_command_is_killed_with_its_children_and_delays_nothing(
-    daemon: StartDaemon, case: Case, tmp_path: Path, wait_until: Wait, name: str
-) -> None:
+def test_a_hanging_command_is_killed_with_its_children_and_delays_nothing(daemon, case, tmp_path, wait_until, name):
     wanted = case(name)
     # On a busy machine, the children need time to start before the timeout.
     shell = {**wanted["input"]["report"]["shell"], "timeout": 5}
@@ -76,14 +57,14 @@ def test_a_hanging_command_is_killed_with_its_children_and_delays_nothing(
     assert running.stop() == 0
 
 
-def _group(pid: int) -> int | None:
+def _group(pid):
     try:
         return os.getpgid(pid)
     except OSError:
         return None
 
 
-def test_a_command_gets_the_report_in_its_environment(daemon: StartDaemon, tmp_path: Path, wait_until: Wait) -> None:
+def test_a_command_gets_the_report_in_its_environment(daemon, tmp_path, wait_until):
     facts = tmp_path / "facts"
     tell = f"env -0 > {facts}.new; mv {facts}.new {facts}"
     job = {
@@ -103,7 +84,7 @@ def test_a_command_gets_the_report_in_its_environment(daemon: StartDaemon, tmp_p
     assert running.stop() == 0
 
 
-def test_a_failed_command_is_logged_with_the_end_of_its_output(daemon: StartDaemon) -> None:
+def test_a_failed_command_is_logged_with_the_end_of_its_output(daemon):
     job = {
         "name": "bad",
         "command": "exit 1",
@@ -114,7 +95,7 @@ def test_a_failed_command_is_logged_with_the_end_of_its_output(daemon: StartDaem
     running.wait_for("job bad: onFailure: shell could not be told: the command ended with 4: no route to pager")
 
 
-def test_queued_reports_are_delivered_before_shutdown(daemon: StartDaemon, tmp_path: Path) -> None:
+def test_queued_reports_are_delivered_before_shutdown(daemon, tmp_path):
     report_file = tmp_path / "told"
     job = {
         "name": "bad",

@@ -1,55 +1,21 @@
 """The webhook reporter against a real HTTP server."""
 
-from __future__ import annotations
-
 import json
-from collections.abc import Callable, Mapping
-from pathlib import Path
-from typing import Any, Protocol
 
 import pytest
 
 pytestmark = pytest.mark.integration
 
-Case = Callable[[str], dict[str, Any]]
 
-
-class Request(Protocol):
-    method: str
-    path: str
-    headers: dict[str, str]
-    body: bytes
-    at: float
-
-
-class Endpoint(Protocol):
-    url: str
-    requests: list[Request]
-
-    def of(self, path: str) -> list[Request]: ...
-    def arrived(self, count: int = 1, path: str = "/") -> list[Request]: ...
-
-
-class Daemon(Protocol):
-    text: str
-
-    def wait_for(self, text: str) -> None: ...
-    def reload(self, config: str) -> None: ...
-    def stop(self) -> int: ...
-
-
-StartDaemon = Callable[..., Daemon]
-
-
-def webhook(endpoint: Endpoint, path: str = "/ok", **section: object) -> dict[str, object]:
+def webhook(endpoint, path="/ok", **section):
     return {"report": {"webhook": {"url": {"value": endpoint.url + path}, **section}}}
 
 
-def job(name: str, command: str, **more: object) -> dict[str, object]:
+def job(name, command, **more):
     return {"name": name, "command": command, "schedule": "@reboot", "captureStdout": True, **more}
 
 
-def config(*jobs: Mapping[str, object], **sections: object) -> str:
+def config(*jobs, **sections):
     return json.dumps({"jobs": list(jobs), **sections})
 
 
@@ -60,9 +26,7 @@ def config(*jobs: Mapping[str, object], **sections: object) -> str:
         ("extra/report-webhook-on-success-only", "onSuccess", "good"),
     ],
 )
-def test_a_hook_fires_only_for_its_event(
-    daemon: StartDaemon, endpoint: Endpoint, case: Case, name: str, hook: str, told: str
-) -> None:
+def test_a_hook_fires_only_for_its_event(daemon, endpoint, case, name, hook, told):
     wanted = case(name)["expected"]
     hooks = {hook: webhook(endpoint)}
     running = daemon(config(job("good", "echo fine", **hooks), job("bad", "exit 1", **hooks)))
@@ -74,9 +38,7 @@ def test_a_hook_fires_only_for_its_event(
     assert told in json.loads(endpoint.requests[0].body)["text"]
 
 
-def test_each_attempt_is_reported_and_permanent_failure_once(
-    daemon: StartDaemon, endpoint: Endpoint, case: Case
-) -> None:
+def test_each_attempt_is_reported_and_permanent_failure_once(daemon, endpoint, case):
     wanted = case("extra/report-webhook-on-each-attempt")["expected"]
     retry = {"maximumRetries": 1, "initialDelay": 0.1, "maximumDelay": 1, "backoffMultiplier": 1}
     hooks = {
@@ -92,7 +54,7 @@ def test_each_attempt_is_reported_and_permanent_failure_once(
 
 
 @pytest.mark.parametrize("name", ["report-webhook-json-escaping", "extra/report-webhook-json-control-bytes"])
-def test_output_does_not_break_the_document(daemon: StartDaemon, endpoint: Endpoint, case: Case, name: str) -> None:
+def test_output_does_not_break_the_document(daemon, endpoint, case, name):
     wanted = case(name)
     body = wanted["input"].get("body")
     section = {} if body is None else {"body": body}
@@ -107,9 +69,7 @@ def test_output_does_not_break_the_document(daemon: StartDaemon, endpoint: Endpo
         assert 'a"b\\c\x01' in document["text"]
 
 
-def test_a_template_with_invalid_json_still_sends_the_alert(
-    daemon: StartDaemon, endpoint: Endpoint, case: Case
-) -> None:
+def test_a_template_with_invalid_json_still_sends_the_alert(daemon, endpoint, case):
     wanted = case("extra/report-webhook-json-broken-template")
     section = {"body": wanted["input"]["body"]}
     running = daemon(config(job("loud", wanted["input"]["job"]["command"], onFailure=webhook(endpoint, **section))))
@@ -119,9 +79,7 @@ def test_a_template_with_invalid_json_still_sends_the_alert(
         running.wait_for(words)
 
 
-def test_a_redirect_is_not_followed_and_no_address_is_logged(
-    daemon: StartDaemon, endpoint: Endpoint, case: Case
-) -> None:
+def test_a_redirect_is_not_followed_and_no_address_is_logged(daemon, endpoint, case):
     wanted = case("extra/report-webhook-redirect-keeps-the-secret")
     path = wanted["input"]["report"]["webhook"]["path"]
     running = daemon(config(job("bad", "exit 1", onFailure=webhook(endpoint, path))), level="DEBUG")
@@ -132,7 +90,7 @@ def test_a_redirect_is_not_followed_and_no_address_is_logged(
     assert "sesame" not in running.text
 
 
-def test_a_busy_server_is_retried(daemon: StartDaemon, endpoint: Endpoint) -> None:
+def test_a_busy_server_is_retried(daemon, endpoint):
     running = daemon(config(job("bad", "exit 1", onFailure=webhook(endpoint, "/busy/sesame"))), level="DEBUG")
     first, second = endpoint.arrived(2)
     running.wait_for("127.0.0.1 answers 503; retrying in")
@@ -142,23 +100,21 @@ def test_a_busy_server_is_retried(daemon: StartDaemon, endpoint: Endpoint) -> No
     assert "could not be told" not in running.text
 
 
-def test_a_refusal_is_an_error_at_once(daemon: StartDaemon, endpoint: Endpoint) -> None:
+def test_a_refusal_is_an_error_at_once(daemon, endpoint):
     running = daemon(config(job("bad", "exit 1", onFailure=webhook(endpoint, "/no/sesame"))))
     running.wait_for("job bad: onFailure: webhook could not be told: 127.0.0.1 answers 403")
     assert running.stop() == 0
     assert len(endpoint.requests) == 1
 
 
-def test_an_unreachable_endpoint_is_retried_and_its_url_not_logged(daemon: StartDaemon, endpoint: Endpoint) -> None:
+def test_an_unreachable_endpoint_is_retried_and_its_url_not_logged(daemon, endpoint):
     hook = {"report": {"webhook": {"url": {"fromEnvVar": "HOOK"}}}}
     running = daemon(config(job("bad", "exit 1", onFailure=hook)), level="DEBUG", HOOK="http://127.0.0.1:1/sesame")
     running.wait_for("127.0.0.1 cannot be reached (ConnectError); retrying in")
     assert "sesame" not in running.text
 
 
-def test_a_hanging_endpoint_blocks_neither_jobs_nor_reports_nor_shutdown(
-    daemon: StartDaemon, endpoint: Endpoint, case: Case
-) -> None:
+def test_a_hanging_endpoint_blocks_neither_jobs_nor_reports_nor_shutdown(daemon, endpoint, case):
     wanted = case("extra/report-reporter-hang-webhook")
     hang = wanted["input"]["report"]["webhook"]
     stuck = webhook(endpoint, hang["path"], timeout=hang["timeout"])
@@ -172,7 +128,7 @@ def test_a_hanging_endpoint_blocks_neither_jobs_nor_reports_nor_shutdown(
     assert "job bad: onFailure: webhook may not have been notified: the daemon is stopping" in running.text
 
 
-def cluster(directory: Path) -> dict[str, object]:
+def cluster(directory):
     return {
         "backend": "filesystem",
         "nodeName": "node-a",
@@ -180,11 +136,11 @@ def cluster(directory: Path) -> dict[str, object]:
     }
 
 
-def subjects(endpoint: Endpoint) -> list[str]:
+def subjects(endpoint):
     return [json.loads(request.body)["text"].split("\n")[0] for request in endpoint.requests]
 
 
-def test_each_transition_is_reported_once(daemon: StartDaemon, endpoint: Endpoint, case: Case, tmp_path: Path) -> None:
+def test_each_transition_is_reported_once(daemon, endpoint, case, tmp_path):
     wanted = case("extra/report-notify-once-per-transition")["expected"]
     running = daemon(config(cluster=cluster(tmp_path), notify=webhook(endpoint)))
     endpoint.arrived()
@@ -192,7 +148,7 @@ def test_each_transition_is_reported_once(daemon: StartDaemon, endpoint: Endpoin
     assert subjects(endpoint) == [f"node node-a {words}" for words in wanted["subjects"]]
 
 
-def test_a_reload_that_ends_the_election_is_reported(daemon: StartDaemon, endpoint: Endpoint, tmp_path: Path) -> None:
+def test_a_reload_that_ends_the_election_is_reported(daemon, endpoint, tmp_path):
     running = daemon(config(cluster=cluster(tmp_path), notify=webhook(endpoint)))
     endpoint.arrived()
     running.reload(config(notify=webhook(endpoint)))

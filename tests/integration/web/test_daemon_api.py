@@ -1,95 +1,35 @@
 """The HTTP API of a real daemon: commands, shutdown and memory use."""
 
-from __future__ import annotations
-
 import json
 import socket
-import subprocess
-import sys
 import threading
-import time
-from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from datetime import datetime, timedelta
-from pathlib import Path
-from typing import Any
 
-import httpx
 import pytest
-import yaml
+
+from tests.case_files import read_case
+from tests.integration.daemon import Daemon
 
 pytestmark = pytest.mark.integration
 
 TOKEN = {"Authorization": "Bearer test-token"}
 
 
-class Daemon:
-    """A daemon with its API on a port of the loopback address."""
-
-    def __init__(self, config: Path, port: int) -> None:
-        code = "import sys; from cronstable.cli import main; sys.exit(main())"
-        self.process = subprocess.Popen(
-            [sys.executable, "-c", code, "-c", str(config)],
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.PIPE,
-            text=True,
-        )
-        self.log: list[str] = []
-        self.serving = threading.Event()
-        threading.Thread(target=self._read, daemon=True).start()
-        assert self.serving.wait(30), self.log
-        self.http = httpx.Client(base_url=f"http://127.0.0.1:{port}", trust_env=False, timeout=10, headers=TOKEN)
-        self.until(lambda: self.http.get("/readyz").status_code == 200)
-
-    def _read(self) -> None:
-        assert self.process.stderr is not None
-        for line in self.process.stderr:
-            self.log.append(line)
-            if "web: listening" in line:
-                self.serving.set()
-        self.process.stderr.close()
-
-    def until(self, condition: Callable[[], Any], within: float = 20) -> Any:
-        """Poll ``condition`` and return its first true result. Each poll waits for a request."""
-        deadline = time.monotonic() + within
-        while not (found := condition()):
-            assert time.monotonic() < deadline, self.log
-        return found
-
-    def stop(self) -> None:
-        self.http.close()
-        if self.process.poll() is None:
-            self.process.terminate()
-        self.process.wait(20)
+@pytest.fixture
+def daemon(tmp_path, free_ports):
+    """A function that starts a daemon with these jobs. The daemon has a client with its token as ``http``."""
+    with Daemon(tmp_path, *free_ports(1)) as node, node.connect(headers=TOKEN) as node.http:
+        web = {"authToken": {"value": "test-token"}}
+        yield lambda *jobs: node.start({"jobs": [{"name": "a", **job} for job in jobs], "web": web})
 
 
 @pytest.fixture
-def daemon(tmp_path: Path, free_ports: Callable[[int], list[int]]) -> Iterator[Callable[..., Daemon]]:
-    running: list[Daemon] = []
-
-    def start(*jobs: dict[str, Any]) -> Daemon:
-        (port,) = free_ports(1)
-        web = {"listen": [f"http://127.0.0.1:{port}"], "authToken": {"value": "test-token"}}
-        config = tmp_path / "cronstable.yaml"
-        config.write_text(yaml.safe_dump({"jobs": [{"name": "a", **job} for job in jobs], "web": web}))
-        running.append(Daemon(config, port))
-        return running[-1]
-
-    yield start
-    for node in running:
-        node.stop()
+def case(repo):
+    return lambda name: read_case(repo / f"tests/cases/web-{name}.yaml")
 
 
-@pytest.fixture
-def case(repo: Path) -> Callable[[str], dict[str, Any]]:
-    def load(name: str) -> dict[str, Any]:
-        found: dict[str, Any] = yaml.safe_load((repo / "tests" / "cases" / f"web-{name}.yaml").read_text())
-        return found
-
-    return load
-
-
-def test_a_second_start_of_a_forbid_job_is_refused_and_cancel_ends_the_first(daemon: Any, case: Any) -> None:
+def test_a_second_start_of_a_forbid_job_is_refused_and_cancel_ends_the_first(daemon, case):
     wanted = case("start-forbidden-overlap")
     node = daemon({"command": "sleep 60", "schedule": "@yearly", **wanted["input"]["job"]})
     first, second = node.http.post("/jobs/a/start"), node.http.post("/jobs/a/start")
@@ -98,11 +38,13 @@ def test_a_second_start_of_a_forbid_job_is_refused_and_cancel_ends_the_first(dae
     assert set(second.json()) == {"error"}
     assert node.http.get("/status", headers={"Accept": "application/json"}).json()[0]["status"] == "running"
     assert node.http.post("/jobs/a/cancel").json() == {"cancelled": "a", "instances": 1}
-    node.until(lambda: "cancelled" in [run["outcome"] for run in node.http.get("/jobs/a/runs").json()["runs"]])
+    node.wait_until(
+        lambda: "cancelled" in [run["outcome"] for run in node.http.get("/jobs/a/runs").json()["runs"]], "the row"
+    )
     assert node.http.get("/jobs/a").json()["running"] is False
 
 
-def test_a_page_of_another_site_starts_nothing(daemon: Any, case: Any) -> None:
+def test_a_page_of_another_site_starts_nothing(daemon, case):
     wanted = case("cross-origin-post-refused")
     node = daemon({"command": "true", "schedule": "@yearly"})
     request, origin = wanted["input"]["request"].split(" with Origin: ")
@@ -112,7 +54,7 @@ def test_a_page_of_another_site_starts_nothing(daemon: Any, case: Any) -> None:
     assert node.http.get("/jobs/a/runs").json()["runs"] == []
 
 
-def test_a_request_without_accept_is_answered(daemon: Any, case: Any) -> None:
+def test_a_request_without_accept_is_answered(daemon, case):
     wanted = case("no-accept-header")
     node = daemon({"command": "true", "schedule": "@yearly"})
     request = node.http.build_request("GET", "/status")
@@ -120,7 +62,7 @@ def test_a_request_without_accept_is_answered(daemon: Any, case: Any) -> None:
     assert node.http.send(request).status_code == wanted["expected"]["status"]
 
 
-def test_reading_the_next_run_time_does_not_change_it(daemon: Any, case: Any) -> None:
+def test_reading_the_next_run_time_does_not_change_it(daemon, case):
     zone = case("one-zone-everywhere")["input"]["job"]["timezone"]
     assert case("reading-does-not-move-next-run")["expected"]["actual_fire_unchanged"]
     node = daemon(
@@ -130,12 +72,13 @@ def test_reading_the_next_run_time_does_not_change_it(daemon: Any, case: Any) ->
     shown = node.http.get("/summary").json()
     promised = datetime.fromisoformat(shown["next_fire"]["at"])
     waits = [node.http.get("/jobs").json()[1]["scheduled_in"] for _ in range(50)]
-    (run,) = node.until(
+    (run,) = node.wait_until(
         lambda: [
             run
             for run in node.http.get("/jobs/a/runs").json()["runs"]
             if datetime.fromisoformat(run["scheduled_at"]) == promised
-        ]
+        ],
+        "the run",
     )
     started = datetime.fromisoformat(run["started_at"])
     assert started >= promised
@@ -144,19 +87,19 @@ def test_reading_the_next_run_time_does_not_change_it(daemon: Any, case: Any) ->
     assert json.loads(node.http.get("/jobs/a").text)["timezone"] == zone
 
 
-def test_shutdown_over_the_api_ends_the_daemon_with_success(daemon: Any) -> None:
+def test_shutdown_over_the_api_ends_the_daemon_with_success(daemon):
     node = daemon({"command": "true", "schedule": "@yearly"})
     assert node.http.post("/shutdown", headers={"Authorization": "Bearer wrong"}).status_code == 401
     assert node.http.post("/shutdown").json() == {"shuttingDown": True}
     assert node.process.wait(20) == 0
 
 
-def test_sigterm_ends_the_daemon_at_once_although_a_client_holds_its_connection(daemon: Any) -> None:
+def test_sigterm_ends_the_daemon_at_once_although_a_client_holds_its_connection(daemon):
     node = daemon({"command": "true", "schedule": "@yearly"})
     assert node.http.get("/version").status_code == 200
     node.process.terminate()
     assert node.process.wait(20) == 0
-    assert not [line for line in node.log if "did not stop" in line or "Traceback" in line]
+    assert not [line for line in node.read_log().splitlines() if "did not stop" in line or "Traceback" in line]
 
 
 READERS = 200
@@ -165,24 +108,18 @@ MAX_BYTES_PER_READER = 512 * 1024
 """Bytes of memory allowed per stream, including buffers and Python's overhead."""
 
 
-def read_peak_memory(daemon: Daemon) -> int:
-    """Return the daemon's peak memory in bytes."""
-    status = Path(f"/proc/{daemon.process.pid}/status").read_text("ascii")
-    return 1024 * int(status.partition("VmHWM:")[2].split()[0])
-
-
-def drain(reader: socket.socket, received: bytearray) -> None:
+def drain(reader, received):
     """Read a stream to its end."""
     while b"event: end" not in received[-200:] and (got := reader.recv(1 << 16)):
         received += got
 
 
-def test_two_hundred_stalled_readers_use_bounded_memory(daemon: Callable[..., Daemon]) -> None:
+def test_two_hundred_stalled_readers_use_bounded_memory(daemon):
     line = "a line of a job that writes a lot for all of those who read along"
     node = daemon({"schedule": "@yearly", "captureStdout": True, "command": f"yes '{line}' | head -c {WRITTEN}"})
     first = node.http.post("/jobs/a/start").json()["run_id"]  # measure the cost of the output without readers
-    node.until(lambda: node.http.get("/jobs/a/runs").json()["runs"], within=60)
-    before = read_peak_memory(node)
+    node.wait_until(lambda: node.http.get("/jobs/a/runs").json()["runs"], "the end of the run")
+    before = node.read_peak_memory()
     with ExitStack() as open_now:
         address = (node.http.base_url.host, node.http.base_url.port)
         readers = [open_now.enter_context(socket.create_connection(address, 30)) for _ in range(READERS)]
@@ -198,8 +135,8 @@ def test_two_hundred_stalled_readers_use_bounded_memory(daemon: Callable[..., Da
         taker.sendall(head.encode())
         reading = threading.Thread(target=drain, args=(taker, received))
         reading.start()
-        node.until(lambda: len(node.http.get("/jobs/a/runs").json()["runs"]) == 2, within=60)
-        grown = read_peak_memory(node) - before
+        node.wait_until(lambda: len(node.http.get("/jobs/a/runs").json()["runs"]) == 2, "the end of the run")
+        grown = node.read_peak_memory() - before
         reading.join(60)
     print(f"{READERS} readers: {grown / READERS / 1024:.0f} KiB each, of {WRITTEN / 1024:.0f} KiB written")
     assert first != second

@@ -1,16 +1,8 @@
 """A running daemon conforms to its OpenAPI document, for valid and invalid requests."""
 
-from __future__ import annotations
-
 import json
 import re
-import select
-import subprocess
-import sys
-import time
-from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
-from typing import Any
 
 import httpx
 import jsonschema
@@ -27,9 +19,10 @@ from schemathesis.specs.openapi.checks import (
     status_code_conformance,
 )
 
+from tests.integration.daemon import DEADLINE, Daemon
+
 pytestmark = pytest.mark.integration
 
-DEADLINE = 60.0
 ENDLESS = ("/jobs/{name}/logs", "/events")
 """Streaming endpoints, whose responses never end on their own."""
 EXAMPLES = 5
@@ -42,13 +35,12 @@ CHECKS = (
 )
 
 
-class ApiDaemon:
-    """A daemon with one finished run, and its OpenAPI document."""
-
-    def __init__(self, directory: Path, port: int) -> None:
-        config = directory / "cronstable.yaml"
-        config.write_text(
-            f"web: {{listen: ['http://127.0.0.1:{port}']}}\n"
+@pytest.fixture(scope="module")
+def site(tmp_path_factory, free_ports):
+    """A daemon with one finished run. It has a client as ``http``, and its OpenAPI ``document``."""
+    directory = tmp_path_factory.mktemp("openapi")
+    with Daemon(directory, *free_ports(1)) as site, site.connect() as site.http:
+        site.start(
             f"cluster: {{backend: filesystem, nodeName: node-a, filesystem: {{path: {directory}/shared, ttl: 5}}}}\n"
             f"state: {{path: {directory}/state}}\n"
             "jobs:\n"
@@ -56,43 +48,11 @@ class ApiDaemon:
             "     monitorResources: true, clusterPolicy: PreferLeader, sla: {lateAfterSeconds: 5}}\n"
             "  - {name: b, command: 'sleep 60', schedule: 'H 3 * * *'}\n"
         )
-        self.log = (directory / "log").open("w+b")
-        command = [sys.executable, "-m", "cronstable", "-c", str(config)]
-        self.process = subprocess.Popen(command, stdout=self.log, stderr=self.log)
-        self.address = f"http://127.0.0.1:{port}"
-        self.http = httpx.Client(base_url=self.address, trust_env=False, timeout=DEADLINE)
-        self.until(self.is_ready)
         # A new leader delays scheduled runs, but not manual ones.
-        assert self.http.post("/jobs/a/start").status_code == 200
-        self.until(lambda: bool(self.http.get("/jobs/a/runs").json()["runs"]))
-        self.document: dict[str, Any] = self.http.get("/openapi.json").json()
-
-    def is_ready(self) -> bool:
-        try:
-            return self.http.get("/readyz").status_code == 200
-        except httpx.TransportError:
-            return False
-
-    def until(self, condition: Callable[[], bool]) -> None:
-        deadline = time.monotonic() + DEADLINE
-        while not condition():
-            log = Path(self.log.name).read_text()
-            assert time.monotonic() < deadline, log
-            assert self.process.poll() is None, log
-            select.select([], [], [], 0.1)
-
-    def close(self) -> None:
-        self.http.close()
-        self.process.terminate()
-        self.process.wait(DEADLINE)
-        self.log.close()
-
-
-@pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory, free_ports: Callable[[int], list[int]]) -> Iterator[ApiDaemon]:
-    daemon = ApiDaemon(tmp_path_factory.mktemp("openapi"), *free_ports(1))
-    yield daemon
-    daemon.close()
+        assert site.http.post("/jobs/a/start").status_code == 200
+        site.wait_until(lambda: site.http.get("/jobs/a/runs").json()["runs"], "a run")
+        site.document = site.http.get("/openapi.json").json()
+        yield site
 
 
 ASKED = {
@@ -103,11 +63,11 @@ ASKED = {
 }
 
 
-def resolver(document: Mapping[str, Any], answer: Mapping[str, Any]) -> jsonschema.Draft202012Validator:
+def resolver(document, answer):
     return jsonschema.Draft202012Validator({**answer, "components": document["components"]})
 
 
-def test_every_response_matches_its_schema_exactly(site: ApiDaemon) -> None:
+def test_every_response_matches_its_schema_exactly(site):
     seen = []
     for path, operations in site.document["paths"].items():
         answers = operations.get("get", {}).get("responses", {}).get("200", {}).get("content", {})
@@ -122,7 +82,7 @@ def test_every_response_matches_its_schema_exactly(site: ApiDaemon) -> None:
     assert len(seen) > 20
 
 
-def test_openapi_lists_exactly_the_documented_endpoints(site: ApiDaemon) -> None:
+def test_openapi_lists_exactly_the_documented_endpoints(site):
     page = (Path(__file__).parents[3] / "docs/http-api.md").read_text("utf-8")
     documented = {
         (method.lower(), path) for method, path in re.findall(r"^\| (GET|POST) `([^`]+)`", page, re.MULTILINE)
@@ -131,7 +91,7 @@ def test_openapi_lists_exactly_the_documented_endpoints(site: ApiDaemon) -> None
     assert described == documented - {("get", "/")}
 
 
-def closed_values(schema: Mapping[str, Any]) -> tuple[list[Any], list[Any]]:
+def closed_values(schema):
     """Return valid values for a parameter, including its bounds, and some invalid values."""
     match schema:
         case {"type": "integer", "minimum": low, "maximum": high}:
@@ -143,13 +103,13 @@ def closed_values(schema: Mapping[str, Any]) -> tuple[list[Any], list[Any]]:
     return [], []
 
 
-def is_closed(operation: Mapping[str, Any]) -> bool:
+def is_closed(operation):
     """Return True if the schema fully defines the valid values. For free text such as a time zone it does not."""
     queries = [one["schema"] for one in operation.get("parameters", ()) if one["in"] == "query"]
     return "requestBody" not in operation and all(any(closed_values(schema)) for schema in queries)
 
 
-def test_parameters_accept_exactly_their_described_values(site: ApiDaemon) -> None:
+def test_parameters_accept_exactly_their_described_values(site):
     seen = []
     for path, operations in site.document["paths"].items():
         for parameter in operations.get("get", {}).get("parameters", ()):
@@ -164,7 +124,7 @@ def test_parameters_accept_exactly_their_described_values(site: ApiDaemon) -> No
     assert len(set(seen)) >= 10
 
 
-def test_the_document_is_valid_openapi(site: ApiDaemon) -> None:
+def test_the_document_is_valid_openapi(site):
     identities = [found["operationId"] for one in site.document["paths"].values() for found in one.values()]
     assert len(set(identities)) == len(identities)
     text = json.dumps(site.document)
@@ -174,7 +134,7 @@ def test_the_document_is_valid_openapi(site: ApiDaemon) -> None:
         jsonschema.Draft202012Validator.check_schema(shape)
 
 
-def test_generated_requests_get_only_described_responses(site: ApiDaemon) -> None:
+def test_generated_requests_get_only_described_responses(site):
     schema = schemathesis.openapi.from_dict(site.document)
     tried: list[str] = []
     limits = settings(
@@ -193,15 +153,15 @@ def test_generated_requests_get_only_described_responses(site: ApiDaemon) -> Non
 
         @limits
         @given(case=operation.as_strategy())
-        def play(case: Any) -> None:
+        def play(case):
             tried.append(case.operation.path)
             closed = is_closed(site.document["paths"][case.operation.path][case.operation.method.lower()])
             checks = [*CHECKS, positive_data_acceptance] if closed else list(CHECKS)
-            answer = case.call(base_url=site.address, timeout=DEADLINE)
+            answer = case.call(base_url=site.url, timeout=DEADLINE)
             case.validate_response(answer, checks=checks)
             if "name" in case.path_parameters:
                 case.path_parameters["name"] = "a"
-                case.validate_response(case.call(base_url=site.address, timeout=DEADLINE), checks=checks)
+                case.validate_response(case.call(base_url=site.url, timeout=DEADLINE), checks=checks)
 
         play()
     assert len(set(tried)) == len(site.document["paths"]) - len(ENDLESS)

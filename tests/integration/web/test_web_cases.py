@@ -1,36 +1,28 @@
 """Runs the web cases against one daemon behind a proxy with a path prefix."""
 
-from __future__ import annotations
-
 import http.client
 import json
-import select
 import socket
-import subprocess
-import sys
 import threading
-import time
-from collections.abc import Callable, Iterator
 from datetime import datetime, timedelta
 from functools import partial
 from itertools import pairwise
 from pathlib import Path
 from socketserver import BaseRequestHandler, ThreadingTCPServer
-from typing import Any
 
-import httpx
 import pytest
-import yaml
+
+from tests.case_files import read_case
+from tests.integration.daemon import DEADLINE, Daemon
 
 pytestmark = pytest.mark.integration
 
 CASES = Path(__file__).parents[2] / "cases"
-FOUND = [yaml.safe_load(path.read_text()) for path in sorted(CASES.glob("**/web-*.yaml"))]
+FOUND = [read_case(path) for path in sorted(CASES.glob("**/web-*.yaml"))]
 SENT = [case for case in FOUND if case["input"].get("how") == "http"]
 TAILED = [case for case in FOUND if "log-tail-reconnect" in (case["id"], case.get("like"))]
 SEEN = [case for case in FOUND if case["input"].get("how") == "look"]
 PREFIX = "/tools/cron"
-DEADLINE = 60.0
 
 
 class PrefixProxy(BaseRequestHandler):
@@ -38,7 +30,7 @@ class PrefixProxy(BaseRequestHandler):
 
     target = 0
 
-    def handle(self) -> None:
+    def handle(self):
         with socket.create_connection(("127.0.0.1", self.target)) as inner:
             request = self.request.recv(65536)
             if not request.split(b" ")[1:2] or not request.split(b" ")[1].startswith(PREFIX.encode()):
@@ -51,75 +43,38 @@ class PrefixProxy(BaseRequestHandler):
                     return
 
 
-class Deployment:
-    """A daemon with the jobs of all cases, and its proxy."""
-
-    def __init__(self, directory: Path, port: int) -> None:
-        self.port = port
-        jobs = [{"name": case["id"], **case["input"]["job"]} for case in SENT if "job" in case["input"]]
-        look = {"command": "true", "schedule": "*/3 * * * * * *"}
-        zones = [{"name": case["id"], **look, **case["input"].get("job", {})} for case in SEEN]
-        # The job waits for the test halfway through its output, so that a reader sees some lines live.
-        tails = [
-            {
-                "name": case["id"],
-                "command": f"seq 1 {half(case)}; while [ ! -e {directory}/{case['id']} ]; do sleep 0.05; done; "
-                f"seq {half(case) + 1} {2 * half(case)}",
-                "schedule": "@yearly",
-                "captureStdout": True,
-            }
-            for case in TAILED
-        ]
-        self.directory = directory
-        config = directory / "cronstable.yaml"
-        web = {"listen": [f"http://127.0.0.1:{self.port}"]}
-        config.write_text(yaml.safe_dump({"web": web, "jobs": [*jobs, *zones, *tails]}))
-        self.log = (directory / "log").open("w+b")
-        command = [sys.executable, "-m", "cronstable", "-c", str(config)]
-        self.process = subprocess.Popen(command, stdout=self.log, stderr=self.log)
-        self.proxy = ThreadingTCPServer(("127.0.0.1", 0), type("To", (PrefixProxy,), {"target": self.port}))
-        self.proxy.daemon_threads = True
-        threading.Thread(target=self.proxy.serve_forever, daemon=True).start()
-        self.http = httpx.Client(base_url=f"http://127.0.0.1:{self.port}", trust_env=False, timeout=DEADLINE)
-        self.below = f"http://127.0.0.1:{self.proxy.server_address[1]}{PREFIX}"
-        self.until(self.is_ready)
-
-    def is_ready(self) -> bool:
-        try:
-            return self.http.get("/readyz").status_code == 200
-        except httpx.TransportError:
-            return False
-
-    def until(self, condition: Any) -> Any:
-        deadline = time.monotonic() + DEADLINE
-        while not (found := condition()):
-            assert time.monotonic() < deadline, (self.directory / "log").read_text()
-            select.select([], [], [], 0.05)
-        return found
-
-    def close(self) -> None:
-        self.http.close()
-        self.proxy.shutdown()
-        self.proxy.server_close()
-        self.process.terminate()
-        self.process.wait(DEADLINE)
-        self.log.close()
-
-
-def half(case: dict[str, Any]) -> int:
+def half(case):
     lines: int = case["input"].get("lines", 30)
     return lines // 2
 
 
+def list_jobs():
+    jobs = [{"name": case["id"], **case["input"]["job"]} for case in SENT if "job" in case["input"]]
+    look = {"command": "true", "schedule": "*/3 * * * * * *"}
+    jobs += [{"name": case["id"], **look, **case["input"].get("job", {})} for case in SEEN]
+    for case in TAILED:
+        # The job waits for the test halfway through its output, so that a reader sees some lines live.
+        wait = f"while [ ! -e {case['id']} ]; do sleep 0.05; done"
+        command = f"seq 1 {half(case)}; {wait}; seq {half(case) + 1} {2 * half(case)}"
+        jobs.append({"name": case["id"], "command": command, "schedule": "@yearly", "captureStdout": True})
+    return jobs
+
+
 @pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory, free_ports: Callable[[int], list[int]]) -> Iterator[Deployment]:
-    deployment = Deployment(tmp_path_factory.mktemp("web"), *free_ports(1))
-    yield deployment
-    deployment.close()
+def site(tmp_path_factory, free_ports):
+    """A daemon with the jobs of all cases. It has a client as ``http``, and its proxy's address as ``below``."""
+    with Daemon(tmp_path_factory.mktemp("web"), *free_ports(1)) as site, site.connect() as site.http:
+        site.start({"jobs": list_jobs()})
+        with ThreadingTCPServer(("127.0.0.1", 0), type("To", (PrefixProxy,), {"target": site.port})) as proxy:
+            proxy.daemon_threads = True
+            threading.Thread(target=proxy.serve_forever, daemon=True).start()
+            site.below = f"http://127.0.0.1:{proxy.server_address[1]}{PREFIX}"
+            yield site
+            proxy.shutdown()
 
 
 @pytest.mark.parametrize("case", [pytest.param(case, id=case["id"]) for case in SENT])
-def test_a_request_is_answered_as_its_case_says(case: dict[str, Any], site: Deployment) -> None:
+def test_a_request_is_answered_as_its_case_says(case, site):
     for step in case["input"]["requests"]:
         method, target = step["request"].replace("JOB", case["id"]).split(" ")
         given = {
@@ -138,7 +93,7 @@ def test_a_request_is_answered_as_its_case_says(case: dict[str, Any], site: Depl
             assert json.loads(body)[key] == (case["id"] if value == "JOB" else value)
 
 
-def read_lines(site: Deployment, address: str, job: str, last: str, most: int) -> tuple[list[str], str, bool]:
+def read_lines(site, address, job, last, most):
     """Read a limited number of log lines. Return them, the last id, and whether the stream ended."""
     lines: list[str] = []
     with site.http.stream("GET", f"{address}/jobs/{job}/logs", headers={"Last-Event-ID": last}) as answer:
@@ -162,31 +117,31 @@ def read_lines(site: Deployment, address: str, job: str, last: str, most: int) -
 
 @pytest.mark.parametrize("proxied", [False, True], ids=["direct", "below-a-path"])
 @pytest.mark.parametrize("case", [pytest.param(case, id=case["id"]) for case in TAILED])
-def test_an_interrupted_log_stream_resumes(case: dict[str, Any], site: Deployment, proxied: bool) -> None:
+def test_an_interrupted_log_stream_resumes(case, site, proxied):
     assert case["expected"] == {"no_line_lost_or_doubled": True, "works_behind_path_prefix_proxy": True}
     job, drop_after = case["id"], case["input"].get("drop_after", 10)
     address = site.below if proxied else ""
     gate = site.directory / job
     gate.unlink(missing_ok=True)
     run = site.http.post(f"/jobs/{job}/start").json()["run_id"]
-    site.until(lambda: site.http.get(f"/jobs/{job}").json()["running"])
+    site.wait_until(lambda: site.fetch_job(job)["running"], "the start")
     lines, last, over = read_lines(site, address, job, "", drop_after)
     assert last.startswith(f"{run}:")
     gate.touch()
     if case["input"].get("next_run"):
-        site.until(lambda: not site.http.get(f"/jobs/{job}").json()["running"])
+        site.wait_until(lambda: not site.fetch_job(job)["running"], "the end")
         gate.unlink()
         site.http.post(f"/jobs/{job}/start")
-        site.until(lambda: site.http.get(f"/jobs/{job}").json()["running"])
+        site.wait_until(lambda: site.fetch_job(job)["running"], "the start")
     while not over:
         more, last, over = read_lines(site, address, job, last, drop_after)
         lines += more
     gate.touch()
     assert lines == [str(n) for n in range(1, 2 * half(case) + 1)]
-    site.until(lambda: not site.http.get(f"/jobs/{job}").json()["running"])
+    site.wait_until(lambda: not site.fetch_job(job)["running"], "the end")
 
 
-def test_reads_do_not_move_occurrences_and_times_have_offsets(site: Deployment) -> None:
+def test_reads_do_not_move_occurrences_and_times_have_offsets(site):
     for case in SEEN:
         job = case["id"]
         for path in case["input"].get("paths", ["/jobs"]) * 3:
@@ -194,13 +149,13 @@ def test_reads_do_not_move_occurrences_and_times_have_offsets(site: Deployment) 
             # A larger value would mean that the occurrence moved. A negative one is due but not started yet.
             assert site.http.get(f"/jobs/{job}").json()["scheduled_in"] <= 3.0
     for case in SEEN:
-        runs = site.until(partial(two_runs, site, case["id"]))
+        runs = site.wait_until(partial(two_runs, site, case["id"]), "two runs")
         times = [datetime.fromisoformat(run["scheduled_at"]) for run in runs]
         assert {at.timestamp() % 3 for at in times} == {0.0}
         assert all(newer > older for newer, older in pairwise(times))
         assert {at.utcoffset() for at in times} == {timedelta(0)}
 
 
-def two_runs(site: Deployment, job: str) -> list[dict[str, Any]]:
-    runs: list[dict[str, Any]] = site.http.get(f"/jobs/{job}/runs").json()["runs"]
+def two_runs(site, job):
+    runs = site.http.get(f"/jobs/{job}/runs").json()["runs"]
     return runs if len(runs) > 1 else []

@@ -27,6 +27,8 @@ from cronstable.testing.levels import Level, certify
 from cronstable.testing.marks_contract import RebootMarksContract
 from cronstable.testing.proxy import TcpProxy
 
+pytestmark = pytest.mark.slow
+
 NUMBERS: Iterator[int] = itertools.count()
 
 

@@ -16,6 +16,8 @@ from cronstable.api import SecretSource, StateStore
 from cronstable.testing.batch_contract import BatchContract
 from cronstable.testing.state_contract import StateHarness, StateStoreContract
 
+pytestmark = pytest.mark.slow
+
 NUMBERS: Iterator[int] = itertools.count()
 
 

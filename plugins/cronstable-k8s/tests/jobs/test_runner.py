@@ -12,6 +12,8 @@ from cronstable_k8s.jobs.spec import name_job
 from cronstable.api import HttpResponse, Occurrence, RunEnd, RunnerUnavailable, StartRefused, StartRequest
 from cronstable.testing.runner_contract import RunnerContract
 
+pytestmark = pytest.mark.slow
+
 only_stand_in = pytest.mark.parametrize("plane", ["stand-in"], indirect=True)
 only_real = pytest.mark.parametrize(
     "plane", [pytest.param("real", marks=[pytest.mark.integration, pytest.mark.kubernetes])], indirect=True

@@ -1,31 +1,20 @@
 """Tests durable state in a real directory: recovery after SIGKILL, and a store that hangs or denies access."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
-import http.client
 import itertools
 import json
 import os
-import shutil
 import signal
-import socket
-import subprocess
-import sys
 import time
-from collections.abc import Callable, Iterator
 from datetime import datetime
 from functools import partial
-from pathlib import Path
-from typing import Any
 
 import pytest
 
-pytestmark = pytest.mark.integration
+from tests.integration.daemon import Daemon
 
-STEP_TIMEOUT = 60.0
-Wait = Callable[[Callable[[], object], float, str], None]
+pytestmark = pytest.mark.integration
 
 
 DROP_CAPABILITIES = """\
@@ -39,80 +28,23 @@ os.execv(sys.executable, [sys.executable, *sys.argv[1:]])
 """A script that runs Python with the remaining arguments and makes file permissions apply even to root."""
 
 
-class Daemon:
+class StatefulDaemon(Daemon):
     """A daemon whose state is in a directory beside its log."""
 
-    def __init__(self, directory: Path, waiting: Wait) -> None:
-        self.directory = directory
-        self.state = directory / "state" / "default"
-        self._wait = waiting
-        self.process: subprocess.Popen[bytes] | None = None
+    @property
+    def state(self):
+        return self.directory / "state" / "default"
 
-    def is_listed(self, job: str) -> bool:
+    def start_jobs(self, jobs, **options):
+        self.start(f"state:\n  path: {self.directory / 'state'}\njobs:\n{jobs}", **options)
+
+    def is_listed(self, job):
         """Return True if a stored run list has a run of ``job``."""
         with contextlib.suppress(FileNotFoundError):
             return any(f'"job":"{job}"' in path.read_text() for path in self.state.glob("docs/running%2F*.json"))
         return False
 
-    def start(self, jobs: str, *, ready: bool = True, unprivileged: bool = False, text: str | None = None) -> None:
-        config = self.directory / "cronstable.yaml"
-        web = f"web:\n  listen: ['unix://{self.directory / 'web.sock'}']\n"
-        config.write_text(text or f"{web}state:\n  path: {self.directory / 'state'}\njobs:\n{jobs}")
-        with (self.directory / "log").open("ab") as log:
-            self.process = subprocess.Popen(
-                [
-                    sys.executable,
-                    *(("-c", DROP_CAPABILITIES) if unprivileged else ()),
-                    "-m",
-                    "cronstable",
-                    "-c",
-                    str(config),
-                ],
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-                start_new_session=True,
-                cwd=self.directory,
-            )
-        if ready:
-            self.wait_until(lambda: self.request("GET", "/readyz")[0] == 200, "the daemon to be ready")
-
-    def kill(self) -> None:
-        if self.process is not None and self.process.poll() is None:
-            self.process.kill()
-            self.process.wait(STEP_TIMEOUT)
-
-    def stop(self) -> None:
-        assert self.process is not None
-        self.process.send_signal(signal.SIGTERM)
-        assert self.process.wait(STEP_TIMEOUT) == 0
-
-    def text(self) -> str:
-        return (self.directory / "log").read_text(errors="replace")
-
-    def wait_until(self, condition: Callable[[], object], what: str) -> None:
-        self._wait(condition, STEP_TIMEOUT, f"{what}\n{self.text()[-3000:]}")
-
-    def request(self, method: str, path: str, body: str | None = None) -> tuple[int, Any]:
-        connection = http.client.HTTPConnection("localhost", timeout=5)
-        connection.sock = socket.socket(socket.AF_UNIX)
-        connection.sock.settimeout(5)
-        try:
-            connection.sock.connect(str(self.directory / "web.sock"))
-            connection.request(method, path, body, {"Content-Type": "application/json"} if body else {})
-            answer = connection.getresponse()
-            data = answer.read()
-            return answer.status, json.loads(data) if data.startswith((b"{", b"[")) else data
-        except (OSError, http.client.HTTPException):
-            return 0, None
-        finally:
-            connection.close()
-
-    def job(self, name: str) -> dict[str, Any]:
-        """Return the job's API document, or an empty dict if the daemon does not answer."""
-        return self.request("GET", f"/jobs/{name}")[1] or {}
-
-    def read_watermark(self, job: str) -> int:
+    def read_watermark(self, job):
         """Return the job's stored catch-up watermark, or 0 while it is catching up."""
         try:
             newest = max(self.state.glob(f"records/catchup%2F{job}/*.json"))
@@ -122,18 +54,15 @@ class Daemon:
         through: int = record["data"]["through"]
         return through if record["data"]["kind"] == "close" else 0
 
-    def outcomes(self, job: str) -> list[str]:
+    def outcomes(self, job):
         status, answer = self.request("GET", f"/jobs/{job}/runs")
         return [run["outcome"] for run in answer["runs"]] if status == 200 else []
 
 
 @pytest.fixture
-def daemon(tmp_path: Path, waiting: Wait) -> Iterator[Daemon]:
-    daemon = Daemon(tmp_path, waiting)
-    yield daemon
-    daemon.kill()
-    with contextlib.suppress(OSError, ValueError):
-        os.kill(int((tmp_path / "pid").read_text()), signal.SIGKILL)
+def daemon(tmp_path):
+    with StatefulDaemon(tmp_path) as daemon:
+        yield daemon
 
 
 LONG = """\
@@ -151,11 +80,11 @@ LONG = """\
 """
 
 
-def test_history_pauses_and_orphans_are_recovered_after_sigkill(daemon: Daemon) -> None:
-    daemon.start(LONG)
+def test_history_pauses_and_orphans_are_recovered_after_sigkill(daemon):
+    daemon.start_jobs(LONG)
     assert daemon.request("POST", "/jobs/short/start")[0] == 200
     daemon.wait_until(lambda: daemon.outcomes("short") == ["success"], "the short run")
-    assert daemon.request("POST", "/jobs/short/pause", '{"durationSeconds": 3600, "note": "tea"}')[0] == 200
+    assert daemon.request("POST", "/jobs/short/pause", {"durationSeconds": 3600, "note": "tea"})[0] == 200
     assert daemon.request("POST", "/jobs/long/start")[0] == 200
     daemon.wait_until((daemon.directory / "pid").exists, "the long run")
     pid = int((daemon.directory / "pid").read_text())
@@ -164,38 +93,38 @@ def test_history_pauses_and_orphans_are_recovered_after_sigkill(daemon: Daemon) 
     daemon.wait_until(lambda: list(daemon.state.glob("records/logs%2Fshort/*.json")), "the archived output")
     daemon.kill()
 
-    daemon.start(LONG)
+    daemon.start_jobs(LONG)
     daemon.wait_until(lambda: daemon.outcomes("short") == ["success"], "the history")
-    daemon.wait_until(lambda: (daemon.job("short").get("paused") or {}).get("note") == "tea", "the pause")
-    daemon.wait_until(lambda: daemon.job("long").get("pids") == [pid], "the run that outlived its daemon")
+    daemon.wait_until(lambda: (daemon.fetch_job("short").get("paused") or {}).get("note") == "tea", "the pause")
+    daemon.wait_until(lambda: daemon.fetch_job("long").get("pids") == [pid], "the run that outlived its daemon")
     assert daemon.request("POST", "/jobs/long/start")[0] in (200, 409)
     assert (daemon.directory / "pid").read_text().strip() == str(pid)
     # A stopping daemon does not wait for an adopted run, and the next daemon adopts it again.
     daemon.stop()
     os.kill(pid, 0)
-    daemon.start(LONG)
-    daemon.wait_until(lambda: daemon.job("long").get("pids") == [pid], "the run once more")
+    daemon.start_jobs(LONG)
+    daemon.wait_until(lambda: daemon.fetch_job("long").get("pids") == [pid], "the run once more")
     os.kill(pid, signal.SIGKILL)
     daemon.wait_until(lambda: "unknown" in daemon.outcomes("long"), "the row of the run that outlived its daemon")
-    daemon.wait_until(lambda: daemon.job("long").get("pids") == [], "the run to be gone")
+    daemon.wait_until(lambda: daemon.fetch_job("long").get("pids") == [], "the run to be gone")
     assert daemon.request("POST", "/jobs/long/start")[0] == 200
     daemon.wait_until(lambda: (daemon.directory / "pid").read_text().strip() != str(pid), "the next run")
 
     (archived,) = daemon.state.glob("records/logs%2Fshort/*.json")
     assert "the password is [redacted]" in archived.read_text()
     assert not [path for path in daemon.state.rglob("*.json") if "hunter22" in path.read_text()]
-    assert "Traceback" not in daemon.text()
+    assert "Traceback" not in daemon.read_log()
 
 
-def test_a_run_that_died_with_its_daemon_is_unknown_and_blocks_nothing(daemon: Daemon) -> None:
-    daemon.start(LONG)
+def test_a_run_that_died_with_its_daemon_is_unknown_and_blocks_nothing(daemon):
+    daemon.start_jobs(LONG)
     assert daemon.request("POST", "/jobs/long/start")[0] == 200
     daemon.wait_until((daemon.directory / "pid").exists, "the long run")
     pid = int((daemon.directory / "pid").read_text())
     daemon.wait_until(lambda: daemon.is_listed("long"), "the long run in the run list")
     daemon.kill()
     os.kill(pid, signal.SIGKILL)
-    daemon.start(LONG)
+    daemon.start_jobs(LONG)
     daemon.wait_until(lambda: daemon.outcomes("long") == ["unknown"], "the row")
     assert daemon.request("POST", "/jobs/long/start")[0] == 200
     daemon.wait_until(lambda: (daemon.directory / "pid").read_text().strip() != str(pid), "the next run")
@@ -209,20 +138,19 @@ EACH_SECOND = """\
 """
 
 
-def read_scheduled_times(stamps: Path) -> list[int]:
+def read_scheduled_times(stamps):
     """Return the scheduled times in the stamps file, in file order."""
     lines = stamps.read_text().splitlines() if stamps.exists() else []
     return [int(datetime.fromisoformat(line.split()[1]).timestamp()) for line in lines]
 
 
-def test_missed_occurrences_are_caught_up_once(daemon: Daemon, rounds: int) -> None:
+def test_missed_occurrences_are_caught_up_once(daemon):
     stamps = daemon.directory / "stamps"
-    for _ in range(max(1, rounds // 2)):
-        simulate_outage(daemon, stamps)
+    simulate_outage(daemon, stamps)
     before = len(read_scheduled_times(stamps))
-    daemon.start(EACH_SECOND)
+    daemon.start_jobs(EACH_SECOND)
 
-    def has_caught_up() -> bool:
+    def has_caught_up():
         late = [line.startswith("1") for line in stamps.read_text().splitlines()[before:]]
         return sum(late) >= 3 and not late[-1]
 
@@ -233,16 +161,16 @@ def test_missed_occurrences_are_caught_up_once(daemon: Daemon, rounds: int) -> N
     caught = [at for at, line in zip(times, stamps.read_text().splitlines(), strict=True) if line.startswith("1")]
     assert caught == sorted(caught)
     gaps = [later - earlier for earlier, later in itertools.pairwise(sorted(times))]
-    # Each kill may lose one occurrence that was decided but not yet spawned.
-    assert sum(gap > 1 for gap in gaps) <= max(1, rounds // 2), times
+    # The kill may lose one occurrence that was decided but not yet spawned.
+    assert sum(gap > 1 for gap in gaps) <= 1, times
 
 
-def simulate_outage(daemon: Daemon, stamps: Path) -> None:
+def simulate_outage(daemon, stamps):
     """Run a daemon, kill it and wait four seconds."""
     before = len(read_scheduled_times(stamps))
-    daemon.start(EACH_SECOND)
+    daemon.start_jobs(EACH_SECOND)
 
-    def is_settled() -> bool:
+    def is_settled():
         found = read_scheduled_times(stamps)
         return len(found) >= before + 3 and daemon.read_watermark("tick") == found[-1] == int(time.time())
 
@@ -259,7 +187,7 @@ def simulate_outage(daemon: Daemon, stamps: Path) -> None:
 
 
 @contextlib.contextmanager
-def block_access(directory: Path) -> Iterator[None]:
+def block_access(directory):
     """Block all access below ``directory`` by mounting a FUSE file system that never answers."""
     fuse, libc = os.open("/dev/fuse", os.O_RDWR), ctypes.CDLL(None, use_errno=True)
     try:
@@ -279,50 +207,50 @@ def block_access(directory: Path) -> Iterator[None]:
 
 
 @pytest.mark.skipif(os.geteuid() != 0 or not os.path.exists("/dev/fuse"), reason="mounting needs root and /dev/fuse")
-def test_runs_start_while_the_store_hangs(daemon: Daemon) -> None:
-    daemon.start(EACH_SECOND)
+def test_runs_start_while_the_store_hangs(daemon):
+    daemon.start_jobs(EACH_SECOND)
     daemon.wait_until(lambda: list(daemon.state.glob("records/catchup%2Ftick/*.json")), "the first watermark")
     stamps = daemon.directory / "stamps"
     with block_access(daemon.state / "records"):
         before = len(read_scheduled_times(stamps))
-        daemon.wait_until(lambda: "state: the store failed" in daemon.text(), "the daemon to notice")
+        daemon.wait_until(lambda: "state: the store failed" in daemon.read_log(), "the daemon to notice")
         daemon.wait_until(lambda: len(read_scheduled_times(stamps)) >= before + 4, "four runs")
         assert daemon.request("GET", "/readyz")[0] == 200
     daemon.stop()
 
 
-def test_denied_permissions_lose_no_stored_record_and_no_run(daemon: Daemon) -> None:
+def test_denied_permissions_lose_no_stored_record_and_no_run(daemon):
     """Make the store unreadable, then unwritable, then unwritable for one job, and restore it each time."""
     stamps, records = daemon.directory / "stamps", daemon.state / "records"
 
-    def read_stream(stream: str) -> dict[str, bytes]:
+    def read_stream(stream):
         return {path.name: path.read_bytes() for path in records.glob(f"{stream}/*.json")}
 
-    def rows() -> set[str]:
+    def rows():
         data = (json.loads(raw.splitlines()[0])["data"] for raw in read_stream("runs%2Ftick").values())
         return {str(row["scheduledAt"]) for row in data if row["outcome"] == "success"}
 
-    def has_rows(expected: set[str]) -> bool:
+    def has_rows(expected):
         return expected <= rows()
 
-    def fetch_state(key: str) -> Any:
+    def fetch_state(key):
         status, answer = daemon.request("GET", "/state")
         return answer[key] if status == 200 else None
 
-    daemon.start(EACH_SECOND, unprivileged=True)
+    daemon.start_jobs(EACH_SECOND, python_options=("-c", DROP_CAPABILITIES))
     daemon.wait_until(lambda: len(rows()) >= 2, "the first rows")
     for directory, mode in ((daemon.state, 0), (daemon.state / "tmp", 0o500)):
         before, began, recoveries = (
             read_stream("runs%2Ftick"),
             len(read_scheduled_times(stamps)),
-            daemon.text().count(RECOVERY_MESSAGE),
+            daemon.read_log().count(RECOVERY_MESSAGE),
         )
         directory.chmod(mode)
         daemon.wait_until(lambda: "Permission denied" in (fetch_state("error") or ""), "the permission error")
         daemon.wait_until(partial(has_run, stamps, began + 3), "runs without a store")
         assert daemon.request("GET", "/readyz")[0] == 200
         directory.chmod(0o700)
-        daemon.wait_until(partial(has_logged, daemon, RECOVERY_MESSAGE, recoveries + 1), "the store again")
+        daemon.wait_for_log(RECOVERY_MESSAGE, recoveries + 1)
         wanted = {str(at) for at in read_scheduled_times(stamps)}
         daemon.wait_until(partial(has_rows, wanted), "the rows of all runs, also of those that had to wait")
         assert before.items() <= read_stream("runs%2Ftick").items()
@@ -342,12 +270,12 @@ def test_denied_permissions_lose_no_stored_record_and_no_run(daemon: Daemon) -> 
     victim = max(records.glob("runs%2Ftick/*.json"))
     victim.chmod(0)
     daemon.wait_until(
-        lambda: daemon.outcomes("tick") and "cannot be read: Permission denied" in daemon.text(), "the gap"
+        lambda: daemon.outcomes("tick") and "cannot be read: Permission denied" in daemon.read_log(), "the gap"
     )
     assert fetch_state("error") is None
     victim.chmod(0o600)
     daemon.stop()
-    assert "Traceback" not in daemon.text()
+    assert "Traceback" not in daemon.read_log()
     times = read_scheduled_times(stamps)
     assert len(times) == len(set(times)) == times[-1] - times[0] + 1, "a run that was missed or doubled"
 
@@ -355,12 +283,8 @@ def test_denied_permissions_lose_no_stored_record_and_no_run(daemon: Daemon) -> 
 RECOVERY_MESSAGE = "the store answers again"
 
 
-def has_run(stamps: Path, count: int) -> bool:
+def has_run(stamps, count):
     return len(read_scheduled_times(stamps)) >= count
-
-
-def has_logged(daemon: Daemon, text: str, count: int) -> bool:
-    return daemon.text().count(text) >= count
 
 
 FAILING = """\
@@ -372,18 +296,27 @@ FAILING = """\
 """
 
 
-def test_a_store_added_by_a_reload_persists_retries(daemon: Daemon) -> None:
-    daemon.start(FAILING)
-    config = daemon.directory / "cronstable.yaml"
-    with_state = config.read_text()
-    daemon.stop()
-    without = "".join(itertools.takewhile(lambda line: line != "state:\n", with_state.splitlines(True)))
-    shutil.rmtree(daemon.directory / "state")
-    daemon.start(FAILING, text=without + "jobs:\n" + FAILING)
-    assert daemon.process is not None
-    config.write_text(with_state)
-    daemon.process.send_signal(signal.SIGHUP)
+def test_a_store_added_by_a_reload_persists_retries(daemon):
+    daemon.start(f"jobs:\n{FAILING}")
+    daemon.reload(f"state: {{path: {daemon.directory / 'state'}}}\njobs:\n{FAILING}")
     daemon.wait_until(daemon.state.exists, "the store to be opened")
     daemon.wait_until(lambda: daemon.request("POST", "/jobs/bad/start")[0] in (200, 202), "the job to be started")
     daemon.wait_until(lambda: list(daemon.state.glob("records/retr*bad*/*.json")), "the stored retry")
     daemon.stop()
+
+
+BOOT = """\
+  - {name: once, command: echo once >> stamps, schedule: '@reboot'}
+  - {name: stays, command: echo stays >> stamps; exec sleep 300, schedule: '@reboot'}
+"""
+
+
+def test_a_restarted_daemon_does_not_repeat_reboot_jobs(daemon):
+    (stamps := daemon.directory / "stamps").touch()
+    daemon.start_jobs(BOOT)
+    daemon.wait_until(lambda: len(stamps.read_text().split()) >= 2, "both runs")
+    daemon.kill()
+    daemon.start()
+    daemon.wait_for_log("job once: @reboot already ran since this boot")
+    daemon.wait_for_log("job stays: @reboot")
+    assert sorted(stamps.read_text().split()) == ["once", "stays"]

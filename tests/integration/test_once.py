@@ -16,6 +16,7 @@ import pytest
 import yaml
 
 from tests.compatibility.replay import open_store
+from tests.integration.daemon import wait_until
 
 pytestmark = pytest.mark.integration
 EXAMPLE = Path(__file__).parents[2] / "example/plugin-state/src"
@@ -35,7 +36,13 @@ def list_outcomes(config, name):
     }
 
 
-@pytest.fixture(params=["directory", "postgres", "redis", "etcd", "sqlite"])
+def on_stores(*in_ci):
+    names = ["directory", "postgres", "redis", "etcd", "sqlite"]
+    cases = [name if name in in_ci else pytest.param(name, marks=pytest.mark.release) for name in names]
+    return pytest.mark.parametrize("config", cases, indirect=True)
+
+
+@pytest.fixture
 def config(request, memory_path, free_ports, monkeypatch):
     """Return a configuration with only the ``state`` section of each store. SQLite is the example plugin."""
     path = memory_path / "once.yaml"
@@ -52,6 +59,7 @@ def config(request, memory_path, free_ports, monkeypatch):
         yield path
 
 
+@on_stores("directory", "postgres")
 @pytest.mark.parametrize(("count", "share"), [(3, 0), pytest.param(200, 0.25, marks=pytest.mark.endurance)])
 def test_eight_processes_start_each_occurrence_once_or_list_it_as_lost(config, count, share):
     first = (int(time.time()) // 60 - count - 2) * 60
@@ -110,7 +118,7 @@ def application(environ, start_response):
 """
 
 
-def test_four_gunicorn_workers_run_each_occurrence_once_while_they_are_replaced(memory_path, waiting):
+def test_four_gunicorn_workers_run_each_occurrence_once_while_they_are_replaced(memory_path):
     (memory_path / "app.py").write_text(APPLICATION)
     (config := memory_path / "once.yaml").write_text(f"state: {{path: {memory_path}/state}}\n")
     (file := memory_path / "starts").touch()
@@ -122,9 +130,9 @@ def test_four_gunicorn_workers_run_each_occurrence_once_while_they_are_replaced(
         return {int(path.name.removeprefix("worker-")) for path in memory_path.glob("worker-*")}
 
     def wait_for_start(workers):
-        waiting(lambda: len(list_workers()) >= workers, 200, f"{workers} workers")
+        wait_until(lambda: len(list_workers()) >= workers, 200, f"{workers} workers")
         known = len(read_starts())
-        waiting(lambda: len(read_starts()) > known, 200, "another start")
+        wait_until(lambda: len(read_starts()) > known, 200, "another start")
 
     with run_gunicorn(memory_path, "--workers", "4"):
         wait_for_start(4)
@@ -170,15 +178,16 @@ def application(environ, start_response):
 """
 
 
+@on_stores("postgres")
 @pytest.mark.parametrize("options", [[], ["--preload"]], ids=["plain", "preload"])
-def test_a_gevent_worker_runs_two_jobs_and_serves_requests_meanwhile(config, memory_path, waiting, options):
+def test_a_gevent_worker_runs_two_jobs_and_serves_requests_meanwhile(config, memory_path, options):
     (memory_path / "app.py").write_text(GEVENT_APPLICATION)
     client = httpx.Client(transport=httpx.HTTPTransport(uds="socket", retries=10), base_url="http://app", timeout=200)
     with run_gunicorn(memory_path, "--worker-class", "gevent", *options), client:
-        waiting((memory_path / "socket").exists, 200, "gunicorn")
+        wait_until((memory_path / "socket").exists, 200, "gunicorn")
         client.get("/start")
-        waiting(lambda: len(client.get("/").json()) == 3, 200, "both jobs")
+        wait_until(lambda: len(client.get("/").json()) == 3, 200, "both jobs")
         assert client.get("/").json() == {"request": False, "backup": False, "invoices": False}
         (memory_path / "finish").touch()
         for name in ("backup", "invoices"):
-            waiting(lambda name=name: list(list_outcomes(config, name).values()) == ["success"], 200, "the result")
+            wait_until(lambda name=name: list(list_outcomes(config, name).values()) == ["success"], 200, "the result")

@@ -8,7 +8,7 @@ from cronstable.config.loader import load
 from cronstable.config.schema import compose_schema
 from cronstable.plugin.manager import load_plugins
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.slow
 
 REQUIRED = {"filesystem": "path: /mnt/x, ", "redis": "url: 'redis://h', ", "consul": "url: 'http://h', "}
 NOT_NUMBERS = [".nan", ".inf", "1e999", "1" + "0" * 400, "true", "null", "'${NUMBER}'"]

@@ -28,12 +28,8 @@ RUNNERS_DEMO = [sys.executable, str(REPO / "example" / "demo" / "runners.py")]
 TIMEOUT = 120.0
 ETCD = shutil.which("etcd", path=f"{os.environ.get('PATH', '')}:/usr/bin:/usr/local/bin")
 
-ON_GOSSIP = pytest.mark.release(
-    "::test_jobs_continue_on_a_new_leader_after_a_kill",
-    "tests/live/test_gossip.py",
-    "plugins/cronstable-gossip/tests/test_cluster.py",
-)
-WITH_A_FREEZE = pytest.mark.release("::test_jobs_continue_on_a_new_leader_after_a_kill", "tests/live/test_failover.py")
+ON_GOSSIP = pytest.mark.release
+WITH_A_FREEZE = pytest.mark.release
 
 MOVED = re.compile(r"LEADERSHIP MOVED (node-[abc]) -> (node-[abc]), ([0-9.]+) s after (.+)")
 FIRST = re.compile(r"LEADER is (node-[abc])\b(?! \()")
@@ -139,7 +135,7 @@ def test_a_frozen_leader_wakes_up_as_a_follower(frozen: subprocess.CompletedProc
 
 
 @pytest.mark.skipif(ETCD is None, reason="etcd is not installed: apt-get install etcd-server")
-@pytest.mark.release("::test_jobs_continue_on_a_new_leader_after_a_kill", "tests/live/test_failover.py")
+@pytest.mark.release
 def test_etcd_demo_survives_a_store_outage() -> None:
     done = run_script("wait leader; away; wait 2; back; wait leader; wait run; quit", "--backend", "etcd")
     assert done.returncode == 0, done.stderr
@@ -233,7 +229,7 @@ def test_a_lease_backend_refuses_gossip_commands_and_omits_their_help() -> None:
     assert "edit one node's jobs" not in done.stdout
 
 
-@pytest.mark.release("::test_jobs_continue_on_a_new_leader_after_a_kill", "tests/live/test_postgres.py")
+@pytest.mark.release
 def test_postgres_demo_elects_a_leader_and_removes_its_server() -> None:
     done = run_script("wait leader; quit", "--backend", "postgres")
     if "is not installed" in done.stderr:
@@ -246,7 +242,7 @@ def test_postgres_demo_elects_a_leader_and_removes_its_server() -> None:
     assert_nothing_is_left(done.stdout)
 
 
-@pytest.mark.release("::test_jobs_continue_on_a_new_leader_after_a_kill", "tests/live/test_kubernetes.py")
+@pytest.mark.release
 def test_kubernetes_demo_survives_a_store_outage() -> None:
     done = run_script("wait leader; away; wait 2; back; wait leader; wait run; quit", "--backend", "kubernetes")
     assert done.returncode == 0, done.stderr

@@ -1,19 +1,14 @@
 """The operator commands against a real daemon that requires tokens."""
 
-from __future__ import annotations
-
 import json
 import os
 import pty
 import select
 import signal
-import socket
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, timedelta
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -21,12 +16,12 @@ import yaml
 
 from cronstable.cli.main import run
 from cronstable_builtin.remote import logs
+from tests.integration.daemon import DEADLINE, Daemon
 
 pytestmark = pytest.mark.integration
 
 NO_CHANGE = "no job would change; other sections, such as `web` and `cluster`, are not compared"
 
-DEADLINE = 60.0
 JOBS: list[dict[str, Any]] = [
     {
         "name": "good",
@@ -55,79 +50,32 @@ JOBS: list[dict[str, Any]] = [
 ]
 
 
-class Daemon:
-    """A running daemon and the files around it."""
+class GuardedDaemon(Daemon):
+    """A daemon with the tokens ``letmein`` and ``look``. With ``environ``, a command finds it and the first token."""
 
-    def __init__(self, directory: Path, port: int) -> None:
-        self.port = port
-        self.config = directory / "cronstable.yaml"
-        self.socket = directory / "api.sock"
-        self.token = directory / "token"
-        self.token.write_text("letmein\n", encoding="utf-8")
+    def __init__(self, directory):
+        super().__init__(directory)
+        (token := directory / "token").write_text("letmein\n", encoding="utf-8")
         tokens = [
-            {"fromFile": str(self.token), "scopes": ["control"], "label": "ops"},
+            {"fromFile": str(token), "scopes": ["control"], "label": "ops"},
             {"value": "look", "scopes": ["view"], "label": "wall"},
         ]
-        web = {"listen": [f"http://127.0.0.1:{self.port}", f"unix://{self.socket}"], "authTokens": tokens}
-        self.document = {"jobs": [{"schedule": "@yearly", **job} for job in JOBS], "web": web}
-        self.config.write_text(yaml.safe_dump(self.document), encoding="utf-8")
-        self.log = directory / "log"
-        self.start()
-
-    def start(self) -> None:
-        with self.log.open("ab") as log:
-            self.process = subprocess.Popen([sys.executable, "-m", "cronstable", "-c", str(self.config)], stderr=log)
-
-    def until_it_answers(self) -> None:
-        def answers() -> bool:
-            with socket.socket(socket.AF_UNIX) as probe:
-                return probe.connect_ex(str(self.socket)) == 0
-
-        self.until(answers)
-
-    def until(self, condition: Callable[[], bool]) -> None:
-        deadline = time.monotonic() + DEADLINE
-        while not condition():
-            assert self.process.poll() is None, self.log.read_text("utf-8")
-            assert time.monotonic() < deadline, self.log.read_text("utf-8")
-            select.select([], [], [], 0.1)
-
-    def children(self) -> list[int]:
-        """Return the processes of the runs that write output endlessly."""
-        found: list[int] = []
-
-        def look() -> bool:
-            listed = Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children").read_text().split()
-            found[:] = [int(pid) for pid in listed if b"echo word" in Path(f"/proc/{pid}/cmdline").read_bytes()]
-            return bool(found)
-
-        self.until(look)
-        return found
-
-    def command(self, *words: str) -> list[str]:
-        return [sys.executable, "-m", "cronstable", *words]
-
-    @property
-    def environ(self) -> dict[str, str]:
+        self.write({"jobs": [{"schedule": "@yearly", **job} for job in JOBS], "web": {"authTokens": tokens}})
         kept = {key: value for key, value in os.environ.items() if not key.startswith(("CRONSTABLE_", "_CRONSTABLE"))}
-        return {**kept, "CRONSTABLE_URL": f"unix://{self.socket}", "CRONSTABLE_TOKEN_FILE": str(self.token)}
+        self.environ = {**kept, "CRONSTABLE_URL": self.url, "CRONSTABLE_TOKEN_FILE": str(token)}
+
+    def command(self, *words):
+        return [sys.executable, "-m", "cronstable", *words]
 
 
 @pytest.fixture(scope="module")
-def daemon(tmp_path_factory: pytest.TempPathFactory, free_ports: Callable[[int], list[int]]) -> Iterator[Daemon]:
-    # The path of a Unix socket must be short.
-    one = Daemon(tmp_path_factory.mktemp("d"), *free_ports(1))
-    try:
-        yield one
-    finally:
-        one.process.terminate()
-        one.process.wait(DEADLINE)
+def daemon(tmp_path_factory):
+    with GuardedDaemon(tmp_path_factory.mktemp("d")) as daemon:
+        yield daemon.start()
 
 
 @pytest.fixture
-def cronstable(
-    daemon: Daemon, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> Callable[..., tuple[int, str, str]]:
+def cronstable(daemon, capsys, monkeypatch):
     """Run a command in this process and return its exit code, stdout and stderr."""
     for name in ("CRONSTABLE_URL", "CRONSTABLE_TOKEN", "CRONSTABLE_TOKEN_FILE"):
         monkeypatch.delenv(name, raising=False)
@@ -135,16 +83,15 @@ def cronstable(
         if name.startswith("CRONSTABLE_"):
             monkeypatch.setenv(name, value)
 
-    def typed(*words: str) -> tuple[int, str, str]:
+    def typed(*words):
         code = run(words)
         captured = capsys.readouterr()
         return code, captured.out, captured.err
 
-    daemon.until(lambda: typed("status", "--json")[0] == 0)
     return typed
 
 
-def test_the_jobs_are_listed_and_picked_by_pattern(cronstable: Any) -> None:
+def test_the_jobs_are_listed_and_picked_by_pattern(cronstable):
     code, out, _ = cronstable("list")
     assert code == 0
     assert [line.split("  ")[0] for line in out.splitlines()] == ["JOB", "good", "bad job/1", "chatty", "ticker"]
@@ -153,7 +100,7 @@ def test_the_jobs_are_listed_and_picked_by_pattern(cronstable: Any) -> None:
     assert cronstable("list", "nope") == (1, "", "Error: no job is called 'nope'\n")
 
 
-def test_run_wait_exits_with_the_outcome_of_the_run(cronstable: Any) -> None:
+def test_run_wait_exits_with_the_outcome_of_the_run(cronstable):
     code, out, err = cronstable("run", "good", "--wait")
     assert code == 0
     assert out.startswith("good: success in ")
@@ -172,7 +119,7 @@ def test_run_wait_exits_with_the_outcome_of_the_run(cronstable: Any) -> None:
     assert cronstable("run", "nope")[0] == 1
 
 
-def test_logs_prints_a_finished_run_to_stdout_and_stderr(cronstable: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_logs_prints_a_finished_run_to_stdout_and_stderr(cronstable, monkeypatch):
     # Simulate a busy node that stalls in the middle of the log.
     monkeypatch.setattr(logs, "IDLE_TIMEOUT", 1e-6)
     cronstable("run", "good", "--wait")
@@ -181,7 +128,7 @@ def test_logs_prints_a_finished_run_to_stdout_and_stderr(cronstable: Any, monkey
     assert sorted((line["stream"], line["line"]) for line in lines) == [("stderr", "two"), ("stdout", "one")]
 
 
-def test_logs_of_an_endless_run_stops_at_the_time_of_the_request(cronstable: Any) -> None:
+def test_logs_of_an_endless_run_stops_at_the_time_of_the_request(cronstable):
     assert cronstable("run", "chatty")[0] == 0
     code, out, deadline = 0, "", time.monotonic() + DEADLINE
     while code == 0 and not out:  # there may be no output yet
@@ -194,7 +141,7 @@ def test_logs_of_an_endless_run_stops_at_the_time_of_the_request(cronstable: Any
     assert err.endswith("the job is not running\n")
 
 
-def test_logs_follow_continues_with_later_runs_until_ctrl_c(daemon: Daemon, cronstable: Any) -> None:
+def test_logs_follow_continues_with_later_runs_until_ctrl_c(daemon, cronstable):
     assert cronstable("status")[0] == 0
     follow = subprocess.Popen(
         daemon.command("logs", "-f", "ticker"), stdout=subprocess.PIPE, env=daemon.environ, text=True
@@ -206,7 +153,7 @@ def test_logs_follow_continues_with_later_runs_until_ctrl_c(daemon: Daemon, cron
     follow.stdout.close()
 
 
-def test_pause_sets_an_end_and_note_and_resume_clears_it(cronstable: Any) -> None:
+def test_pause_sets_an_end_and_note_and_resume_clears_it(cronstable):
     assert cronstable("pause", "good", "--for", "2h", "--note", "disk is full")[1].startswith("paused good until 20")
     assert "disk is full" in cronstable("status", "good")[1]
     assert cronstable("resume", "good")[1] == "resumed good\n"
@@ -219,8 +166,8 @@ def test_pause_sets_an_end_and_note_and_resume_clears_it(cronstable: Any) -> Non
     assert cronstable("pause", "good", "--for", "1h", "--until", "2099-01-01T00:00:00Z")[0] == 2
 
 
-def test_pause_and_resume_take_names_patterns_and_all(cronstable: Any) -> None:
-    def list_paused() -> set[str]:
+def test_pause_and_resume_take_names_patterns_and_all(cronstable):
+    def list_paused():
         return {job["name"] for job in json.loads(cronstable("list", "--json")[1]) if job["paused"]}
 
     assert cronstable("pause", "good", "bad job*", "--strict")[1].startswith("paused 2 jobs until 20")
@@ -234,19 +181,19 @@ def test_pause_and_resume_take_names_patterns_and_all(cronstable: Any) -> None:
         assert cronstable("pause", *wrong)[0] == 2
 
 
-def test_a_single_daemon_cannot_be_drained(cronstable: Any) -> None:
+def test_a_single_daemon_cannot_be_drained(cronstable):
     code, _, error = cronstable("drain")
     assert (code, "no election" in error) == (1, True)
     assert cronstable("undrain")[0] == 0
 
 
-def test_a_pause_ends_at_a_time_of_day(cronstable: Any) -> None:
+def test_a_pause_ends_at_a_time_of_day(cronstable):
     assert "T23:00:00Z (" in cronstable("pause", "good", "--until", "23:00")[1]
     assert "T14:00:00Z (" in cronstable("pause", "good", "--until", "23:00+09:00")[1]
     assert cronstable("resume", "good")[0] == 0
 
 
-def test_run_ids_can_be_abbreviated(daemon: Daemon, cronstable: Any) -> None:
+def test_run_ids_can_be_abbreviated(daemon, cronstable):
     # Two of 17 hexadecimal IDs share their first digit.
     start = ("--json", "--socket", str(daemon.socket), "run", "good", "--wait")
     ids = [json.loads(cronstable(*start)[1])["run_id"] for _ in range(17)]
@@ -258,9 +205,7 @@ def test_run_ids_can_be_abbreviated(daemon: Daemon, cronstable: Any) -> None:
         assert says in err
 
 
-def test_diff_shows_what_a_reload_would_change(
-    daemon: Daemon, cronstable: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_diff_shows_what_a_reload_would_change(daemon, cronstable, tmp_path, monkeypatch):
     assert cronstable("diff", str(daemon.config)) == (0, f"{NO_CHANGE}\n", "")
     other = tmp_path / "other.yaml"
     mail: dict[str, Any] = {"from": "a@example.org", "to": "b@example.org", "smtpHost": "127.0.0.1"}
@@ -273,7 +218,7 @@ def test_diff_shows_what_a_reload_would_change(
     other.write_text(yaml.safe_dump({"jobs": jobs}, sort_keys=False), encoding="utf-8")
     lines = [line.strip() for line in other.read_text(encoding="utf-8").splitlines()]
 
-    def at(text: str) -> str:
+    def at(text):
         return f"  [{other}:{lines.index(text) + 1}]"
 
     common = [
@@ -314,7 +259,7 @@ def test_diff_shows_what_a_reload_would_change(
     assert cronstable("diff", str(other))[0] == 1
 
 
-def test_a_denied_request_names_the_missing_permission(cronstable: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_denied_request_names_the_missing_permission(cronstable, monkeypatch):
     monkeypatch.delenv("CRONSTABLE_TOKEN_FILE")
     code, _, err = cronstable("list")
     assert code == 1
@@ -326,13 +271,13 @@ def test_a_denied_request_names_the_missing_permission(cronstable: Any, monkeypa
     assert "token 'wall' lacks the scope 'control'" in err
 
 
-def test_no_command_takes_a_token_on_its_command_line(cronstable: Any) -> None:
+def test_no_command_takes_a_token_on_its_command_line(cronstable):
     code, _, err = cronstable("list", "--token", "letmein")
     assert code == 2
     assert "--token-file" in err
 
 
-def test_status_watch_refreshes_on_a_terminal(daemon: Daemon, cronstable: Any) -> None:
+def test_status_watch_refreshes_on_a_terminal(daemon, cronstable):
     assert cronstable("status")[0] == 0
     ours, theirs = pty.openpty()
     command = daemon.command("status", "--watch", "--interval", "0.5")
@@ -365,9 +310,7 @@ def test_status_watch_refreshes_on_a_terminal(daemon: Daemon, cronstable: Any) -
         ("cronstable completion f", {"fish"}),
     ],
 )
-def test_commands_options_and_jobs_are_completed(
-    line: str, expected: set[str], cronstable: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_commands_options_and_jobs_are_completed(line, expected, cronstable, monkeypatch):
     monkeypatch.setenv("_CRONSTABLE_COMPLETE", "bash_complete")
     monkeypatch.setenv("COMP_LINE", line)
     monkeypatch.setenv("COMP_WORDBREAKS", " ")
@@ -376,9 +319,7 @@ def test_commands_options_and_jobs_are_completed(
     assert {line.partition(",")[2] for line in out.splitlines()} == expected
 
 
-def test_without_a_daemon_the_names_come_from_the_configuration(
-    daemon: Daemon, cronstable: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_without_a_daemon_the_names_come_from_the_configuration(daemon, cronstable, monkeypatch):
     monkeypatch.setenv("CRONSTABLE_URL", "http://127.0.0.1:9")
     assert cronstable("list")[0] == 1
     monkeypatch.setenv("_CRONSTABLE_COMPLETE", "bash_complete")
@@ -387,7 +328,7 @@ def test_without_a_daemon_the_names_come_from_the_configuration(
     assert cronstable()[1] == "plain,good\n"
 
 
-def test_each_help_has_exit_codes_and_an_example(cronstable: Any) -> None:
+def test_each_help_has_exit_codes_and_an_example(cronstable):
     looking = ("list", "status", "runs", "logs", "next", "pressure", "duplicates", "suggest", "calendar")
     for name in (*looking, "run", "rerun", "cancel", "pause", "resume", "diff", "completion"):
         code, out, _ = cronstable(name, "--help")
@@ -396,33 +337,23 @@ def test_each_help_has_exit_codes_and_an_example(cronstable: Any) -> None:
         assert out.count("cronstable ") >= 2, name
 
 
-def test_run_wait_gives_up_after_the_daemon_is_killed_and_restarted(
-    tmp_path: Path, free_ports: Callable[[int], list[int]]
-) -> None:
-    one = Daemon(tmp_path, *free_ports(1))
-    waiting = None
-    try:
-        one.until_it_answers()
-        command = one.command("run", "chatty", "--wait")
-        waiting = subprocess.Popen(command, env=one.environ, stderr=subprocess.PIPE, text=True)
-        assert waiting.stderr is not None
-        assert waiting.stderr.readline().startswith("started chatty, run ")
-        (shell,) = one.children()
-        one.process.kill()
-        one.process.wait(DEADLINE)
-        os.killpg(shell, signal.SIGKILL)
-        one.start()
-        _, captured = waiting.communicate(timeout=DEADLINE)
-        assert (waiting.returncode, "forgot the run" in captured) == (1, True), captured
-    finally:
-        if waiting is not None and waiting.poll() is None:
-            waiting.kill()
-            waiting.communicate()
-        one.process.terminate()
-        one.process.wait(DEADLINE)
+def test_run_wait_gives_up_after_the_daemon_is_killed_and_restarted(tmp_path):
+    with GuardedDaemon(tmp_path) as one:
+        command = one.start().command("run", "chatty", "--wait")
+        with subprocess.Popen(command, env=one.environ, stderr=subprocess.PIPE, text=True) as client:
+            try:
+                assert client.stderr.readline().startswith("started chatty, run ")
+                one.wait_for_log("[chatty stdout] word")
+                one.kill()
+                one.kill_runs()
+                one.start()
+                _, captured = client.communicate(timeout=DEADLINE)
+            finally:
+                client.kill()
+    assert (client.returncode, "forgot the run" in captured) == (1, True), captured
 
 
-def test_rerun_repeats_an_occurrence_and_waits_for_it(cronstable: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rerun_repeats_an_occurrence_and_waits_for_it(cronstable, monkeypatch):
     at = "2025-01-01T00:00:00Z"
     code, out, err = cronstable("rerun", "good", "--scheduled-at", at, "--dry-run")
     assert (code, out.splitlines()[1], "force the rerun" in err) == (1, f"  good for {at} (unknown)", True)

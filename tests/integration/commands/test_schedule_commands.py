@@ -1,25 +1,18 @@
 """The schedule commands against a real daemon."""
 
-from __future__ import annotations
-
 import json
 import re
-import select
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator
-from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 import pytest
-import yaml
 
 from cronstable.cli.main import run
+from tests.integration.daemon import DEADLINE, Daemon
 
 pytestmark = pytest.mark.integration
 
-DEADLINE = 60.0
 JOBS: list[dict[str, Any]] = [
     {"name": "nightly backup/1", "command": "backup", "schedule": "30 2 * * *", "timezone": "Europe/Berlin"},
     {"name": "every second", "command": "true", "schedule": "* * * * * * *"},
@@ -31,37 +24,22 @@ JOBS: list[dict[str, Any]] = [
 ]
 AUTUMN = ("--from", "2027-10-30T12:00:00Z")
 
-Typed: TypeAlias = Callable[..., tuple[int, str, str]]
-
 
 @pytest.fixture(scope="module")
-def config(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+def config(tmp_path_factory):
     """The configuration of a running daemon; its socket is beside it."""
-    directory = tmp_path_factory.mktemp("d")  # the path of a unix socket is short
-    path, log = directory / "c.yaml", directory / "log"
-    path.write_text(yaml.safe_dump({"web": {"listen": [f"unix://{directory}/s"]}, "jobs": JOBS}), encoding="utf-8")
-    with log.open("wb") as file:
-        process = subprocess.Popen([sys.executable, "-m", "cronstable", "-c", str(path)], stdout=file, stderr=file)
-    try:
-        deadline = time.monotonic() + DEADLINE
-        while not (directory / "s").exists():
-            assert process.poll() is None, log.read_text("utf-8")
-            assert time.monotonic() < deadline, log.read_text("utf-8")
-            select.select([], [], [], 0.05)
-        yield path
-    finally:
-        process.terminate()
-        process.wait(DEADLINE)
+    with Daemon(tmp_path_factory.mktemp("d")) as daemon:
+        yield daemon.start({"jobs": JOBS}).config
 
 
 @pytest.fixture
-def run_cli(config: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Typed:
+def run_cli(config, capsys, monkeypatch):
     """Run a command in this process and return its exit code, stdout and stderr."""
     for name in ("CRONSTABLE_TOKEN", "CRONSTABLE_TOKEN_FILE"):
         monkeypatch.delenv(name, raising=False)
-    monkeypatch.setenv("CRONSTABLE_URL", f"unix://{config.parent}/s")
+    monkeypatch.setenv("CRONSTABLE_URL", f"unix://{config.parent}/web.sock")
 
-    def run_cli(*words: str) -> tuple[int, str, str]:
+    def run_cli(*words):
         code = run(words)
         captured = capsys.readouterr()
         return code, captured.out, captured.err
@@ -71,15 +49,13 @@ def run_cli(config: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytes
 
 @pytest.mark.parametrize("name", ["nightly backup/1", "hashed", "boot", "never"])
 @pytest.mark.parametrize("form", [(), ("--json",), ("--tz", "Asia/Tokyo"), ("--tz", "UTC")])
-def test_next_gives_the_same_result_from_node_and_configuration(
-    config: Path, run_cli: Typed, name: str, form: tuple[str, ...]
-) -> None:
+def test_next_gives_the_same_result_from_node_and_configuration(config, run_cli, name, form):
     asked = run_cli("next", name, *AUTUMN, *form)
     assert asked[0] == 0
     assert asked == run_cli("next", name, "-c", str(config), *AUTUMN, *form)
 
 
-def test_next_shows_both_zones_and_what_a_clock_change_does(run_cli: Typed) -> None:
+def test_next_shows_both_zones_and_what_a_clock_change_does(run_cli):
     _, out, _ = run_cli("next", "nightly backup/1", *AUTUMN, "-n", "1")
     assert out.splitlines() == [
         "nightly backup/1: 30 2 * * *: at 02:30 every day (Europe/Berlin)",
@@ -87,29 +63,29 @@ def test_next_shows_both_zones_and_what_a_clock_change_does(run_cli: Typed) -> N
     ]
 
 
-def test_next_fetches_several_pages_without_duplicates(config: Path, run_cli: Typed) -> None:
+def test_next_fetches_several_pages_without_duplicates(config, run_cli):
     asked = run_cli("next", "every second", "-n", "2500", *AUTUMN, "--json")
     assert len(set(json.loads(asked[1]))) == 2500
     assert asked == run_cli("next", "every second", "-c", str(config), "-n", "2500", *AUTUMN, "--json")
 
 
-def test_next_does_not_contact_a_node_for_an_expression(run_cli: Typed) -> None:
+def test_next_does_not_contact_a_node_for_an_expression(run_cli):
     code, out, _ = run_cli("next", "0 0 * * *", "--url", "http://127.0.0.1:9", "-n", "1", *AUTUMN, "--json")
     assert (code, json.loads(out)) == (0, ["2027-10-31T00:00:00Z"])
 
 
-def test_next_explains_why_it_lists_no_times(config: Path, run_cli: Typed, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_next_explains_why_it_lists_no_times(config, run_cli, monkeypatch):
     code, out, err = run_cli("next", "61 * * * *")
     assert (code, out) == (1, "")
     assert "has no job '61 * * * *', and as an expression: schedule '61 * * * *': minute: '61' is outside 0-59" in err
-    assert run_cli("next", "noon", "-c", str(config), "--socket", f"{config.parent}/s")[0] == 2
+    assert run_cli("next", "noon", "-c", str(config), "--socket", f"{config.parent}/web.sock")[0] == 2
     code, _, err = run_cli("next", "noon", "--url", "http://127.0.0.1:9")
     assert (code, "cannot be reached" in err) == (1, True)
     monkeypatch.delenv("CRONSTABLE_URL")
-    assert run_cli("next", "noon", "--socket", f"{config.parent}/s")[0] == 0
+    assert run_cli("next", "noon", "--socket", f"{config.parent}/web.sock")[0] == 0
 
 
-def test_pressure_shows_the_fullest_minutes_and_their_jobs(run_cli: Typed) -> None:
+def test_pressure_shows_the_fullest_minutes_and_their_jobs(run_cli):
     code, out, _ = run_cli("pressure", "-n", "1")
     first, headings, row = out.splitlines()
     assert code == 0
@@ -119,7 +95,7 @@ def test_pressure_shows_the_fullest_minutes_and_their_jobs(run_cli: Typed) -> No
     assert len(json.loads(run_cli("pressure", "--json")[1])["minutes"]) == 1440
 
 
-def test_duplicates_lists_jobs_with_the_same_command(run_cli: Typed) -> None:
+def test_duplicates_lists_jobs_with_the_same_command(run_cli):
     code, out, _ = run_cli("duplicates")
     assert (code, [re.split(" {2,}", line) for line in out.splitlines()[1:]]) == (
         0,
@@ -134,7 +110,7 @@ def test_duplicates_lists_jobs_with_the_same_command(run_cli: Typed) -> None:
     ]
 
 
-def test_suggest_lists_quiet_times(run_cli: Typed) -> None:
+def test_suggest_lists_quiet_times(run_cli):
     code, out, _ = run_cli("suggest", "--every", "hour", "-n", "60")
     assert (code, len(out.splitlines())) == (0, 61)
     found = json.loads(run_cli("suggest", "-n", "1", "--tz", "Europe/Berlin", "--json")[1])
@@ -144,9 +120,9 @@ def test_suggest_lists_quiet_times(run_cli: Typed) -> None:
     assert (code, "unknown timezone 'Mars/Base'" in err) == (1, True)
 
 
-def test_calendar_prints_the_response_unchanged(config: Path) -> None:
-    def printed(*words: str) -> subprocess.CompletedProcess[bytes]:
-        command = [sys.executable, "-m", "cronstable", "calendar", *words, "--socket", f"{config.parent}/s"]
+def test_calendar_prints_the_response_unchanged(config):
+    def printed(*words):
+        command = [sys.executable, "-m", "cronstable", "calendar", *words, "--socket", f"{config.parent}/web.sock"]
         return subprocess.run(command, capture_output=True, timeout=DEADLINE, check=False)
 
     whole, one = printed("--days", "2", "--limit", "3"), printed("noon", "--days", "3")

@@ -4,20 +4,17 @@ import json
 import logging
 import re
 import shlex
-import subprocess
-import sys
-import threading
 import time
 from datetime import datetime
 from zoneinfo import ZoneInfo
 
 import anyio
 import pytest
-import yaml
 
 from cronstable.api import ConfiguredStore, Outcome, RunKey, RunRecord, Schedule
 from cronstable.cli.main import run
 from cronstable.engine.state.rules.records import encode, encode_run
+from tests.integration.daemon import wait_until
 
 pytestmark = pytest.mark.integration
 
@@ -54,36 +51,23 @@ async def store_past(config):
 
 
 @pytest.fixture
-def send(tmp_path, free_ports, capsys):
+def send(daemon, tmp_path, capsys):
     """Return a function that runs a command line, and returns its exit code and its stdout."""
-    url, config = f"http://127.0.0.1:{free_ports(1)[0]}", tmp_path / "shop.yaml"
     command = f"echo $CRONSTABLE_JOB_NAME $CRONSTABLE_SCHEDULED_AT >> {tmp_path}/done"
     nightly = {"schedule": LINE, "timezone": ZONE.key}
     jobs = [
         {"name": job, "command": command, **({"after": ["invoice"]} if job == "charge" else nightly)} for job in PAST
     ]
     jobs.append({"name": "long", "command": "sleep 600", "schedule": "@manual"})
-    config.write_text(yaml.safe_dump({"jobs": jobs, "web": {"listen": [url]}, "state": {"path": f"{tmp_path}/state"}}))
-    anyio.run(store_past, config)
+    daemon.write({"jobs": jobs, "state": {"path": f"{tmp_path}/state"}})
+    anyio.run(store_past, daemon.config)
 
     def send(line):
-        code = run(shlex.split(line.replace("URL", f"--url {url}")))
+        code = run(shlex.split(line.replace("URL", f"--url {daemon.url}")))
         return code, capsys.readouterr().out
 
-    arguments = [sys.executable, "-m", "cronstable", "-c", str(config), "--shutdown-grace", "0"]
-    with subprocess.Popen(arguments, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as daemon:
-        try:
-            assert send("health --wait 60 URL")[0] == 0
-            yield send
-        finally:
-            daemon.terminate()
-
-
-def wait_for(condition):
-    deadline = time.monotonic() + 90
-    while not condition():
-        assert time.monotonic() < deadline
-        threading.Event().wait(0.2)
+    daemon.start()
+    return send
 
 
 def test_the_printed_repairs_do_the_undone_work_once(send, tmp_path):
@@ -99,7 +83,7 @@ def test_the_printed_repairs_do_the_undone_work_once(send, tmp_path):
     repairs = re.findall(r"    cronstable ((?!dismiss).*)", text)
     assert [each.split()[0] for each in repairs] == ["rerun", "rerun", "backfill", "backfill"]
     assert [send(each)[0] for each in repairs] == [0] * 4
-    wait_for(lambda: json.loads(send("audit --since 7d --json URL")[1])["done"] == 17)
+    wait_until(lambda: json.loads(send("audit --since 7d --json URL")[1])["done"] == 17, 90, "the repairs")
     assert send("audit --since 7d URL")[0] == 0
     done = (tmp_path / "done").read_text().splitlines()
     assert len(done) == len(set(done)) == 9
@@ -115,6 +99,6 @@ def test_runs_lists_many_jobs_and_the_active_run(send):
     assert "due " in send(f"why invoice {first} URL")[1]
 
     assert send("run long URL")[0] == 0
-    wait_for(lambda: "running" in send("runs long URL")[1])
+    wait_until(lambda: "running" in send("runs long URL")[1], 90, "the run")
     for command in ("runs long", "runs", "status long"):
         assert re.search(r"running .*for \d", send(f"{command} URL")[1]), command

@@ -1,11 +1,8 @@
 """``backfill``, ``rerun`` and ``run`` on a real daemon whose chain has failed on some nights."""
 
-import subprocess
-import sys
 from datetime import UTC, datetime, timedelta
 
 import pytest
-import yaml
 
 from cronstable.cli.main import run
 from cronstable_builtin.remote import overlap
@@ -44,22 +41,14 @@ class Shop:
 
 
 @pytest.fixture
-def shop(tmp_path, free_ports, capsys):
-    url, work = f"http://127.0.0.1:{free_ports(1)[0]}", "$CRONSTABLE_JOB_NAME $CRONSTABLE_SCHEDULED_AT"
+def shop(daemon, tmp_path, capsys):
+    work = "$CRONSTABLE_JOB_NAME $CRONSTABLE_SCHEDULED_AT"
     command = f"cd {tmp_path}; test ! -e slow || sleep 2; test ! -e {work.replace(' ', '-')} && echo {work} >> done"
     timings = {name: {"after": after} if after else {"schedule": "@daily"} for name, after in PARENTS.items()}
     jobs = [{"name": name, "command": command, **timing} for name, timing in timings.items()]
-    config = {"jobs": jobs, "web": {"listen": [url]}, "state": {"path": str(tmp_path / "state")}}
-    (tmp_path / "shop.yaml").write_text(yaml.safe_dump(config))
     (tmp_path / "done").touch()
-    arguments = [sys.executable, "-m", "cronstable", "-c", str(tmp_path / "shop.yaml")]
-    with subprocess.Popen(arguments, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as daemon:
-        try:
-            shop = Shop(tmp_path, url, capsys)
-            assert shop.send("health", "--wait", "60")[0] == 0
-            yield shop
-        finally:
-            daemon.terminate()
+    daemon.start({"jobs": jobs, "state": {"path": str(tmp_path / "state")}})
+    return Shop(tmp_path, daemon.url, capsys)
 
 
 def test_a_backfill_follows_the_chain(shop):

@@ -1,11 +1,6 @@
 """A real daemon runs jobs on a real Docker, through a timeout, a restart and a retry."""
 
-import json
 import runpy
-import signal
-import subprocess
-import sys
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -28,24 +23,7 @@ def docker():
         yield docker
 
 
-@contextmanager
-def run_daemon(docker, folder):
-    with (folder / "log").open("ab") as log:
-        command = [sys.executable, "-m", "cronstable", "-c", str(folder / "jobs.yaml")]
-        daemon = subprocess.Popen(command, env=docker.environ, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-    try:
-        yield
-        daemon.send_signal(signal.SIGTERM)
-        assert daemon.wait(120) == 0
-    finally:
-        daemon.kill()
-        daemon.wait()
-
-
-def test_a_restarted_daemon_records_the_runs_and_leaves_nothing_behind(docker, tmp_path, waiting):
-    def wait_for_log(text):
-        waiting(lambda: text in (tmp_path / "log").read_text(), 120, text)
-
+def test_a_restarted_daemon_records_the_runs_and_leaves_nothing_behind(docker, daemon, tmp_path):
     (shared := tmp_path / "shared").mkdir()
     container = {"image": docker.image, "network_mode": "none", "pull_policy": "never", "command": BACKUP}
     jobs = [
@@ -63,17 +41,18 @@ def test_a_restarted_daemon_records_the_runs_and_leaves_nothing_behind(docker, t
         },
     ]
     config = {"jobs": [job | {"schedule": "@reboot"} for job in jobs], "state": {"path": str(tmp_path / "state")}}
-    (tmp_path / "jobs.yaml").write_text(json.dumps(config))
-    with run_daemon(docker, tmp_path):
-        wait_for_log("try 0 with [redacted]")
-        wait_for_log("timed out")
-        assert docker.list_commands("app") == ["/bin/sleep 9999"]
-        assert docker.api.get("/volumes").json()["Volumes"]
+    daemon.start(config, environ=docker.environ)
+    daemon.wait_for_log("try 0 with [redacted]")
+    daemon.wait_for_log("timed out")
+    assert docker.list_commands("app") == ["/bin/sleep 9999"]
+    assert docker.api.get("/volumes").json()["Volumes"]
+    daemon.stop()
     (shared / "go").touch()
-    with run_daemon(docker, tmp_path):
-        wait_for_log("exit 3")
-        wait_for_log("try 1 with [redacted]")
-        waiting(lambda: docker.list_containers().keys() == {"app"}, 120, "the removal of the containers")
-        waiting(lambda: not docker.api.get("/volumes").json()["Volumes"], 120, "the removal of the volumes")
+    daemon.start(environ=docker.environ)
+    daemon.wait_for_log("exit 3")
+    daemon.wait_for_log("try 1 with [redacted]")
+    daemon.wait_until(lambda: docker.list_containers().keys() == {"app"}, "the removal of the containers")
+    daemon.wait_until(lambda: not docker.api.get("/volumes").json()["Volumes"], "the removal of the volumes")
+    daemon.stop()
     written = [tmp_path / "log", *(path for path in (tmp_path / "state").rglob("*") if path.is_file())]
     assert [path for path in written if b"hunter2" in path.read_bytes()] == []

@@ -1,0 +1,10 @@
+import pytest
+
+from tests.integration.daemon import Daemon
+
+
+@pytest.fixture
+def daemon(tmp_path):
+    """A daemon that has not started yet."""
+    with Daemon(tmp_path) as daemon:
+        yield daemon
