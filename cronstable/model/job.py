@@ -356,7 +356,7 @@ _IDENTITY: Final = (
         InId.SPECIAL,
         _define(
             "array",
-            "The calendars in whose days and times the job is not due.",
+            "The calendars in whose days and times the job is not due. It adds to that of `defaults`; `[]` drops it.",
             ["bank"],
             items={"type": "string"},
             maxItems=MAX_ITEMS,
@@ -421,7 +421,7 @@ _BASICS: Final = (
                         "pattern": "^[^=\\u0000]+$",
                         "description": "A non-empty name without `=`.",
                     },
-                    "value": {"type": "string"},
+                    "value": {"type": "string", "description": "The variable's value."},
                     "fromFile": {
                         "type": "string",
                         "description": "In place of `value`, a file with a secret. Read at each start, and masked.",
@@ -462,14 +462,18 @@ _BASICS: Final = (
         "priority",
         InId.UNLESS_DEFAULT,
         _choice(
-            "The CPU scheduling priority of the process.", ["idle", "below-normal", "normal", "above-normal", "high"]
+            "The CPU scheduling priority of the process. Raising it needs root.",
+            ["idle", "below-normal", "normal", "above-normal", "high"],
         ),
     ),
 )
 
 _OUTPUT: Final = (
     _field(
-        "captureStdout", "capture_stdout", InId.ALWAYS, _flag("Keep standard output for reports and the run's record.")
+        "captureStdout",
+        "capture_stdout",
+        InId.ALWAYS,
+        _flag("Keep standard output for reports and the run's record. A `logs` section makes this the default."),
     ),
     _field(
         "captureStderr", "capture_stderr", InId.ALWAYS, _flag("Keep standard error for reports and the run's record.")
@@ -492,8 +496,19 @@ _OUTPUT: Final = (
         InId.ALWAYS,
         _text("The prefix of each forwarded output line. May be empty.", "[{job_name} {stream_name}] "),
     ),
-    JobKey("archiveOutput", InId.NEVER, _flag("Keep the output in the state store."), default=False, needs_state=True),
-    JobKey("redactArchivedSecrets", InId.NEVER, _flag("Redact known secrets in archived output."), default=True),
+    JobKey(
+        "archiveOutput",
+        InId.NEVER,
+        _flag("Keep the captured output of the last `state.maxRunsPerJob` runs in the state store."),
+        default=False,
+        needs_state=True,
+    ),
+    JobKey(
+        "redactArchivedSecrets",
+        InId.NEVER,
+        _flag("Mask secrets in archived output. If false, anyone who may read the API sees them."),
+        default=True,
+    ),
 )
 
 _RUNS: Final = (
@@ -519,7 +534,13 @@ _RUNS: Final = (
         "executionTimeout",
         "execution_timeout",
         InId.ALWAYS,
-        _define(["number", "null"], "Maximum duration of a run.", 3600, format=SECONDS_FORMAT, exclusiveMinimum=0),
+        _define(
+            ["number", "null"],
+            "Maximum duration of a run. A longer run is ended, and fails with exit code -100.",
+            3600,
+            format=SECONDS_FORMAT,
+            exclusiveMinimum=0,
+        ),
     ),
     _field("killTimeout", "kill_timeout", InId.ALWAYS, _seconds("Time between SIGTERM and SIGKILL.", 30, minimum=0)),
     _field(
@@ -527,7 +548,8 @@ _RUNS: Final = (
         "fails_when",
         InId.SPECIAL,
         _mapping(
-            "The conditions under which a run counts as failed.",
+            "The conditions under which a run counts as failed. The first that holds is the reason, in the order "
+            "`always`, `nonzeroReturn`, `producesStdout`, `producesStderr`.",
             {"producesStderr": False},
             **{key: _flag(text, default=getattr(FailsWhen(), name)) for key, name, text in _FAILS_WHEN},
         ),
@@ -556,7 +578,13 @@ _RUNS: Final = (
     JobKey(
         "startingDeadlineSeconds",
         InId.NEVER,
-        _define(["integer", "null"], "How late a run may start.", 600, format=SECONDS_FORMAT, exclusiveMinimum=0),
+        _define(
+            ["integer", "null"],
+            "How late a run may start. It also limits a retry, and a child's wait for its parents.",
+            600,
+            format=SECONDS_FORMAT,
+            exclusiveMinimum=0,
+        ),
     ),
     JobKey(
         "catchupJitterSeconds",
@@ -564,7 +592,12 @@ _RUNS: Final = (
         _integer("Spread late starts over this time.", 30, format=SECONDS_FORMAT, minimum=0),
         default=0,
     ),
-    JobKey("onlyIfLastSucceeded", InId.ALWAYS, _flag("Skip the job if its last run failed."), default=False),
+    JobKey(
+        "onlyIfLastSucceeded",
+        InId.ALWAYS,
+        _flag("After a failed or interrupted run, skip the job until a manual run succeeds."),
+        default=False,
+    ),
     JobKey(
         "onLeaseLost",
         InId.UNLESS_DEFAULT,
@@ -574,7 +607,7 @@ _RUNS: Final = (
     JobKey(
         "onUnfinishedClaim",
         InId.UNLESS_DEFAULT,
-        _choice("What to do if a node dies and a run that it claimed has no result.", ["skip", "rerun"]),
+        _choice("What to do with an interrupted run. `rerun` repeats it.", ["skip", "rerun"]),
         default="skip",
     ),
 )

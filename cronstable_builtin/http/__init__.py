@@ -37,7 +37,11 @@ _HTTP: Final = mapping(
     ),
     tls=build_tls_schema("A private CA or a client certificate."),
     timeout=seconds("Seconds until the answer must be complete.", 300, exclusiveMinimum=0, default=60),
-    keepAlive=flag("Reuse connections while runs wait for the same server.", False),
+    keepAlive=flag(
+        "Reuse connections while runs wait for the same server with the same `tls`. A burst is then faster, but a run "
+        "fails if the server closes the connection just as it begins.",
+        False,
+    ),
     quoteIdempotencyKey=flag("Send the Idempotency-Key in quotes, as a structured header.", False),
     expectedStatus={
         **_STATUS,

@@ -20,7 +20,7 @@ DATES: Final[JsonSchema] = {
 HOLIDAYS: Final[JsonSchema] = {
     "$id": _ID.format("holidays"),
     "title": "calendars.*.holidays",
-    "description": "The public holidays of a country.",
+    "description": "The public holidays of a country, including observed days, as whole days in the job's zone.",
     "type": "object",
     "additionalProperties": False,
     "required": ["country"],

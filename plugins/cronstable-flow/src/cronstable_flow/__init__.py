@@ -69,7 +69,7 @@ POOLS: Final[JsonSchema] = {
                 "format": "seconds",
                 "exclusiveMinimum": 0,
                 "maximum": MAX_WAIT_SECONDS,
-                "description": "A run that waits longer for room is missed. Without it, there is no limit.",
+                "description": "A run that waits longer for room is missed. The time begins anew after a pause.",
                 "examples": [1800],
             },
         },
