@@ -11,14 +11,17 @@ import json
 import os
 import pkgutil
 import re
+import textwrap
 from collections.abc import Iterator, Mapping
 from math import comb, log10
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from cronstable import api
 from cronstable.api import JobOptions, quorum_size
 from cronstable.config import compose_schema
 from cronstable.cron.lengths import LENGTH_PATTERN
+from cronstable.plugin import hookspecs
 from cronstable.plugin.manager import load_plugins
 from cronstable_builtin.web.documents.metric_families import JOB_FAMILIES, NODE_FAMILIES
 
@@ -29,7 +32,9 @@ MAJORITY = re.compile(r"(<!-- how often a majority is up -->\n).*?(<!-- end -->)
 UPTIMES = (0.9, 0.99, 0.999)
 """Fractions of the time that a single node is up."""
 HOURS_PER_YEAR = 8760
-FILE = re.compile(r"(<!-- file: (\S+) -->\n)```python\n.*?```\n", re.DOTALL)
+FILE = re.compile(r"(<!-- file: (\S+) -->\n```\w+\n).*?```\n", re.DOTALL)
+HOOK = re.compile(r"(<!-- hook: (\w+) -->\n).*?(<!-- end -->)", re.DOTALL)
+OTHER_NAMES = re.compile(r"(<!-- other names -->\n).*?(<!-- end -->)", re.DOTALL)
 NAMES = re.compile(r"(<!-- names: (\S+) ([^>]*?) -->\n).*?(<!-- end -->)", re.DOTALL)
 ALIASES = re.compile(r"(<!-- aliases: ([^>]*?) -->\n).*?(<!-- end -->)", re.DOTALL)
 REPORT = re.compile(r"^(jobs\[\]\.(on[A-Za-z]+|alert)|notify)\.report")
@@ -104,6 +109,7 @@ def render_page(page: str, schema: Mapping[str, Any]) -> str:
 
     page = MAJORITY.sub(_render_majority, METRICS.sub(_render_metrics, page))
     page = ALIASES.sub(_render_aliases, NAMES.sub(_render_names, page))
+    page = OTHER_NAMES.sub(_render_other_names, HOOK.sub(_render_hook, page))
     return FILE.sub(_render_code, KEYS.sub(render_keys, page))
 
 
@@ -111,16 +117,54 @@ def _render_names(match: re.Match[str]) -> str:
     return match[1] + "".join(_describe_name(f"{match[2]}.{name}") for name in match[3].split()) + match[4]
 
 
+def _render_hook(match: re.Match[str]) -> str:
+    hook = getattr(hookspecs, match[2])
+    text, _, example = inspect.cleandoc(hook.__doc__).replace("``", "`").partition("A whole plugin::\n\n")
+    signature = str(inspect.signature(hook)).replace("'", "")
+    return f"{match[1]}`{match[2]}{signature}`\n\n{text}```python\n{textwrap.dedent(example)}\n```\n{match[3]}"
+
+
+def _render_other_names(match: re.Match[str]) -> str:
+    """List each public name that has no entry on the page, with the first line of its docstring."""
+    described = set(re.findall(r"^(?:### |(?=\w+ = ))(\w+)", match.string, re.MULTILINE))
+    lines = "".join(f"| `{name}` | {_summarize_name(name)} |\n" for name in api.__all__ if name not in described)
+    return f"{match[1]}| Name | Meaning |\n|---|---|\n{lines}{match[2]}"
+
+
+def _summarize_name(name: str) -> str:
+    node = _find_definition(name)
+    if isinstance(node, ast.ClassDef | ast.FunctionDef):
+        return (ast.get_docstring(node) or "").partition("\n")[0].replace("``", "`")
+    if isinstance(node.value, ast.Name):
+        return f"An older name of `{node.value.id}`."
+    return f"`{_format_assigned(node)}`".replace("|", r"\|")
+
+
 def _render_aliases(match: re.Match[str]) -> str:
-    stub = (DOCS.parent / "cronstable/api.pyi").read_text(encoding="utf-8")
-    modules = {name: module for module, name in re.findall(r"from (\S+) import (\w+)", stub)}
-    lines = "".join(
-        f"{name} = {ast.unparse(node.value)}\n"
-        for name in match[2].split()
-        for node in ast.parse(inspect.getsource(pkgutil.resolve_name(modules[name]))).body
-        if isinstance(node, ast.AnnAssign) and node.value and ast.unparse(node.target) == name
-    )
+    lines = "".join(f"{name} = {_format_assigned(_find_definition(name))}\n" for name in match[2].split())
     return f"{match[1]}```text\n{lines}```\n{match[3]}"
+
+
+def _format_assigned(node: ast.stmt) -> str:
+    assert isinstance(node, ast.Assign | ast.AnnAssign)
+    assert node.value is not None
+    return ast.unparse(node.value)
+
+
+def _find_definition(name: str) -> ast.ClassDef | ast.FunctionDef | ast.Assign | ast.AnnAssign:
+    """Return the statement that defines a name of ``cronstable.api``."""
+    stub = (DOCS.parent / "cronstable/api.pyi").read_text(encoding="utf-8")
+    (module,) = re.findall(rf"from (\S+) import {name} as", stub)
+    for node in ast.parse(inspect.getsource(pkgutil.resolve_name(module))).body:
+        match node:
+            case (
+                ast.ClassDef(name=found)
+                | ast.FunctionDef(name=found)
+                | ast.Assign(targets=[ast.Name(found)])
+                | ast.AnnAssign(target=ast.Name(found))
+            ) if found == name:
+                return node
+    raise LookupError(f"{module} does not define {name}")
 
 
 def _describe_name(path: str) -> str:
@@ -153,7 +197,7 @@ def _format_signature(function: ast.FunctionDef | ast.AsyncFunctionDef) -> str:
 
 
 def _render_code(match: re.Match[str]) -> str:
-    return f"{match[1]}```python\n{(DOCS.parent / match[2]).read_text(encoding='utf-8')}```\n"
+    return f"{match[1]}{(DOCS.parent / match[2]).read_text(encoding='utf-8')}```\n"
 
 
 def _render_metrics(match: re.Match[str]) -> str:
@@ -183,5 +227,5 @@ def _format_majority_row(nodes: int) -> str:
 
 if __name__ == "__main__":
     composed = compose_schema(load_plugins(os.environ))
-    for page in sorted(DOCS.rglob("*.md")):
+    for page in sorted([*DOCS.rglob("*.md"), *DOCS.parent.glob("plugins/*/DESIGN.md")]):
         page.write_text(render_page(page.read_text(encoding="utf-8"), composed), encoding="utf-8")
