@@ -9,13 +9,14 @@ from cronstable.api import ConfigFragment, RuleProvider, hookimpl
 from cronstable.plugin import manager
 from cronstable.plugin.discovery import DiscoveredPlugin
 
-GUIDE = Path(__file__).parents[1] / "docs/plugins/admission-rules.md"
+GUIDE = Path(__file__).parents[1] / "docs/plugins/runners.md"
 MODULE = "rule_under_test"
 
 
 def read_guide():
     """Return the guide's plugin and its tests, as text."""
-    return re.findall(r"```python\n(.*?)```", GUIDE.read_text(encoding="utf-8"), re.DOTALL)
+    section = GUIDE.read_text(encoding="utf-8").partition("## Decide when a run may start")[2]
+    return re.findall(r"```python\n(.*?)```", section, re.DOTALL)
 
 
 def use_module(monkeypatch, module):

@@ -2,7 +2,7 @@
 
 A gap is a range of skipped local times, and a fold is a range that occurs twice. A fixed schedule (neither minute nor
 hour starts with ``*``) runs once at the end of a gap, and only in the first pass of a fold. Other schedules skip a gap
-and run in both passes. See docs/design/schedules.md.
+and run in both passes.
 
 Instants are whole epoch seconds. Wall times are defined in ``cronstable.cron.calendar``.
 """

@@ -1,4 +1,4 @@
-"""Parses a cron expression, and finds the occurrences of any schedule. The rules are in docs/design/schedules.md."""
+"""Parses a cron expression, and finds the occurrences of any schedule. README.md explains the rules."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Decides what a reload may apply. The rules are pure, and docs/design/schedules.md explains them."""
+"""Decides what a reload may apply. The rules are pure, and README.md explains them."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Passes an attempt through the gate and the admission rules to its claim or the launcher.
 
 Not every start passes here: with a claim log, the leader's sweep claims due occurrences by itself. A check that must
-hold for every start belongs in ``Gate``, which the launcher calls. See docs/design/life-of-a-run.md.
+hold for every start belongs in ``Gate``, which the launcher calls.
 """
 
 from __future__ import annotations

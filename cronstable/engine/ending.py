@@ -1,4 +1,4 @@
-"""The end of a run: store the row, plan the retry, report, close the claim. See docs/design/life-of-a-run.md."""
+"""The end of a run: store the row, plan the retry, report, close the claim."""
 
 from __future__ import annotations
 

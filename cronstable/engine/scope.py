@@ -1,4 +1,4 @@
-"""Says which stored records a node treats as its own, by election, store and job. See docs/design/scope.md."""
+"""Says which stored records a node treats as its own, by election, store and job."""
 
 from __future__ import annotations
 

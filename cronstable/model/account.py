@@ -1,4 +1,4 @@
-"""Says what has become of each occurrence of a job in a period. See docs/design/audit.md."""
+"""Says what has become of each occurrence of a job in a period. See cronstable_builtin/audit/README.md."""
 
 from __future__ import annotations
 

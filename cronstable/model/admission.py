@@ -1,4 +1,4 @@
-"""The values that admission rules see and return. See docs/design/admission.md."""
+"""The values that admission rules see and return. See engine/admission/README.md."""
 
 from __future__ import annotations
 

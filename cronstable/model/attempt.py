@@ -1,4 +1,4 @@
-"""The request to run a job once. See docs/design/life-of-a-run.md."""
+"""The request to run a job once. See engine/README.md."""
 
 from __future__ import annotations
 

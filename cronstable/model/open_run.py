@@ -1,4 +1,4 @@
-"""Describes a run that has no recorded end, and what can become of it. See docs/design/interrupted-runs.md."""
+"""Describes a run that has no recorded end, and what can become of it. See engine/recovery/README.md."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads results from a job's rows: whether an occurrence is done, and its last run. See docs/design/repairs.md."""
+"""Reads results from a job's rows: whether an occurrence is done, and its last run."""
 
 from __future__ import annotations
 

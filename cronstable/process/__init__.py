@@ -1,1 +1,1 @@
-"""Starts, signals and reaps local processes. Start at ``spawn.py``, and see docs/design/processes.md."""
+"""Starts, signals and reaps local processes. Start at ``spawn.py``, and see README.md."""

@@ -1,7 +1,7 @@
 """A locked file in which a daemon leaves some words for the daemon that replaces it after a crash.
 
 The kernel drops the lock when the process ends, but not while it is slow or frozen. A process that gets the lock
-therefore knows that the writer of the words has ended. docs/design/election.md lists the safeguards.
+therefore knows that the writer of the words has ended. election/README.md lists the safeguards.
 """
 
 from __future__ import annotations

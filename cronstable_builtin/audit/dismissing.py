@@ -1,4 +1,4 @@
-"""Gives undone occurrences up, with a row that says who did so and why. See docs/design/undone.md."""
+"""Gives undone occurrences up, with a row that says who did so and why."""
 
 from __future__ import annotations
 

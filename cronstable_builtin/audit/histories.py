@@ -1,4 +1,4 @@
-"""Collects what the whole cluster knows of the past of some jobs. See docs/design/audit.md."""
+"""Collects what the whole cluster knows of the past of some jobs."""
 
 from __future__ import annotations
 

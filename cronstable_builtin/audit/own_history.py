@@ -1,4 +1,4 @@
-"""Reads the rows of a period that this node can reach, for itself and for its peers. See docs/design/audit.md."""
+"""Reads the rows of a period that this node can reach, for itself and for its peers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Keeps in memory which occurrences are undone, and which jobs have new rows. See docs/design/undone.md."""
+"""Keeps in memory which occurrences are undone, and which jobs have new rows."""
 
 from __future__ import annotations
 

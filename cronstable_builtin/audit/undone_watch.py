@@ -1,4 +1,4 @@
-"""Reads the histories from which ``UndoneList`` gets the undone occurrences. See docs/design/undone.md."""
+"""Reads the histories from which ``UndoneList`` gets the undone occurrences."""
 
 from __future__ import annotations
 

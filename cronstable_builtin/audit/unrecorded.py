@@ -1,6 +1,6 @@
 """Reports what a gossip cluster with local stores has missed while all nodes were down.
 
-No node saw those occurrences fall due, so only the histories of all nodes show them. See docs/design/lost-work.md.
+No node saw those occurrences fall due, so only the histories of all nodes show them. See leaseless/README.md.
 """
 
 from __future__ import annotations

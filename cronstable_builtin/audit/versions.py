@@ -1,4 +1,4 @@
-"""Stores the versions of the jobs, and knows the jobs that an edit has removed. See docs/design/audit.md."""
+"""Stores the versions of the jobs, and knows the jobs that an edit has removed."""
 
 from __future__ import annotations
 

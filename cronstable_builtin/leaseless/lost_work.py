@@ -1,4 +1,4 @@
-"""Finds and reports the work that a cluster without a claim log has lost. See docs/design/lost-work.md."""
+"""Finds and reports the work that a cluster without a claim log has lost."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Keeps the work that this node has left to another, until it knows the result. See docs/design/lost-work.md."""
+"""Keeps the work that this node has left to another, until it knows the result."""
 
 from __future__ import annotations
 

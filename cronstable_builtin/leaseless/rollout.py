@@ -1,7 +1,7 @@
 """Defers due occurrences while an edit or a restart reaches the peers of an election without a lease.
 
 The owner of a job may change at any moment then. So it asks its peers before a start, and it may start an occurrence
-that the previous owner has left. See docs/design/gossip-rollouts.md.
+that the previous owner has left.
 """
 
 from __future__ import annotations

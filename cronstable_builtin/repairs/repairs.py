@@ -1,4 +1,4 @@
-"""Keeps a manual run and a retry from doing the same work, on any two nodes. See docs/design/repairs.md."""
+"""Keeps a manual run and a retry from doing the same work, on any two nodes."""
 
 from __future__ import annotations
 

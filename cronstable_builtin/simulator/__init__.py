@@ -1,6 +1,6 @@
 """A deterministic simulator that runs a cluster under faults and checks its invariants. Start at ``simulation.py``.
 
-The nodes use the daemon's own rules. Time, the network and the store are simulated. See docs/design/simulator.md.
+The nodes use the daemon's own rules. Time, the network and the store are simulated. See README.md.
 ``command.py`` is ``cronstable simulate``, and ``public.py`` has the names of ``cronstable.testing.sim``.
 Each call of ``cronstable`` reads the table below, so this module imports neither.
 """

@@ -1,4 +1,4 @@
-"""Checks the invariants (S1, L2 and so on) that docs/design/simulator.md lists.
+"""Checks the invariants (S1, L2 and so on) that README.md lists.
 
 The checker derives deadlines, terms and claims from requests, stored records and starts. It does not take them from
 the rules under test.

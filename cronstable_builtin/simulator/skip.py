@@ -1,7 +1,7 @@
 """Jumps over idle time, in which the cluster only renews its lease and polls.
 
 The jump covers a whole number of renewals and ends shortly before the next occurrence or fault. It does not change any
-later event. docs/design/simulator.md explains why.
+later event. README.md explains why.
 """
 
 from __future__ import annotations

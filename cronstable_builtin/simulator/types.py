@@ -48,7 +48,7 @@ class Setup:
 
 @dataclass(frozen=True, slots=True)
 class Violation:
-    """An invariant that did not hold. docs/design/simulator.md lists the codes, such as S1."""
+    """An invariant that did not hold. README.md lists the codes, such as S1."""
 
     invariant: str
     at: Seconds

@@ -1,4 +1,4 @@
-"""The HTTP API and the dashboard. Start at ``service.py``, and see docs/design/web.md.
+"""The HTTP API and the dashboard. Start at ``service.py``, and see README.md.
 
 This module registers the plugin. aiohttp is imported only when the service is created.
 """

@@ -42,7 +42,7 @@ def read_page(name: str) -> str:
 
 
 def read_plugin_guide() -> str:
-    pages = [DOCS / "plugin-author-guide.md", *sorted(DOCS.glob("plugins/*.md"))]
+    pages = sorted(DOCS.glob("plugins/*.md"))
     return "\n".join(page.read_text(encoding="utf-8") for page in pages)
 
 
@@ -90,13 +90,13 @@ def test_the_plugin_guide_shows_or_links_the_current_example_code(render: Callab
 
 
 def test_the_plugin_reference_shows_the_current_docstrings(render: Callable[[str], str]) -> None:
-    text = read_page("plugin-reference.md")
+    text = read_page("reference/plugin-api.md")
     assert text.count("\n### ") >= 40
     assert text == render(text), "run: make docs"
 
 
 def test_the_gossip_availability_table_is_current(render: Callable[[str], str]) -> None:
-    text = read_page("design/gossip.md")
+    text = (REPO / "plugins/cronstable-gossip/DESIGN.md").read_text(encoding="utf-8")
     assert "<!-- how often a majority is up -->" in text
     assert text == render(text), "run: make docs"
 
@@ -128,7 +128,7 @@ def test_messages_in_the_failure_table_exist_in_the_code() -> None:
 
 
 def test_every_hook_is_documented_with_its_exact_signature() -> None:
-    text = read_plugin_guide()
+    text = read_page("reference/plugin-api.md")
     hooks = {name: value for name, value in vars(hookspecs).items() if name.startswith("cronstable_")}
     assert len(hooks) == 12
     for name, hook in hooks.items():
@@ -136,8 +136,8 @@ def test_every_hook_is_documented_with_its_exact_signature() -> None:
         assert f"`{name}{signature}`" in text
 
 
-def test_every_name_of_the_api_appears_in_the_plugin_guide() -> None:
-    text = read_plugin_guide()
+def test_every_name_of_the_api_appears_in_the_plugin_reference() -> None:
+    text = read_page("reference/plugin-api.md")
     missing = [name for name in api.__all__ if not re.search(rf"\b{name}s?\b", text)]
     assert missing == []
 

@@ -1,4 +1,4 @@
-"""Checks the chains of calls in docs/design/life-of-a-run.md against the sources."""
+"""Checks the chains of calls in cronstable/engine/README.md against the sources."""
 
 import ast
 import re
@@ -11,7 +11,7 @@ from tests.daemons import FEATURE_FOLDERS
 
 @pytest.fixture(scope="module")
 def tour(repo):
-    return (repo / "docs/design/life-of-a-run.md").read_text(encoding="utf-8")
+    return (repo / "cronstable/engine/README.md").read_text(encoding="utf-8")
 
 
 @pytest.fixture(scope="module")

@@ -1,7 +1,11 @@
 """Tells which job a record belongs to, when an edit has given the lines of a crontab other names.
 
 Records are stored under a job's name, and a line's name is its number. So each line also has a *line key*, which
-identifies its command. See docs/design/crontab-lines.md.
+identifies its command. Nothing is renamed in the store. A record goes to the line that best matches its key when it is
+read. A record without a key gets the one that its name had at that time, from the stream ``roster/lines``.
+
+Claims go by name and schedule, so a line that moves counts as a new job for catch-up. If the leader changes while nodes
+have two versions of the file, that line can run twice for one time.
 """
 
 from __future__ import annotations

@@ -9,7 +9,7 @@ from cronstable.daemon.dependencies import Dependencies
 
 
 def build_components(first: LoadResult, config: Config, deps: Dependencies) -> Components:
-    """Build each component from those before it. docs/design/overview.md lists the calls that go the other way."""
+    """Build each component from those before it. daemon/README.md lists the calls that go the other way."""
     parts = Components()
     base.build_base(parts, config, deps)
     base.build_history(parts, deps)

@@ -1,4 +1,9 @@
-"""The keys and values that ``CasStore`` stores. docs/design/compare-and-swap.md describes them."""
+"""The keys and values that ``CasStore`` stores.
+
+``lease``, ``counters``, ``entries`` and ``marks/0`` to ``marks/f`` hold the structs below as JSON. A damaged value or
+another version is reported, and never overwritten. ``log/NUMBER`` holds one claim record as it is. ``start-keys/0`` to
+``start-keys/f`` hold idempotency keys, which any node swaps without the lease.
+"""
 
 from __future__ import annotations
 

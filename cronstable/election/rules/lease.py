@@ -1,7 +1,7 @@
 """The lease state machine of one process: ``step(state, event, now) -> (state, commands)``.
 
 The driver sends ``DriverIdle``, carries out the resulting store request and feeds the answer back. Times are seconds on
-the boot clock, which counts suspend, unless they are called wall times. docs/design/election.md explains the rules that
+the boot clock, which counts suspend, unless they are called wall times. election/README.md explains the rules that
 prevent two leaders.
 """
 

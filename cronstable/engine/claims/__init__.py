@@ -1,1 +1,1 @@
-"""Starts each occurrence at most once, whichever node leads. Start at ``local.py``. See docs/design/claims.md."""
+"""Starts each occurrence at most once, whichever node leads. Start at ``local.py``. See README.md."""

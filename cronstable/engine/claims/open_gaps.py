@@ -1,4 +1,4 @@
-"""The occurrences that the sweep leaves to ``onMissed``. See docs/design/claims.md."""
+"""The occurrences that the sweep leaves to ``onMissed``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A priority queue of each job's next occurrence. See docs/design/schedules.md."""
+"""A priority queue of each job's next occurrence."""
 
 from __future__ import annotations
 

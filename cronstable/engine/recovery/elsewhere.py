@@ -1,4 +1,4 @@
-"""Finds the run that a job's former owner still has, where no claim log shows it. See docs/design/admission.md."""
+"""Finds the run that a job's former owner still has, where no claim log shows it."""
 
 from __future__ import annotations
 

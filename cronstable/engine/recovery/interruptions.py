@@ -1,4 +1,4 @@
-"""Resolves the open runs of daemons that are gone. See docs/design/interrupted-runs.md."""
+"""Resolves the open runs of daemons that are gone."""
 
 from __future__ import annotations
 

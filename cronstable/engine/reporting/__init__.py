@@ -1,1 +1,1 @@
-"""Sends and resends reports, and has alerts and metrics. Start at ``reports.py``. See docs/design/results.md."""
+"""Sends and resends reports, and has alerts and metrics. Start at ``reports.py``. See README.md."""

@@ -1,6 +1,6 @@
 """The outbox holds each row until it is stored, and each failure report until it is delivered.
 
-If that takes long, it saves them as entries, which another daemon can inherit. See docs/design/results.md.
+If that takes long, it saves them as entries, which another daemon can inherit.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Turns the outcomes of runs into reports, and resends the failure reports that another daemon left undelivered.
-
-See docs/design/results.md.
-"""
+"""Turns the outcomes of runs into reports, and resends the failure reports that another daemon left undelivered."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Takes a run from its admission to the record of how it ended. See docs/design/life-of-a-run.md."""
+"""Takes a run from its admission to the record of how it ended."""
 
 from __future__ import annotations
 

@@ -5,7 +5,7 @@
     result = simulate(Setup(jobs=jobs, backend="etcd", nodes=5, seconds=86_400, seed="7", kinds=(Kind.KILL,)))
     assert not result.violations, result.violations
 
-The same version, setup and seed give the same log, byte for byte. See docs/design/simulator.md.
+The same version, setup and seed give the same log, byte for byte. See cronstable_builtin/simulator/README.md.
 The simulator is a built-in plugin. This module only forwards the names of its ``public.py``, so start there.
 """
 

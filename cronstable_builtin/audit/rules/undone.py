@@ -1,6 +1,6 @@
 """Decides for which jobs each occurrence counts, and updates what is undone from a part of a job's history.
 
-``JobHistory`` judges the occurrences. See docs/design/undone.md.
+``JobHistory`` judges the occurrences.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Finds the occurrences that fell due while a whole cluster was down. See docs/design/lost-work.md."""
+"""Finds the occurrences that fell due while a whole cluster was down. See leaseless/README.md."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Decides from the answers of the nodes which work is lost. See docs/design/lost-work.md."""
+"""Decides from the answers of the nodes which work is lost."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The messages in which the nodes ask each other what became of some work. See docs/design/lost-work.md."""
+"""The messages in which the nodes ask each other what became of some work."""
 
 from __future__ import annotations
 

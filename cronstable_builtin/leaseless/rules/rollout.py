@@ -1,4 +1,4 @@
-"""The messages by which peers find out whether an occurrence has been started. See docs/design/gossip.md."""
+"""The messages by which peers find out whether an occurrence has been started."""
 
 from __future__ import annotations
 

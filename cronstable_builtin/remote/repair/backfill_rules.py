@@ -1,4 +1,4 @@
-"""Keeps what a backfill has seen of the runs that it starts or waits for. See docs/design/repairs.md."""
+"""Keeps what a backfill has seen of the runs that it starts or waits for. See repairs/README.md."""
 
 from __future__ import annotations
 

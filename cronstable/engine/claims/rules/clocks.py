@@ -1,4 +1,4 @@
-"""Keeps a wrong clock from doing lasting harm to the claim log. See the rule ``clocks`` in docs/design/claims.md."""
+"""Keeps a wrong clock from doing lasting harm to the claim log. See the rule ``clocks`` in claims/README.md."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Finds the periods whose occurrences no leader has decided, and keeps those to catch up in the backlog.
 
-See the rules ``through`` and ``backlog`` in docs/design/claims.md.
+See the rules ``through`` and ``backlog`` in claims/README.md.
 """
 
 from __future__ import annotations

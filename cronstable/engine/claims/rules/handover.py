@@ -1,4 +1,4 @@
-"""Decides when handover notes are read and written, and which jobs they block. See docs/design/claims.md."""
+"""Decides when handover notes are read and written, and which jobs they block."""
 
 from __future__ import annotations
 

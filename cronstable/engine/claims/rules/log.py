@@ -1,7 +1,7 @@
 """The claim log state machine of one process: ``step(state, event, now) -> (state, commands)``.
 
 The driver sends ``Ready``, carries out the resulting store request and feeds the answer back. The machine ensures that
-no attempt is started twice. Its rules are named and explained in docs/design/claims.md.
+no attempt is started twice. Its rules are named and explained in claims/README.md.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Log metadata: small named values that the claim log keeps until they are removed. See docs/design/claims.md."""
+"""Log metadata: small named values that the claim log keeps until they are removed."""
 
 from __future__ import annotations
 

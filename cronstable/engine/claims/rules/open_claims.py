@@ -1,4 +1,4 @@
-"""Tracks each claim in the log until its run has ended. See docs/design/interrupted-runs.md."""
+"""Tracks each claim in the log until its run has ended. See engine/recovery/README.md."""
 
 from __future__ import annotations
 

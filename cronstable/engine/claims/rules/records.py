@@ -1,4 +1,8 @@
-"""Encodes claim records as canonical JSON, decodes them and applies them to a ledger."""
+"""Encodes claim records as canonical JSON, decodes them and applies them to a ledger.
+
+Version 2.0 fixed the keys of a record, and any other key or encoding counts as damage. The later additions,
+``RunChanges``, are therefore one JSON text at the end of the returned run ids. Readers ignore unknown fields in it.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Records, state, events and commands of the claim log state machine. docs/design/claims.md defines the terms."""
+"""Records, state, events and commands of the claim log state machine. claims/README.md defines the terms."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Finds the occurrences that a reload left undecided. See the rule ``withdrawn`` in docs/design/claims.md."""
+"""Finds the occurrences that a reload left undecided. See the rule ``withdrawn`` in claims/README.md."""
 
 from __future__ import annotations
 

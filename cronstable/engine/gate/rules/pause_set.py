@@ -1,4 +1,4 @@
-"""The pauses and resumes of a cluster, in a form that nodes can merge in any order. See docs/design/control.md."""
+"""The pauses and resumes of a cluster, in a form that nodes can merge in any order."""
 
 from __future__ import annotations
 

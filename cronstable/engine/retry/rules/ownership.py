@@ -3,7 +3,6 @@
 Each operation is a generator that yields store requests and receives their answers. It holds the lock
 ``retry-claim/<job>`` and writes only while the lock will outlast the request. The next holder of the lock therefore
 sees all earlier writes. Only a launch can go on without the lock, if the store cannot grant it and the policy allows.
-See docs/design/state-and-retries.md.
 """
 
 from __future__ import annotations

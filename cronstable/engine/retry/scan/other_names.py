@@ -1,6 +1,6 @@
 """Deals with the retries of other node names, for jobs whose retries cannot move between nodes.
 
-docs/design/scope.md explains the rules ``OtherRetry.INHERIT`` and ``OtherRetry.LEAVE``.
+``engine/scope.py`` explains the rules ``OtherRetry.INHERIT`` and ``OtherRetry.LEAVE``.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Runs a client process and passes requests to it. docs/design/takeover.md says why Celery needs such a process."""
+"""Runs a client process and passes requests to it. The plugin's DESIGN.md says why Celery needs such a process."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Key names below ``state.etcd.prefix``. docs/design/backends.md describes the layout."""
+"""Key names below ``state.etcd.prefix``. The plugin's DESIGN.md describes the layout."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A lease store on three etcd keys and one etcd lease. docs/design/backends.md explains the keys."""
+"""A lease store on three etcd keys and one etcd lease. The plugin's DESIGN.md explains the keys."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A lease store on one small file and its lock. See docs/design/election.md."""
+"""A lease store on one small file and its lock. See the plugin's DESIGN.md."""
 
 from __future__ import annotations
 

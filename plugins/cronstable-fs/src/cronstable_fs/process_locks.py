@@ -1,7 +1,7 @@
 """Detects that a lease holder's process has ended, so that a takeover need not wait for the ttl.
 
 Each process keeps its own file locked, and the lease refers to the holder's file. The kernel drops the lock when the
-process ends, but not while it is slow or stopped. This works only on local file systems. docs/design/backends.md
+process ends, but not while it is slow or stopped. This works only on local file systems. The plugin's DESIGN.md
 lists the safeguards. All methods block.
 """
 

@@ -1,7 +1,7 @@
 """The rules by which an elected node becomes the leader.
 
 Views differ in age, so two nodes can elect themselves at once. An elected node therefore announces its candidacy, polls
-all reachable peers again, and leads only if none is a candidate or leader. See docs/design/gossip.md.
+all reachable peers again, and leads only if none is a candidate or leader. See the plugin's DESIGN.md.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Input lines start with a boot time in seconds. ``->`` lines are the expected commands, and ``==`` lines the node's
 resulting status. The wall clock equals the boot time until a line such as ``wall +3600`` steps it. Files named
-``RULE.CASE.txt`` test a rule of docs/design/election.md.
+``RULE.CASE.txt`` test a rule of cronstable/election/README.md.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Tests which occurrences the sweep starts and skips. docs/design/claims.md defines the rules in the test names."""
+"""Tests which occurrences the sweep starts and skips. engine/claims/README.md defines the rules in the test names."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Replays ``tests/cases/claims/RULE.CASE.txt`` through the claim log. docs/design/claims.md defines the rules.
+"""Replays ``tests/cases/claims/RULE.CASE.txt`` through the claim log. engine/claims/README.md defines the rules.
 
 Input lines are ``TIME NODE EVENT ...``. Lines with ``->`` are the expected output, and the replay must reproduce the
 file exactly. ``wall NODE +S`` offsets the wall clock of a node or of the ``store``. ``lease NODE`` sets the lease

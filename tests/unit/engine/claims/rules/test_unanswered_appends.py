@@ -1,4 +1,4 @@
-"""Tests the resend rule of docs/design/claims.md when the log is full."""
+"""Tests the resend rule of engine/claims/README.md when the log is full."""
 
 from __future__ import annotations
 
