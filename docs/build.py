@@ -17,17 +17,34 @@ from math import comb, log10
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import click
+
 from cronstable import api
 from cronstable.api import JobOptions, quorum_size
+from cronstable.cli.plugin_commands import list_plugin_commands
+from cronstable.cli.registry import Task, list_commands
 from cronstable.config import compose_schema
 from cronstable.cron.lengths import LENGTH_PATTERN
+from cronstable.model.decision import REASON_KINDS, REASON_TEXTS, ReasonKind
 from cronstable.plugin import hookspecs
 from cronstable.plugin.manager import load_plugins
+from cronstable.testing.clock import VirtualClock
+from cronstable.testing.host import FakeHost
 from cronstable_builtin.web.documents.metric_families import JOB_FAMILIES, NODE_FAMILIES
+from cronstable_builtin.web.documents.openapi import build_document
+from cronstable_builtin.web.server.app import Api
+from cronstable_builtin.web.server.auth import AccessControl
+from cronstable_builtin.web.server.tls_contexts import TlsContexts
+from cronstable_builtin.web.settings import WebSettings
 
 DOCS = Path(__file__).parent
 KEYS = re.compile(r"(<!-- keys: ([^>]*?) -->\n).*?(<!-- end -->)", re.DOTALL)
 METRICS = re.compile(r"(<!-- metrics of the (node|jobs) -->\n).*?(<!-- end -->)", re.DOTALL)
+COMMANDS = re.compile(r"(<!-- commands -->\n).*?(<!-- end -->)", re.DOTALL)
+NODE_OPTIONS = {"--url", "--socket", "--config", "--token-file"}
+"""The options of every command that talks to a node. The page describes them once."""
+ROUTES = re.compile(r"(<!-- routes -->\n).*?(<!-- end -->)", re.DOTALL)
+REASONS = re.compile(r"(<!-- reasons -->\n).*?(<!-- end -->)", re.DOTALL)
 MAJORITY = re.compile(r"(<!-- how often a majority is up -->\n).*?(<!-- end -->)", re.DOTALL)
 UPTIMES = (0.9, 0.99, 0.999)
 """Fractions of the time that a single node is up."""
@@ -108,6 +125,7 @@ def render_page(page: str, schema: Mapping[str, Any]) -> str:
         return f"{match[1]}| Key | Type | Default | Meaning |\n|---|---|---|---|\n{lines}{match[3]}"
 
     page = MAJORITY.sub(_render_majority, METRICS.sub(_render_metrics, page))
+    page = COMMANDS.sub(_render_commands, ROUTES.sub(_render_routes, REASONS.sub(_render_reasons, page)))
     page = ALIASES.sub(_render_aliases, NAMES.sub(_render_names, page))
     page = OTHER_NAMES.sub(_render_other_names, HOOK.sub(_render_hook, page))
     return FILE.sub(_render_code, KEYS.sub(render_keys, page))
@@ -204,6 +222,85 @@ def _render_metrics(match: re.Match[str]) -> str:
     families = JOB_FAMILIES if match[2] == "jobs" else NODE_FAMILIES
     lines = "".join(f"| `{f.query_name}` | {f.kind} | {', '.join(f.labels)} | {f.description} |\n" for f in families)
     return f"{match[1]}| Metric | Type | Labels | Meaning |\n|---|---|---|---|\n{lines}{match[3]}"
+
+
+def _render_commands(match: re.Match[str]) -> str:
+    builtin = sorted(list_commands().items(), key=lambda item: item[1].place)
+    groups = {task.value: {name: one.target for name, one in builtin if one.task is task} for task in Task}
+    groups["from plugins"] = {name: one.target for name, one in sorted(list_plugin_commands().items())}
+    parts = []
+    for heading, targets in groups.items():
+        parts.append(f"## {heading.capitalize()}")
+        for name, target in targets.items():
+            parts += _describe_command(f"cronstable {name}", pkgutil.resolve_name(target))
+    return match[1] + "".join(f"{part}\n\n" for part in parts) + match[2]
+
+
+def _describe_command(name: str, command: click.Command) -> Iterator[str]:
+    """Yield the paragraphs of a command's help, followed by those of its subcommands."""
+    context = click.Context(command)
+    yield f"### {name}"
+    yield f"`{' '.join([name, *command.collect_usage_pieces(context)])}`"
+    for paragraph in inspect.cleandoc(command.help or "").split("\n\n"):
+        # Click does not wrap a paragraph that begins with a backspace.
+        is_verbatim = paragraph.startswith("\b\n")
+        yield f"```text{paragraph[1:]}\n```" if is_verbatim else _escape(paragraph)
+    options = [option for option in command.params if isinstance(option, click.Option)]
+    if {flag for option in options for flag in option.opts} >= NODE_OPTIONS:
+        options = [option for option in options if NODE_OPTIONS.isdisjoint(option.opts)]
+    if records := [record for option in options if (record := option.get_help_record(context))]:
+        lines = (f"| `{flags}` | {_escape(' '.join(text.split()))} |" for flags, text in _escape_bars(records))
+        yield "\n".join(["| Option | Meaning |", "|---|---|", *lines])
+    if isinstance(command, click.Group):
+        for child in command.list_commands(context):
+            if found := command.get_command(context, child):
+                yield from _describe_command(f"{name} {child}", found)
+
+
+def _escape_bars(records: list[tuple[str, str]]) -> list[tuple[str, str]]:
+    return [(flags.replace("|", r"\|"), text.replace("|", r"\|")) for flags, text in records]
+
+
+def _escape(text: str) -> str:
+    """Keep Markdown from reading plain text as emphasis or HTML. Code spans stay as they are."""
+    return re.sub(r"(`[^`]*`)|([*<])", lambda found: found[1] or f"\\{found[2]}", text)
+
+
+def _render_routes(match: re.Match[str]) -> str:
+    clock = VirtualClock()
+    host = FakeHost(clock)
+    web = Api(host, WebSettings(listen=()), AccessControl((), frozenset(), clock, host.log), TlsContexts())
+    document: Any = build_document([web.pages[0], *web.routes], "", tokens=True)
+    lines = ["| Route | Purpose | Parameters | Status |\n|---|---|---|---|\n"]
+    for path, operations in sorted(document["paths"].items()):
+        for method, operation in operations.items():
+            inputs = "<br>".join(_list_inputs(operation, document["components"]["schemas"]))
+            purpose = operation["summary"] + (" (no token)" if "security" in operation else "")
+            codes = ", ".join(code for code in operation["responses"] if code != "default")
+            lines.append(f"| {method.upper()} `{path}` | {purpose} | {inputs} | {codes} |\n")
+    return match[1] + "".join(lines) + match[2]
+
+
+def _list_inputs(operation: Mapping[str, Any], schemas: Mapping[str, Any]) -> Iterator[str]:
+    for one in operation.get("parameters", ()):
+        if one["in"] != "path":
+            values = "".join(f", `{value}`" for value in one["schema"].get("enum", ()))
+            kind = f" ({values[2:]})" if values else " (header)" if one["in"] == "header" else ""
+            yield f"`{one['name']}`{kind}: {one['description']}"
+    if body := operation.get("requestBody"):
+        name = body["content"]["application/json"]["schema"]["$ref"].rpartition("/")[2]
+        yield "Body: " + ", ".join(f"`{key}`" for key in schemas[name]["properties"])
+
+
+def _render_reasons(match: re.Match[str]) -> str:
+    alerts = {ReasonKind.MISSED: "with `alert.onMissed`", ReasonKind.INTERRUPTED: "yes"}
+    lines = "".join(
+        f"| `{code}` | {alerts.get(kind, 'no')} | {kind.name.lower().replace('_', ' ')} | {REASON_TEXTS[code]} |\n"
+        for kind in reversed(ReasonKind)
+        for code in sorted(REASON_KINDS)
+        if REASON_KINDS[code] is kind
+    )
+    return f"{match[1]}| Reason | Alerts | Kind | Meaning |\n|---|---|---|---|\n{lines}{match[2]}"
 
 
 def _render_majority(match: re.Match[str]) -> str:
