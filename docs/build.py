@@ -26,6 +26,7 @@ from cronstable.cli.registry import Task, list_commands
 from cronstable.config import compose_schema
 from cronstable.cron.lengths import LENGTH_PATTERN
 from cronstable.model.decision import REASON_KINDS, REASON_TEXTS, ReasonKind
+from cronstable.model.job import SECRET_SOURCES
 from cronstable.plugin import hookspecs
 from cronstable.plugin.manager import load_plugins
 from cronstable.testing.clock import VirtualClock
@@ -66,7 +67,8 @@ class Row(NamedTuple):
     about: str
 
     def __str__(self) -> str:
-        return f"| `{self.key}` | {self.kind} | {self.default} | {self.about} |"
+        about = self.about.replace("|", r"\|")
+        return f"| `{self.key}` | {self.kind} | {self.default} | {about} |"
 
 
 def list_keys(schema: Mapping[str, Any]) -> Iterator[Row]:
@@ -86,11 +88,19 @@ def _walk(key: str, part: Mapping[str, Any]) -> Iterator[tuple[str, Mapping[str,
         path = f"{key}.{name}" if key else name
         yield path, child
         # The inside of a free-form value, such as a pod template, is not ours to list.
-        if "type" in child:
+        if "type" in child and not _is_secret(child):
             yield from _walk(path, child)
     items = part.get("items", {})
-    if "properties" in items:
+    # A key that takes one mapping or a list of them, such as a schedule, is listed once.
+    if "properties" in items and items["properties"] != part.get("properties"):
         yield from _walk(f"{key}[]", items)
+    entries = part.get("additionalProperties")
+    if isinstance(entries, Mapping) and not _is_secret(entries):
+        yield from _walk(f"{key}.NAME", entries)
+
+
+def _is_secret(part: Mapping[str, Any]) -> bool:
+    return set(part.get("properties", ())) == SECRET_SOURCES
 
 
 def _format_type(part: Mapping[str, Any]) -> str:
@@ -98,6 +108,8 @@ def _format_type(part: Mapping[str, Any]) -> str:
         return " ".join(f"`{value}`" for value in part["enum"])
     kinds = part.get("type", "any")
     words = {"object": "map", "array": "list", "string": "text", "boolean": "true, false"}
+    if _is_secret(part):
+        words["object"] = "secret"
     if LENGTH_PATTERN in part.get("pattern", ""):
         return "length or null" if "null" in kinds else "length"
     return " or ".join(words.get(kind, kind) for kind in ([kinds] if isinstance(kinds, str) else kinds))

@@ -73,7 +73,7 @@ def load_config(path: Path, plugins: Plugins, environ: Mapping[str, str]) -> Loa
 
 
 def test_the_configuration_page_has_every_key_of_the_schema_and_no_other(render: Callable[[str], str]) -> None:
-    text = read_page("configuration.md")
+    text = read_page("reference/configuration.md")
     shown = {row[0]: row[2] for row in parse_table_rows(text) if len(row) == 4}
     wanted = {row[0]: row[2] for row in parse_table_rows(render(text)) if len(row) == 4}
     assert len(wanted) > 100
@@ -174,7 +174,7 @@ def test_every_schedule_nickname_is_documented() -> None:
 
 
 def test_every_run_variable_is_documented() -> None:
-    text = read_page("jobs/runs.md")
+    text = read_page("reference/jobs.md")
     variables = build_occurrence_env(RunKey("id", "job", 0), "node", "default", False, fence=1)
     documented = {row[0].strip("`") for row in parse_table_rows(text) if row[0].startswith("`CRONSTABLE_")}
     assert documented == set(variables)
