@@ -24,6 +24,7 @@ PORTS: Final = range(8080, 8100)
 _STARTER: Final = """\
 # cronstable configuration. Check it with: cronstable -v -c THIS_FILE
 # Times are UTC unless a job or the defaults say otherwise.
+# docs/recipes/ in the repository has whole files for a backup, a billing chain, a sync and a morning audit.
 
 defaults:
   # timezone: Europe/Berlin
