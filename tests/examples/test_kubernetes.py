@@ -20,7 +20,7 @@ from cronstable.plugin.manager import load_plugins
 
 REPO = Path(__file__).parents[2]
 EXAMPLE = REPO / "example" / "kubernetes"
-PAGE = (REPO / "docs/backends/kubernetes.md").read_text(encoding="utf-8")
+PAGE = (REPO / "docs/reference/backends.md").read_text(encoding="utf-8")
 FILES = ("deployment", "statefulset")
 
 

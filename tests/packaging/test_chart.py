@@ -188,7 +188,7 @@ def cluster(tmp_path_factory, free_ports):
 @pytest.fixture
 def token(cluster, shell, tmp_path):
     """Install the chart as its page says, and return the API token."""
-    page = read_blocks("docs/install/helm.md")
+    page = read_blocks("docs/install/kubernetes.md")
     (tmp_path / "packaging").symlink_to(REPO / "packaging")
     shell.run(f"export KUBECONFIG={cluster.kubeconfig()}", "chmod 600 $KUBECONFIG", *page["Install"])
     token = shell.run(*page["Token"])

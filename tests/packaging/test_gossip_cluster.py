@@ -28,10 +28,11 @@ def set_up_cluster(shell, chat, free_ports, home):
         "-ca node-a node-b node-c": "-ca node-a=localhost node-b=127.0.0.2 node-c=127.0.0.3",
         "https://chat.example.org": f"http://127.0.0.1:{chat.server_port}",
         "0.0.0.0:8080": "127.0.0.1:${PORT}",
+        "/var/lib/cronstable/state": "${HOME}/${NODE}/var/lib/state",
         "root:cronstable": f"{os.getuid()}:{os.getgid()}",
         "-g cronstable": f"-g {os.getgid()}",
     }
-    reader = Reader(shell, home, web_ports, replacements, ["docs/install/gossip-cluster.md"])
+    reader = Reader(shell, home, web_ports, replacements, ["docs/install/gossip.md"])
     for node in NODES:
         reader.install(node)
         (home / node / "home").mkdir()
@@ -55,6 +56,7 @@ def test_a_new_user_sets_up_three_nodes_and_renews_a_certificate(shell, chat, fr
         wait_until(lambda node=node: "3 of 3 nodes up" in reader.follow("Check", on=node), 60, "three nodes")
     assert not list(tmp_path.glob("node-*/**/ca.key"))
     reader.follow("Check", 1)
+    assert "0 not done" in shell.run("cronstable audit")
     alerts = [f"Cron job 'alert-test' {news}" for news in ("is failing", "has recovered")]
     wait_until(lambda: alerts[1] in chat.subjects, 60, "the recovery")
 

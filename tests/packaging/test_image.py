@@ -59,7 +59,7 @@ def test_the_install_steps_give_a_healthy_daemon(shell, tmp_path, free_ports, ar
 
     check = json.loads(*find_steps(FINAL, "HEALTHCHECK .* CMD"))[-1].rpartition("exec ")[2]
     assert run(f"{check} 2>/dev/null || echo $?") == "1\n"
-    (configure,) = read_blocks("docs/install/container.md")["Configure"]
+    (configure,) = read_blocks("docs/install/one-machine.md")["Configure"]
     run(configure if "cronstable-fs" in expected else re.sub(r"state: .*\n", "", configure))
     run(f"{read_command('ENTRYPOINT')} {read_command('CMD')} &")
     run(f"{check} --wait 60; cronstable run hello --wait")

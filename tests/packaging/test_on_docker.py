@@ -95,7 +95,8 @@ def shell(docker, tmp_path):
 
 
 def test_the_two_pages_work_one_after_the_other(docker, shell, tmp_path):
-    shell.run(*(block for blocks in read_blocks("docs/install/container.md").values() for block in blocks))
+    guide = read_blocks("docs/install/one-machine.md")
+    shell.run(*guide["Build"], *guide["Configure"], *guide["Run"])
     assert "success" in shell.run("docker exec cronstable cronstable run hello --wait")
 
     page = (REPO / "docs/jobs/docker.md").read_text()

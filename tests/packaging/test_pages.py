@@ -17,7 +17,8 @@ from tests.conftest import LAST_RELEASE
 from tests.packaging.pages import REPO, read_blocks, slow_install
 from tests.wheels import build_wheel
 
-README, PACKAGES = read_blocks("README.md"), read_blocks("docs/install/packages.md")
+README, PACKAGES = read_blocks("README.md"), read_blocks("docs/reference/packages.md")
+PAGES = [REPO / "README.md", REPO / "docs/reference/packages.md", *sorted(REPO.glob("docs/install/*.md"))]
 SOURCES = ("From a checkout", "From built packages", "From git")
 MARKED_VERSION = f"{__version__}+new"
 """The version that an upgrade installs. pip would skip a wheel that has the same number as the last release."""
@@ -25,20 +26,19 @@ MARKED_VERSION = f"{__version__}+new"
 TESTED = {
     "README.md": {"Install", "Run", "Use"},
     "packages.md": {*SOURCES, "Building packages", "Checking the installation"},
-    "systemd.md": {"Install"},
-    "container.md": {"Configure"},  # test_image.py
-    "helm.md": {"Install", "Changing jobs", "Token"},  # test_chart.py
+    "one-machine.md": {"Install", "Configure"},  # the second in test_image.py
+    "once.md": set(),
+    "kubernetes.md": {"Install", "Changing jobs", "Token"},  # test_chart.py
     "production.md": set(read_blocks("docs/install/production.md")),  # test_production.py checks that it runs them all
-    "gossip-cluster.md": set(read_blocks("docs/install/gossip-cluster.md")),  # so does test_gossip_cluster.py
+    "gossip.md": set(read_blocks("docs/install/gossip.md")),  # so does test_gossip_cluster.py
 }
 UNTESTED = {
     "README.md": {"Test"},  # this suite itself, which includes the demo
-    "systemd.md": {"Start"},  # changes the machine's users and services
-    "container.md": {"Build", "Run"},  # needs a container engine
+    "one-machine.md": {"Start", "Build", "Run"},  # they change the machine's services, or need a container engine
 }
 
 
-@pytest.mark.parametrize("page", [REPO / "README.md", *sorted(REPO.glob("docs/install/*.md"))], ids=lambda p: p.name)
+@pytest.mark.parametrize("page", PAGES, ids=lambda p: p.name)
 def test_every_command_block_is_accounted_for(page):
     assert set(read_blocks(page)) == TESTED[page.name] | UNTESTED.get(page.name, set())
     prose = re.sub(r"```.*?```", "", page.read_text(encoding="utf-8"), flags=re.DOTALL)
@@ -189,5 +189,5 @@ def test_the_systemd_page_installs_what_the_unit_runs(shell, checkout, tmp_path)
 
     unit = shutil.copytree(checkout, tmp_path / "checkout") / "packaging/systemd/cronstable.service"
     unit.write_text(relocate(unit.read_text()))
-    shell.run("cd checkout", *map(relocate, read_blocks("docs/install/systemd.md")["Install"]))
+    shell.run("cd checkout", *map(relocate, read_blocks("docs/install/one-machine.md")["Install"]))
     assert "valid, 1 job" in shell.run(re.search(r"ExecReload=(.*)", unit.read_text())[1])
