@@ -101,14 +101,21 @@ def test_the_gossip_availability_table_is_current(render: Callable[[str], str]) 
     assert text == render(text), "run: make docs"
 
 
+@pytest.mark.parametrize("name", ["commands", "http-api", "metrics", "reasons"])
+def test_a_generated_reference_is_current(name: str, render: Callable[[str], str]) -> None:
+    text = read_page(f"reference/{name}.md")
+    assert "<!-- end -->" in text
+    assert text == render(text), "run: make docs"
+
+
 def test_every_reason_is_explained_once() -> None:
-    section = read_page("operations/reasons.md").partition("## Reason codes")[2]
+    section = read_page("reference/reasons.md").partition("## Reason codes")[2]
     explained = [row[0].strip("`") for row in parse_table_rows(section) if row[0].startswith("`")]
     assert sorted(explained) == sorted(reason.value for reason in Reason)
 
 
 def test_each_reason_is_listed_with_its_kind() -> None:
-    rule, _, section = read_page("operations/reasons.md").partition("## Reason codes")
+    rule, _, section = read_page("reference/reasons.md").partition("## Reason codes")
     listed = {row[0].strip("`"): row[2] for row in parse_table_rows(section) if row[0].startswith("`")}
     assert listed == {code: kind.name.lower().replace("_", " ") for code, kind in REASON_KINDS.items()}
     alerting = {row[0].strip("`") for row in parse_table_rows(section) if row[0].startswith("`") and row[1] != "no"}
@@ -156,7 +163,7 @@ def test_every_endpoint_is_documented_and_no_other() -> None:
     served = {path for path in served if not path.startswith("GET /ui/")}
     documented = {
         f"{method} {path.strip('`')}"
-        for row in parse_table_rows(read_page("http-api.md"))
+        for row in parse_table_rows(read_page("reference/http-api.md"))
         for method, _, path in [row[0].partition(" ")]
         if method in ("GET", "POST")
     }
@@ -164,7 +171,7 @@ def test_every_endpoint_is_documented_and_no_other() -> None:
 
 
 def test_every_command_is_documented() -> None:
-    text = read_page("operations/command-line.md")
+    text = read_page("reference/commands.md")
     assert [name for name in list_commands() if f"`cronstable {name}" not in text] == []
 
 
@@ -182,7 +189,7 @@ def test_every_run_variable_is_documented() -> None:
 
 def test_every_report_variable_and_hook_is_documented() -> None:
     variables = template_variables(LeaderChange("node", True, "node", 0.0))
-    documented = set(re.findall(r"`([A-Za-z_]+)`", read_page("reports.md")))
+    documented = set(re.findall(r"`([A-Za-z_]+)`", read_page("reference/reports.md")))
     assert set(variables) - documented == set()
     assert set(build_environment(variables)) - documented == set()
     assert set(get_args(JobEvent)) - documented == set()

@@ -1,4 +1,4 @@
-"""The answers in ``docs/http-api.md`` have the keys that a running daemon sends."""
+"""The answers in ``docs/reference/http-api.md`` have the keys that a running daemon sends."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ import pytest
 
 pytestmark = pytest.mark.integration
 
-PAGE = Path(__file__).parents[2] / "docs" / "http-api.md"
+PAGE = Path(__file__).parents[2] / "docs/reference/http-api.md"
 DEADLINE = 60.0
 ANSWER = re.compile(r"^### GET (\S+)\n(?:(?!^###).)*?```json\n(.*?)```", re.DOTALL | re.MULTILINE)
 ANSWERS = ANSWER.findall(PAGE.read_text(encoding="utf-8"))

@@ -1,4 +1,4 @@
-"""Runs each recipe in docs/fencing.md and example/fencing, and checks that it rejects writes from an older term."""
+"""Runs each recipe in docs/guarantees.md and example/fencing, and checks that it rejects writes from an older term."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ import pytest
 
 pytestmark = pytest.mark.integration
 
-PAGES = [Path(__file__).parents[2] / name for name in ("docs/fencing.md", "example/fencing/README.md")]
+PAGES = [Path(__file__).parents[2] / name for name in ("docs/guarantees.md", "example/fencing/README.md")]
 ETCD = shutil.which("etcd", path=f"{os.environ.get('PATH', '')}:/usr/bin:/usr/local/bin")
 DEADLINE = 60.0
 

@@ -123,7 +123,7 @@ def test_every_response_matches_its_schema_exactly(site: ApiDaemon) -> None:
 
 
 def test_openapi_lists_exactly_the_documented_endpoints(site: ApiDaemon) -> None:
-    page = (Path(__file__).parents[3] / "docs/http-api.md").read_text("utf-8")
+    page = (Path(__file__).parents[3] / "docs/reference/http-api.md").read_text("utf-8")
     documented = {
         (method.lower(), path) for method, path in re.findall(r"^\| (GET|POST) `([^`]+)`", page, re.MULTILINE)
     }

@@ -166,8 +166,17 @@ async def test_every_node_shows_the_result_of_a_reboot_job_after_a_restart(setup
             assert {newest.outcome, *(row["outcome"] for row in listed)} == {"success"}
 
 
+FAULT_CASES = (
+    "A start falls due while no node leads",
+    "The leader dies just after a start",
+    "A node dies",
+    "The network splits",
+    "A clock is wrong during a takeover",
+)
+
+
 def test_the_guarantees_page_has_the_same_differences(repo):
-    section = (repo / "docs/operations/guarantees.md").read_text().partition("## Differences by set-up")[2]
+    section = (repo / "docs/guarantees.md").read_text().partition("## Differences by set-up")[2]
     lines = section.partition("\n## ")[0].splitlines()
     (_, *setups), _, *rows = (
         [cell.strip() for cell in line.split("|")[1:-1]] for line in lines if line.startswith("|")
@@ -176,4 +185,7 @@ def test_the_guarantees_page_has_the_same_differences(repo):
     differing = {
         row[0]: {setup for setup, cell in zip(setups[1:], row[2:], strict=True) if cell != "The same."} for row in rows
     }
+    # The stories have no crash, partition or wrong clock. The fault tests cover those cases.
+    for case in FAULT_CASES:
+        del differing[case]
     assert differing == {name: set(by_setup) for name, by_setup in DIFFERENCES.items()}

@@ -133,7 +133,6 @@ def test_panels_have_unique_ids_and_fit_the_grid_without_overlap(repo: Path) -> 
 
 @pytest.mark.parametrize("family", [*JOB_FAMILIES, *NODE_FAMILIES], ids=lambda family: family.name)
 def test_every_metric_is_documented(family: Any, repo: Path) -> None:
-    rows = [
-        line for line in (repo / "docs/metrics.md").read_text("utf-8").splitlines() if f"`{family.query_name}`" in line
-    ]
+    page = (repo / "docs/reference/metrics.md").read_text("utf-8")
+    rows = [line for line in page.splitlines() if f"`{family.query_name}`" in line]
     assert any(family.description in line and ", ".join(family.labels) in line for line in rows), "run: make docs"
