@@ -19,7 +19,9 @@ def check_accounts(options: JobOptions) -> Iterator[Problem]:
         number = name if isinstance(name, int) else find_account(kind, name)
         subject = f"the {kind} `{name}`"
         if number is None:
-            hint = f"write the number without quotes to name a {kind} id" if str(name).isdecimal() else None
+            hint = f"correct the name or create the {kind}; validate with --offline if only the server has it"
+            if str(name).isdecimal():
+                hint = f"write the number without quotes to name a {kind} id"
             yield MachineProblem((kind,), f"unknown {kind} `{name}`", hint=hint, subject=subject)
         elif isinstance(name, int) and name < 0:
             yield Problem((kind,), f"the {kind} id {name} is negative")
