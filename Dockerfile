@@ -1,4 +1,4 @@
-# The cronstable image. See docs/install/container.md.
+# The cronstable image. See docs/install/one-machine.md.
 ARG PYTHON_IMAGE=python:3.13-slim
 
 FROM ${PYTHON_IMAGE} AS build

@@ -17,7 +17,7 @@ MIN_SECRET_LENGTH: Final = 4
 
 _WORD_BOUNDARY: Final = re.compile(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])|[^A-Za-z0-9]+")
 _SECRET_NAME: Final = re.compile(
-    # Match anywhere, since many names have no word separators; "curl" is not a URL. Listed in docs/http-api.md.
+    # Match anywhere, since many names have no word separators; "curl" is not a URL.
     r"passw|passphrase|passcode|pwd|secret|token|credential|dsn|cookie|webhook|bearer|(?<!c)url"
     r"|(api|access|private|auth|signing|encryption|ssh)_?key"
     # Match at the end of a word. This excludes `passage`, `keyboard`, `monkey` and `maxKeys`.

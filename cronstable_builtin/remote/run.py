@@ -1,4 +1,4 @@
-"""``cronstable run``, which starts a job on a running node. See docs/jobs/manual-runs.md."""
+"""``cronstable run``, which starts a job on a running node."""
 
 from __future__ import annotations
 

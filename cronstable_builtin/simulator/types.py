@@ -60,7 +60,7 @@ class Violation:
 
 @dataclass(slots=True)
 class Counts:
-    """The statistics of a simulation. docs/simulate.md explains them."""
+    """The statistics of a simulation. docs/reference/operations.md#simulate explains them."""
 
     due: int = 0
     starts: int = 0

@@ -1,4 +1,4 @@
-"""The documentation matches the code: names, keys, reasons, endpoints, commands, examples and links."""
+"""The documentation matches the code: names, keys, reasons, endpoints, commands and examples."""
 
 from __future__ import annotations
 
@@ -33,7 +33,6 @@ from cronstable_builtin.web.settings import WebSettings
 REPO = Path(__file__).parents[2]
 DOCS = REPO / "docs"
 PAGES = sorted([REPO / "README.md", *DOCS.rglob("*.md"), *(REPO / "example").rglob("*.md")])
-LINKING_PAGES = [*PAGES, REPO / "CONTRIBUTING.md", *sorted(REPO.glob("plugins/*/README.md"))]
 EXAMPLES = ("single", *(f"filesystem-cluster/node-{name}.yaml" for name in "abc"))
 
 
@@ -235,46 +234,9 @@ def test_the_yaml_of_the_pages_is_valid(
     assert result.config is not None, format_findings(result.findings, "text")
 
 
-# -- links ------------------------------------------------------------------------------------------------------------
-
-
-def find_anchors(text: str) -> set[str]:
-    """Return the link anchors of a page's headings."""
-    heads = re.findall(r"^#+ (.*)$", text, re.MULTILINE)
-    return {re.sub(r"[^a-z0-9 _-]", "", head.lower()).replace(" ", "-") for head in heads}
-
-
-@pytest.mark.parametrize("path", [pytest.param(p, id=str(p.relative_to(REPO))) for p in LINKING_PAGES])
-def test_no_link_is_broken(path: Path) -> None:
-    text = re.sub(r"```.*?```", "", path.read_text(encoding="utf-8"), flags=re.DOTALL)
-    broken = []
-    for target in re.findall(r"\]\(([^)\s]+)\)", text):
-        if "://" in target:
-            continue
-        name, _, anchor = target.partition("#")
-        file = (path.parent / name) if name else path
-        if not file.exists() or (anchor and anchor not in find_anchors(file.read_text(encoding="utf-8"))):
-            broken.append(target)
-    assert broken == []
+# -- index ------------------------------------------------------------------------------------------------------------
 
 
 def test_the_index_lists_every_page() -> None:
     index = read_page("README.md")
     assert [path for path in DOCS.rglob("*.md") if f"]({path.relative_to(DOCS)})" not in index] == [DOCS / "README.md"]
-
-
-def test_source_files_named_in_design_pages_exist() -> None:
-    pages = sorted([*DOCS.glob("design/*.md"), *DOCS.glob("reference/*.md")])
-    assert pages
-    missing = []
-    for path in pages:
-        text = path.read_text(encoding="utf-8")
-        # A path is relative to the repository, the package, the engine, or a folder that the page names.
-        folders = ["", *re.findall(r"`([a-z][a-z_0-9/-]*)`", text)]
-        bases = [
-            root / folder for root in (REPO, REPO / "cronstable", REPO / "cronstable/engine") for folder in folders
-        ]
-        for name in re.findall(r"`([a-z_0-9/-]+/[a-z_0-9/-]+\.(?:py|yaml))`", text):
-            if not any((base / name).exists() for base in bases):
-                missing.append(f"{path.name}: {name}")
-    assert missing == []

@@ -1,4 +1,4 @@
-"""Checks the parameters that a job declares, and the values that a caller gives them. See docs/jobs/manual-runs.md."""
+"""Checks the parameters that a job declares, and the values that a caller gives them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The ids and environment variables that let a job detect duplicate or outdated runs. See docs/fencing.md."""
+"""The ids and environment variables that let a job detect duplicate or outdated runs. See docs/guarantees.md."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The metric families of GET /metrics. The tables in docs/metrics.md are generated from them."""
+"""The metric families of GET /metrics. The tables in docs/reference/metrics.md are generated from them."""
 
 from __future__ import annotations
 

@@ -91,7 +91,7 @@ def _create_ca(authority: Authority, days: int, *, production: bool) -> None:
 def _issue(authority: Authority, wanted: Sequence[Node], days: int, *, renew: bool, production: bool) -> None:
     """Issue or renew the certificates, and say what to do with them."""
     directory, ca_expires = authority.directory, authority.read("ca").expires
-    remedy = "create a new CA in another directory, as docs/install/gossip-cluster.md describes"
+    remedy = "create a new CA in another directory, as docs/reference/backends.md#certificates describes"
     if ca_expires <= authority.now:
         raise click.ClickException(f"the CA in {directory} expired on {_format_time(ca_expires)}; {remedy}")
     expires = min(authority.now + days * DAY, ca_expires)
