@@ -1,4 +1,4 @@
-"""Follows "A production cluster" and "Daily tasks" with real daemons and a real PostgreSQL server."""
+"""Follows "A production cluster", "Daily tasks" and "Repairs" with real daemons and a real PostgreSQL server."""
 
 import json
 import os
@@ -15,7 +15,7 @@ from tests.packaging.machines import NODES, Reader
 
 pytestmark = [pytest.mark.integration, pytest.mark.skipif(not Server.find(), reason=Server.MISSING)]
 
-PAGES = ("docs/install/production.md", "docs/operations/daily-tasks.md")
+PAGES = ("docs/install/production.md", "docs/operations/daily-tasks.md", "docs/operations/repairs.md")
 
 
 @pytest.fixture
