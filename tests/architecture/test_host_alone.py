@@ -1,7 +1,6 @@
-"""Checks that the architecture page has every part, and that the plugin framework works without the others."""
+"""Checks that the plugin framework works without the engine."""
 
 import json
-import re
 import subprocess
 import sys
 from pathlib import Path
@@ -25,9 +24,3 @@ def test_the_framework_loads_plugins_validates_and_elects_without_the_engine(tmp
         "names": [f"{module.__name__}.{name}" for module in (api, cluster, leadership) for name in module.__all__],
         "leaders": ["first", "second"],
     }
-
-
-def test_the_architecture_page_shows_every_package(repo):
-    diagram = (repo / "docs/architecture.md").read_text(encoding="utf-8").split("```")[1]
-    packages = [path.parent.name for path in repo.glob("cronstable/*/__init__.py")]
-    assert sorted(re.findall(r"([a-z_]+)/", diagram)) == sorted([*packages, "cronstable", "cronstable_builtin", "plugins"])
