@@ -173,7 +173,8 @@ def test_the_nodes_of_the_sample_cluster_have_one_job_set_and_three_names(plugin
 
 def find_yaml_blocks() -> list[tuple[str, str]]:
     found = []
-    for path in PAGES:
+    # A recipe needs the files of its cluster. tests/packaging/test_recipes.py validates it there, and runs it.
+    for path in (path for path in PAGES if path.parent != DOCS / "recipes"):
         blocks = re.findall(r"```yaml\n(.*?)```", path.read_text(encoding="utf-8"), re.DOTALL)
         found += [(f"{path.relative_to(REPO)} {i}", block) for i, block in enumerate(blocks)]
     return found
