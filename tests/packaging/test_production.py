@@ -72,7 +72,7 @@ def test_a_new_user_sets_up_a_cluster_and_operates_it(shell, database, chat, fre
     for day in days.values():
         # A new cluster refuses until it has decided on its past.
         rerun = f"cronstable rerun export --scheduled-at {day}T{hour:02}:30:00Z --force --wait || true"
-        wait_until(lambda rerun=rerun: ": failure" in shell.run(rerun), 60, "a failed night")
+        wait_until(lambda rerun=rerun: ": failed" in shell.run(rerun), 60, "a failed night")
     shell.run("sed -i 's/; false$//' ~/cronstable.d/jobs.yaml")
     heading, change = reader.follow("Roll out an edit").splitlines()
     assert (heading, "now exporting" in change) == ("~ export", True)
