@@ -11,25 +11,48 @@ import json
 import os
 import pkgutil
 import re
+import textwrap
 from collections.abc import Iterator, Mapping
 from math import comb, log10
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import click
+
+from cronstable import api
 from cronstable.api import JobOptions, quorum_size
+from cronstable.cli.plugin_commands import list_plugin_commands
+from cronstable.cli.registry import Task, list_commands
 from cronstable.config import compose_schema
 from cronstable.cron.lengths import LENGTH_PATTERN
+from cronstable.model.decision import REASON_KINDS, REASON_TEXTS, ReasonKind
+from cronstable.model.job import SECRET_SOURCES
+from cronstable.plugin import hookspecs
 from cronstable.plugin.manager import load_plugins
+from cronstable.testing.clock import VirtualClock
+from cronstable.testing.host import FakeHost
 from cronstable_builtin.web.documents.metric_families import JOB_FAMILIES, NODE_FAMILIES
+from cronstable_builtin.web.documents.openapi import build_document
+from cronstable_builtin.web.server.app import Api
+from cronstable_builtin.web.server.auth import AccessControl
+from cronstable_builtin.web.server.tls_contexts import TlsContexts
+from cronstable_builtin.web.settings import WebSettings
 
 DOCS = Path(__file__).parent
 KEYS = re.compile(r"(<!-- keys: ([^>]*?) -->\n).*?(<!-- end -->)", re.DOTALL)
 METRICS = re.compile(r"(<!-- metrics of the (node|jobs) -->\n).*?(<!-- end -->)", re.DOTALL)
+COMMANDS = re.compile(r"(<!-- commands -->\n).*?(<!-- end -->)", re.DOTALL)
+NODE_OPTIONS = {"--url", "--socket", "--config", "--token-file"}
+"""The options of every command that talks to a node. The page describes them once."""
+ROUTES = re.compile(r"(<!-- routes -->\n).*?(<!-- end -->)", re.DOTALL)
+REASONS = re.compile(r"(<!-- reasons -->\n).*?(<!-- end -->)", re.DOTALL)
 MAJORITY = re.compile(r"(<!-- how often a majority is up -->\n).*?(<!-- end -->)", re.DOTALL)
 UPTIMES = (0.9, 0.99, 0.999)
 """Fractions of the time that a single node is up."""
 HOURS_PER_YEAR = 8760
-FILE = re.compile(r"(<!-- file: (\S+) -->\n)```python\n.*?```\n", re.DOTALL)
+FILE = re.compile(r"(<!-- file: (\S+) -->\n```\w+\n).*?```\n", re.DOTALL)
+HOOK = re.compile(r"(<!-- hook: (\w+) -->\n).*?(<!-- end -->)", re.DOTALL)
+OTHER_NAMES = re.compile(r"(<!-- other names -->\n).*?(<!-- end -->)", re.DOTALL)
 NAMES = re.compile(r"(<!-- names: (\S+) ([^>]*?) -->\n).*?(<!-- end -->)", re.DOTALL)
 ALIASES = re.compile(r"(<!-- aliases: ([^>]*?) -->\n).*?(<!-- end -->)", re.DOTALL)
 REPORT = re.compile(r"^(jobs\[\]\.(on[A-Za-z]+|alert)|notify)\.report")
@@ -44,7 +67,8 @@ class Row(NamedTuple):
     about: str
 
     def __str__(self) -> str:
-        return f"| `{self.key}` | {self.kind} | {self.default} | {self.about} |"
+        about = self.about.replace("|", r"\|")
+        return f"| `{self.key}` | {self.kind} | {self.default} | {about} |"
 
 
 def list_keys(schema: Mapping[str, Any]) -> Iterator[Row]:
@@ -64,11 +88,19 @@ def _walk(key: str, part: Mapping[str, Any]) -> Iterator[tuple[str, Mapping[str,
         path = f"{key}.{name}" if key else name
         yield path, child
         # The inside of a free-form value, such as a pod template, is not ours to list.
-        if "type" in child:
+        if "type" in child and not _is_secret(child):
             yield from _walk(path, child)
     items = part.get("items", {})
-    if "properties" in items:
+    # A key that takes one mapping or a list of them, such as a schedule, is listed once.
+    if "properties" in items and items["properties"] != part.get("properties"):
         yield from _walk(f"{key}[]", items)
+    entries = part.get("additionalProperties")
+    if isinstance(entries, Mapping) and not _is_secret(entries):
+        yield from _walk(f"{key}.NAME", entries)
+
+
+def _is_secret(part: Mapping[str, Any]) -> bool:
+    return set(part.get("properties", ())) == SECRET_SOURCES
 
 
 def _format_type(part: Mapping[str, Any]) -> str:
@@ -76,6 +108,8 @@ def _format_type(part: Mapping[str, Any]) -> str:
         return " ".join(f"`{value}`" for value in part["enum"])
     kinds = part.get("type", "any")
     words = {"object": "map", "array": "list", "string": "text", "boolean": "true, false"}
+    if _is_secret(part):
+        words["object"] = "secret"
     if LENGTH_PATTERN in part.get("pattern", ""):
         return "length or null" if "null" in kinds else "length"
     return " or ".join(words.get(kind, kind) for kind in ([kinds] if isinstance(kinds, str) else kinds))
@@ -103,7 +137,9 @@ def render_page(page: str, schema: Mapping[str, Any]) -> str:
         return f"{match[1]}| Key | Type | Default | Meaning |\n|---|---|---|---|\n{lines}{match[3]}"
 
     page = MAJORITY.sub(_render_majority, METRICS.sub(_render_metrics, page))
+    page = COMMANDS.sub(_render_commands, ROUTES.sub(_render_routes, REASONS.sub(_render_reasons, page)))
     page = ALIASES.sub(_render_aliases, NAMES.sub(_render_names, page))
+    page = OTHER_NAMES.sub(_render_other_names, HOOK.sub(_render_hook, page))
     return FILE.sub(_render_code, KEYS.sub(render_keys, page))
 
 
@@ -111,16 +147,54 @@ def _render_names(match: re.Match[str]) -> str:
     return match[1] + "".join(_describe_name(f"{match[2]}.{name}") for name in match[3].split()) + match[4]
 
 
+def _render_hook(match: re.Match[str]) -> str:
+    hook = getattr(hookspecs, match[2])
+    text, _, example = inspect.cleandoc(hook.__doc__).replace("``", "`").partition("A whole plugin::\n\n")
+    signature = str(inspect.signature(hook)).replace("'", "")
+    return f"{match[1]}`{match[2]}{signature}`\n\n{text}```python\n{textwrap.dedent(example)}\n```\n{match[3]}"
+
+
+def _render_other_names(match: re.Match[str]) -> str:
+    """List each public name that has no entry on the page, with the first line of its docstring."""
+    described = set(re.findall(r"^(?:### |(?=\w+ = ))(\w+)", match.string, re.MULTILINE))
+    lines = "".join(f"| `{name}` | {_summarize_name(name)} |\n" for name in api.__all__ if name not in described)
+    return f"{match[1]}| Name | Meaning |\n|---|---|\n{lines}{match[2]}"
+
+
+def _summarize_name(name: str) -> str:
+    node = _find_definition(name)
+    if isinstance(node, ast.ClassDef | ast.FunctionDef):
+        return (ast.get_docstring(node) or "").partition("\n")[0].replace("``", "`")
+    if isinstance(node.value, ast.Name):
+        return f"An older name of `{node.value.id}`."
+    return f"`{_format_assigned(node)}`".replace("|", r"\|")
+
+
 def _render_aliases(match: re.Match[str]) -> str:
-    stub = (DOCS.parent / "cronstable/api.pyi").read_text(encoding="utf-8")
-    modules = {name: module for module, name in re.findall(r"from (\S+) import (\w+)", stub)}
-    lines = "".join(
-        f"{name} = {ast.unparse(node.value)}\n"
-        for name in match[2].split()
-        for node in ast.parse(inspect.getsource(pkgutil.resolve_name(modules[name]))).body
-        if isinstance(node, ast.AnnAssign) and node.value and ast.unparse(node.target) == name
-    )
+    lines = "".join(f"{name} = {_format_assigned(_find_definition(name))}\n" for name in match[2].split())
     return f"{match[1]}```text\n{lines}```\n{match[3]}"
+
+
+def _format_assigned(node: ast.stmt) -> str:
+    assert isinstance(node, ast.Assign | ast.AnnAssign)
+    assert node.value is not None
+    return ast.unparse(node.value)
+
+
+def _find_definition(name: str) -> ast.ClassDef | ast.FunctionDef | ast.Assign | ast.AnnAssign:
+    """Return the statement that defines a name of ``cronstable.api``."""
+    stub = (DOCS.parent / "cronstable/api.pyi").read_text(encoding="utf-8")
+    (module,) = re.findall(rf"from (\S+) import {name} as", stub)
+    for node in ast.parse(inspect.getsource(pkgutil.resolve_name(module))).body:
+        match node:
+            case (
+                ast.ClassDef(name=found)
+                | ast.FunctionDef(name=found)
+                | ast.Assign(targets=[ast.Name(found)])
+                | ast.AnnAssign(target=ast.Name(found))
+            ) if found == name:
+                return node
+    raise LookupError(f"{module} does not define {name}")
 
 
 def _describe_name(path: str) -> str:
@@ -153,13 +227,92 @@ def _format_signature(function: ast.FunctionDef | ast.AsyncFunctionDef) -> str:
 
 
 def _render_code(match: re.Match[str]) -> str:
-    return f"{match[1]}```python\n{(DOCS.parent / match[2]).read_text(encoding='utf-8')}```\n"
+    return f"{match[1]}{(DOCS.parent / match[2]).read_text(encoding='utf-8')}```\n"
 
 
 def _render_metrics(match: re.Match[str]) -> str:
     families = JOB_FAMILIES if match[2] == "jobs" else NODE_FAMILIES
     lines = "".join(f"| `{f.query_name}` | {f.kind} | {', '.join(f.labels)} | {f.description} |\n" for f in families)
     return f"{match[1]}| Metric | Type | Labels | Meaning |\n|---|---|---|---|\n{lines}{match[3]}"
+
+
+def _render_commands(match: re.Match[str]) -> str:
+    builtin = sorted(list_commands().items(), key=lambda item: item[1].place)
+    groups = {task.value: {name: one.target for name, one in builtin if one.task is task} for task in Task}
+    groups["from plugins"] = {name: one.target for name, one in sorted(list_plugin_commands().items())}
+    parts = []
+    for heading, targets in groups.items():
+        parts.append(f"## {heading.capitalize()}")
+        for name, target in targets.items():
+            parts += _describe_command(f"cronstable {name}", pkgutil.resolve_name(target))
+    return match[1] + "".join(f"{part}\n\n" for part in parts) + match[2]
+
+
+def _describe_command(name: str, command: click.Command) -> Iterator[str]:
+    """Yield the paragraphs of a command's help, followed by those of its subcommands."""
+    context = click.Context(command)
+    yield f"### {name}"
+    yield f"`{' '.join([name, *command.collect_usage_pieces(context)])}`"
+    for paragraph in inspect.cleandoc(command.help or "").split("\n\n"):
+        # Click does not wrap a paragraph that begins with a backspace.
+        is_verbatim = paragraph.startswith("\b\n")
+        yield f"```text{paragraph[1:]}\n```" if is_verbatim else _escape(paragraph)
+    options = [option for option in command.params if isinstance(option, click.Option)]
+    if {flag for option in options for flag in option.opts} >= NODE_OPTIONS:
+        options = [option for option in options if NODE_OPTIONS.isdisjoint(option.opts)]
+    if records := [record for option in options if (record := option.get_help_record(context))]:
+        lines = (f"| `{flags}` | {_escape(' '.join(text.split()))} |" for flags, text in _escape_bars(records))
+        yield "\n".join(["| Option | Meaning |", "|---|---|", *lines])
+    if isinstance(command, click.Group):
+        for child in command.list_commands(context):
+            if found := command.get_command(context, child):
+                yield from _describe_command(f"{name} {child}", found)
+
+
+def _escape_bars(records: list[tuple[str, str]]) -> list[tuple[str, str]]:
+    return [(flags.replace("|", r"\|"), text.replace("|", r"\|")) for flags, text in records]
+
+
+def _escape(text: str) -> str:
+    """Keep Markdown from reading plain text as emphasis or HTML. Code spans stay as they are."""
+    return re.sub(r"(`[^`]*`)|([*<])", lambda found: found[1] or f"\\{found[2]}", text)
+
+
+def _render_routes(match: re.Match[str]) -> str:
+    clock = VirtualClock()
+    host = FakeHost(clock)
+    web = Api(host, WebSettings(listen=()), AccessControl((), frozenset(), clock, host.log), TlsContexts())
+    document: Any = build_document([web.pages[0], *web.routes], "", tokens=True)
+    lines = ["| Route | Purpose | Parameters | Status |\n|---|---|---|---|\n"]
+    for path, operations in sorted(document["paths"].items()):
+        for method, operation in operations.items():
+            inputs = "<br>".join(_list_inputs(operation, document["components"]["schemas"]))
+            purpose = operation["summary"] + (" (no token)" if "security" in operation else "")
+            codes = ", ".join(code for code in operation["responses"] if code != "default")
+            lines.append(f"| {method.upper()} `{path}` | {purpose} | {inputs} | {codes} |\n")
+    return match[1] + "".join(lines) + match[2]
+
+
+def _list_inputs(operation: Mapping[str, Any], schemas: Mapping[str, Any]) -> Iterator[str]:
+    for one in operation.get("parameters", ()):
+        if one["in"] != "path":
+            values = "".join(f", `{value}`" for value in one["schema"].get("enum", ()))
+            kind = f" ({values[2:]})" if values else " (header)" if one["in"] == "header" else ""
+            yield f"`{one['name']}`{kind}: {one['description']}"
+    if body := operation.get("requestBody"):
+        name = body["content"]["application/json"]["schema"]["$ref"].rpartition("/")[2]
+        yield "Body: " + ", ".join(f"`{key}`" for key in schemas[name]["properties"])
+
+
+def _render_reasons(match: re.Match[str]) -> str:
+    alerts = {ReasonKind.MISSED: "with `alert.onMissed`", ReasonKind.INTERRUPTED: "yes"}
+    lines = "".join(
+        f"| `{code}` | {alerts.get(kind, 'no')} | {kind.name.lower().replace('_', ' ')} | {REASON_TEXTS[code]} |\n"
+        for kind in reversed(ReasonKind)
+        for code in sorted(REASON_KINDS)
+        if REASON_KINDS[code] is kind
+    )
+    return f"{match[1]}| Reason | Alerts | Kind | Meaning |\n|---|---|---|---|\n{lines}{match[2]}"
 
 
 def _render_majority(match: re.Match[str]) -> str:
@@ -183,5 +336,5 @@ def _format_majority_row(nodes: int) -> str:
 
 if __name__ == "__main__":
     composed = compose_schema(load_plugins(os.environ))
-    for page in sorted(DOCS.rglob("*.md")):
+    for page in sorted([*DOCS.rglob("*.md"), *DOCS.parent.glob("plugins/*/DESIGN.md")]):
         page.write_text(render_page(page.read_text(encoding="utf-8"), composed), encoding="utf-8")

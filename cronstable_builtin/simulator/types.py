@@ -48,7 +48,7 @@ class Setup:
 
 @dataclass(frozen=True, slots=True)
 class Violation:
-    """An invariant that did not hold. docs/design/simulator.md lists the codes, such as S1."""
+    """An invariant that did not hold. README.md lists the codes, such as S1."""
 
     invariant: str
     at: Seconds
@@ -60,7 +60,7 @@ class Violation:
 
 @dataclass(slots=True)
 class Counts:
-    """The statistics of a simulation. docs/simulate.md explains them."""
+    """The statistics of a simulation. docs/reference/operations.md#simulate explains them."""
 
     due: int = 0
     starts: int = 0

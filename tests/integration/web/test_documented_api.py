@@ -1,4 +1,4 @@
-"""The answers in ``docs/http-api.md`` have the keys that a running daemon sends."""
+"""The answers in ``docs/reference/http-api.md`` have the keys that a running daemon sends."""
 
 import json
 import re
