@@ -11,7 +11,7 @@ from functools import partial
 
 import pytest
 
-from tests.live.conftest import wait_until
+from tests.integration.daemon import wait_until
 from tests.packaging.machines import Reader
 from tests.packaging.pages import REPO
 

@@ -170,7 +170,7 @@ def import_source(tmp_path, monkeypatch, capsys):
 def test_each_style_of_settings_is_read(import_source, source, zone):
     jobs = import_source(source + " = {'a': {'task': 't', 'schedule': crontab(30, 2, 'mon-fri')}}")
     section = {"app": "beat_sample", "task": "t", "options": {"headers": HEADERS}}
-    assert jobs == [{"name": "a", "schedule": "30 2 * * 1-5", **zone, "celery": section}]
+    assert jobs == [{"name": "a", "schedule": "30 2 * * 1-5", **zone, "celery": section, "captureStdout": True}]
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ from tests.integration.daemon import Daemon
 
 pytestmark = pytest.mark.integration
 
-PAGE = Path(__file__).parents[3] / "docs" / "http-api.md"
+PAGE = Path(__file__).parents[3] / "docs/reference/http-api.md"
 ANSWER = re.compile(r"^### GET (\S+)\n(?:(?!^###).)*?```json\n(.*?)```", re.DOTALL | re.MULTILINE)
 ANSWERS = ANSWER.findall(PAGE.read_text(encoding="utf-8"))
 
