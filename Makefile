@@ -26,7 +26,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help venv lint format typecheck quick test test-slow test-release pytest bench years endurance test-kubernetes test-install test-image dist snapshot snapshot-excused clean
+.PHONY: help venv lint format typecheck quick test test-slow test-release mutants pytest bench years endurance test-kubernetes test-install test-image dist snapshot snapshot-excused clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 20
@@ -67,7 +67,7 @@ BASE ?=
 quick: $(READY) ## run ruff, the tests of the folders that have changed, and a few seeds; BASE=main compares with main
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
-	@changed=$$($(BIN)/python -m tests.changed $(BASE)) && set -- $$changed $(wildcard tests/seeded) tests/ordinary && echo "selected: $$*" && \
+	@changed=$$($(BIN)/python -m tests.changed $(BASE)) && set -- $$changed tests/seeded/test_seeds.py && echo "selected: $$*" && \
 	$(PYTEST) -n $(QUICK_WORKERS) -m "$(CHEAP)" "$$@" $(PYTEST_ARGS)
 
 # One collection compiles the tests. Otherwise each worker would compile them.
@@ -85,6 +85,9 @@ test-slow: $(READY) ## run the other tests of CI: real daemons, servers and brow
 
 test-release: $(READY) ## run the tests that repeat others on more backends or with real daemons; CI leaves them out
 	$(PYTEST) -n $(WORKERS) -m release $(PYTEST_ARGS)
+
+mutants: $(READY) ## plant each fault of tests/mutants and name the test that catches it; select with MUTANTS="retry-*"
+	set -f; $(BIN)/python -m tests.mutants $(MUTANTS)
 
 bench: $(READY) ## print the figures of the docs (20 minutes); select with BENCH_ARGS="idle --jobs 1000"
 	@PATH="$$PATH:$(KUBERNETES)/bin" $(BIN)/python benchmarks/bench.py $(BENCH_ARGS)
