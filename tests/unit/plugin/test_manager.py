@@ -65,7 +65,7 @@ def error(plugins: Plugins, name: str) -> str:
     return text
 
 
-def test_a_third_party_backend_is_in_the_catalogue_with_its_plugin(install: Install) -> None:
+def test_a_third_party_backend_is_in_the_catalogue_with_its_plugin(install) -> None:
     install("acme-riak", backend("riak"), version="1.4")
     plugins = load()
     provided = plugins.election_backends["riak"]
@@ -79,7 +79,7 @@ def test_a_third_party_backend_is_in_the_catalogue_with_its_plugin(install: Inst
     )
 
 
-def test_a_factory_is_imported_only_when_it_is_asked_for(install: Install) -> None:
+def test_a_factory_is_imported_only_when_it_is_asked_for(install) -> None:
     install("acme-riak", backend("riak", module="acme_never_imported"))
     assert load().election_backends["riak"].descriptor.factory == "acme_never_imported:make"
 
@@ -109,7 +109,7 @@ def test_a_factory_is_imported_only_when_it_is_asked_for(install: Install) -> No
         ("@hookimpl\ndef cronstable_services():\n    yield ServiceProvider()", "TypeError: "),
         (
             "@hookimpl\ndef cronstable_services():\n    yield ServiceProvider(name='a', factory='b:c', api=(3, 1))",
-            "service a: it was written for plugin API 3.1, this host supports 2.4",
+            "service a: it was written for plugin API 3.1, this host supports 2.5",
         ),
         (
             "@hookimpl\ndef cronstable_notifiers():\n"
@@ -128,9 +128,7 @@ def test_a_factory_is_imported_only_when_it_is_asked_for(install: Install) -> No
         ),
     ],
 )
-def test_a_broken_plugin_is_listed_with_the_cause_and_breaks_nothing_else(
-    install: Install, code: str, cause: str
-) -> None:
+def test_a_broken_plugin_is_listed_with_the_cause_and_breaks_nothing_else(install, code: str, cause: str) -> None:
     install("acme-bad", HEADER + code, name="bad", version="0.9")
     install("acme-riak", backend("riak"))
     plugins = load()
@@ -140,7 +138,7 @@ def test_a_broken_plugin_is_listed_with_the_cause_and_breaks_nothing_else(
     assert warning.startswith("plugin bad (acme-bad 0.9) cannot be used: ")
 
 
-def test_a_plugin_with_one_bad_hook_is_not_used_at_all(install: Install, tmp_path: Path) -> None:
+def test_a_plugin_with_one_bad_hook_is_not_used_at_all(install, tmp_path: Path) -> None:
     code = backend("riak") + "\n    @hookimpl\n    def cronstable_check_config(cfg):\n        raise RuntimeError\n"
     install("acme-riak", code)
     plugins = load()
@@ -149,7 +147,7 @@ def test_a_plugin_with_one_bad_hook_is_not_used_at_all(install: Install, tmp_pat
     assert list(plugins.check_config({})) == []
 
 
-def test_a_hook_that_fails_midway_provides_nothing(install: Install) -> None:
+def test_a_hook_that_fails_midway_provides_nothing(install) -> None:
     install("acme-riak", backend("riak") + "\n    @hookimpl\n    def cronstable_services():\n        1 / 0\n")
     plugins = load()
     assert error(plugins, "acme-riak") == "ZeroDivisionError: division by zero"
@@ -157,7 +155,7 @@ def test_a_hook_that_fails_midway_provides_nothing(install: Install) -> None:
     assert not plugins.election_backends
 
 
-def test_a_hook_may_return_a_list_or_nothing(install: Install) -> None:
+def test_a_hook_may_return_a_list_or_nothing(install) -> None:
     code = """
         from cronstable.api import *
 
@@ -180,7 +178,7 @@ def test_a_hook_may_return_a_list_or_nothing(install: Install) -> None:
     assert list(plugins.check_config({})) == []
 
 
-def test_two_entry_points_to_one_module_are_refused_by_name(install: Install) -> None:
+def test_two_entry_points_to_one_module_are_refused_by_name(install) -> None:
     install("acme-riak", backend("riak"), name="first")
     install("acme-again", "VALUE = 1", name="second", target="acme_riak")
     plugins = load()
@@ -189,7 +187,7 @@ def test_two_entry_points_to_one_module_are_refused_by_name(install: Install) ->
 
 
 @pytest.mark.parametrize("hook", ["cronstable_services(settings)", "cronstable_elections()"], ids=["pluggy", "ours"])
-def test_a_plugin_that_failed_validation_does_not_stay_registered(install: Install, hook: str) -> None:
+def test_a_plugin_that_failed_validation_does_not_stay_registered(install, hook: str) -> None:
     install("acme-bad", f"{HEADER}@hookimpl\ndef {hook}: ...", name="first")
     install("acme-again", "VALUE = 1", name="second", target="acme_bad")
     plugins = load()
@@ -197,7 +195,7 @@ def test_a_plugin_that_failed_validation_does_not_stay_registered(install: Insta
 
 
 @pytest.mark.parametrize("between", [(), ("acme-middle",)], ids=["adjacent", "apart"])
-def test_two_third_parties_of_one_backend_are_both_refused(install: Install, between: tuple[str, ...]) -> None:
+def test_two_third_parties_of_one_backend_are_both_refused(install, between: tuple[str, ...]) -> None:
     install("acme-a", backend("riak"), version="1.0")
     for name in between:
         install(name, backend("other"))
@@ -210,19 +208,19 @@ def test_two_third_parties_of_one_backend_are_both_refused(install: Install, bet
     assert list(plugins.election_backends) == ["other" for _ in between]
 
 
-def test_all_of_three_providers_are_named(install: Install) -> None:
+def test_all_of_three_providers_are_named(install) -> None:
     for name in ("acme-a", "acme-b", "acme-c"):
         install(name, backend("riak"))
     assert "acme-a (acme-a 1.0), acme-b (acme-b 1.0) and acme-c (acme-c 1.0)" in error(load(), "acme-b")
 
 
-def test_one_plugin_that_provides_a_name_twice_is_refused(install: Install) -> None:
+def test_one_plugin_that_provides_a_name_twice_is_refused(install) -> None:
     descriptor = "NotifierBackend(name='a', factory='b:c')"
     install("acme-twice", HEADER + f"@hookimpl\ndef cronstable_notifiers():\n    return [{descriptor}, {descriptor}]")
     assert "notifier 'a' is provided by acme-twice (acme-twice 1.0) twice" in error(load(), "acme-twice")
 
 
-def test_two_owners_of_one_key_are_both_refused(install: Install) -> None:
+def test_two_owners_of_one_key_are_both_refused(install) -> None:
     for name in ("acme-a", "acme-b"):
         fragment = f"ConfigFragment(id='urn:{name}', schemas={{'jobs[].team': {{'type': 'boolean'}}}})"
         install(name, HEADER + f"@hookimpl\ndef cronstable_config_fragments():\n    yield {fragment}")
@@ -231,7 +229,7 @@ def test_two_owners_of_one_key_are_both_refused(install: Install) -> None:
     assert plugins.fragments == ()
 
 
-def test_a_third_party_that_claims_what_a_builtin_provides_leaves_the_builtin_in_place(install: Install) -> None:
+def test_a_third_party_that_claims_what_a_builtin_provides_leaves_the_builtin_in_place(install) -> None:
     own = install("acme-own", backend("riak"), name="unlisted")
     install("acme-thief", backend("riak"), name="thief")
     plugins = load_plugins({"CRONSTABLE_DISABLED_PLUGINS": "unlisted"}, builtins=(own,))
@@ -239,7 +237,7 @@ def test_a_third_party_that_claims_what_a_builtin_provides_leaves_the_builtin_in
     assert f"is provided by {own} (cronstable {__version__}) and thief (acme-thief 1.0)" in error(plugins, "thief")
 
 
-def test_builtins_are_read_before_any_third_party_is_imported(install: Install) -> None:
+def test_builtins_are_read_before_any_third_party_is_imported(install) -> None:
     own = install("acme-own", backend("riak"), name="unlisted")
     install("acme-late", "import sys\nassert 'acme_own' in sys.modules", name="late")
     plugins = load_plugins({"CRONSTABLE_DISABLED_PLUGINS": "unlisted"}, builtins=(own,))
@@ -247,12 +245,12 @@ def test_builtins_are_read_before_any_third_party_is_imported(install: Install) 
     assert plugins.health[0].plugin.builtin
 
 
-def test_a_builtin_whose_dependency_is_missing_is_reported_like_any_other(install: Install) -> None:
+def test_a_builtin_whose_dependency_is_missing_is_reported_like_any_other(install) -> None:
     plugins = load_plugins({}, builtins=("acme_gone",))
     assert plugins.health[0].error == "ModuleNotFoundError: No module named 'acme_gone'"
 
 
-def test_disabled_plugins_are_listed_and_provide_nothing(install: Install) -> None:
+def test_disabled_plugins_are_listed_and_provide_nothing(install) -> None:
     install("acme-riak", "raise RuntimeError('imported')")
     plugins = load({"CRONSTABLE_DISABLED_PLUGINS": " acme-riak , ,ghost"})
     one = health(plugins, "acme-riak")
@@ -260,7 +258,7 @@ def test_disabled_plugins_are_listed_and_provide_nothing(install: Install) -> No
     assert "CRONSTABLE_DISABLED_PLUGINS names 'ghost', which is not an installed plugin" in plugins.list_warnings()
 
 
-def test_the_trace_shows_what_was_found_imported_and_given(install: Install) -> None:
+def test_the_trace_shows_what_was_found_imported_and_given(install) -> None:
     install("acme-riak", backend("riak"))
     install("acme-bad", "import acme_absent", name="bad")
     install("acme-off", "VALUE = 1", name="off")
@@ -279,9 +277,7 @@ def test_the_trace_shows_what_was_found_imported_and_given(install: Install) -> 
 
 
 @pytest.mark.parametrize("value", [None, "", "0"])
-def test_nothing_is_printed_without_the_trace(
-    install: Install, capsys: pytest.CaptureFixture[str], value: str | None
-) -> None:
+def test_nothing_is_printed_without_the_trace(install, capsys: pytest.CaptureFixture[str], value: str | None) -> None:
     install("acme-bad", "import acme_absent")
     load({} if value is None else {"CRONSTABLE_TRACE_PLUGINS": value})
     assert capsys.readouterr() == ("", "")
@@ -291,7 +287,7 @@ def check_plugin(body: str) -> str:
     return HEADER + f"@hookimpl\ndef cronstable_check_config(config):\n    {body}"
 
 
-def test_problems_come_with_the_plugin_that_found_them(install: Install) -> None:
+def test_problems_come_with_the_plugin_that_found_them(install) -> None:
     install("acme-rule", check_plugin("yield Problem(path=('jobs', 0), message=config['why'])"))
     ((plugin, problem),) = load().check_config({"why": "no team"})
     assert plugin.distribution == "acme-rule"
@@ -307,7 +303,7 @@ def test_problems_come_with_the_plugin_that_found_them(install: Install) -> None
         ("return 5", "a hook returned a int"),
     ],
 )
-def test_a_check_that_fails_is_a_problem_that_names_its_plugin(install: Install, body: str, cause: str) -> None:
+def test_a_check_that_fails_is_a_problem_that_names_its_plugin(install, body: str, cause: str) -> None:
     install("acme-rule", check_plugin(body))
     install("acme-zeta", check_plugin("yield Problem(path=(), message='still asked')"))
     (_, failed), (_, asked) = load().check_config({})
@@ -318,14 +314,14 @@ def test_a_check_that_fails_is_a_problem_that_names_its_plugin(install: Install,
     assert asked.message == "still asked"
 
 
-def test_a_missing_backend_is_explained_by_the_broken_plugin_that_yielded_it(install: Install) -> None:
+def test_a_missing_backend_is_explained_by_the_broken_plugin_that_yielded_it(install) -> None:
     install("acme-riak", backend("riak") + "\n    @hookimpl\n    def cronstable_services():\n        1 / 0\n")
     assert load().explain_missing("election backend", "riak") == (
         "plugin acme-riak (acme-riak 1.0) provides it but cannot be used: ZeroDivisionError: division by zero"
     )
 
 
-def test_a_missing_backend_is_explained_by_a_plugin_that_failed_early(install: Install) -> None:
+def test_a_missing_backend_is_explained_by_a_plugin_that_failed_early(install) -> None:
     install("acme-riak", "import acme_absent")
     assert load().explain_missing("election backend", "riak") == (
         "it may come from a plugin that cannot be used: "
@@ -341,7 +337,7 @@ def known_kv(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("known_kv")
-def test_a_known_backend_is_explained_by_its_broken_distribution(install: Install) -> None:
+def test_a_known_backend_is_explained_by_its_broken_distribution(install) -> None:
     install("cronstable-kv", "import acme_absent", name="kv", version="2.3")
     assert load().explain_missing("election backend", "kv") == (
         "plugin kv (cronstable-kv 2.3) provides it but cannot be used: "
@@ -350,7 +346,7 @@ def test_a_known_backend_is_explained_by_its_broken_distribution(install: Instal
 
 
 @pytest.mark.usefixtures("known_kv")
-def test_a_known_backend_that_is_not_installed_is_explained_by_an_install_line(install: Install) -> None:
+def test_a_known_backend_that_is_not_installed_is_explained_by_an_install_line(install) -> None:
     install("acme-riak", "import acme_absent")
     assert INSTALL_KV.fullmatch(load().explain_missing("election backend", "kv"))
 
@@ -362,14 +358,14 @@ def test_a_known_key_that_is_not_installed_is_explained_by_an_install_line() -> 
 
 
 @pytest.mark.usefixtures("known_kv")
-def test_a_known_backend_that_is_disabled_is_explained_by_the_variable(install: Install) -> None:
+def test_a_known_backend_that_is_disabled_is_explained_by_the_variable(install) -> None:
     install("cronstable-kv", "VALUE = 1", name="kv")
     assert load({"CRONSTABLE_DISABLED_PLUGINS": "kv"}).explain_missing("election backend", "kv") == (
         "plugin kv (cronstable-kv 1.0) provides it but is disabled by CRONSTABLE_DISABLED_PLUGINS"
     )
 
 
-def test_an_unknown_backend_may_come_from_a_disabled_plugin(install: Install) -> None:
+def test_an_unknown_backend_may_come_from_a_disabled_plugin(install) -> None:
     install("acme-riak", "VALUE = 1")
     install("acme-b", "VALUE = 1")
     assert load({"CRONSTABLE_DISABLED_PLUGINS": "acme-riak,acme-b"}).explain_missing("election backend", "riak") == (
@@ -387,7 +383,7 @@ def provided_by(module: str) -> Provided[str]:
     return Provided("riak", PluginInfo("riak", "acme-riak", "1.0", module, builtin=False))
 
 
-def test_a_factory_is_loaded_by_its_name(install: Install) -> None:
+def test_a_factory_is_loaded_by_its_name(install) -> None:
     module = install("acme-riak", "class A:\n    @staticmethod\n    def make(context, host):\n        return 'made'")
     assert load_factory(f"{module}:A.make", provided_by(module))(None, None) == "made"
 
@@ -402,7 +398,7 @@ def test_a_factory_is_loaded_by_its_name(install: Install) -> None:
     ],
 )
 def test_a_factory_that_does_not_load_names_distribution_version_and_cause(
-    install: Install, code: str, target: str, cause: str
+    install, code: str, target: str, cause: str
 ) -> None:
     module = install("acme-riak", code)
     with pytest.raises(PluginError) as raised:
