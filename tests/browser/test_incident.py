@@ -165,7 +165,7 @@ def test_an_interrupted_occurrence_is_repeated_only_by_force(daemons, open_page,
 def check_log_follows_another_node(page, runner, fixed):
     """The log opens one stream per run, although each run causes several events."""
     streams = []
-    page.on("request", lambda request: request.url.endswith("/logs?last=2000") and streams.append(request))
+    page.on("request", lambda request: "/logs?last=2000" in request.url and streams.append(request))
     row(page, "ledger").locator(".name").click()
     expect(page.locator(".log-status")).to_contain_text("on node-b: live")
     runner.request("POST", "jobs/ledger/cancel")

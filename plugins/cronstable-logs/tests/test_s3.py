@@ -54,7 +54,8 @@ class TestBucket(LogStoreContract):
 
 
 async def wait_for_keys(server, section, *keys):
-    await until(lambda: server.list_keys(section) == [".index/.probe", *keys], within=120, every=0.2, what=str(keys))
+    wanted = [".index/.place", ".index/.probe", *keys]
+    await until(lambda: server.list_keys(section) == wanted, within=120, every=0.2, what=str(keys))
 
 
 async def test_a_large_log_becomes_one_plain_object(server, open_node):

@@ -66,7 +66,8 @@ def test_output_does_not_break_the_document(daemon, endpoint, case, name):
         assert document["plain"] == document["whole"]
         assert '</script>\t"\\' in document["plain"]
     else:
-        assert 'a"b\\c\x01' in document["text"]
+        # The default body is a chat message, which has no control characters.
+        assert document["text"].endswith('stdout:\na"b\\c')
 
 
 def test_a_template_with_invalid_json_still_sends_the_alert(daemon, endpoint, case):
