@@ -48,7 +48,9 @@ async def test_short_lived_pods_delete_all_names_of_a_former_one(state, election
             assert find_names(fleet) == names
             await run_pod(fleet, f"pod-{number}", 11)
         assert not find_names(fleet)
-        assert len(find_names(fleet, "pod-1")) == len(names) - 1
+        # A pod with the same jobs has no new version of them to store.
+        written_by_each = names - {"catchup/job/unlisted/old-pod", "roster/versions/old-pod"}
+        assert find_names(fleet, "pod-1") == {name.replace("old-pod", "pod-1") for name in written_by_each}
 
 
 @virtual
