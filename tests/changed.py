@@ -51,7 +51,7 @@ def find_tests(path):
         case ["tests", _, _, *_] if any(path.parent.glob("test_*.py")):
             return [path.parent]
         case [folder, *_] if folder in ("docs", "example") or path.suffix == ".md":
-            return [Path("tests/architecture/test_docs.py")]
+            return [Path("tests/architecture/test_docs.py"), Path("tests/architecture/test_links.py")]
     return []
 
 

@@ -1,6 +1,9 @@
 """A client of the Docker Engine API.
 
 Each request has a connection of its own, and a POST is sent once. An error therefore tells whether it can have arrived.
+
+It uses aiohttp. docker-py would block a thread for each run. Docker sends each line of a log as an HTTP chunk, and
+httpx needs 30 times the CPU time for those.
 """
 
 from __future__ import annotations
