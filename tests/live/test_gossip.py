@@ -81,7 +81,7 @@ class TestThreeNodes:
 
         wait_until(ran, BOUND + SLACK, "both peers and the runs of the leader to be known")
         document = query()
-        page = (repo / "docs" / "http-api.md").read_text(encoding="utf-8")
+        page = (repo / "docs/reference/http-api.md").read_text(encoding="utf-8")
         example = json.loads(page.partition("### GET /fleet")[2].partition("```json\n")[2].partition("```")[0])
         assert document.keys() == example.keys()
         assert {frozenset(node) for node in document["nodes"]} == {frozenset(node) for node in example["nodes"]}
