@@ -44,7 +44,7 @@ _EXTRA_COLUMN: Final = rf"(?i)(?:[0-9*?]|{_DAYS})(?:[-0-9*,/#L]|{_DAYS})*"
 _ENTRY_IN_VALUE: Final = r"""(?:[^\s"'*@\d]\S*|\d|"[^"]*"|'[^']*')\s+(?:@[a-z]+|(?:[-0-9*,/~H]+\s+){3}\S+\s+\S+)\s+\S"""
 _USER_NAME: Final = r"[A-Za-z_][\w.@-]*"
 _SYSTEM_HINT: Final = (
-    "a user crontab has no user column; remove the column, or convert the file to YAML with "
+    "if it is a program, write its full path; if it is a user, remove the column, or convert the file to YAML with "
     "`cronstable import crontab --system`"
 )
 _NAME_HINT: Final = "put the comment on a line of its own, right above the job"

@@ -114,6 +114,15 @@ def test_a_user_column_without_system_is_reported(capsys: pytest.CaptureFixture[
     assert "tab:1: the sixth column `root` looks like a user name" in err
 
 
+def test_a_program_that_is_named_like_a_user_needs_its_path(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+    code, _, err = imported(capsys, tmp_path, "30 2 * * * root --all\n")
+    assert code == 1
+    assert "if it is a program, write its full path" in err
+    code, out, _ = imported(capsys, tmp_path, "30 2 * * * /opt/shop/root --all\n")
+    assert code == 0
+    assert "/opt/shop/root --all" in out
+
+
 def test_a_bad_line_is_reported_and_the_rest_is_converted(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     code, out, err = imported(capsys, tmp_path, "61 * * * * true\n@daily true\n@daily root\n", "--system")
     assert code == 1
