@@ -62,6 +62,9 @@ class Recipe:
         cluster.write_text(re.sub(r"cluster:.*?(?=^logs:)", STORE, cluster.read_text(), flags=re.DOTALL | re.MULTILINE))
         production.follow("Start")
         production.follow("Check", without="cronstable status")
+        # A new cluster refuses each rerun during its first seconds. A reader does not type that fast.
+        probe = "cronstable rerun export --force --dry-run && echo accepted || true"
+        wait_until(lambda: "accepted" in shell.run(probe), 60, "the cluster to accept a rerun")
 
     def set_up(self):
         """Install the page's file, with another time of day and short delays. Return the output of the trial run."""
@@ -171,4 +174,5 @@ def test_the_audit_reports_a_failed_night_until_it_is_repaired(open_recipe, shel
     (tmp_path / "broken-export").unlink()
     recipe.reader.follow("Repair a failed night")
     assert recipe.list_outcomes("morning-audit") == ["success", "failure", "success"]
+    assert " 0 not done" in shell.run("cronstable audit --since 2d"), "the failed audit is repaired too"
     assert not recipe.reader.unused
