@@ -11,6 +11,7 @@ from anyio._backends._asyncio import CancelScope
 
 from cronstable.api import StartRun
 from cronstable.testing.clock import run_virtual
+from cronstable_builtin.audit.histories import SETTLING_TIME
 from tests.audits import take_account
 from tests.daemons import DUE
 from tests.seeded.actor import Actor
@@ -78,8 +79,17 @@ async def _run(plan):
         if plan.has_features:
             *_, node = (each for each in world.current.values() if each.is_running and not each.is_frozen)
             evidence.account = await take_account(node, DUE)
+            if plan.last is not None and _has_unsettled_time(evidence):
+                await anyio.sleep(SETTLING_TIME)
+                evidence.account = await take_account(node, DUE)
         tasks.cancel_scope.cancel()
     return evidence, findings
+
+
+def _has_unsettled_time(evidence):
+    """Return True if the audit still says of a time without a row that it may start."""
+    histories = (history for _, history in evidence.account.values())
+    return any(each.cause == "due" for history in histories for each in history.judge(DUE, evidence.last))
 
 
 async def _watch_recovery(world, healed):
