@@ -56,6 +56,7 @@ from cronstable_builtin.repairs.standings import Standings
 
 LOG_TIMEOUT: Final[Seconds] = 5.0
 CHECK_INTERVAL: Final[Seconds] = 0.02
+_TOO_EARLY: Final = "nothing is repeated, because the leader is still finding out what has run; try again shortly"
 _RESULTS: Final = frozenset(OccurrenceStatus) - {OccurrenceStatus.UNKNOWN, OccurrenceStatus.PENDING}
 _TOO_MANY: Final = (
     f"it would repeat more than {MAX_RERUNS} occurrences; start a manual run for that time, and backfill the later jobs"
@@ -237,6 +238,8 @@ class Rerunning:
         reruns, spared = tuple(each.rerun for each in planned), tuple(each.rerun for each in left)
         if self._has_free_retry(reruns[0]) or (refusal := explain_refusal(planned, force=force)) is None:
             return RerunPlan(reruns, self._check_gate(planned[0].job), spared=spared)
+        if self._claims.needs_claim(planned[0].job) and self._claims.is_in_open_gap(*planned[0].key):
+            return RerunPlan(reruns, _TOO_EARLY, is_temporary=True, spared=spared)
         return RerunPlan(reruns, refusal, needs_force=explain_refusal(planned, force=True) is None, spared=spared)
 
     def _describe(self, job: Job, at: EpochSeconds, ending: OccurrenceEnd, series: Series | None) -> Rerun:

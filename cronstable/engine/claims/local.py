@@ -267,6 +267,10 @@ class LocalClaims:
         job = self._current.jobs.get(name)
         return (self.window or math.inf) if job is not None and self.needs_claim(job) else 0.0
 
+    def is_in_open_gap(self, job: str, at: EpochSeconds) -> bool:
+        """Return True if this node leads, and has yet to decide whether an occurrence was missed."""
+        return (log := self.open_log) is not None and log.session.gaps.is_undecided(job, at, log.session.state.ledger)
+
     def is_settled(self, job: str, at: EpochSeconds) -> bool:
         """Return True if this node leads, and knows that the first attempt of an occurrence needs no more decision."""
         return (log := self.open_log) is not None and log.session.is_settled(job, at)

@@ -1,5 +1,6 @@
 """A manual run, a rerun and a retry of one occurrence, in whole daemons on virtual time."""
 
+import anyio
 import pytest
 
 from cronstable.api import CancelRun, Done, OccurrenceStatus, Refused, RerunOccurrence, StartRun, template_variables
@@ -254,3 +255,15 @@ async def test_a_row_keeps_the_defaults_of_its_day():
         starts = [StartRun("export", str(given), DUE, given, once=True) for given in ((), (("REGION", "eu"),))]
         assert [(await node.do(start)).repeats for start in starts] == [True, True]
         assert isinstance(await node.do(StartRun("export", "us", DUE, (("REGION", "us"),), once=True)), Done)
+
+
+@virtual
+async def test_a_new_cluster_does_not_say_that_an_old_occurrence_still_runs():
+    night = Night("claims", "shared")
+    async with night.running():
+        node, answers = await night.start("a"), []
+        while not isinstance(answer := await node.do(RerunOccurrence("pay", DUE - 86_400, force=True)), Done):
+            answers.append(answer)
+            await anyio.sleep(0.25)
+        assert [each for each in answers if not each.temporary] == []
+        assert any("the leader is still finding out" in each.reason for each in answers)

@@ -222,9 +222,12 @@ class Gaps:
         self._skips[job, at] = Skip(job, at, reason, detail)
 
     def covers(self, job: str, at: EpochSeconds, ledger: Ledger) -> bool:
-        """Return True if an occurrence is in the backlog, or has no decision and lies in an open gap."""
-        is_in_gap = any(gap.after < at <= gap.until for gap in self.open) and ledger.get_decision(job, at) is None
-        return is_in_gap or at in self._list_all(job, ledger)
+        """Return True if an occurrence is undecided, or in the backlog."""
+        return self.is_undecided(job, at, ledger) or at in self._list_all(job, ledger)
+
+    def is_undecided(self, job: str, at: EpochSeconds, ledger: Ledger) -> bool:
+        """Return True if an occurrence has no decision and lies in an open gap."""
+        return any(gap.after < at <= gap.until for gap in self.open) and ledger.get_decision(job, at) is None
 
     def plan_changes(self, ledger: Ledger) -> tuple[dict[str, Json], tuple[Skip, ...]]:
         """Return the metadata items and the skips that are not logged yet."""
