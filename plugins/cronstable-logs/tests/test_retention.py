@@ -84,6 +84,15 @@ async def test_the_quiet_run_of_another_node_stays(open_node, tmp_path):
         writer.close()
 
 
+async def test_an_active_log_stays_while_newer_logs_of_its_job_go_for_space(open_node, tmp_path):
+    plant(tmp_path, "job", "active", 60 / DAY, ending="")
+    plant(tmp_path, "job", "ended", 40 / DAY, size=60_000)
+    plant(tmp_path, "job", "latest", 20 / DAY, size=60_000)
+    async with open_node(path=tmp_path, maxSize="100KiB"):
+        await pass_time(1)
+    assert list_runs(tmp_path, "job") == ["active", "latest"]
+
+
 async def test_a_node_whose_clock_is_ahead_removes_nothing_early(open_node, tmp_path):
     plant(tmp_path, "job", "new", 1)
     plant(tmp_path, "job", "old", 31)

@@ -1,7 +1,10 @@
 """A drained node hands leadership over and stops competing, while its runs finish."""
 
+import asyncio
+import signal
 from collections import Counter
 from dataclasses import replace
+from functools import partial
 
 import anyio
 import pytest
@@ -9,6 +12,7 @@ import pytest
 from cronstable.api import ClusterPolicy, Done, Drain, Refused, StartRun, StoreUnavailable, Undrain
 from cronstable.leadership import LeaseTiming
 from cronstable.model.job import ConcurrencyPolicy
+from cronstable.testing.clock import until
 from tests.daemons import DUE, Fleet, Node, make_job, virtual
 
 TICK = make_job("tick", "* * * * * * *")
@@ -71,6 +75,19 @@ async def test_a_drained_leader_hands_over_and_stays_out_until_it_is_undrained(e
         if election == "claims":
             fleet.starts = [start for start in fleet.starts if start.at]
             assert_once_each(fleet, 10, 89)
+
+
+@virtual
+async def test_a_run_that_needs_the_lease_is_gone_before_the_successor_leads():
+    job = {"name": "job", "command": "true", "schedule": "0 * * * *", "onLeaseLost": "kill"}
+    async with Fleet(job, election="claims", lasts=100).running() as fleet:
+        a, b = await fleet.start("a"), await fleet.start("b")
+        await fleet.wait_until(1)
+        (process,) = fleet.starts
+        process.end = partial(asyncio.get_running_loop().call_later, 1.5, process.end)  # It is slow to die.
+        fleet.tasks.start_soon(a.do, Drain())
+        await until(lambda: b.leads, within=5, every=0.05)
+        assert process.killed_by == signal.SIGKILL
 
 
 @pytest.mark.slow

@@ -157,3 +157,14 @@ async def test_a_queued_run_starts_only_if_the_run_ahead_succeeds(path, failing,
         await fleet.start()
         await fleet.wait_until(80)
         assert [start.at - DUE for start in fleet.starts] == starts
+
+
+@pytest.mark.parametrize(("failing", "starts"), [(set(), [0, 60]), ({"job"}, [0])])
+@virtual
+async def test_a_failure_between_the_admission_and_the_spawn_still_holds_the_next_run_back(failing, starts):
+    async with make_gated_fleet("alone").running() as fleet:
+        # The first run ends at second 61. The second is admitted at second 60, and ready at second 62.
+        fleet.prepare, fleet.lasts, fleet.failing = 2, 59, failing
+        await fleet.start()
+        await fleet.wait_until(65)
+        assert [start.at - DUE for start in fleet.starts] == starts

@@ -1,5 +1,7 @@
 """Tests catch-up, pauses and ``onlyIfLastSucceeded`` across restarts on one store."""
 
+from dataclasses import replace
+
 import anyio
 import pytest
 import yaml
@@ -7,7 +9,7 @@ import yaml
 from cronstable.api import Pause, Resume, StartRun
 from cronstable.engine.missed.rules.missed import Checkpoint
 from cronstable.model.decision import Reason
-from cronstable.testing.clock import VirtualClock
+from cronstable.testing.clock import VirtualClock, until
 from tests.case_files import CASES
 from tests.daemons import DUE, virtual
 from tests.scenarios.missed.world import ELECTED, TEN_MINUTES, World, job
@@ -67,6 +69,21 @@ async def test_a_catch_up_that_is_killed_goes_on_after_the_next_start_and_repeat
         world.lasts = 1.0
         assert (await world.live(3952, 100)).caught_up == [3000, 3600]
     assert world.checkpoint.gap is None
+
+
+@virtual
+async def test_a_run_that_a_stale_view_defers_just_before_its_spawn_stays_in_the_backlog():
+    async with World(job(TEN_MINUTES, onMissed="run-all"), **ELECTED).after_first_life() as world:
+        world.prepare = 3.0
+        async with world.life(1201, 120) as node:
+            await until(lambda: world.checkpoint.backlog == (DUE + 1200,), within=60, every=0.1)
+            await anyio.sleep(1)
+            stale = replace(node.view(), stale=True)
+            node.view = lambda: stale
+            await anyio.sleep(5)
+            assert node.caught_up == []
+            del node.view
+    assert sorted(node.caught_up) == [600, 1200]
 
 
 @pytest.mark.parametrize("lives", [2.0, 3.7, 5.2])

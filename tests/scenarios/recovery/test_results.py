@@ -225,6 +225,55 @@ async def test_the_report_of_an_interruption_outlives_its_sender():
 
 
 @virtual
+async def test_an_interruption_that_is_only_in_the_history_is_reported():
+    class Dying(Machine):
+        async def reach_state(self, operation, *arguments):
+            await super().reach_state(operation, *arguments)
+            if self.name == "b" and f.list_stored():
+                await anyio.sleep_forever()
+
+        async def reach_election(self, point, operation):
+            await super().reach_election(point, operation)
+            if self.name == "b" and self.logged("interrupted"):
+                await anyio.sleep_forever()
+
+    async with Cluster(lasts=100).running() as f:
+        f.node_class, f.down = Dying, {"onFailure"}
+        a, b = await f.start_two()
+        await f.wait_until(1)
+        a.kill()
+        await until(f.list_stored, within=30, every=0.1)
+        b.kill()
+        f.down = set()
+        assert b"report/" not in f.log
+        await f.start("c")
+        await f.wait_until(70)
+        assert f.told == [("c", "onFailure", "unknown")]
+
+
+@virtual
+async def test_a_rerun_starts_once_although_the_list_of_the_dead_node_cannot_be_deleted():
+    class Keeping(Machine):
+        async def reach_state(self, operation, *arguments):
+            if operation == "delete":
+                raise StoreUnavailable("access is denied")
+            await super().reach_state(operation, *arguments)
+
+    async with Cluster(
+        JOB | {"onUnfinishedClaim": "rerun"}, setup=("lease", "shared"), fails=False, lasts=5
+    ).running() as f:
+        f.node_class = Keeping
+        a, b = await f.start_two()
+        await f.wait_until(1)
+        a.kill()
+        await f.wait_until(40)
+        await b.stop()
+        await f.start("c")
+        await f.wait_until(80)
+        assert [(start.node, start.attempt) for start in f.starts] == [("a", 0), ("b", 1)]
+
+
+@virtual
 async def test_a_stopping_daemon_reports_although_its_state_store_is_away():
     async with Cluster().running() as f:
         a = await f.start("a")

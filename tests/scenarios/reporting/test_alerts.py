@@ -165,6 +165,18 @@ async def test_an_alert_waits_for_limited_retries_and_needs_no_store(retries, se
 
 
 @virtual
+async def test_an_alert_does_not_wait_for_retries_that_will_not_be_made():
+    """An interrupted run gets no retry, because it may have succeeded."""
+    retry = {"maximumRetries": 2, "initialDelay": 10, "maximumDelay": 10, "backoffMultiplier": 1}
+    async with World(election=None, state="local", onFailure={"retry": retry}).warmed_up("a") as world:
+        await world.wait_until(120.5)
+        world.nodes[0].kill()
+        await world.start("a")
+        await world.wait_until(170)
+    assert world.alerts == [("failing", 1)]
+
+
+@virtual
 async def test_a_job_that_is_renamed_while_it_runs_still_sends_its_alert():
     async with World().warmed_up("a") as world:
         world.failing_nodes = "a"

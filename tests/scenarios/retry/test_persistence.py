@@ -157,6 +157,20 @@ async def test_during_a_store_outage_a_retry_runs_or_waits_as_configured(policy,
     assert world.story == ["pending", "launched"]
 
 
+@virtual
+async def test_an_attempt_that_started_in_a_short_outage_is_marked_as_launched_and_not_repeated():
+    async with World(job(retries=1), **ALONE).running() as world:
+        (node,) = await world.start_until(59)
+        node.refuses_retries, world.lasts = True, 100.0
+        await until(lambda: len(world.starts) == 2, within=10, every=0.1)
+        node.refuses_retries = False
+        await anyio.sleep(5)
+        assert world.story == ["pending", "launched"]
+        node.kill()
+        await world.start_until(200)
+    assert [start.attempt for start in world.starts] == [0, 1]
+
+
 # -- several nodes
 
 

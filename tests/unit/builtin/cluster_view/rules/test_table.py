@@ -46,6 +46,13 @@ def test_a_run_that_was_taken_over_is_shown_once(lost, successor):
     assert table.get("j").running == ((successor, run),)
 
 
+def test_a_run_with_a_row_is_not_shown_as_running_although_its_lost_node_still_lists_it():
+    table, row = RunTable(), make_row("b", 10, "success", "r")
+    table.set_running("a", {"j": [LiveRun(row.key, 0, 10.0)]})
+    table.add("j", "b", [row], 1e6, share=True)
+    assert (table.get("j").running, table.get("j").history) == ((), (row,))
+
+
 def test_the_real_result_replaces_an_interruption():
     real = make_row("a", 10, "success", "r")
     assert fill([make_row("a", 20, "unknown", "r"), real]).get("j").history == (real,)

@@ -2,10 +2,22 @@
 
 import json
 
+import pytest
 from msgspec.structs import replace
 
 from cronstable.engine.claims.rules import open_claims, records
-from cronstable.engine.claims.rules.types import Head, KnownSince, Ledger, OpenClaim, Record, RunChanges, Start
+from cronstable.engine.claims.rules.metadata import OUTBOX
+from cronstable.engine.claims.rules.types import (
+    CLAIMS_PER_APPEND,
+    Head,
+    KnownSince,
+    Ledger,
+    OpenClaim,
+    Record,
+    RunChanges,
+    Start,
+    SweepResult,
+)
 
 HEAD = Head("nonce", "term", 1, "node", "token", 100, 0, 1, KnownSince())
 
@@ -36,3 +48,14 @@ def test_a_writer_that_logs_no_ends_leaves_no_open_claims():
     ledger = records.apply(Ledger(), 1, Record(HEAD, (Start("job", 100),), changes=RunChanges()))
     assert len(ledger.open) == 1
     assert not records.apply(ledger, 2, Record(HEAD, (Start("job", 101),))).open
+
+
+@pytest.mark.parametrize(("reports", "stays_open"), [(1, False), (20, True)])
+def test_a_claim_stays_open_until_the_log_has_all_the_reports_of_its_run(reports, stays_open):
+    """Otherwise, a leader that dies before its next append would leave neither the claim nor the report."""
+    ledger = records.apply(Ledger(), 1, Record(HEAD, (Start("job", 100),), changes=RunChanges()))
+    metadata = {f"{OUTBOX}report/{number}": "x" * 1000 for number in range(reports)}
+    wants = SweepResult(ended=tuple(ledger.open), metadata=metadata)
+    changes = open_claims.describe_changes(ledger.open, wants, (), CLAIMS_PER_APPEND)
+    ledger = records.apply(ledger, 2, Record(HEAD, changes=changes))
+    assert (bool(ledger.open), len(ledger.metadata) < reports) == (stays_open, stays_open)
