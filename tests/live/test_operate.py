@@ -46,7 +46,7 @@ class Operator:
     def __init__(self, fleet, *, has_state, gossips=False):
         self.fleet, self.nodes = fleet, fleet.nodes
         self.has_state, self.gossips, self.shares_runs = has_state, gossips, has_state or gossips
-        self.token_file = fleet.stamps.with_name("token")
+        self.token_file = fleet.stamps.with_name("api-token")
         self.token_file.write_text(TOKEN)
 
     def start(self):
