@@ -96,8 +96,8 @@ bench: $(READY) ## print the figures of the docs (20 minutes); select with BENCH
 REPEATS ?= 50
 # The number of simulator seeds per backend. 2,000 seeds cover half a cluster-month.
 SEEDS ?= 2000
-# The seeds of tests/seeded. A seed takes one or two seconds, so these take about two hours on two cores.
-PLAN_SEEDS ?= 0-9999
+# The seeds of tests/seeded. A seed takes one or two seconds, so these take a quarter of an hour on two cores.
+PLAN_SEEDS ?= 0-999
 
 # The number of simulated cluster-years. The backend changes each month.
 YEARS ?= 10

@@ -1,19 +1,14 @@
 """All that the judge lets pass. An excuse returns True if it applies, and its docstring says why it is one."""
 
 from tests.seeded.excuses.missed import (
-    for_late_recovery,
-    for_missing_warning,
     for_no_catch_up,
     for_no_fate,
-    for_old_start,
     for_time_off,
     written_by_fast_clock,
 )
-from tests.seeded.excuses.pauses import for_start_in_pause
 from tests.seeded.excuses.reports import (
     died_with_the_only_copy,
     for_false_failure,
-    for_lost_alert,
     for_lost_interruption,
     for_lost_report,
     for_lost_result,
@@ -42,22 +37,17 @@ __all__ = [
     "died_with_the_only_copy",
     "ended_without_state",
     "for_false_failure",
-    "for_late_recovery",
-    "for_lost_alert",
     "for_lost_interruption",
     "for_lost_report",
     "for_lost_result",
     "for_lost_run",
-    "for_missing_warning",
     "for_no_catch_up",
     "for_no_fate",
-    "for_old_start",
     "for_open_sequence",
     "for_repeated_report",
     "for_second_fate",
     "for_second_start",
     "for_short_sequence",
-    "for_start_in_pause",
     "for_time_off",
     "for_wrong_reason",
     "for_wrong_row",

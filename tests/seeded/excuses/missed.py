@@ -1,10 +1,7 @@
 """Excuses for no fate, no catch-up, or a start that is too late."""
 
-import logging
 from itertools import pairwise
-from operator import attrgetter
 
-from cronstable.engine.missed.missed import WARNING_PERIOD, WARNINGS_PER_PERIOD
 from tests.seeded.evidence import LOG_FAULTS, STATE_FAULTS, is_due
 from tests.seeded.excuses.spells import (
     NO_LOG,
@@ -119,16 +116,6 @@ def added_by_believed_clock(track, at):
     )
 
 
-def decided_early_without_the_job(track, at):
-    """Promise 2: a new job is not caught up for times that an earlier leader decided without it, also if early."""
-    return track.claimed and any(
-        run.claimed and run.start < at <= run.start + min(run.clock_error, 60) + 1
-        for run in track.evidence.runs
-        if run.clock_error > 0
-        if not any(is_due(jobs, track.job.name, at) for jobs in run.life.get_configs(run.start, run.start))
-    )
-
-
 def edit_dated_by_wrong_clock(track, at):
     """Without claims, one clock dates an edit of a job. It was slow at the edit, or fast then and at the daemon's end.
 
@@ -146,80 +133,6 @@ def edit_dated_by_wrong_clock(track, at):
         if any(loaded <= at <= start + 1 for start in starts):
             return True
     return False
-
-
-def added_between_two_fast_clocks(track, at):
-    """Without claims, a job is added after the last snapshot. A jump past a fast clock's looks like a correction.
-
-    The daemon that had added the job ended under that clock. The job counts from the start of the next one.
-    """
-    evidence, name = track.evidence, track.job.name
-
-    def ended_ahead(life):
-        clocks = evidence.find_episodes({"clock"}, life.end - NOTICE_TIME, life.end, life.node)
-        return any(each.amount > 60 for each in clocks)
-
-    return not track.claimed and any(
-        ended_ahead(before) and ended_ahead(adder) and adder.end - NOTICE_TIME <= at <= after.start
-        for before, adder, after in zip(track.lives, track.lives[1:], track.lives[2:], strict=False)
-        if not is_due(before.configs[-1][1], name, at)
-    )
-
-
-def no_store_heard_of_the_job(track, at):
-    """Only a store tells the next daemon since when a job exists. The daemons that had it could write to none."""
-    evidence, name = track.evidence, track.job.name
-
-    def has_job(life, when):
-        return any(is_due(jobs, name, at) for jobs in life.get_configs(when, when))
-
-    if track.claimed:
-        appends = [each for each in evidence.appends if not each.refused]
-        last = max((each.at for each in appends if each.at <= at), default=0)
-        if any(has_job(each.life, min(each.at, at)) for each in appends if each.at >= last):
-            return False
-    else:
-        loads = (load for life in track.lives for load in life.configs)
-        last = max((when for when, jobs in loads if when <= at and not is_due(jobs, name, at)), default=at)
-    had = [life for life in track.lives if life.end > last and has_job(life, min(life.end, at))]
-    firsts = ((life, next(when for when, jobs in life.configs if is_due(jobs, name, at))) for life in had)
-    is_unstored = all(ended_without_state(evidence, *each) for each in firsts)
-    has_state = evidence.has_shared_state if track.claimed else evidence.has_state
-    return bool(had) and (track.claimed or last < at) and (is_unstored if has_state else track.claimed)
-
-
-def added_in_a_term_without_records(track, at):
-    """The leader had opened its term without the job, and the log took nothing from it after the reload.
-
-    To the next leader, it has decided those times without the job.
-    """
-    evidence, name = track.evidence, track.job.name
-    last = max(
-        (each for each in evidence.appends if not each.refused and each.at <= at), key=attrgetter("at"), default=None
-    )
-    after = next((each for each in evidence.appends if not each.refused and each.at > at), None)
-    if last is None or after is None or not track.claimed or evidence.has_shared_state:
-        return False
-    lacked = not any(is_due(jobs, name, at) for jobs in last.life.get_configs(last.at, last.at))
-    is_blocked = bool(evidence.find_episodes(LOG_FAULTS, at, at, last.life.node))
-    return lacked and is_blocked and last.life.led(at - 1, at) and after.life is not last.life
-
-
-def killed_between_skip_and_row(track, at):
-    """Rows outlive a node only with a state store. The log took the skip, and its leader died before the answer.
-
-    The same holds if it was cut off before the answer, until its term was over.
-    """
-
-    def is_unanswered(append):
-        life, when = append.life, append.at
-        is_cut_off = is_covered(when, when + TTL - 1, list_spells(track.evidence, life, NO_LOG))
-        return (life.killed and life.end - when < 0.01) or (is_cut_off and not life.led(when, when + TTL))
-
-    last = filter(is_unanswered, track.evidence.appends)
-    is_skipped = track.may_be_paused(at) or track.job.forbid or track.job.gated
-    was_logged = any(not each.refused and at <= each.at <= at + WINDOW for each in last)
-    return track.claimed and not track.evidence.has_shared_state and is_skipped and was_logged
 
 
 def skip_died_with_its_leader(track, at):
@@ -281,51 +194,6 @@ def withdrawn_before_state_returned(track, at):
     return bool(lives) and not any(map(could_ask, lives))
 
 
-def backlog_died_with_its_node(track, at):
-    """Without a state store, a backlog without claims is only in memory. Its daemon was killed during the catch-up."""
-
-    def was_behind(life):
-        last = [run for run in track.runs if run.life is life and run.at is not None and not run.attempt][-1:]
-        return life.killed and any(run.catch_up and run.at < at <= life.end for run in last)
-
-    return not track.evidence.has_state and not track.claimed and any(map(was_behind, track.lives))
-
-
-def name_ended_without_state(track, at):
-    """Only its own node records an ``EveryNode`` job. It could store nothing more, and its name never returned."""
-    lives = [life for life in track.lives if life.end > at]
-    is_lost = bool(lives) and all(ended_without_state(track.evidence, life, max(at, life.start)) for life in lives)
-    return track.node is not None and track.evidence.has_state and is_lost
-
-
-def hidden_by_the_row_of_a_peer(track, at):
-    """A local store's rows all count as its node's own. A leader has stored one for a peer whose store was away.
-
-    The leader's store was away too, so it had not yet decided its own downtime.
-    """
-    evidence = track.evidence
-    if track.node is None or not evidence.has_state or evidence.has_shared_state:
-        return False
-    peers = (run for run in evidence.runs if (run.job.name, run.at) == (track.job.name, at))
-    is_passed_on = any(is_covered(run.end, run.end + 1, list_spells_without_state(evidence, run.life)) for run in peers)
-    after = next((life for life in track.lives if life.start > at), None)
-    return (
-        is_passed_on and after is not None and bool(evidence.find_episodes(STATE_FAULTS, at, after.start, track.node))
-    )
-
-
-def restarted_under_slow_clock(track, at):
-    """A step back looks like a correction, so a job counts from the new time. The next daemon knows only that time."""
-    clocks = track.evidence.find_episodes({"clock"}, at, track.evidence.end, track.node)
-    slow = (each for each in clocks if each.start + each.amount <= at <= each.start)
-    return not track.claimed and any(each.start < life.end < each.end for each in slow for life in track.lives)
-
-
-def full_log_forgot_the_jobs(track, at):
-    """Promise 2: a log without its list of jobs cannot tell a new job from an old one, and the row says so."""
-    return not track.was_attempted(at) and any(row.reason == "job-not-remembered" for row in track.get_skips(at))
-
-
 def absence_was_never_stored(track, at):
     """No store has kept a write of the daemons that lacked the job. To the next one, it looks like any downtime."""
     evidence, name = track.evidence, track.job.name
@@ -344,55 +212,10 @@ def absence_was_never_stored(track, at):
     )
 
 
-def lost_log_forgot_the_absence(track, at):
-    """Without a shared store, only the log knows that a job was off. The row of the next log calls that unknown.
-
-    That includes the time until the next log takes its first write.
-    """
-    evidence, rows = track.evidence, track.get_skips(at)
-    is_unknown = bool(rows) and not track.was_attempted(at) and all(row.reason == "fate-unknown" for row in rows)
-    is_lost = is_unknown and bool(evidence.find_new_logs(at - TTL, rows[0].made))
-    return track.claimed and not evidence.has_shared_state and is_lost
-
-
 def due_during_handover(track, at):
     """Without claims, an occurrence is skipped while nodes are up and none leads. ``onMissed`` does not cover that."""
     is_up = any(life.start < at < min(life.end, life.stopping) for life in track.lives)
     return track.is_best_effort and is_up and not _had_steady_leader(track, at)
-
-
-def claimed_in_time(evidence, run):
-    """A claim that was made within the window stays good while its daemon is frozen or waits for the answer."""
-    held_up = evidence.find_episodes({"freeze", *LOG_FAULTS}, run.at, run.start, run.life.node)
-    wrote = any(
-        each.life is run.life and not each.refused and run.at <= each.at <= run.at + WINDOW for each in evidence.appends
-    )
-    return run.claimed and bool(held_up) and wrote
-
-
-def frozen_before_the_spawn(evidence, run):
-    """The daemon took the occurrence in time, and froze before it could spawn. No last check can rule that out."""
-    spells = list_spells(evidence, run.life, {"freeze"})
-    awake = (at for at, _ in spells if not any(begin < at < end for begin, end in spells))
-    return not run.claimed and any(run.at <= at <= run.at + 10 and is_covered(at, run.start, spells) for at in awake)
-
-
-def behind_backlog_of_slow_clock(track, run):
-    """A daemon that ended under a slow clock has left false times to ``run-all``. Due ones wait behind that backlog."""
-    backlog = [run]
-    for before in sorted((each for each in track.runs if each.start < run.start), key=lambda each: -each.start):
-        if not before.catch_up or before.end < backlog[-1].start - 1:
-            break
-        backlog.append(before)
-    false_times = (each.at for each in backlog if each.at < track.evidence.first)
-    return track.job.on_missed == "run-all" and any(restarted_under_slow_clock(track, at) for at in false_times)
-
-
-def killed_before_the_summary(row):
-    """After ten warnings in a minute, one line sums up the rest a moment later. The daemon was killed before that."""
-    lines = row.life.list_lines(logging.WARNING, row.made - WARNING_PERIOD, row.made)
-    is_limited = sum(": missed " in text for text in lines) >= WARNINGS_PER_PERIOD
-    return is_limited and row.life.killed and row.life.end <= row.made + 1
 
 
 _NEVER_KNOWN = (
@@ -401,31 +224,17 @@ _NEVER_KNOWN = (
     loaded_by_fast_clock_without_state,
     new_name_began_under_wrong_clock,
     added_by_believed_clock,
-    decided_early_without_the_job,
     edit_dated_by_wrong_clock,
-    added_between_two_fast_clocks,
-    no_store_heard_of_the_job,
-    added_in_a_term_without_records,
     due_during_handover,
-    backlog_died_with_its_node,
-    name_ended_without_state,
-    hidden_by_the_row_of_a_peer,
 )
 for_no_fate = any_of(
     *_NEVER_KNOWN,
-    killed_between_skip_and_row,
     skip_died_with_its_leader,
     withdrawn_before_any_claim,
     withdrawn_before_state_returned,
 )
-for_no_catch_up = any_of(*_NEVER_KNOWN, killed_between_skip_and_row, passed_by_fast_clock, crowded_out_by_fast_clock)
+for_no_catch_up = any_of(*_NEVER_KNOWN, passed_by_fast_clock, crowded_out_by_fast_clock)
 for_time_off = any_of(
     edit_dated_by_wrong_clock,
-    restarted_under_slow_clock,
-    full_log_forgot_the_jobs,
     absence_was_never_stored,
-    lost_log_forgot_the_absence,
 )
-for_late_recovery = any_of(behind_backlog_of_slow_clock)
-for_missing_warning = any_of(killed_before_the_summary)
-for_old_start = any_of(claimed_in_time, frozen_before_the_spawn)

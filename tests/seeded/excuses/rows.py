@@ -4,7 +4,6 @@ from tests.seeded.evidence import Run
 from tests.seeded.excuses.missed import due_during_handover, written_by_fast_clock
 from tests.seeded.excuses.spells import (
     NO_LOG,
-    NOTICE_TIME,
     any_of,
     ended_without_state,
     is_covered,
@@ -25,20 +24,6 @@ def one_was_written_by_fast_clock(track, row, other):
 def started_after_step_back(track, row, other):
     """Promise 6: a clock that goes wrong cannot be told from one that is corrected, so the row gives way here too."""
     return isinstance(other, Run) and not other.claimed and other.clock_error < 0 and row.made < other.start
-
-
-def downtime_dated_by_slow_clock(track, row, other):
-    """Promise 6: a daemon ended after a step back. The next one counts from the false time of that stop."""
-    later = max(row, other, key=_get_time)
-    if track.claimed or getattr(later, "reason", None) not in ("downtime", "late-resync"):
-        return False
-    clocks = track.evidence.find_episodes({"clock"}, later.made - NOTICE_TIME, later.made, later.life.node)
-    return any(
-        each.start < life.end <= later.life.start and min(life.stopping, life.end) + each.amount <= later.at
-        for each in clocks
-        if each.amount < 0
-        for life in track.lives
-    )
 
 
 def one_is_unknown(track, row, other):
@@ -96,18 +81,6 @@ def uptime_was_never_stored(track, row):
     return is_local and any(ended_without_state(track.evidence, life, row.at) for life in lives)
 
 
-def only_a_peer_stored_the_skip(track, row, other):
-    """Likewise, if the node's own store was away for a skip, and only the local store of a peer has that row."""
-    is_copy = not isinstance(other, Run) and track.node not in (None, other.life.node)
-    return is_copy and not track.evidence.has_shared_state and uptime_was_never_stored(track, row)
-
-
-def late_start_was_never_stored(track, row):
-    """Likewise, if the occurrence had waited. Its stored wait is deleted before the start."""
-    run = track.started.get(row.at)
-    return row.reason == "downtime" and run is not None and skipped_after_unstored_start(track, row, run)
-
-
 def skipped_by_another_node(track, row, other):
     """Without claims, each node decides for itself. One that cannot run the job writes a row for its own skip."""
     reasons = ("no-quorum", "deadline-passed", "paused")
@@ -117,71 +90,22 @@ def skipped_by_another_node(track, row, other):
     return track.is_best_effort and row.life is not other.life and is_follower
 
 
-def skipped_after_early_start(track, row, other):
-    """Without claims, a leader does not ask what its predecessor's fast clock has started. It may skip that time."""
-    is_early = isinstance(other, Run) and other.clock_error > 0 and other.start < other.at
-    return track.is_best_effort and is_early and row.life.node != other.life.node and row.made > other.start
-
-
 def handover_found_later(track, row):
     """Without claims, a handover leaves no row. A later leader may find the hole, and cannot know its cause."""
     return row.reason in ("downtime", "fate-unknown") and due_during_handover(track, row.at)
 
 
-def passed_by_a_fast_follower(track, row):
-    """Without claims, a follower's clock passed the time early. A step back of up to 10 s repeats no time."""
-    return (
-        track.is_best_effort
-        and row.reason == "downtime"
-        and any(
-            0 <= row.at - clock.end <= clock.amount <= 10 and not life.led(clock.end - 1, clock.end)
-            for life in track.lives
-            if life.led(row.at - 1, row.at)
-            for clock in track.evidence.find_episodes({"clock"}, life.start, row.at, life.node)
-        )
-    )
-
-
-def skip_was_the_end_of_an_early_gap(track, row):
-    """A fast clock's gap row ended at the time, so its real skip got no row. The next daemon ignores that gap row."""
-    gaps = (each for each in track.skips if each.until == row.at != each.at and each.life is not row.life)
-    is_skipped = track.may_be_paused(row.at) or track.job.forbid or track.job.gated
-    is_hidden = any(written_by_fast_clock(track.evidence, each) for each in gaps)
-    return not track.claimed and row.reason == "downtime" and is_skipped and is_hidden
-
-
-def returned_claim_met_a_pause(track, row):
-    """A stopping leader returned the claim, and the job was paused before the next leader could start it."""
-    stops = (life.stopping for life in track.lives if life is not row.life and life.led(row.at - 1, row.at))
-    is_returned = any(row.at <= at <= row.at + TTL for at in stops)
-    return track.claimed and row.reason == "paused" and is_returned and track.may_be_paused(row.made)
-
-
-def paused_in_the_window_of_a_new_log(track, row):
-    """A new log starts the times of its window together. For a job without ``onMissed``, they wait for no pause."""
-    is_new = track.claimed and bool(track.evidence.find_new_logs(row.made - 2 * TTL, row.made))
-    return is_new and row.reason == "paused" and track.job.on_missed == "skip" and track.may_be_paused(row.made)
-
-
 for_wrong_row = any_of(written_by_fast_clock)
 for_wrong_reason = any_of(
     uptime_was_never_stored,
-    late_start_was_never_stored,
     handover_found_later,
-    passed_by_a_fast_follower,
-    skip_was_the_end_of_an_early_gap,
-    returned_claim_met_a_pause,
-    paused_in_the_window_of_a_new_log,
 )
 for_second_fate = any_of(
     one_was_written_by_fast_clock,
     started_after_step_back,
-    downtime_dated_by_slow_clock,
     one_is_unknown,
     decided_without_the_log,
     first_fate_was_forgotten,
     skipped_after_unstored_start,
-    only_a_peer_stored_the_skip,
     skipped_by_another_node,
-    skipped_after_early_start,
 )

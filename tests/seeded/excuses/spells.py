@@ -17,12 +17,11 @@ NO_LOG = frozenset({*LOG_FAULTS, *AMNESIA, "freeze"})
 
 
 def any_of(*candidates):
-    """Return a function that names the first of the excuses that applies, or returns None. ``names`` lists all."""
+    """Return a function that names the first of the excuses that applies, or returns None."""
 
     def find(*arguments):
         return next((each.__name__ for each in candidates if each(*arguments)), None)
 
-    find.names = [each.__name__ for each in candidates]
     return find
 
 

@@ -83,13 +83,8 @@ def _excuse_view(evidence, track, at, last, life, now):
     """Name the reason why a daemon took a parent for ended, or for ended otherwise than it had."""
     if last is None:
         return None
-    if last.start > now:
-        if evidence.find_episodes(AMNESIA, at - 1, now):
-            return "the_log_forgot_it"
-        # A fast clock has passed the parent's time early, or a slow one had not reached it.
-        clocks = evidence.find_episodes({"clock"}, at - 60, now, life.node)
-        if any(min(each.end, now) + each.amount >= at > each.start or now + each.amount < at for each in clocks):
-            return "decided_under_a_wrong_clock"
+    if last.start > now and evidence.find_episodes(AMNESIA, at - 1, now):
+        return "the_log_forgot_it"
     if last.life is not life and excuses.died_with_the_only_copy(evidence, last):
         return "died_with_the_only_copy"
     runs = [run for run in track.runs if run.at == at]

@@ -63,8 +63,6 @@ def _excuse(evidence, other, run):
         spells = evidence.find_episodes(SILENCE, run.at, run.start, run.life.node)
         if any(each.start <= other.start and run.start < each.end + 2 for each in spells):
             return "admitted_before_the_forced_run"
-    if other.job.policy == "EveryNode" != run.job.policy and other.life.end <= run.start and not evidence.has_state:
-        return "its_daemon_is_dead"
     return is_lost(evidence, other, run.life, run.start)
 
 
@@ -167,10 +165,6 @@ def _judge_overrun(evidence, track, run, queued):
         excuse = "admitted_in_time"
     elif evidence.find_episodes(SILENCE, first.at - 1, first.at + 1, first.life.node):
         excuse = "never_logged"
-    elif first.life is not run.life and not evidence.follows_parents(track, run.at, run.attempt):
-        excuse = "retry_joins_the_queue_anew"
-    elif run.attempt and was_locked_out(evidence, run.job.name, run.life, first.at, run.start):
-        excuse = "lock_of_a_killed_daemon"
     elif evidence.has_forgotten(first.at - 1, run.start) or any(
         run.start <= deadline + abs(each.amount) + 1 for each in clocks
     ):

@@ -118,9 +118,7 @@ def judge_survival(evidence):
                 and not run.job.queue
                 and not _may_have_waited(evidence, run, waits)
             ):
-                freezes = evidence.find_episodes({"freeze"}, at, at + 1, run.life.node)
-                excuse = "frozen_before_the_spawn" if any(run.start < each.end + 1 for each in freezes) else None
-                yield "started-too-late", f"{run} never waited", excuse or excuses.for_old_start(evidence, run)
+                yield "started-too-late", f"{run} never waited"
 
 
 def _may_have_waited(evidence, run, waits):

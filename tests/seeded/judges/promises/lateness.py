@@ -75,11 +75,10 @@ def _judge_late_starts(evidence, track):
     # A pause holds an occurrence that was due before it.
     old = [run for run in old if not any(map(track.may_be_paused, range(run.at, run.at + limit)))]
     for run in old if track.job.on_missed == "skip" else ():
-        yield "started-too-late", f"{run} has onMissed: skip", excuses.for_old_start(evidence, run)
+        yield "started-too-late", f"{run} has onMissed: skip"
     for one, two in pairwise(old if track.job.on_missed == "run-once" else ()):
         if one.life is two.life and two.start - one.start < 1:
-            excuse = excuses.for_old_start(evidence, min(one, two, key=lambda run: run.at))
-            yield "started-too-late", f"{one} and {two} have onMissed: run-once", excuse
+            yield "started-too-late", f"{one} and {two} have onMissed: run-once"
 
 
 def _find_decision_without(evidence, run):
@@ -109,11 +108,11 @@ def judge_missed_runs(evidence, reasons=MISSED):
             awake = max([row.made, *(each.end for each in delays)])
             warnings = row.life.list_lines(logging.WARNING, row.made - 2, awake + 2)
             if not any(job.name in text or "jobs were missed" in text for text in warnings):
-                yield "missed-unwarned", f"{row}", excuses.for_missing_warning(row)
+                yield "missed-unwarned", f"{row}"
             if any(at > row.made for at, *_ in row.life.samples[-1:]) and track.is_deployed(row.made, row.made + 1):
                 counts[row.life] += row.count
             if job.alert and job.alert_on_missed and not _is_alerted(evidence, row):
-                yield "missed-unalerted", f"{row}", excuses.for_lost_alert(evidence, row)
+                yield "missed-unalerted", f"{row}"
         for life, count in counts.items():
             if life.missed[job.name] < count:
                 yield "missed-uncounted", f"{life.node} counts {life.missed[job.name]} of {count} of {job.name}"

@@ -1,7 +1,5 @@
 """What the operator's commands have confirmed."""
 
-from tests.seeded import excuses
-
 
 def judge_pauses(evidence):
     """Promise 10: no scheduled ``Leader`` run starts after a confirmed pause."""
@@ -9,8 +7,7 @@ def judge_pauses(evidence):
         for run in evidence.runs:
             is_scheduled = run.job.name == pause.job and run.job.policy == "Leader" and run.at is not None
             if is_scheduled and pause.start < run.start < pause.end:
-                text = f"a scheduled Leader run started after a confirmed pause: {run}"
-                yield "ran-after-pause", text, excuses.for_start_in_pause(evidence, pause, run)
+                yield "ran-after-pause", f"a scheduled Leader run started after a confirmed pause: {run}"
 
 
 def judge_drains(evidence):

@@ -20,7 +20,7 @@ def judge_reports(evidence):
         final = [run for run in runs if run.code and run.attempt == run.job.retries and run.job.alert]
         alerted = any(each.is_alert and each.job == track.job.name for each in evidence.messages)
         for run in () if alerted else final[-1:]:
-            yield "alert-untold", f"{run} failed, and no alert came", excuses.for_lost_alert(evidence, run)
+            yield "alert-untold", f"{run} failed, and no alert came"
     for (run_id, event), messages in evidence.told.items():
         for first, second in pairwise(messages):
             if run_id and not first.is_alert:

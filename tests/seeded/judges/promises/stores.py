@@ -45,7 +45,7 @@ def _judge_recovery(evidence, track):
             continue
         if run := track.started.get(at):
             if run.start > at + 2:
-                yield "not-recovered", f"{run} started late", excuses.for_late_recovery(track, run)
+                yield "not-recovered", f"{run} started late"
         elif not any(row.reason in ("concurrency-forbid", "last-not-succeeded") for row in track.get_skips(at)):
             yield "not-recovered", f"{track.name(at)} did not start"
 
@@ -167,8 +167,4 @@ def _find_time_of_fate(track, at):
     run = track.started.get(at)
     if run or (rows := track.get_skips(at)):
         return run.start if run else min(row.made for row in rows)
-    return (
-        None
-        if excuses.for_no_fate(track, at) in ("added_by_believed_clock", "decided_early_without_the_job")
-        else math.inf
-    )
+    return None if excuses.for_no_fate(track, at) == "added_by_believed_clock" else math.inf
