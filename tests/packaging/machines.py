@@ -54,10 +54,11 @@ class Reader:
         machine = f"export NODE={on} PORT={self._ports[on]} CRONSTABLE_URL=http://127.0.0.1:{self._ports[on]}"
         return self._shell.run(machine, f"PATH=~/{on}/usr/local/bin:$PATH", text)
 
-    def install(self, node):
+    def install(self, node, *, may_use_pip=True):
+        """Follow "Install". Only ``make test-install`` runs pip, for node-a. Other nodes use the checkout's program."""
         self._shell.run(f"mkdir -p ~/{node}/{{etc/default,usr/local/bin,opt/cronstable/bin}}", f"cd {REPO}")
         (self._home / node / "etc/default/cronstable").touch()
-        if node == "node-a" and os.environ.get("CRONSTABLE_INSTALL_TESTS"):
+        if may_use_pip and node == "node-a" and os.environ.get("CRONSTABLE_INSTALL_TESTS"):
             self.follow("Install", on=node)
         else:
             self._shell.run(f"ln -s {os.path.dirname(sys.executable)}/cronstable ~/{node}/opt/cronstable/bin/")

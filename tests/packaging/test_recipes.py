@@ -51,7 +51,8 @@ class Recipe:
         dates = dict.fromkeys(("2026-11-27T03:00:00Z", "2026-11-27T02:30:00Z"), self.night_before)
         production = Reader(shell, home, ports, replacements, ["docs/install/production.md"])
         self.reader = Reader(shell, home, ports, replacements | dates, [self._page])
-        production.install("node-a")
+        # The page does not install the plugin for a directory.
+        production.install("node-a", may_use_pip=False)
         for program in PROGRAMS:
             path = home / "node-a/opt" / program
             path.parent.mkdir(exist_ok=True)
