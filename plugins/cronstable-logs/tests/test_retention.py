@@ -140,3 +140,13 @@ def test_a_location_that_is_away_ends_the_sweep(tmp_path):
     with pytest.raises(StoreFailure):
         Sweep(folder, Limits(30 * DAY, None), time.time(), lambda: False).run()
     assert folder.remove.call_count == 1
+
+
+def test_a_log_that_goes_while_the_folder_is_listed_is_left_out(tmp_path):
+    """A spool loses a log when it is uploaded. Listed as incomplete, it would hide the whole one in the bucket."""
+    *_, newest = (plant(tmp_path, "job", run, 1) for run in "abc")
+    folder = Folder(lambda: str(tmp_path))
+    names = list(folder._list_names("job"))
+    newest.unlink()
+    folder._list_names = lambda _: names
+    assert [stem.rpartition("-")[2] for stem in folder.list_logs("job", 2, "~")] == ["b", "a"]

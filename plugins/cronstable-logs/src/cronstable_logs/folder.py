@@ -8,7 +8,6 @@ import re
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from itertools import islice
 from typing import Final
 
 from cronstable_logs import rows
@@ -65,11 +64,7 @@ class Folder:
         return parts
 
     def is_complete(self, name: LogName) -> bool:
-        try:
-            size = os.stat(path := self.get_path(name)).st_size
-            return rows.has_end(self.read(path, max(0, size - 100), size))
-        except FileNotFoundError:
-            return False
+        return bool(self._find_end(name))
 
     def find(self, folder: str, encoded_id: str) -> LogName | None:
         ending = f"Z-{encoded_id}{LOG}"
@@ -81,12 +76,24 @@ class Folder:
         # Each page lists the folder again, so only its own names are parsed.
         names = (name[: -len(LOG)] for name in self._list_names(folder) if name.endswith(LOG))
         stems = sorted((stem for stem in names if stem < before), reverse=True)
-        found = {}
-        for stem in islice((stem for stem in stems if split_file_name(stem + LOG)[0]), max(0, limit)):
-            found[stem] = False
-            with suppress(OSError):  # The reader of this log gets the error, and the other logs are still listed.
-                found[stem] = self.is_complete(LogName(folder, stem))
+        found: dict[str, bool] = {}
+        for stem in (stem for stem in stems if split_file_name(stem + LOG)[0]):
+            if len(found) >= limit:
+                break
+            try:
+                if (is_complete := self._find_end(LogName(folder, stem))) is not None:
+                    found[stem] = is_complete
+            except OSError:  # The reader of this log gets the error, and the other logs are still listed.
+                found[stem] = False
         return found
+
+    def _find_end(self, name: LogName) -> bool | None:
+        """Return whether a log is complete, or None if it is gone, as after its upload."""
+        try:
+            size = os.stat(path := self.get_path(name)).st_size
+            return rows.has_end(self.read(path, max(0, size - 100), size))
+        except FileNotFoundError:
+            return None
 
     def list_folders(self) -> Sequence[str]:
         found = self._iter_files("")
