@@ -84,7 +84,9 @@ async def test_a_run_that_needs_the_lease_is_gone_before_the_successor_leads():
         a, b = await fleet.start("a"), await fleet.start("b")
         await fleet.wait_until(1)
         (process,) = fleet.starts
-        process.end = partial(asyncio.get_running_loop().call_later, 1.5, process.end)  # It is slow to die.
+        # It ignores SIGTERM, and is slow to die. Timers for both signals would be due at once, in any order.
+        end_later = partial(asyncio.get_running_loop().call_later, 1.5, process.end)
+        process.end = lambda killed_by=None: killed_by == signal.SIGKILL and end_later(killed_by)
         fleet.tasks.start_soon(a.do, Drain())
         await until(lambda: b.leads, within=5, every=0.05)
         assert process.killed_by == signal.SIGKILL
