@@ -1,4 +1,4 @@
-"""Reads the rows of a period that this node can reach, for itself and for its peers."""
+"""Reads a period's history rows from this node's store and memory, for its own audit or for a peer that asks."""
 
 from __future__ import annotations
 

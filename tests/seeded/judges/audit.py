@@ -45,8 +45,9 @@ def _list_stored_standings(rows, *, has_succeeded):
         return {"done"}
     if not has_succeeded and any(row.reason == "dismissed" for row in rows):
         return {"left_out"}
-    if not has_succeeded and newest and all(row.reason == "not-admitted" for row in rows if row.attempt == newest):
-        # A parent was repeated, and its new result decides whether the child is still needed.
+    details = [row.record.skip_detail or "" for row in rows if row.attempt == newest]
+    if not has_succeeded and newest and all(each.endswith(" succeeded") for each in details):
+        # The job follows a parent's failure, and a rerun of that parent has succeeded.
         return {"left_out", "not_done", "open"}
     if not has_succeeded and any(row.record.outcome is Outcome.FAILURE for row in rows):
         return {"not_done", "open"}

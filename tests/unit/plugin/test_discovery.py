@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import importlib.metadata
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 from cronstable.plugin import discovery
 from cronstable.plugin.discovery import DiscoveredPlugin, discover
-
-Install = Callable[..., str]
 
 
 def found(name: str, disabled: frozenset[str] = frozenset()) -> DiscoveredPlugin:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import io
 import re
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -13,8 +12,6 @@ from cronstable import __version__, config
 from cronstable.api import PluginError, Problem
 from cronstable.plugin import hints
 from cronstable.plugin.manager import KEY, PluginHealth, PluginInfo, Plugins, Provided, load_factory, load_plugins
-
-Install = Callable[..., str]
 
 INSTALL_KV = re.compile(r"cronstable-kv provides it; install it with: .*pip install .*/plugins/cronstable-kv'?")
 

@@ -1,4 +1,4 @@
-"""Deals with the retries of other node names, for jobs whose retries cannot move between nodes.
+"""Handles a waiting retry that is stored under another node's name, if the job's retries cannot move between nodes.
 
 ``engine/scope.py`` explains the rules ``OtherRetry.INHERIT`` and ``OtherRetry.LEAVE``.
 """

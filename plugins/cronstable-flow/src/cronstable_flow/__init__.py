@@ -69,7 +69,8 @@ POOLS: Final[JsonSchema] = {
                 "format": "seconds",
                 "exclusiveMinimum": 0,
                 "maximum": MAX_WAIT_SECONDS,
-                "description": "A run that waits longer for room is missed. The time begins anew after a pause.",
+                "description": "A run that waits longer for room is missed. The time begins anew after a pause. "
+                "Without this key, there is no limit.",
                 "examples": [1800],
             },
         },

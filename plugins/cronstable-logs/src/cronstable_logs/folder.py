@@ -64,7 +64,7 @@ class Folder:
         return parts
 
     def is_complete(self, name: LogName) -> bool:
-        return bool(self._find_end(name))
+        return bool(self._check_complete(name))
 
     def find(self, folder: str, encoded_id: str) -> LogName | None:
         ending = f"Z-{encoded_id}{LOG}"
@@ -81,13 +81,13 @@ class Folder:
             if len(found) >= limit:
                 break
             try:
-                if (is_complete := self._find_end(LogName(folder, stem))) is not None:
+                if (is_complete := self._check_complete(LogName(folder, stem))) is not None:
                     found[stem] = is_complete
             except OSError:  # The reader of this log gets the error, and the other logs are still listed.
                 found[stem] = False
         return found
 
-    def _find_end(self, name: LogName) -> bool | None:
+    def _check_complete(self, name: LogName) -> bool | None:
         """Return whether a log is complete, or None if it is gone, as after its upload."""
         try:
             size = os.stat(path := self.get_path(name)).st_size

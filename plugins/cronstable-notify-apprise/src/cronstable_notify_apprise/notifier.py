@@ -121,7 +121,7 @@ def _convert(message: Message) -> Notice:
     variables, kind = template_variables(message), _classify(message)
     is_recovery = kind is NotifyType.SUCCESS and (not isinstance(message, Report) or message.alert is not None)
     purpose = Purpose.RECOVERY if is_recovery else Purpose.REPORT
-    text = variables.get("short_message", variables["message"])  # A host of 2.4 has no short one.
+    text = variables["short_message"]
     return Notice(str(variables["subject"]), str(text), kind, name_incident(message), purpose)
 
 
