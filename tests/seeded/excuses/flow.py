@@ -1,6 +1,7 @@
 """What pools and parents add to the excuses for a broken promise."""
 
 from tests.seeded.excuses import ended_without_state
+from tests.seeded.plan import get_pool
 
 
 def _find_rows(evidence, text):
@@ -11,6 +12,20 @@ def _find_waits(evidence, text):
     """Return the sightings of the occurrence with which a finding begins."""
     waits = ((track, key, seen) for track in evidence.flow_tracks for key, seen in evidence.get_waits(track).items())
     return next((seen for track, (at, _), seen in waits if text.startswith(f"{track.name(at)} ")), ())
+
+
+def retry_waited_too_long(evidence, text):
+    """A retry that waits past ``maxWaitSeconds`` is given up, and the failure is permanent."""
+    run = next(run for run in evidence.runs if run.id in text)
+    track = evidence.get_track(run.job.name, run.life)
+    configs = (jobs for life in track.lives for jobs in life.get_configs(run.end, evidence.end))
+    waits = [pool.max_wait for jobs in configs if (pool := get_pool(jobs.get(run.job.name))) and pool.max_wait]
+    return bool(waits) and any(
+        (row.at, row.attempt) == (run.at, run.attempt + 1)
+        and "is full" in (row.record.fail_reason or "")
+        and row.made > run.end + min(waits)
+        for row in evidence.list_shown(track)
+    )
 
 
 def wait_died_with_its_node(evidence, text):
@@ -39,6 +54,7 @@ def skip_was_never_stored(evidence, text):
 
 
 _BY_KIND = {
+    "retry-dropped": retry_waited_too_long,
     "on-missed-ignored": wait_died_with_its_node,
     "no-fate": wait_died_with_its_node,
     "no-fate-under-wrong-clock": wait_died_with_its_node,
