@@ -218,21 +218,36 @@ def test_a_server_without_a_state_store_loses_no_run(backend, plugins, roll, mak
     roll(make_fleet(2, backend_of=backend.section, jobs=JOBS), plugins)
 
 
-@pytest.mark.parametrize("plugins", [LAST_PLUGINS, pytest.param(PLUGINS_SINCE_2_0, marks=pytest.mark.release)])
-def test_gossip_nodes_of_both_versions_agree(plugins, start, restart, make_fleet, tmp_path, free_ports):
-    fleet = make_fleet(3, backend_of=Mesh(tmp_path, free_ports(3)).cluster_of, jobs=JOBS)
-    a, b, c = fleet.nodes
-    start(fleet, "old")
-    fleet.wait_until_whole(60)
-    settle(fleet)
-    fleet.wait_for_next_run()
-    upgrade = [(a, "new"), (b, "new"), (c, "new"), *((a, build) for build in plugins)]
-    for node, build in (*upgrade, (a, "old"), (b, "old"), (c, "old")):
-        restart(fleet, node, build, gossip=True)
-        assert fleet.wait_for_leader(30) is a
-    assert {build for build, _, _ in fleet.occurrences()} == {"old", "new", *plugins}
-    assert max(fleet.count_starts()[1].values()) == 1  # Gossip has no catch-up, so a handover may skip a run.
-    fleet.expect_no_traceback()
+@pytest.fixture
+def roll_gossip(start, restart, make_fleet, tmp_path, free_ports):
+    """A function that takes three nodes from the release to the work tree and back. It returns the fleet."""
+
+    def roll_gossip(plugin_builds, state=""):
+        fleet = make_fleet(3, backend_of=Mesh(tmp_path, free_ports(3)).cluster_of, jobs=JOBS + state)
+        a, b, c = fleet.nodes
+        start(fleet, "old")
+        fleet.wait_until_whole(60)
+        settle(fleet)
+        fleet.wait_for_next_run()
+        upgrade = [(a, "new"), (b, "new"), (c, "new"), *((a, build) for build in plugin_builds)]
+        for node, build in (*upgrade, (a, "old"), (b, "old"), (c, "old")):
+            restart(fleet, node, build, gossip=True)
+            assert fleet.wait_for_leader(30) is a
+        assert {build for build, _, _ in fleet.occurrences()} == {"old", "new", *plugin_builds}
+        fleet.expect_no_traceback()
+        return fleet
+
+    return roll_gossip
+
+
+def test_gossip_loses_no_run(roll_gossip):
+    roll_gossip(LAST_PLUGINS).expect_each_second_once()
+
+
+@pytest.mark.release
+def test_gossip_with_the_plugins_of_every_release_starts_no_run_twice(roll_gossip):
+    """The oldest plugins carry no messages between the hosts, so their handovers may skip a run."""
+    assert roll_gossip(PLUGINS_SINCE_2_0).find_duplicates() == []
 
 
 @pytest.fixture
