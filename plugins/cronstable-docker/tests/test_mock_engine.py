@@ -422,6 +422,10 @@ async def test_the_errors_of_a_pull_and_a_start_have_no_secret(docker, node, tmp
     docker.faults = {"containers_start": echo_variable}
     with pytest.raises(StartRefused, match=r"invalid variable LOGIN=\[redacted\]$"):
         await node.run(node.request(LOGIN="hunter4"), image="tool")
+    node.host.shown["jobs"] = {"backup": SimpleNamespace(options=JobOptions(raw={"params": {"PIN": {"secret": True}}}))}
+    docker.faults = {"containers_start": echo_variable}
+    with pytest.raises(StartRefused, match=r"invalid variable PIN=\[redacted\]$"):
+        await node.run(node.request(PIN="hunter5"), image="tool")
     assert not docker.containers
 
 

@@ -1,5 +1,6 @@
 """A real S3 server."""
 
+import json
 import logging
 from contextlib import asynccontextmanager, contextmanager
 
@@ -84,6 +85,22 @@ async def test_old_objects_go_and_foreign_ones_stay(server, open_node):
     async with open_node(**section, keep=1) as node:
         await wait_for_keys(server, section, *foreign)
         assert await node.read() is None
+
+
+async def test_an_object_that_cannot_be_deleted_does_not_end_the_sweep(server, open_node):
+    section = server.build_section()
+    logs = [LOG.replace("job", job) for job in "abc"]
+    async with open_node(**section) as node:
+        for job in "abc":
+            node.start(job, texts=["text"]).close()
+        await wait_for_keys(server, section, *(f".index/{job}/run" for job in "abc"), *logs)
+    resource = section["url"].replace("s3://", "arn:aws:s3:::") + "/a/*"
+    rule = {"Effect": "Deny", "Principal": "*", "Action": "s3:DeleteObject", "Resource": resource}
+    server.client.put_bucket_policy(Bucket="logs", Policy=json.dumps({"Version": "2012-10-17", "Statement": [rule]}))
+    async with open_node(**section, keep=1) as node:
+        await wait_for_keys(server, section, ".index/a/run", logs[0])
+        warning = "cannot remove old logs: access is denied"
+        await until(lambda: warning in str(node.host.log_lines), within=30, what="the warning")
 
 
 @pytest.mark.parametrize(

@@ -69,8 +69,9 @@ class DockerRunner:
         return str(await start(deadline - anyio.current_time()))
 
     def _list_secrets(self, request: StartRequest) -> list[str]:
-        files = dict(self._get_options(request.occurrence.job).secret_files)
-        return [value for name, value in request.variables.items() if name in files or is_secret_variable(name, value)]
+        options = self._get_options(request.occurrence.job)
+        named = {*dict(options.secret_files), *options.secret_params}
+        return [value for name, value in request.variables.items() if name in named or is_secret_variable(name, value)]
 
     async def _prepare(self, engine: Engine, request: StartRequest) -> Callable[[Seconds], Awaitable[object]]:
         """Do what can be repeated. Return the start, which takes a timeout and returns the handle."""

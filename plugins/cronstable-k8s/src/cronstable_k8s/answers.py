@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
+from typing import Final
 
 from cronstable.api import HttpResponse, Json, Seconds
 from cronstable_k8s.record import parse_object
+
+_MISSING_PERMISSION: Final = re.compile(
+    r'User "[^"]*" cannot \w+ resource "[\w/]*"( in API group "[\w.-]*")?( in the namespace "[\w-]*")?'
+)
 
 
 def decode_status(answer: HttpResponse) -> Mapping[str, Json]:
@@ -15,9 +21,18 @@ def decode_status(answer: HttpResponse) -> Mapping[str, Json]:
 
 
 def extract_message(answer: HttpResponse) -> str:
-    """Return the message of a Status, or the beginning of other content."""
-    message = decode_status(answer).get("message")
-    return str(message) if message else answer.content[:100].decode("utf-8", "replace").strip()
+    """Return the message of a Status or else the whole content, without a token that a proxy has echoed.
+
+    It may quote the secrets of a Job, so mask it before you shorten it.
+    """
+    message = decode_status(answer).get("message") or answer.content.decode("utf-8", "replace")
+    return re.sub(r"(?i)\b(Bearer) +[\w.~+/=-]{8,}", r"\1 [redacted]", str(message).strip())
+
+
+def find_missing_permission(answer: HttpResponse) -> str | None:
+    """Return the words of an answer that name a missing permission. The others may come from a webhook."""
+    found = _MISSING_PERMISSION.search(extract_message(answer))
+    return found[0] if found else None
 
 
 def parse_retry_after(text: str | None) -> Seconds:

@@ -154,7 +154,7 @@ class LeaseClient:
             await self._host.clock.sleep(pause)
 
     def _build_error(self, method: str, answer: HttpResponse) -> StoreUnavailable:
-        message = extract_message(answer)[:300]
+        message = " ".join(extract_message(answer).split())[:300]
         text = f"{method}: the apiserver says {answer.status}: {message}"
         if answer.status == 401:
             return Denied(f"{method}: the apiserver does not accept our credentials (401): {message}")

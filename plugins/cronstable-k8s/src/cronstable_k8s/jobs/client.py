@@ -12,7 +12,7 @@ import anyio
 import msgspec
 
 from cronstable.api import Clock, HttpByteStream, HttpResponse, RunnerUnavailable, Seconds
-from cronstable_k8s.answers import decode_status, extract_message, parse_retry_after
+from cronstable_k8s.answers import decode_status, find_missing_permission, parse_retry_after
 from cronstable_k8s.transport import Transport
 
 T = TypeVar("T")
@@ -46,15 +46,14 @@ class _Page(msgspec.Struct):
 
 
 def check(answer: HttpResponse) -> bytes:
-    """Return the content of a successful answer, or raise ``RunnerUnavailable``."""
+    """Return the content of a successful answer, or raise ``RunnerUnavailable`` with a text that quotes no Job."""
     if 200 <= answer.status < 300:
         return answer.content
-    text, message = f"the apiserver answered {answer.status}", extract_message(answer)
+    text = f"the apiserver answered {answer.status}"
     if answer.status == 401:
         text = "the apiserver does not accept the credentials (401)"
-    elif ': User "' in message:
-        # This message names a missing permission. Others may come from a webhook and quote the Job.
-        text += f": {message}"
+    elif permission := find_missing_permission(answer):
+        text += f": {permission}"
     if answer.status == 404 and decode_status(answer):
         raise NotFound(text)
     raise Forbidden(text) if answer.status == 403 else RunnerUnavailable(text)
