@@ -27,6 +27,7 @@ class JobRuns:
     ``nodes``: the runs by node, for a job that runs on every node. A failing node supplies ``last`` and the streak.
     ``usual_duration``: the median seconds of the latest successful runs, or None if there are too few.
     ``missed``: the latest row of missed occurrences, unless a success has followed it.
+    ``lost``: a (node, run) pair whose daemon was lost during the run, and which has no row yet.
     """
 
     history: tuple[RunRecord, ...] = ()
@@ -38,6 +39,7 @@ class JobRuns:
     nodes: Mapping[str, JobRuns] = field(default_factory=dict)
     usual_duration: float | None = None
     missed: RunRecord | None = field(default=None, repr=False)
+    lost: tuple[str, LiveRun] | None = field(default=None, repr=False, compare=False)
 
     def find_stuck(self, waits: Iterable[float] = ()) -> RunRecord | None:
         """Return a row that describes the oldest active run, if it is stuck.

@@ -36,6 +36,7 @@ class RunTable:
         self.version = 0
         self._parts: dict[str, dict[str, NodeRuns]] = {}
         self._running: dict[str, Mapping[str, Sequence[LiveRun]]] = {}  # by node, then job
+        self._lost: dict[str, tuple[str, LiveRun]] = {}  # by job
         self._changed: dict[tuple[str, str], int] = {}  # by (job, node), in the order of the versions
         self._cache: dict[str, tuple[Collection[str] | None, JobRuns]] = {}
 
@@ -49,6 +50,8 @@ class RunTable:
         if after.rows and (after != before or _list_orders(after) != _list_orders(before)):
             self._parts.setdefault(job, {})[node] = after
             self.mark_changed(job, node)
+            if job in self._lost and _has_followed(rows, self._lost[job][1]):
+                del self._lost[job]
 
     def _set_back(self, job: str, new: Sequence[RunRecord], now: float) -> None:
         """Move the job's rows out of the future, where they would hide all new ones."""
@@ -90,6 +93,12 @@ class RunTable:
                 if before.get(job) != runs.get(job):
                     self.mark_changed(job, node)
 
+    def add_lost(self, node: str, run: LiveRun) -> None:
+        """Remember a run whose daemon was lost, until a row tells of it or of a later run."""
+        if not _has_followed(self.list_rows(job := run.key.job), run):
+            self._lost[job] = node, run
+            self._cache.pop(job, None)
+
     def mark_changed(self, job: str, node: str) -> None:
         """Give the (job, node) pair the next version, so that ``list_changed`` returns it."""
         self.version += 1
@@ -106,6 +115,8 @@ class RunTable:
                 runs = combine_per_node(parts, running, nodes)
             else:
                 runs = combine(parts, running) if parts or running else _NO_RUNS
+            if job in self._lost:
+                runs = replace(runs, lost=self._lost[job])
             cached = self._cache[job] = (nodes, runs)
         return cached[1]
 
@@ -172,6 +183,7 @@ class RunTable:
                 self._cache.pop(job, None)
                 self._parts.get(job, {}).pop(node, None)
         self._parts = {job: parts for job, parts in self._parts.items() if parts}
+        self._lost = {job: lost for job, lost in self._lost.items() if job in jobs}
         self._cache = {job: cached for job, cached in self._cache.items() if job in jobs}
 
     def _is_shown(self, job: str, node: str, now: float) -> bool:
@@ -180,6 +192,11 @@ class RunTable:
         if part is None or runs.last_success is None:
             return part is not None
         return part.rows[-1].order >= min(now - RETIRED_AFTER, runs.history[0].order, runs.last_success)
+
+
+def _has_followed(rows: Sequence[RunRecord], run: LiveRun) -> bool:
+    """Return True if one of the rows is that of the run, or of a run that began later."""
+    return any(row.key.run_id == run.key.run_id or (row.started_at or 0) > run.started_at for row in rows)
 
 
 def _list_orders(part: NodeRuns) -> list[float]:

@@ -205,6 +205,8 @@ class Replica:
 
     def _note_loss(self, last: Update) -> None:
         node = last.sender.name
+        for run in () if last.stopped else last.running:
+            self.table.add_lost(node, run)
         retried = [self.table.get_rows(job, node) for job in self._waits[node].get_view()[2]]
         for observer in self.observers:
             observer.on_loss(last, retried)

@@ -60,12 +60,17 @@ def _find_newest_row(runs: JobRuns, snapshot: HostSnapshot) -> str:
     if active := [pair for pair in reversed(runs.running) if pair[0] not in silent]:
         return max(active, key=lambda pair: pair[0] == snapshot.node_name)[1].key.run_id
     last = None if runs.last is None else runs.last.run
-    if not runs.running and (last is None or not last.interrupted):
+    unended = [run for _, run in _list_unended(runs)]
+    if not unended and (last is None or not last.interrupted):
         return "" if last is None else last.key.run_id
-    # A lost node's run is listed as active for a while, and then gets its row after those of newer runs.
-    known: list[LiveRun | RunRecord] = [*filter(None, [last]), *runs.history, *(run for _, run in runs.running)]
+    # A lost node's run has no row for a while, and then gets it after those of newer runs.
+    known: list[LiveRun | RunRecord] = [*filter(None, [last]), *runs.history, *unended]
     started = (run for run in known if run.key.run_id)
     return max(started, key=lambda run: run.started_at or run.key.scheduled_at or 0).key.run_id
+
+
+def _list_unended(runs: JobRuns) -> list[tuple[str, LiveRun]]:
+    return [*runs.running, *filter(None, [runs.lost])]
 
 
 async def find_origin(
@@ -75,7 +80,7 @@ async def find_origin(
     runs = get_job_runs(snapshot, job)
     rows = [row for part in (runs, *runs.nodes.values()) for row in part.history]
     rows += filter(None, (runs.last and (runs.last.run, runs.last.judged)) or ())
-    known: list[tuple[str | None, LiveRun | RunRecord]] = [*runs.running, *((row.node, row) for row in rows)]
+    known: list[tuple[str | None, LiveRun | RunRecord]] = [*_list_unended(runs), *((row.node, row) for row in rows)]
     if run and all(entry.key.run_id != run for _, entry in known):
         known = [(row.node, row) for row in await context.list_runs(snapshot, job, wanted, MAX_RUNS)]
     matches = ((name or snapshot.node_name, each.started_at) for name, each in known if run and each.key.run_id == run)

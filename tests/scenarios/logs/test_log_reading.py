@@ -181,6 +181,24 @@ async def test_a_store_that_cannot_be_read_is_named_beside_the_next_best_copy(fa
         assert [run["detail"] for run in (await node.search("x"))[1]] == [f"the log store {detail}"]
 
 
+@SOURCES
+@virtual
+async def test_the_run_of_a_killed_node_stays_the_newest_until_another_starts(source):
+    async with Cluster(source).running() as fleet:
+        a, b = await fleet.start("a", wait=1), await fleet.start("b", wait=1)
+        await a.start()
+        fleet.print(["begun"], lasts=math.inf)
+        lost = await a.start(wait=6)
+        assert (await b.get("/page"))["run_id"] == lost
+        a.kill()
+        await fleet.start("a")
+        for _ in range(20):
+            assert (await b.get("/page"))["run_id"] == lost
+            await anyio.sleep(1)
+        fleet.print(["again"])
+        assert await b.start() == (await b.get("/page"))["run_id"]
+
+
 @virtual
 async def test_a_stored_log_that_has_lost_its_end_does_not_pass_for_whole():
     async with Cluster().running() as fleet:
