@@ -91,20 +91,21 @@ class Series:
         """The cause in plain words. It is meant for people, and its wording may change."""
         if (row := self.row) is None:
             return _TEXTS.get(self.cause, self.cause)
-        text = _explain_skip(row, self.standing) if row.outcome is Outcome.SKIPPED else _explain_run(row)
+        text = _explain_skip(row, self) if row.outcome is Outcome.SKIPPED else _explain_run(row)
         return text if row.key.job == self.job else f"{text} (under its former name {row.key.job})"
 
 
-def _explain_skip(row: RunRecord, standing: Standing) -> str:
+def _explain_skip(row: RunRecord, series: Series) -> str:
     if row.skip_reason == DISMISSED:
         return f"dismissed by {row.key.started_by}: {row.skip_detail}"
     if row.skip_reason == Reason.FATE_UNKNOWN:
-        is_new = standing is Standing.UNKNOWN
+        is_new = series.standing is Standing.UNKNOWN
         return "unknown: the cluster was new" if is_new else "missed: a node was lost, and may have started it"
     if row.skip_reason == Reason.PAUSED and row.skip_detail:
         return row.skip_detail
-    is_missed = row.missed or (standing is Standing.NOT_DONE and is_dropped(row))
-    return f"{'missed' if is_missed else 'skipped'}: {because(row.skip_reason or '', row.skip_detail)}"
+    is_missed = row.missed or (series.standing is Standing.NOT_DONE and is_dropped(row))
+    word = "missed" if is_missed else "skipped" if series.blocked_by is None else "blocked"
+    return f"{word}: {because(row.skip_reason or '', row.skip_detail)}"
 
 
 def _explain_run(row: RunRecord) -> str:

@@ -196,10 +196,11 @@ def _format_recovery(report: Report, alert: Alert) -> str:
         return f"{name} runs again, but {_count_undone(alert)}.\n{_join_lines([*lines, ('details', report.url or '')])}"
     if record.skip_reason == Reason.DISMISSED:
         return f"{record.key.started_by} has dismissed the work of {name} that was not done: {record.skip_detail}"
-    if record.confirmed:
-        return f"{record.key.started_by} has confirmed that {name} has succeeded: {record.skip_detail}"
     failures = format_count(alert.streak, "failure")
-    return f"{name} has recovered after {failures} since {_format_time(alert.since, zone)}."
+    text = f"{name} has recovered after {failures} since {_format_time(alert.since, zone)}."
+    if record.confirmed and (at := record.key.nominal_time) is not None:
+        text += f" {record.key.started_by} has confirmed the run of {_format_time(at, zone)}: {record.skip_detail}"
+    return text
 
 
 def _list_undone(series: Series, zone: tzinfo | None) -> Iterator[_Line]:

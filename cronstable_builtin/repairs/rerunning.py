@@ -56,10 +56,10 @@ from cronstable_builtin.repairs.standings import Standings
 
 LOG_TIMEOUT: Final[Seconds] = 5.0
 CHECK_INTERVAL: Final[Seconds] = 0.02
-_TOO_EARLY: Final = "nothing is repeated, because the leader is still finding out what has run; try again shortly"
+_TOO_EARLY: Final = "nothing is rerun, because the leader is still finding out what has run; try again shortly"
 _RESULTS: Final = frozenset(OccurrenceStatus) - {OccurrenceStatus.UNKNOWN, OccurrenceStatus.PENDING}
 _TOO_MANY: Final = (
-    f"it would repeat more than {MAX_RERUNS} occurrences; start a manual run for that time, and backfill the later jobs"
+    f"it would rerun more than {MAX_RERUNS} occurrences; start a manual run for that time, and backfill the later jobs"
 )
 
 
@@ -123,7 +123,7 @@ class Rerunning:
         try:
             plan = await self._ask(job, AskPlan(job.name, command.scheduled_at, command.force))
         except OSError as error:
-            return Refused(f"nothing is repeated, because {error}", temporary=True)
+            return Refused(f"nothing is rerun, because {error}", temporary=True)
         if command.dry_run and plan.reruns:
             return Done(reruns=plan.reruns, message=plan.refusal, repeats=plan.needs_force, spared=plan.spared)
         spared = plan.spared
@@ -181,7 +181,7 @@ class Rerunning:
             return RerunPlan(refusal=_TOO_MANY)
         wanted = [(name, time) for name, time in found if self._claims.needs_claim(jobs[name]) == is_claimed]
         if (planned := await self._describe_all(jobs, histories, wanted)) is None:
-            return RerunPlan(refusal="nothing is repeated, because the state store does not answer", is_temporary=True)
+            return RerunPlan(refusal="nothing is rerun, because the state store does not answer", is_temporary=True)
         if is_claimed and self._claims.open_log is None:
             raise OSError("the leader has changed")
         repeated, spared = split_spared(planned, found, self._current.config.rules, force=request.force)
@@ -261,7 +261,7 @@ class Rerunning:
 
     def _check_gate(self, job: Job) -> str | None:
         decision = self._gate.check_ownership(job)
-        return None if decision.verdict is Verdict.RUN else f"nothing is repeated, because {decision.reason.clause}"
+        return None if decision.verdict is Verdict.RUN else f"nothing is rerun, because {decision.reason.clause}"
 
     async def _has_succeeded_since(self, named: Rerun) -> bool:
         """Return True if a manual run has done the work since the plan was made."""
@@ -302,11 +302,11 @@ class Rerunning:
 
     async def _add(self, request: AskRerun) -> RerunPlan:
         if request.reruns and await self._has_succeeded_since(request.reruns[0]):
-            return RerunPlan(refusal="nothing is repeated, because a manual run has just succeeded")
+            return RerunPlan(refusal="nothing is rerun, because a manual run has just succeeded")
         await self._pass_on_results(request.reruns)
         jobs = self._gate.jobs
         if not request.reruns or any(each.job not in jobs for each in request.reruns):
-            return RerunPlan(refusal="nothing is repeated, because the jobs have just changed", is_temporary=True)
+            return RerunPlan(refusal="nothing is rerun, because the jobs have just changed", is_temporary=True)
         is_claimed = self._claims.needs_claim(jobs[request.reruns[0].job])
         # A pending occurrence is the one whose retry starts now, or it waits for that one.
         ended = (each for each in request.reruns if each.status is not OccurrenceStatus.PENDING)
@@ -317,7 +317,7 @@ class Rerunning:
                 return RerunPlan(refusal=explain_pending(each.job, each.scheduled_at))
         starts = [Start(each.job, each.scheduled_at, each.attempt, late=True) for each in new]
         if is_claimed and not self._admissions.logged.add_reruns(starts, request.by):
-            return RerunPlan(refusal="nothing is repeated, because too many attempts wait", is_temporary=True)
+            return RerunPlan(refusal="nothing is rerun, because too many attempts wait", is_temporary=True)
         if self._has_free_retry(request.reruns[0]):
             self._log.info("job %s: %a starts retry %d now", request.job, request.by, request.reruns[0].attempt)
             self._retries.hasten(request.job, request.by)

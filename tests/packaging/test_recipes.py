@@ -146,7 +146,7 @@ def test_the_billing_chain_charges_each_night_once(open_recipe, shell, tmp_path)
     assert not recipe.reader.unused
 
 
-def test_the_sync_alerts_once_and_recovers_with_any_run(open_recipe, tmp_path):
+def test_the_sync_alerts_once_and_recovers_with_any_run(open_recipe, shell, tmp_path):
     recipe = open_recipe("frequent-sync")
     recipe.set_up()
 
@@ -158,6 +158,7 @@ def test_the_sync_alerts_once_and_recovers_with_any_run(open_recipe, tmp_path):
     (tmp_path / "broken-sync-orders").unlink()
     assert "sync-orders is broken" in recipe.reader.follow("Repair a failed night")
     recipe.expect_messages("'sync' is failing", "'sync' has recovered")
+    assert " 0 not done" in shell.run("cronstable audit --since 2d --without sync")
     assert not recipe.reader.unused
 
 

@@ -48,6 +48,7 @@ _REMEDIES: Final = {
 @click.argument("patterns", metavar="[PATTERN]...", nargs=-1, type=JOB)
 @node_options
 @period_options
+@click.option("--without", metavar="JOB", multiple=True, type=JOB, help="Leave this job out. May be repeated.")
 @click.option("--allow-short-history", is_flag=True, help="Exit with 0 even if a job's older rows are gone.")
 @click.option("--json", "as_json", is_flag=True, help="Print the response of GET /audit as JSON.")
 @click.pass_context
@@ -57,6 +58,7 @@ def audit_command(
     node: NodeClient,
     first: Bound | None,
     last: Bound | None,
+    without: tuple[str, ...],
     allow_short_history: bool,
     as_json: bool,
 ) -> int:
@@ -78,14 +80,15 @@ def audit_command(
     if (caller := os.environ.get("CRONSTABLE_JOB_NAME")) and caller not in patterns:
         # A job that fails by this command's exit code would otherwise fail each later audit too.
         query.append(("without", caller))
-    account = fetch_period(node, "/audit", query)
+    account = fetch_period(node, "/audit", [*query, *(("without", name) for name in without)])
     if not all(isinstance(account.get(key), int) for key in (*_COUNTS, *_RARE_COUNTS)):
         raise NodeError(f"{node.label} has sent no account: is this the API of a cronstable 2?")
     if as_json:
         show_json(account)
     else:
         options = _list_node_options(context.params, node)
-        for line in format_account(account, patterns, options, is_until_now=last is None):
+        selection = [*(f"--without={name}" for name in without), *(["--", *patterns] if patterns else [])]
+        for line in format_account(account, selection, options, is_until_now=last is None):
             click.echo(line)
     if account["not_done"] or account.get("older"):
         return FAILED
@@ -113,9 +116,12 @@ def _list_node_options(given: Mapping[str, object], node: NodeClient) -> dict[st
 
 
 def format_account(
-    account: Row, patterns: Sequence[str], options: Mapping[str, str], *, is_until_now: bool
+    account: Row, selection: Sequence[str], options: Mapping[str, str], *, is_until_now: bool
 ) -> Iterator[str]:
-    """Yield the totals, what is not done or left out, and what the account lacks. Commands get the ``options``."""
+    """Yield the totals, what is not done or left out, and what the account lacks.
+
+    The printed commands get the ``options``. Another audit also gets the arguments in ``selection``.
+    """
     zone = find_common_zone(to_rows(account.get("jobs")))
     end = "now" if is_until_now else format_time(account.get("to"), zone)
     words = _COUNTS | {key: text for key, text in _RARE_COUNTS.items() if account[key]}
@@ -127,7 +133,7 @@ def format_account(
     for older in to_rows([account.get("older")]):
         count = f"{older['count']:,} older occurrences are" if older["count"] != 1 else "1 older occurrence is"
         yield click.style(f"{count} still not done", fg="red", bold=True)
-        command = ["cronstable", "audit", "--from", str(older.get("first")), *(["--", *patterns] if patterns else [])]
+        command = ["cronstable", "audit", "--from", str(older.get("first")), *selection]
         yield _format_command(shlex.join(command), {"here": True}, options)
     yield from _format_left_out(to_rows(account.get("omitted")))
     yield from _format_beginnings(account, zone)

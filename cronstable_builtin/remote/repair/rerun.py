@@ -71,20 +71,20 @@ def rerun_command(
         body["scheduledAt"] = format_rfc3339(at)
     if is_asked := dry_run or (not yes and can_ask()):
         plan = node.post(path, body | {"dryRun": True})
-        _show(plan, "would repeat", zone, as_json=as_json and dry_run, err=not dry_run)
+        _show(plan, "would rerun", zone, as_json=as_json and dry_run, err=not dry_run)
         if refusal := plan.get("refusal"):
             raise NodeError(f"{node.label}: {convert_times(sanitize(refusal), zone)}")
         if warning := plan.get("warning"):
             click.echo(f"cronstable: warning: {sanitize(warning)}", err=True)
         if dry_run:
             return OK
-        if not click.confirm("Repeat?", err=True):
-            raise click.ClickException("nothing was repeated")
+        if not click.confirm("Rerun?", err=True):
+            raise click.ClickException("nothing was rerun")
         # A newer occurrence may have become due during the question.
         body["scheduledAt"] = _get_time(plan)
     response = node.post(path, body)
     if not (wait and as_json):
-        _show(response, "repeating", zone, as_json=as_json, err=wait)
+        _show(response, "rerunning", zone, as_json=as_json, err=wait)
     if (warning := response.get("warning")) and not is_asked:
         click.echo(f"cronstable: warning: {sanitize(warning)}", err=True)
     if not wait:
@@ -119,7 +119,7 @@ def _wait_for_ends(node: NodeClient, path: str, response: Mapping[str, Json], zo
             failures += 1
             is_final = isinstance(error, ErrorResponse) and error.status < HTTPStatus.INTERNAL_SERVER_ERROR
             if is_final or failures > MAX_FAILURES:
-                raise NodeError(f"{error.message}; the repeated occurrences go on") from None
+                raise NodeError(f"{error.message}; the reruns go on") from None
             continue
         found = {_name(row): row for row in (*_list_rows(plan), *to_rows(plan.get("spared")))}
         failures, rows = 0, [found[name] for name in names if name in found]
@@ -158,5 +158,5 @@ def _show(document: dict[str, Json], action: str, zone: tzinfo | None, *, as_jso
     rows = _list_rows(document)
     heading = "the rerun covers" if document.get("refusal") else action
     lines = [f"  {_name(row, zone)} ({_describe_status(row)})" for row in rows]
-    lines += (f"not repeated: {_name(row, zone)} ({_describe_status(row)})" for row in to_rows(document.get("spared")))
+    lines += (f"not rerun: {_name(row, zone)} ({_describe_status(row)})" for row in to_rows(document.get("spared")))
     click.echo("\n".join([f"{heading} {format_count(len(rows), 'occurrence')}:", *lines]), err=err)

@@ -49,7 +49,7 @@ _PERIOD: Final = (
 )
 _OF_AUDIT: Final = (
     Query("since", _SINCE, {"type": "integer", "minimum": 1, "maximum": MAX_DAYS * DAY}),
-    Query("without", "Leave out the job with this name", _TEXT),
+    Query("without", "Leave out the job with this name; may be repeated", _TEXT),
     Query("cuts", "Add cells, which begin at these comma-separated Unix seconds", _TEXT),
     Query(
         "each", "List up to N single occurrences of each job", {"type": "integer", "minimum": 1, "maximum": MAX_EACH}
@@ -78,7 +78,8 @@ class PeriodEndpoints:
         cuts, each = _parse_cuts(request), parse_number(request, "each", 1, MAX_EACH)
         if last - first >= MAX_DAYS * DAY and each is None:
             fail(400, f"an audit covers at most {MAX_DAYS} days; choose a shorter period")
-        names = [name for name in await self._select_with_removed(request) if name != request.query.get("without")]
+        without = set(request.query.getall("without", ()))
+        names = [name for name in await self._select_with_removed(request) if name not in without]
         if len(names) * max(0 if cuts is None else len(cuts) + 1, each or 0) > MAX_CELLS:
             fail(400, f"that would be more than {MAX_CELLS} cells; name fewer jobs or cuts")
         snapshot = await self._context.refresh_runs()

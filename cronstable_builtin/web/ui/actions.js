@@ -98,9 +98,9 @@ export class JobActions {
     const { occurrences, refusal, repeats: force = false } = plan.response;
     if (refusal && !force) return showToast(`${name}: ${refusal}`, "doubt");
     if (!(await askRerun(name, plan.response))) return;
-    const { error } = await send(`Repeating ${name}…`, { scheduledAt: occurrences[0].scheduled_at, force });
+    const { error } = await send(`Rerunning ${name}…`, { scheduledAt: occurrences[0].scheduled_at, force });
     if (error) showFailure(name, error);
-    else showToast(`Repeating ${name}`);
+    else showToast(`Rerunning ${name}`);
   }
 
   /** Give up the undone occurrences of `job` from `first` to `last`, after showing them and asking for a reason. */

@@ -140,7 +140,7 @@ export function askRerun(name, { occurrences, spared = [], warning, repeats: mus
           later.map((each) => h("li", {}, describe(each))),
         )
       : null,
-    spared.map((each) => h("p", { class: "dim" }, "Not repeated: ", describe(each))),
+    spared.map((each) => h("p", { class: "dim" }, "Not rerun: ", describe(each))),
     warning ? h("p", { class: "error" }, `${capitalize(warning)}.`) : null,
     mustForce ? renderForce(fact) : null,
   ];

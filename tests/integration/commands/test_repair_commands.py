@@ -74,7 +74,7 @@ def test_a_rerun_fails_until_all_work_is_done(shop):
     shop.breaks("users", 0).touch()
     assert shop.send(*rerun, "users", "--force")[0] == 1
     code, said = shop.send(*rerun, "orders", "--force")
-    assert (code, f"report for {NIGHTS[0]}: skipped: users failed" in said) == (1, True)
+    assert (code, f"report for {NIGHTS[0]}: blocked: users failed" in said) == (1, True)
     assert f"not done: report for {NIGHTS[0]}\n" in said
 
     shop.breaks("users", 0).unlink()

@@ -37,7 +37,7 @@ async def test_a_failure_stays_undone_with_its_child_until_it_is_repaired(setup)
         assert list_undone(account) == [("invoice", 1, 1, "failure"), ("charge", 1, 1, "not-admitted")]
         parent, child = account["undone"]
         assert (parent["text"], parent["blocks"]) == ("failed: exit 3", ["charge"])
-        assert child["text"] == "skipped: invoice failed"
+        assert child["text"] == "blocked: invoice failed"
         command = "cronstable rerun invoice --scheduled-at 2027-01-15T08:01:00+00:00"
         assert parent["repair"]["command"] == child["repair"]["command"] == command
         assert count(await audit(node, without="charge")) == {"done": 4, "left_out": 3, "not_done": 1}

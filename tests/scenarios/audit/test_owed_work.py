@@ -2,6 +2,7 @@
 
 import json
 import math
+import re
 from collections import Counter
 from contextlib import asynccontextmanager
 from types import MappingProxyType
@@ -303,7 +304,7 @@ async def test_a_rerun_repeats_a_child_that_was_run_by_hand_only_by_force(setup,
         await type_in(node, f"run charge --scheduled-at {NIGHT}")
         await anyio.sleep(10)
         result = await type_in(node, f"rerun invoice --wait {force}")
-        assert (result.code, "not repeated: charge" in result.text) == (0, not force), result.text
+        assert (result.code, "not rerun: charge" in result.text) == (0, not force), result.text
         assert Counter(list_successes(fleet)) == {"invoice": 1, "charge": charges, "receipts": 1}
 
 
@@ -313,6 +314,25 @@ async def test_a_follower_without_the_leaders_rows_points_to_the_leader():
     async with after_a_failure("apart", setups=setups) as (_, node):
         result = await type_in(node, f"dismiss invoice --scheduled-at {NIGHT} --reason lost")
         assert (result.code, "send it to the leader, a" in result.text) == (1, True)
+
+
+@virtual
+async def test_an_audit_leaves_out_the_named_jobs_also_in_the_command_for_older_work():
+    jobs = [step(name) for name in ("invoice", "sync", "mirror")]
+    async with running("alone", *jobs, failures={(job["name"], 0) for job in jobs}) as (fleet, node):
+        await fleet.wait_until(200)
+        (older,) = (await type_in(node, "audit --since 1m --without sync --without mirror")).commands
+        assert (await type_in(node, older)).commands == [f"rerun invoice --scheduled-at {NIGHT}"]
+        assert (await type_in(node, f"{older} --without invoice")).code == 0
+
+
+@with_one_store
+@virtual
+async def test_the_audit_says_where_the_history_of_a_new_job_begins(setup):
+    async with running(setup, step("invoice")) as (fleet, node):
+        await fleet.wait_until(20)
+        said = (await type_in(node, "audit")).text
+        assert re.search(r"\ninvoice: the history begins at 2027-01-15T07:59:\d\dZ: the job is new\n", said)
 
 
 # -- confirmations -----------------------------------------------------------------------------------------------------
@@ -347,6 +367,9 @@ async def test_a_confirmed_run_is_done_and_its_children_start_once(setup):
         assert (audit.code, "3 done, 0 left out" in audit.text) == (0, True)
         assert "confirmed by anonymous: seen at the bank" in (await type_in(node, "status")).text
         assert list_subjects(fleet)[-1] == "'invoice' has recovered"
+        recovery, _, detail = template_variables(fleet.messages[-1])["message"].partition(". ")
+        assert recovery.startswith("invoice has recovered after 1 failure since ")
+        assert detail == f"anonymous has confirmed the run of {NIGHT}: seen at the bank\n"
         assert "has already succeeded" in (await node.do(StartRun("invoice", "key", DUE, once=True))).reason
 
 

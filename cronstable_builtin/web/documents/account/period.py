@@ -22,7 +22,7 @@ _RANKS: Final = {standing: rank for rank, standing in enumerate(Standing)}
 _WITHOUT_RESULT: Final = ("no-record", Reason.FATE_UNKNOWN)
 _BEGINNINGS: Final = {
     "trimmed": "no older rows are kept",
-    "new": "the job was first loaded then",
+    "new": "the job is new",
     "new-cluster": "the cluster was new, and could not start the earlier occurrences yet",
     "restart": "the daemon started then, and has no state store",
     "disabled": "the job is disabled",
