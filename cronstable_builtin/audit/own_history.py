@@ -131,7 +131,7 @@ class OwnHistory:
         count = min(limit, expected + expected // 8 + 2 * LATE_ROWS)
         while (rows := await self._read_newest(job.name, count)) is not None:
             # A damaged row is left out, so a read that is a little short may not have reached the first.
-            if len(rows) < count - LATE_ROWS or count >= limit or all(row.order < since for row in rows[:LATE_ROWS]):
+            if len(rows) < count - LATE_ROWS or count >= limit or _reaches_back(job, rows, since):
                 return rows
             count = min(limit, 4 * count)
         return None
@@ -183,3 +183,14 @@ class OwnHistory:
         )
         facts = identify_schedule(job), found.is_volatile, found.problem, found.edited_at
         return HistoryPart(rows, complete_after, found.due_after, *facts), more
+
+
+def _reaches_back(job: Job, rows: Sequence[RunRecord], since: EpochSeconds) -> bool:
+    """Return True if no row that was stored before these is from ``since`` or later.
+
+    Rows that a slow clock has dated look old too. They leave a hole at the beginning of the period.
+    """
+    if any(row.order >= since for row in rows[:LATE_ROWS]):
+        return False
+    times = [at for row in rows if (at := row.key.scheduled_at) and (row.skipped_until or at) >= since]
+    return not times or min(times) <= (job.schedule.next_after(since - 1) or math.inf)

@@ -1184,3 +1184,16 @@ a time is run once beside its first attempt, and then repeated:
     - {kind: repair, at: -0.191, length: 0, target: b, job: pay, edit: run once}
     - {kind: repair, at: 14.604, length: 0, target: a, job: pay, edit: rerun}
     - {kind: stop, at: 4.509, length: 0, target: b}
+
+the audit's first read ends among rows that a slow clock has dated:
+  setup: single
+  seed: 764
+  machines: a
+  jobs:
+    - {name: flaky, period: 12, offset: 1, retries: 2, lasts: 1.5, fails: first}
+    - {name: plot, period: 3, on_missed: run-all}
+  events:
+    - {kind: redeploy, at: 14.45, length: 4.669, job: plot, edit: disable, undo: 11.335}
+    - {kind: clock, at: 22.15, length: 53.77, target: follower, amount: -3600}
+    - {kind: kill, at: 65.83, length: 2.95, cue: append}
+    - {kind: clock, at: 74.5, length: 35.56, amount: 3600, variant: true}
