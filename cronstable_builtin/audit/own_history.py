@@ -1,4 +1,4 @@
-"""Reads a period's history rows from this node's store and memory, for its own audit or for a peer that asks."""
+"""Reads a job's history from this node's store and memory. Audits on this node and on its peers use it."""
 
 from __future__ import annotations
 
@@ -129,9 +129,10 @@ class OwnHistory:
         now = self._clock.now().wall
         expected = count_occurrences(job.schedule, since - 1, int(now)) if since and job.schedule.timed else limit
         count = min(limit, expected + expected // 8 + 2 * LATE_ROWS)
+        first_due = job.schedule.next_after(max(since - 1, self._versions.index.get_start(job.name) or 0))
         while (rows := await self._read_newest(job.name, count)) is not None:
             # A damaged row is left out, so a read that is a little short may not have reached the first.
-            if len(rows) < count - LATE_ROWS or count >= limit or _reaches_back(job, rows, since):
+            if len(rows) < count - LATE_ROWS or count >= limit or _reaches_back(rows, since, first_due):
                 return rows
             count = min(limit, 4 * count)
         return None
@@ -185,12 +186,13 @@ class OwnHistory:
         return HistoryPart(rows, complete_after, found.due_after, *facts), more
 
 
-def _reaches_back(job: Job, rows: Sequence[RunRecord], since: EpochSeconds) -> bool:
-    """Return True if no row that was stored before these is from ``since`` or later.
+def _reaches_back(rows: Sequence[RunRecord], since: EpochSeconds, first_due: EpochSeconds | None) -> bool:
+    """Return True if these newest rows cover the whole period from ``since``, so that no older ones are needed.
 
-    Rows that a slow clock has dated look old too. They leave a hole at the beginning of the period.
+    Rows that were written under a slow clock only look old. So the rows must also reach ``first_due``, the period's
+    first occurrence under the job's present schedule.
     """
     if any(row.order >= since for row in rows[:LATE_ROWS]):
         return False
     times = [at for row in rows if (at := row.key.scheduled_at) and (row.skipped_until or at) >= since]
-    return not times or min(times) <= (job.schedule.next_after(since - 1) or math.inf)
+    return not times or min(times) <= (first_due or math.inf)

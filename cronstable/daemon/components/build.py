@@ -9,7 +9,7 @@ from cronstable.daemon.dependencies import Dependencies
 
 
 def build_components(first: LoadResult, config: Config, deps: Dependencies) -> Components:
-    """Build the components in order, each from earlier ones. daemon/README.md lists the few calls to later ones."""
+    """Build each component after those that it needs. daemon/README.md lists the few exceptions."""
     parts = Components()
     base.build_base(parts, config, deps)
     base.build_history(parts, deps)

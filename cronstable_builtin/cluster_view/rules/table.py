@@ -67,6 +67,8 @@ class RunTable:
     def remove(self, job: str) -> Mapping[str, NodeRuns]:
         """Remove the finished runs of a job, and return them by node."""
         parts = self._parts.pop(job, {})
+        if self._lost.pop(job, None):  # The name may now belong to another job.
+            self._cache.pop(job, None)
         for node in parts:
             self.mark_changed(job, node)
         return parts
@@ -94,7 +96,7 @@ class RunTable:
                     self.mark_changed(job, node)
 
     def add_lost(self, node: str, run: LiveRun) -> None:
-        """Remember a run whose daemon was lost, until a row tells of it or of a later run."""
+        """Remember a run whose daemon was lost. It is forgotten once it, or a later run of its job, has a row."""
         if not _has_followed(self.list_rows(job := run.key.job), run):
             self._lost[job] = node, run
             self._cache.pop(job, None)

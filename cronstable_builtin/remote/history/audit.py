@@ -48,7 +48,13 @@ _REMEDIES: Final = {
 @click.argument("patterns", metavar="[PATTERN]...", nargs=-1, type=JOB)
 @node_options
 @period_options
-@click.option("--without", metavar="JOB", multiple=True, type=JOB, help="Leave this job out. May be repeated.")
+@click.option(
+    "--without",
+    metavar="JOB",
+    multiple=True,
+    type=JOB,
+    help="Leave out this job. Not a pattern; give it once for each job.",
+)
 @click.option("--allow-short-history", is_flag=True, help="Exit with 0 even if a job's older rows are gone.")
 @click.option("--json", "as_json", is_flag=True, help="Print the response of GET /audit as JSON.")
 @click.pass_context
@@ -120,7 +126,8 @@ def format_account(
 ) -> Iterator[str]:
     """Yield the totals, what is not done or left out, and what the account lacks.
 
-    The printed commands get the ``options``. Another audit also gets the arguments in ``selection``.
+    ``options`` make each printed command reach the same node. ``selection`` holds the arguments that chose the jobs,
+    for the command that lists older work.
     """
     zone = find_common_zone(to_rows(account.get("jobs")))
     end = "now" if is_until_now else format_time(account.get("to"), zone)

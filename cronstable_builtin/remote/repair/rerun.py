@@ -38,20 +38,20 @@ MAX_FAILURES: Final = 20
 @click.command("rerun", epilog=EPILOG)
 @click.argument("job", type=JOB)
 @node_options
-@click.option("--scheduled-at", "when", metavar="T", help="Repeat the occurrence of this time, not the newest.")
-@click.option("--dry-run", is_flag=True, help="List the occurrences, and repeat nothing.")
-@click.option("--force", is_flag=True, help="Also repeat what was dismissed, or has or may have succeeded.")
+@click.option("--scheduled-at", "when", metavar="T", help="Rerun the occurrence of this time, not the newest.")
+@click.option("--dry-run", is_flag=True, help="List the occurrences, and rerun nothing.")
+@click.option("--force", is_flag=True, help="Also rerun what was dismissed, or has or may have succeeded.")
 @click.option("--wait", is_flag=True, help="Wait until all have ended, and print how.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask first.")
 @click.option("--json", "as_json", is_flag=True, help="Print the response as JSON, or with --wait the last statuses.")
 def rerun_command(
     job: str, node: NodeClient, when: str | None, dry_run: bool, force: bool, wait: bool, yes: bool, as_json: bool
 ) -> int:
-    """Repeat the newest occurrence of JOB, and then the jobs that come after it.
+    """Rerun the newest occurrence of JOB, and then the jobs that come after it.
 
     The leader starts each as a further attempt of its occurrence, in order and within its pool. If the occurrence has a
     pending retry, that retry starts now. Otherwise the command is refused while one of them is in progress. A
-    descendant that was dismissed or has succeeded is not repeated. A terminal lists the occurrences and asks first.
+    descendant that was dismissed or has succeeded is not rerun. A terminal lists the occurrences and asks first.
 
     T is a time such as 2026-11-30T02:30:00Z, or 02:30 for today in the job's time zone.
 

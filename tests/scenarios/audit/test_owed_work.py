@@ -11,6 +11,7 @@ import anyio
 import pytest
 
 from cronstable.api import Pause, StartRun, template_variables
+from cronstable_builtin.audit.own_history import OwnHistory
 from tests.daemons import DUE, REPORT, virtual
 from tests.scenarios.audit.cluster import deploy, running
 from tests.terminal import type_in
@@ -333,6 +334,23 @@ async def test_the_audit_says_where_the_history_of_a_new_job_begins(setup):
         await fleet.wait_until(20)
         said = (await type_in(node, "audit")).text
         assert re.search(r"\ninvoice: the history begins at 2027-01-15T07:59:\d\dZ: the job is new\n", said)
+
+
+@virtual
+async def test_an_audit_after_a_new_schedule_does_not_read_the_whole_history(monkeypatch):
+    read, counts = OwnHistory._read_newest, []
+
+    async def count_rows(self, name, count):
+        counts.append(count)
+        return await read(self, name, count)
+
+    async with running("alone", step("invoice", "30 * * * * * *")) as (fleet, node):
+        await fleet.wait_until(1240)
+        await deploy(fleet, [step("invoice", "10 * * * * * *")])
+        await fleet.wait_until(1320)
+        monkeypatch.setattr(OwnHistory, "_read_newest", count_rows)
+        assert " 2 done" in (await type_in(node, "audit --since 2m --until 1s")).text
+        assert max(counts) < 20
 
 
 # -- confirmations -----------------------------------------------------------------------------------------------------

@@ -30,7 +30,7 @@ def extract_message(answer: HttpResponse) -> str:
 
 
 def find_missing_permission(answer: HttpResponse) -> str | None:
-    """Return the words of an answer that name a missing permission. The others may come from a webhook."""
+    """Return the phrase ``User ... cannot ...`` of an answer, or None. That phrase has no secret."""
     found = _MISSING_PERMISSION.search(extract_message(answer))
     return found[0] if found else None
 

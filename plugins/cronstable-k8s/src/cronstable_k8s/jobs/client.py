@@ -46,7 +46,10 @@ class _Page(msgspec.Struct):
 
 
 def check(answer: HttpResponse) -> bytes:
-    """Return the content of a successful answer, or raise ``RunnerUnavailable`` with a text that quotes no Job."""
+    """Return the content of a successful answer, or raise ``RunnerUnavailable``.
+
+    The error leaves out the server's message, which may quote a Job's secrets. It keeps only a missing permission.
+    """
     if 200 <= answer.status < 300:
         return answer.content
     text = f"the apiserver answered {answer.status}"
