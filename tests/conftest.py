@@ -18,10 +18,17 @@ from cronstable.plugin import discovery
 from cronstable.testing.clock import VirtualLoop
 from tests.wheels import build_wheel
 
-RELEASES = {"2.0.0": "e49558c", "2.1.0": "408771c", "2.2.0": "bef17a9", "2.3.0": "88031acc", "2.4.0": "bd8d60e1"}
+RELEASES = {
+    "2.0.0": "e49558c",
+    "2.1.0": "408771c",
+    "2.2.0": "bef17a9",
+    "2.3.0": "88031acc",
+    "2.4.0": "bd8d60e1",
+    "2.5.0": "1efaa984",
+}
 """The commit of each release, oldest first."""
 LAST_RELEASE = list(RELEASES)[-1]
-"""The release that upgrades start from. The work tree has the same version number until the next release."""
+"""The release that upgrades start from. The work tree may have the same version number."""
 
 
 def pytest_configure() -> None:
