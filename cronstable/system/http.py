@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from cronstable.model.clock import Seconds
 from cronstable.plugin.contract.system import HttpByteStream, HttpResponse, HttpStream
+from cronstable.system.keepalive import PROBES, list_keepalive_options
 
 if TYPE_CHECKING:
     import httpx
@@ -30,6 +31,9 @@ CONTEXTS_KEPT: Final = 16
 
 MAX_IDLE: Final[Seconds] = 1.0
 """A ``SingleConnection`` reconnects after this idle time. Some servers close an idle socket after two seconds."""
+
+PATIENT_PROBES: Final = 120
+"""A ``SingleConnection`` outlasts half an hour without a network, because a job's request cannot be sent again."""
 
 _COMMAND_LINE: Final = "httpx._main"
 _OPTIONAL_MODULE: Final = "sniffio"
@@ -169,10 +173,8 @@ class SingleConnection:
             await self.close()
             self._tls = tls
         if self._transport is None:
-            _silence_loggers()
-            library = import_httpx()
-            limits = library.Limits(max_connections=1, keepalive_expiry=MAX_IDLE)
-            self._transport = library.AsyncHTTPTransport(verify=tls or True, trust_env=False, limits=limits)
+            limits = import_httpx().Limits(max_connections=1, keepalive_expiry=MAX_IDLE)
+            self._transport = _create_transport(tls, PATIENT_PROBES, limits=limits)
         return self._transport
 
     async def close(self) -> None:
@@ -214,9 +216,17 @@ def _silence_loggers() -> None:
         core.setLevel(logging.INFO)  # this empties the cache of every logger
 
 
-def _create_client(tls: ssl.SSLContext | None) -> httpx.AsyncClient:
+def _create_transport(tls: ssl.SSLContext | None, probes: int, **options: object) -> httpx.AsyncHTTPTransport:
     _silence_loggers()
-    client: httpx.AsyncClient = import_httpx().AsyncClient(verify=tls or True, trust_env=False, follow_redirects=False)
+    transport: httpx.AsyncHTTPTransport = import_httpx().AsyncHTTPTransport(
+        verify=tls or True, trust_env=False, socket_options=list_keepalive_options(probes), **options
+    )
+    return transport
+
+
+def _create_client(tls: ssl.SSLContext | None) -> httpx.AsyncClient:
+    transport = _create_transport(tls, PROBES)
+    client: httpx.AsyncClient = import_httpx().AsyncClient(transport=transport, trust_env=False, follow_redirects=False)
     client.event_hooks["request"].append(_guard_handshake)
     return client
 

@@ -20,6 +20,7 @@ from msgspec import Struct
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Json
 from cronstable.plugin.text_files import read_leniently
+from cronstable.system.keepalive import list_keepalive_options
 
 NODE_TIMEOUT: Final[Seconds] = 10.0
 """Socket timeout of a query, in seconds."""
@@ -69,6 +70,19 @@ class Message(Struct, frozen=True):
     data: dict[str, Json]
     id: str
     has_next: bool = False
+
+
+class _TcpConnection(http.client.HTTPConnection):
+    """A connection with keepalive. An audit can take minutes to answer."""
+
+    def connect(self) -> None:
+        super().connect()
+        for option in list_keepalive_options():
+            self.sock.setsockopt(*option)
+
+
+class _TlsConnection(http.client.HTTPSConnection, _TcpConnection):
+    pass
 
 
 class _UnixConnection(http.client.HTTPConnection):
@@ -273,11 +287,11 @@ def create_client(address: str, token: str | None = None) -> NodeClient:
 
     def connect(timeout: Seconds) -> http.client.HTTPConnection:
         if url.scheme == "http":
-            return http.client.HTTPConnection(host, port, timeout=timeout)
+            return _TcpConnection(host, port, timeout=timeout)
         context = ssl.create_default_context()
         # Python 3.13's strict mode rejects a private CA without a key identifier.
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-        return http.client.HTTPSConnection(host, port, timeout=timeout, context=context)
+        return _TlsConnection(host, port, timeout=timeout, context=context)
 
     login = unquote_to_bytes(f"{url.username}:{url.password or ''}") if url.username else b""
     return NodeClient(f"{url.scheme}://{url.netloc.rpartition('@')[2]}", connect, url.path.rstrip("/"), token, login)
