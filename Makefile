@@ -26,7 +26,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help venv lint format typecheck quick test test-slow test-release mutants pytest bench years endurance test-kubernetes test-install test-image dist snapshot snapshot-excused clean
+.PHONY: help venv lint format typecheck quick test test-slow test-release mutants pytest bench years endurance test-kubernetes test-install test-image test-hosts dist snapshot snapshot-excused clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 20
@@ -163,6 +163,9 @@ test-image: $(READY) ## build the image on a private Docker engine, and run its 
 	tests/packaging/build_stand_ins.sh "$(DOCKER_TOOLS)"
 	PATH="$(DOCKER_TOOLS)/usr/bin:$(DOCKER_TOOLS)/usr/sbin:$$PATH" CRONSTABLE_STAND_INS="$(DOCKER_TOOLS)" \
 	$(LONG_PYTEST) tests/packaging/test_on_docker.py $(PYTEST_ARGS)
+
+test-hosts: $(READY) ## run stories on separate hosts and on a kernel's NFS (needs root on Debian 12)
+	CRONSTABLE_HOST_TESTS=1 $(LONG_PYTEST) tests/hosts $(PYTEST_ARGS)
 
 snapshot: $(READY) ## update the snapshot of the public API after an addition; it fails if a release's surface is broken
 	$(BIN)/python -m pytest tests/architecture/test_released_surfaces.py
