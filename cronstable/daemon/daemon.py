@@ -160,7 +160,7 @@ class Daemon:
         self._stop.set()
 
     def _end_runs(self, why: str) -> None:
-        self._active.interrupt_all(why)
+        self._active.interrupt_all(why, spared=self._parts.durable_runs.abandon_all())
         self._forced = True
         self._drain_wait.cancel()
 

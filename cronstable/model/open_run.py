@@ -16,6 +16,14 @@ def needs_repeat(job: Job, key: RunKey) -> bool:
     return is_scheduled and job.options.enabled and job.options.rerun_unfinished
 
 
+def is_repeated_from_memory(job: Job, *, has_state: bool, stopping: bool) -> bool:
+    """Return True if a daemon itself starts the repeat of an unclaimed run, which no run list can pass on.
+
+    Only a runner interrupts a run while its daemon goes on with the job.
+    """
+    return job.runner is not None and not (has_state or stopping)
+
+
 class DaemonId(Struct, frozen=True):
     """Identifies one daemon process. ``process`` holds its pid and start token."""
 

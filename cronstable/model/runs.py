@@ -21,6 +21,8 @@ LOST = "lost: "
 """Begins the ``fail_reason`` of a run that its runner presumes to have failed, because the engine has no result."""
 LATE_SUCCESS = "late-success"
 """The ``started_by`` of a child that was skipped, and runs because its parent has succeeded after all."""
+MISSING_OUTPUT = "[... output may be missing: "
+"""Begins the line that stands for the output which a runner could not read."""
 MAX_LABEL = 100
 """The most characters of a caller's label that a run keeps."""
 _CUT_REASONS = (
@@ -28,6 +30,7 @@ _CUT_REASONS = (
     (r"^\[\.{4} a line longer than maxLineLength was", "it was discarded, because of `maxLineLength`"),
     (r"^\[\.{4} the start of a long line is left out", "the runner has kept only its end"),
     (r" \[\.{4} \d+ characters more\] ", "it is too long for a node's memory, or for a message between nodes"),
+    (r" \[\.{4} left out \.{3}\] ", "the runner has left out its middle"),
 )
 """The markers in shortened lines. The second one is in the logs of 2.4."""
 
@@ -192,7 +195,7 @@ class RunRecord:
 
     @property
     def interrupted(self) -> bool:
-        """True if the run's node was lost, or ended it unasked. ``started_at`` is None if no start is known."""
+        """True if the run was lost or ended unasked, and has no result. ``started_at`` is None if no start is known."""
         return self.outcome is Outcome.UNKNOWN and is_interruption(self.fail_reason)
 
 
@@ -222,6 +225,8 @@ class Line:
     @property
     def cut_reason(self) -> str | None:
         """Why ``text`` is only a part of the printed line, or None if it is whole."""
+        if self.text.startswith(MISSING_OUTPUT):
+            return self.text.removeprefix("[... ").removesuffix(" ...]")
         if "[.... " not in self.text:
             return None
         return next((reason for marker, reason in _CUT_REASONS if re.search(marker, self.text)), None)

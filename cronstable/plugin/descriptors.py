@@ -117,6 +117,8 @@ class RunnerBackend:
     ``node_local(settings)`` returns True if each node may have its own engine. In a cluster, a durable run then stays
     with its node, as a command does. ``follow`` must return a ``lost`` end for a handle of another engine.
     ``cancellable``: ``cancel`` works. Without it, settings that end runs are refused.
+    ``interrupted_if_unknown``: a lost run, an unconfirmed start and a timeout with an unconfirmed end all count as
+    ``RunEnd.interrupted``. Without it they are failures, and a retry can double their work.
     ``capture_stdout``: the default of the job key ``captureStdout``.
     ``secret_variables``: ``start`` also gets the variables that come ``fromFile``. Without it, they are refused.
     ``verbatim``: the keys, at any depth of the section, in whose values ``${VAR}`` is not expanded, such as scripts.
@@ -132,6 +134,7 @@ class RunnerBackend:
     durable: bool = True
     node_local: Callable[[Any], bool] | None = None
     cancellable: bool = True
+    interrupted_if_unknown: bool = False
     lifespan: str | None = None
     capture_stdout: bool = False
     secret_variables: bool = False

@@ -12,7 +12,7 @@ from cronstable.model.decision import STUCK, UNSTORED, Reason, because
 from cronstable.model.hooks import Alert
 from cronstable.model.output import DISCARDED, explain_missing_output, is_shortened, split_lines
 from cronstable.model.printable import format_count, strip_controls
-from cronstable.model.runs import INTERRUPTED, Outcome, RunRecord, Trigger
+from cronstable.model.runs import INTERRUPTED, MISSING_OUTPUT, Outcome, RunRecord, Trigger
 from cronstable.plugin.contract.notifier import SAMPLE_NAME, Report
 
 NAMED_JOBS: Final = 10
@@ -119,7 +119,7 @@ def _list_cause(report: Report, reason: str, stderr: str | None) -> Iterator[_Li
     if report.alert is not None and (record.missed or is_dropped(record)):
         reason = describe_missed(record, report.job.schedule.zone)
     yield "reason", _LOST_NODE_TEXTS.get(reason, reason)
-    if record.outcome is Outcome.FAILURE and stderr:
+    if record.outcome is Outcome.FAILURE and (stderr := (stderr or "").partition(MISSING_OUTPUT)[0]):
         line, half = stderr.rstrip().rpartition("\n")[2].strip(), MAX_ERROR_LENGTH // 2
         yield "error", line if len(line) <= MAX_ERROR_LENGTH else f"{line[:half]} [...] {line[-half:]}"
 

@@ -55,7 +55,7 @@ def build_claims_driver(parts: Components) -> None:
         ),
         abandoned=parts.abandoned_claims,
         admissions=parts.admissions,
-        take_over=parts.claimed_runs.sync,
+        take_over=lambda: parts.claimed_runs.sync() | parts.manual_runs.list_held(),
         gate=parts.gate,
         pauses=parts.pauses,
         runners=parts.runner_factories,
@@ -92,7 +92,10 @@ def build_dispatcher(parts: Components) -> None:
         journal=parts.journal,
     )
     parts.repeats = Repeats(
+        tasks=parts.tasks,
         current=parts.current,
+        state=parts.state_client,
+        run_claims=parts.run_claims,
         scopes=parts.job_scopes,
         winners=parts.winners,
         gate=parts.gate,

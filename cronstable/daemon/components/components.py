@@ -56,6 +56,7 @@ from cronstable.engine.recovery.durable_runs import DurableRuns
 from cronstable.engine.recovery.elsewhere import UnclaimedRuns
 from cronstable.engine.recovery.interruptions import Interruptions
 from cronstable.engine.recovery.listed_runs import ListedRuns
+from cronstable.engine.recovery.manual_runs import ManualRuns
 from cronstable.engine.recovery.old_streams import OldStreams
 from cronstable.engine.recovery.repeats import Repeats
 from cronstable.engine.recovery.run_list_watch import RunListWatch
@@ -228,6 +229,7 @@ class Components:
     survivors: Survivors
     interruptions: Interruptions
     claimed_runs: ClaimedRuns
+    manual_runs: ManualRuns
     listed_runs: ListedRuns
 
     # attempts.build_claims_driver

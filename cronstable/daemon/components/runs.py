@@ -16,6 +16,7 @@ from cronstable.engine.recovery.claimed_runs import ClaimedRuns
 from cronstable.engine.recovery.durable_runs import DurableRuns
 from cronstable.engine.recovery.interruptions import Interruptions
 from cronstable.engine.recovery.listed_runs import ListedRuns
+from cronstable.engine.recovery.manual_runs import ManualRuns
 from cronstable.engine.recovery.survivors import Survivors
 from cronstable.engine.reporting.alerts import Alerts
 from cronstable.engine.reporting.cluster_events import ClusterEvents
@@ -227,7 +228,21 @@ def build_recovery(parts: Components, deps: Dependencies) -> None:
         runners=parts.runner_factories,
         clock=parts.clock,
     )
+    parts.manual_runs = ManualRuns(
+        current=parts.current,
+        durable_runs=parts.durable_runs,
+        launcher=parts.launcher,
+        interruptions=parts.interruptions,
+        claims=parts.local_claims,
+        outbox_store=parts.outbox_store,
+        state=parts.state_client,
+        lists=parts.run_lists,
+        runners=parts.runner_factories,
+        clock=parts.clock,
+        log=parts.log,
+    )
     parts.listed_runs = ListedRuns(
+        manual_runs=parts.manual_runs,
         durable_runs=parts.durable_runs,
         launcher=parts.launcher,
         state=parts.state_client,

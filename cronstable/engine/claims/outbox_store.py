@@ -47,6 +47,11 @@ class OutboxStore:
         may_list = not self._claims.follows_log or (is_failure and self._lists.can_replace_claim)
         return may_list and sum(self._listed.values()) + size <= LIST_BYTES
 
+    def fits_beside_reports(self, entries: Mapping[str, Mapping[str, Json]]) -> bool:
+        """Return True if these long-lived entries leave a part of the handover note to reports and retries."""
+        size = sum(measure(OUTBOX + key, dict(value)) for key, value in entries.items())
+        return size <= METADATA_BYTES_PER_NOTE * 2 // 3
+
     def _fits_log(self, size: int, capacity: int) -> bool:
         if (session := self._claims.session) is None or sum(self._logged.values()) + size > capacity:
             return False

@@ -173,7 +173,8 @@ class ActiveRuns:
         if (active := self.find(job, run_id)) is not None:
             active.cancellation.request(reason, grace=grace)
 
-    def interrupt_all(self, why: str) -> None:
-        """End all runs with a short grace period, because the daemon cannot wait. They count as interrupted."""
+    def interrupt_all(self, why: str, spared: Container[str]) -> None:
+        """End all other runs with a short grace period, because the daemon cannot wait. They count as interrupted."""
         for active in self.list_all():
-            active.cancellation.request(f"{INTERRUPTED}: {why}", grace=FORCED_KILL_GRACE)
+            if active.key.run_id not in spared:
+                active.cancellation.request(f"{INTERRUPTED}: {why}", grace=FORCED_KILL_GRACE)

@@ -28,8 +28,8 @@ from cronstable.engine.state.run_lists import RunLists
 from cronstable.model.clock import Clock, Seconds, time_until_next_tick
 from cronstable.model.decision import Decision, DecisionRecord, Reason, Verdict
 from cronstable.model.job import Job
-from cronstable.model.open_run import OpenRun
-from cronstable.model.runs import LiveRun, Outcome, RunRecord, is_lost
+from cronstable.model.open_run import OpenRun, needs_repeat
+from cronstable.model.runs import INTERRUPTED, LiveRun, Outcome, RunRecord, is_lost
 from cronstable.plugin.errors import PluginError
 
 RECHECK_INTERVAL: Final[Seconds] = 1.0
@@ -64,10 +64,12 @@ class DurableRun(Struct, eq=False):
     request: RunRequest
     registry: Registry
     origin: str | None = None  # the node from which it was taken over
+    live: LiveRun | None = None  # set once the engine has confirmed it
     is_starting: bool = False  # its start is on the way to the engine
     stays_until: float = -math.inf  # it is not left before this time, on the event loop's clock
     is_instant: bool = False  # it succeeded within FIRST_ANSWER
     must_leave: bool = False  # it is to be left as soon as another daemon could take it over
+    is_abandoned: bool = False  # it goes on in its engine, and no daemon will follow it
     waits_since: float | None = None  # the boot time since which its end has waited to be recorded
     scope: anyio.CancelScope = field(default_factory=anyio.CancelScope)
 
@@ -164,12 +166,20 @@ class DurableRuns(RunObserver):
                     return record
         finally:
             del self.active[run.id]
+        if run.is_abandoned:
+            return self._describe_abandoned(run)
         self._log.info("job %s: run %s is left to the next daemon", run.request.job.name, run.id)
         if self._current.stopping and (listed := self._lists.get_own(run.id)) is not None:
             self._lists.add(replace(listed, left=True))
         else:
             self._lists.remove(run.id)
         raise RunLeft
+
+    def _describe_abandoned(self, run: DurableRun) -> RunRecord:
+        assert run.live is not None
+        now, started = self._clock.now().wall, run.live.started_at
+        cause = f"its daemon has stopped, and no other can follow it; it goes on as {run.live.handle}"
+        return RunRecord(run.live.key, Outcome.UNKNOWN, None, started, now, now - started, f"{INTERRUPTED}: {cause}")
 
     async def _wait_until_recordable(self, run: DurableRun) -> None:
         run.waits_since = self._clock.now().boot
@@ -182,6 +192,7 @@ class DurableRuns(RunObserver):
     def on_confirmed(self, job: Job, run: LiveRun) -> None:
         """Record that the engine has a run. Runs that are not durable are ignored."""
         if (durable := self.active.get(run.key.run_id)) is not None:
+            durable.live = run
             if durable.is_starting:
                 durable.is_starting, durable.stays_until = False, anyio.current_time() + FIRST_ANSWER
             else:
@@ -206,6 +217,21 @@ class DurableRuns(RunObserver):
         """Leave all runs, because the daemon is stopping."""
         for run in self.active.values():
             self.leave(run)
+
+    def abandon_all(self) -> set[str]:
+        """Stop following the runs that no other daemon would find, because this one must exit. Return their ids.
+
+        They go on, and are recorded as interrupted. The caller ends a run on the node's own engine as it ends a
+        command, and also one whose repeat would overlap it.
+        """
+        for run in self.active.values():
+            job, key = run.request.job, run.request.key
+            is_going = run.live is not None and run.waits_since is None and not run.request.cancellation.requested
+            must_end = self._runners.is_node_local(job) or needs_repeat(job, key)
+            if is_going and not must_end and not run.registry.is_findable(run):
+                run.is_abandoned = True
+                run.scope.cancel()
+        return {run.id for run in self.active.values() if run.is_abandoned}
 
     def _leave_if_due(self, run: DurableRun) -> None:
         """Stop following a run that is to be left, if another daemon could find it and record it.

@@ -14,6 +14,7 @@ from cronstable.engine.claims.run_claims import RunClaims
 from cronstable.engine.gate.gate import Gate
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.recovery.durable_runs import DurableRun, DurableRuns
+from cronstable.engine.recovery.manual_runs import ManualRuns
 from cronstable.engine.runs.launcher import Launcher
 from cronstable.engine.runs.runner_factories import RunnerFactories
 from cronstable.engine.state.client import StateClient
@@ -43,6 +44,7 @@ class ListedRuns(RunObserver):
     """
 
     _durable_runs: DurableRuns
+    _manual_runs: ManualRuns
     _launcher: Launcher
     _state: StateClient
     _lists: RunLists
@@ -63,7 +65,8 @@ class ListedRuns(RunObserver):
 
     def on_started(self, job: Job, run: LiveRun) -> None:
         if self._runners.is_durable(job) and not self._run_claims.is_claimed(run.key.run_id):
-            self._durable_runs.register(run.key.run_id, self)
+            registry = self._manual_runs if self._manual_runs.takes(job, run.key) else self
+            self._durable_runs.register(run.key.run_id, registry)
 
     def has_moved(self, run: OpenRun) -> bool:
         """Return True if a run in another daemon's list is known to have been taken over from that daemon."""

@@ -4,20 +4,29 @@ from __future__ import annotations
 
 from enum import Enum, auto
 from functools import partial
+from typing import Final
 
+from anyio.abc import TaskGroup
 from attrs import define
 
 from cronstable.config.current import Current
+from cronstable.engine.claims.run_claims import RunClaims
 from cronstable.engine.dispatcher import Dispatcher
 from cronstable.engine.gate.gate import Gate
+from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.retry.ends import RetryEnds
 from cronstable.engine.scope import JobScopes
+from cronstable.engine.state.client import StateClient
 from cronstable.engine.state.winners import Winners, make_repeat_key
 from cronstable.model.attempt import Attempt, Cause
-from cronstable.model.clock import Clock
+from cronstable.model.clock import Clock, Seconds
 from cronstable.model.decision import SILENT_SKIPS, Decision, Reason, Verdict
 from cronstable.model.job import Job
-from cronstable.model.open_run import OpenRun, needs_repeat
+from cronstable.model.open_run import OpenRun, is_repeated_from_memory, needs_repeat
+from cronstable.model.runs import RunRecord
+
+DELAY: Final[Seconds] = 1.0
+"""The wait before a repeat from memory. An engine may interrupt every attempt at once."""
 
 
 class RepeatState(Enum):
@@ -32,19 +41,34 @@ class RepeatState(Enum):
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
-class Repeats:
-    """The repeats that ``onUnfinishedClaim: rerun`` asks for, of runs that a run list or a lost node's peers know.
+class Repeats(RunObserver):
+    """The repeats that ``onUnfinishedClaim: rerun`` asks for, of runs without a claim.
 
     A repeat waits in the admission queue while its job runs or is paused.
     """
 
+    _tasks: TaskGroup
     _current: Current
+    _state: StateClient
+    _run_claims: RunClaims
     _scopes: JobScopes
     _winners: Winners
     _gate: Gate
     _dispatcher: Dispatcher
     _retry_ends: RetryEnds
     _clock: Clock
+
+    def on_finished(self, job: Job, record: RunRecord) -> None:
+        key = record.key
+        if not (record.interrupted and needs_repeat(job, key)) or self._run_claims.owns_claim(key.run_id):
+            return
+        if is_repeated_from_memory(job, has_state=self._state.configured, stopping=self._current.stopping):
+            self._tasks.start_soon(self._start_later, OpenRun(key, self._current.node, record.started_at))
+
+    async def _start_later(self, run: OpenRun) -> None:
+        await self._clock.sleep(DELAY)
+        if (job := self._current.jobs.get(run.key.job)) is not None:
+            self.start(job, run)
 
     async def settle(self, run: OpenRun) -> RepeatState:
         """Start the repeat of a listed run, if ``Winners`` picks this daemon. Calls may be repeated."""

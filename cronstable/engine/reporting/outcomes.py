@@ -26,7 +26,7 @@ from cronstable.engine.state.winners import Winners, make_reported_key
 from cronstable.model.clock import Clock, Seconds
 from cronstable.model.hooks import FAILURE_EVENTS, JobEvent, select_hooks
 from cronstable.model.job import Job, Json
-from cronstable.model.open_run import needs_repeat
+from cronstable.model.open_run import is_repeated_from_memory, needs_repeat
 from cronstable.model.runs import Outcome, RunRecord
 from cronstable.plugin.contract.notifier import Report
 from cronstable.system.bounded_dict import BoundedDict
@@ -80,6 +80,9 @@ class Outcomes(RunObserver):
         """Report a run of this daemon that has just ended."""
         if record.interrupted and needs_repeat(job, record.key):
             will_retry = self._run_claims.is_claimed(record.key.run_id) or self._state.is_lasting
+            will_retry |= is_repeated_from_memory(
+                job, has_state=self._state.configured, stopping=self._current.stopping
+            )
         if record.outcome is not Outcome.UNKNOWN or record.key.run_id not in self._taken:
             self._publish(job, record, select_hooks(record.outcome, will_retry=will_retry), has_just_ended=True)
 

@@ -44,6 +44,7 @@ class GuardedRunner:
         self._secrets = secrets
         self._tries = START_TRIES if idempotent else 1
         self._warned = False
+        self.has_accepted_cancel = False
 
     async def start(self, request: StartRequest) -> str:
         """Start the run. Repeat an unconfirmed start if that is safe, and finally look the run up."""
@@ -98,7 +99,9 @@ class GuardedRunner:
         while True:
             try:
                 with anyio.fail_after(CALL_TIMEOUT):
-                    return await self._runner.cancel(handle, grace)
+                    await self._runner.cancel(handle, grace)
+                self.has_accepted_cancel = True
+                return
             except Exception as error:  # noqa: BLE001 - a plugin can raise anything
                 await self.wait_after(error)
 

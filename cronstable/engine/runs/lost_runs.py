@@ -1,4 +1,7 @@
-"""Keeps asking for the results of lost runs, and corrects their rows. A late result is not reported or retried."""
+"""Looks after runs that were recorded without a known end: repeats their cancellation, and asks for their results.
+
+A late result corrects the row. It is not reported or retried.
+"""
 
 from __future__ import annotations
 
@@ -40,9 +43,17 @@ class LostRuns(RunObserver):
         """Note an active run that is lost. It is polled only if this daemon records it."""
         self._unrecorded[run_id] = recheck
 
+    def keep_cancelling(self, cancel: Callable[[], Awaitable[None]]) -> None:
+        """Await ``cancel`` in the background. It returns once the engine has accepted the request."""
+        self._tasks.start_soon(self._cancel, cancel)
+
+    async def _cancel(self, cancel: Callable[[], Awaitable[None]]) -> None:
+        with anyio.move_on_after(MAX_WAIT):
+            await cancel()
+
     def on_ended(self, job: Job, key: RunKey, record: RunRecord | None) -> None:
         recheck = self._unrecorded.pop(key.run_id, None)
-        if recheck is None or record is None or not is_lost(record):
+        if recheck is None or record is None or not (is_lost(record) or record.interrupted):
             return
         if len(self._watched) >= MAX_RUNS:
             self._watched.pop(next(iter(self._watched))).cancel()
@@ -58,5 +69,6 @@ class LostRuns(RunObserver):
             if record.outcome is Outcome.FAILURE:
                 # Failures in a row are counted by their times, so a second time would count this run twice.
                 record = replace(record, finished_at=lost.finished_at, duration=lost.duration)
-            self._journal.correct_row(replace(record, handle=lost.handle))
+            if not record.interrupted:
+                self._journal.correct_row(replace(record, handle=lost.handle))
         self._watched.pop(lost.key, None)

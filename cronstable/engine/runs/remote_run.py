@@ -23,12 +23,25 @@ from cronstable.engine.runs.rules.overlap import REPLACE_GRACE
 from cronstable.engine.runs.runner_factories import RunnerFactories
 from cronstable.engine.runs.supervisor import RunSupervisor, RunVerdict
 from cronstable.model.clock import Instant, Seconds
-from cronstable.model.runs import EXECUTION_TIMEOUT, LAUNCH_FAILED, LOST, Outcome, RunRecord, is_interruption
+from cronstable.model.runs import (
+    EXECUTION_TIMEOUT,
+    INTERRUPTED,
+    LAUNCH_FAILED,
+    LOST,
+    Outcome,
+    RunRecord,
+    is_interruption,
+)
 from cronstable.plugin.contract.host import Host
 from cronstable.plugin.contract.runner import Occurrence, RunEnd, Runner, RunnerUnavailable, StartRefused, WriteOutput
 
 END_TIMEOUT: Final[Seconds] = REPLACE_GRACE + 1
 """The wait for a cancelled run after its grace period. A replacing run gives up earlier, so the two do not overlap."""
+
+
+def _interrupt(cause: str | None) -> RunVerdict:
+    """Return the verdict on a run that may have done any part of its work. Its exit code would prove nothing."""
+    return RunVerdict(Outcome.UNKNOWN, None, f"{INTERRUPTED}: {cause or 'the result is unknown'}")
 
 
 class _FindingRunner:
@@ -96,9 +109,11 @@ class RemoteRun:
     _secrets: Secrets
     _lost: LostRuns
     _on_handle: Callable[[str], None]
+    _is_interrupted_if_unknown: bool
 
     def __attrs_post_init__(self) -> None:
         self._handle = ""
+        self._has_timed_out = False
 
     def _set_handle(self, handle: str) -> None:
         self._handle = handle
@@ -110,10 +125,13 @@ class RemoteRun:
         try:
             handle = await self._runner.start(request.to_start_request())
         except (StartRefused, RunnerUnavailable) as error:
-            outcome = Outcome.CANCELLED if request.cancellation.requested else Outcome.FAILURE
             now = self._host.clock.now().wall
             reason = await self._secrets.open(request).apply_to_error(str(error))
-            return RunRecord(request.key, outcome, LAUNCH_FAILED, None, now, None, f"launch failed: {reason}")
+            outcome = Outcome.CANCELLED if request.cancellation.requested else Outcome.FAILURE
+            result = RunVerdict(outcome, LAUNCH_FAILED, f"launch failed: {reason}")
+            if self._is_interrupted_if_unknown and outcome is Outcome.FAILURE and isinstance(error, RunnerUnavailable):
+                result = _interrupt(reason)
+            return RunRecord(request.key, result.outcome, result.exit_code, None, now, None, result.reason)
         self._set_handle(handle)
         return await self._supervise(self._runner, handle, started, self._compute_time_left(started))
 
@@ -139,29 +157,60 @@ class RemoteRun:
         host, job, cancellation = self._host, request.job, request.cancellation
         supervisor = RunSupervisor(runner, request, host.clock, self._sink, self._secrets, host.log, END_TIMEOUT)
         end = await supervisor.follow(handle, left)
-        note = "" if end else f"; {job.runner} did not confirm the end, so the run may still be going"
-        duration, limit = None if end is None else end.duration, job.options.execution_timeout or 0
-        if supervisor.timed_out and (duration is None or duration > limit):
-            result = RunVerdict(Outcome.FAILURE, EXECUTION_TIMEOUT, describe_timeout(limit) + note)
-        elif end is None or cancellation.requested:
-            result = RunVerdict(Outcome.CANCELLED, None if end is None else end.exit_code, cancellation.reason + note)
-            if end is None and not is_interruption(cancellation.reason):
-                # A cancelled run is not reported, and its log line has no reason.
-                host.log.warning("job %s: %s (run %s)", job.name, result.reason, request.key.run_id)
-        elif end.lost:
-            result = RunVerdict(Outcome.FAILURE, end.exit_code, LOST + (end.failure or "no result"), end.retry_after)
-            self._lost.add(request.key.run_id, partial(self._recheck, started))
+        self._has_timed_out = supervisor.timed_out
+        if end is None and self._handle and not self._runner.has_accepted_cancel:
+            self._lost.keep_cancelling(partial(self._runner.cancel, self._handle, job.options.kill_timeout))
+        if cancellation.requested and not self._is_timeout(end):
+            result = self._judge_cancelled(end)
+        elif end is None or end.lost:
+            result = self._judge_unknown(end)
+            if self._handle:
+                self._lost.add(request.key.run_id, partial(self._recheck, started))
         else:
-            result = supervisor.judge(end)
+            result = self._judge(supervisor, end)
         record = supervisor.make_record(result, started)
-        return record if duration is None else dataclasses.replace(record, duration=duration)
+        return record if end is None or end.duration is None else dataclasses.replace(record, duration=end.duration)
+
+    @property
+    def _limit(self) -> Seconds:
+        return self._request.job.options.execution_timeout or 0
+
+    def _is_timeout(self, end: RunEnd | None) -> bool:
+        """Return True if the timeout has expired, unless the engine says that the run had ended before."""
+        return self._has_timed_out and (end is None or end.duration is None or end.duration > self._limit)
+
+    def _add_doubt(self, reason: str) -> str:
+        return f"{reason}; {self._request.job.runner} did not confirm the end, so the run may still be going"
+
+    def _judge(self, supervisor: RunSupervisor, end: RunEnd) -> RunVerdict:
+        if self._is_timeout(end):
+            return RunVerdict(Outcome.FAILURE, EXECUTION_TIMEOUT, describe_timeout(self._limit))
+        return _interrupt(end.failure) if end.interrupted else supervisor.judge(end)
+
+    def _judge_cancelled(self, end: RunEnd | None) -> RunVerdict:
+        key, reason = self._request.key, self._request.cancellation.reason
+        if end is None or end.lost:
+            reason = self._add_doubt(reason)
+            if not is_interruption(reason):
+                # A cancelled run is not reported, and its log line has no reason.
+                self._host.log.warning("job %s: %s (run %s)", key.job, reason, key.run_id)
+        return RunVerdict(Outcome.CANCELLED, None if end is None else end.exit_code, reason)
+
+    def _judge_unknown(self, end: RunEnd | None) -> RunVerdict:
+        """Judge a run that is lost, or whose end the engine has not confirmed after a timeout."""
+        if end is None or self._is_timeout(end):
+            failure = RunVerdict(Outcome.FAILURE, EXECUTION_TIMEOUT, self._add_doubt(describe_timeout(self._limit)))
+        else:
+            failure = RunVerdict(Outcome.FAILURE, end.exit_code, LOST + (end.failure or "no result"), end.retry_after)
+        is_interrupted = self._is_interrupted_if_unknown or (end is not None and end.interrupted)
+        return _interrupt(failure.reason) if is_interrupted else failure
 
     async def _recheck(self, started: Instant) -> RunRecord | None:
         """Return the real record of a lost run, or None if it is still lost."""
         host, request = self._host, replace(self._request, cancellation=Cancellation())
         supervisor = RunSupervisor(_LostRunner(self._runner), request, host.clock, _NoSink(), self._secrets, host.log)
         end = await supervisor.follow(self._handle, None)
-        return None if end is None or end.lost else supervisor.make_record(supervisor.judge(end), started)
+        return None if end is None or end.lost else supervisor.make_record(self._judge(supervisor, end), started)
 
 
 @define(kw_only=True, eq=False, repr=False, slots=False)
@@ -194,4 +243,5 @@ class RemoteRuns:
         is_idempotent = self._factories.is_idempotent(job)
         guarded = GuardedRunner(runner, request, self._host, self._secrets, idempotent=is_idempotent)
         on_handle = partial(self._active.set_handle, request.key)
-        return RemoteRun(guarded, request, self._host, self._sink, self._secrets, self._lost, on_handle)
+        interrupts = self._factories.is_interrupted_if_unknown(job)
+        return RemoteRun(guarded, request, self._host, self._sink, self._secrets, self._lost, on_handle, interrupts)

@@ -47,6 +47,10 @@ class RunnerFactories:
         """Return True if a second start of one attempt of the job is harmless."""
         return job.runner is not None and self._backends[job.runner].descriptor.idempotent
 
+    def is_interrupted_if_unknown(self, job: Job) -> bool:
+        """Return True if a run of the job without a known result counts as interrupted, and not as failed."""
+        return job.runner is not None and self._backends[job.runner].descriptor.interrupted_if_unknown
+
     def takes_secret_variables(self, job: Job) -> bool:
         """Return True if the job's runner may get the variables that come ``fromFile``."""
         return job.runner is not None and self._backends[job.runner].descriptor.secret_variables

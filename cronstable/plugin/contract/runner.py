@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Literal, Protocol, TypeAlias, runtime_checkable
 
 from cronstable.model.clock import EpochSeconds, Seconds
+from cronstable.model.job import JobOptions
 
 WriteOutput: TypeAlias = Callable[[Literal["stdout", "stderr"], bytes], Awaitable[None]]
 """Receives a piece of a run's output. Pieces need not be whole lines. A cancelled call has still taken its piece."""
@@ -33,11 +34,13 @@ class StartRequest:
 
     ``params`` holds the value of each of the job's parameters. They are in ``variables`` too. They come from callers,
     so pass them on as data, and never put them into a command or a template.
+    ``options`` has the job's other keys. With them, an engine can enforce ``executionTimeout`` while no daemon does.
     """
 
     occurrence: Occurrence
     variables: Mapping[str, str] = field(default_factory=dict, repr=False)
     params: Mapping[str, str] = field(default_factory=dict, repr=False)
+    options: JobOptions = field(default_factory=JobOptions, compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +54,8 @@ class RunEnd:
     ``duration`` is the engine's measure of a run that has ended by itself, and not through ``cancel``. If it is within
     ``executionTimeout``, the run has not timed out, even if its output took longer to read.
     ``missing_output`` says why output may be missing. It becomes the log's last line, and does not fail the run.
+    ``interrupted`` is True if the run may have done all, some or none of its work, and ``failure`` says why. The run
+    then alerts like a failure, but is not retried. ``onUnfinishedClaim`` applies to it.
     """
 
     exit_code: int = 0
@@ -59,6 +64,7 @@ class RunEnd:
     lost: bool = False
     duration: Seconds | None = field(default=None, compare=False)
     missing_output: str | None = None
+    interrupted: bool = False
 
 
 class StartRefused(Exception):
