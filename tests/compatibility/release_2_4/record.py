@@ -110,10 +110,10 @@ def leave_once_records(python, store):
     return {"schedule": ONCE_SCHEDULE, "listed": rows}
 
 
-def record(python, store):
+def record(python, store, version="2.4.0"):
     Path("crontab").write_text(CRONTAB)
     once = leave_once_records(python, store)
-    recording = release_2_3.record(python, store, "2.4.0", make_config, act)
+    recording = release_2_3.record(python, store, version, make_config, act)
     # An unused reserve is 256 KiB of filler. The recording of the full disk has one that is in use.
     RESERVE.unlink(missing_ok=True)
     return recording | {"once": once}
@@ -144,9 +144,12 @@ def record_bucket(python, store, directory):
     return {"config": config, "logs": logs}
 
 
-def record_single_daemons(python, directory):
+SINGLE_DAEMONS = (("full-disk", record_full_disk), ("bucket", record_bucket))
+
+
+def record_single_daemons(python, directory, recorders=SINGLE_DAEMONS):
     directory = Path(directory).absolute()
-    for name, record_one in ("full-disk", record_full_disk), ("bucket", record_bucket):
+    for name, record_one in recorders:
         with tempfile.TemporaryDirectory() as scratch, chdir(scratch):
             store = Single(None, None)
             recording = record_one(python, store, directory) | {"ended": time.time(), "contents": store.dump()}

@@ -1,6 +1,6 @@
-"""Opens the records of ``cronstable once``, the reserve and the bucket of logs that release 2.4.0 has left.
+"""Opens the records of ``cronstable once``, the reserve, the bucket of logs and the versions of jobs.
 
-``test_unfinished_work.py`` opens everything else that it has stored. Never edit ``data/``.
+``test_unfinished_work.py`` opens everything else that the releases have stored. Never edit ``data/``.
 """
 
 import json
@@ -13,15 +13,19 @@ import anyio
 import pytest
 
 from cronstable.testing.clock import until
+from tests.audits import ask, count
 from tests.compatibility.replay import expect_logs, open_store, run_daemon, run_state_command
 from tests.compatibility.stores import STORES, load_files
 from tests.daemons import Fleet
 
-DATA = Path(__file__).with_name("data")
+
+@pytest.fixture(params=[pytest.param("release_2_4", marks=pytest.mark.release), "release_2_5"])
+def data(request):
+    return Path(__file__).with_name(request.param) / "data"
 
 
-def read_recording(name):
-    return json.loads((DATA / f"{name}.json").read_bytes())
+def read_recording(data, name):
+    return json.loads((data / f"{name}.json").read_bytes())
 
 
 def call_once(*arguments):
@@ -31,8 +35,8 @@ def call_once(*arguments):
 
 @pytest.mark.integration
 @pytest.mark.parametrize("name", STORES)
-def test_once_lists_the_records_and_starts_only_the_skipped_time(name, memory_path, free_ports):
-    released = read_recording(name)
+def test_once_lists_the_records_and_starts_only_the_skipped_time(name, data, memory_path, free_ports):
+    released = read_recording(data, name)
     skipped, killed, *earlier = released["once"]["listed"]["runs"]
     assert [row["outcome"] for row in (skipped, killed, *earlier)] == [
         "skipped", "running", "missed", "failure", "success"
@@ -57,9 +61,9 @@ def test_once_lists_the_records_and_starts_only_the_skipped_time(name, memory_pa
 
 
 @pytest.fixture
-def released(name, memory_path, free_ports):
+def released(name, data, memory_path, free_ports):
     """The recording ``name`` of a single daemon. Its files and configuration are in the working directory."""
-    recording = read_recording(name)
+    recording = read_recording(data, name)
     with open_store("single", memory_path, free_ports) as store:
         store.write_config(recording["config"])
         store.load(recording["contents"])
@@ -68,10 +72,10 @@ def released(name, memory_path, free_ports):
 
 @pytest.mark.parametrize("name", ["full-disk"])
 @pytest.mark.parametrize("has_reserve", [True, False])
-def test_only_the_reserve_keeps_a_finished_run_from_being_repeated(released, has_reserve):
+def test_only_the_reserve_keeps_a_finished_run_from_being_repeated(released, data, has_reserve):
     if has_reserve:
         Path(released["reserve"]).parent.mkdir()
-        shutil.copy(DATA / "full-disk.reserve", released["reserve"])
+        shutil.copy(data / "full-disk.reserve", released["reserve"])
     fleet = Fleet(at=released["ended"] + 1)
 
     async def scenario(node):
@@ -100,3 +104,18 @@ def test_a_daemon_uploads_the_log_in_the_spool(released):
         await expect_logs(node, released)
 
     run_daemon("single", Fleet(at=released["ended"] + 1), scenario)
+
+
+@pytest.mark.parametrize(("data", "name"), [("release_2_5", "edits")], indirect=["data"])
+def test_the_audit_keeps_the_work_of_edited_jobs_and_a_confirmation(released):
+    def summarise(audit):
+        counts = {job["name"]: count(job) for job in audit["jobs"]}
+        return counts, {(each["job"], each["run_id"], each["repair"]["command"]) for each in audit["undone"]}
+
+    async def scenario(node):
+        await anyio.sleep(60)
+        assert summarise(await ask(node, "/audit", {"from": released["due"]})) == summarise(released["audit"])
+
+    assert count(released["audit"]) == {"done": 1, "not_done": 3}
+    run_daemon("single", fleet := Fleet(at=released["ended"] + 1), scenario)
+    assert fleet.starts == []
