@@ -8,11 +8,13 @@ from dataclasses import replace
 
 import anyio
 import msgspec
+import psutil
 import psycopg
 import pytest
 import trustme
 from click.testing import CliRunner
 from cronstable_postgres.cli import postgres
+from cronstable_postgres.connection import connect
 from cronstable_postgres.database import Database
 from cronstable_postgres.election import PostgresStore
 from cronstable_postgres.settings import parse
@@ -222,6 +224,48 @@ async def test_an_idle_connection_to_a_host_that_went_silent_fails_no_call(make,
             with anyio.fail_after(9):
                 await store.append("s", b"2")
                 assert sorted(record.data for record in await store.read("s", limit=5)) == [b"1", b"2"]
+
+
+async def test_a_long_idle_connection_to_the_only_host_is_tested_first(make, monkeypatch):
+    monkeypatch.setattr("cronstable_postgres.database.PROBE_SINGLE_AFTER", 0.0)
+    database = make(Database)
+    [(pid,)] = await database.read("SELECT pg_backend_pid()")
+    (session := psutil.Process(pid)).suspend()
+    try:
+        with anyio.fail_after(30):
+            assert await database.read("SELECT pg_backend_pid()") != [(pid,)]
+    finally:
+        session.resume()
+
+
+@pytest.mark.parametrize(
+    ("keys", "client", "on_server"),
+    [
+        ("", 30, ["3", "30", "10", "60000"]),
+        ("keepalives_idle=7\noptions=-ctcp_keepalives_count=8", 7, ["30", "10"]),
+        ("keepalives=0", 0, []),
+    ],
+)
+async def test_both_ends_send_probes_and_the_users_settings_win(server, tmp_path, monkeypatch, keys, client, on_server):
+    (tmp_path / "services").write_text(f"[app]\n{keys}\n")
+    monkeypatch.setenv("PGSERVICEFILE", str(tmp_path / "services"))
+    connection = await connect(parse({"url": server.url, "service": "app"}), FakeHost(VirtualClock()))
+    async with connection.driver:
+        with socket.fromfd(connection.driver.fileno(), socket.AF_INET, socket.SOCK_STREAM) as sock:
+            is_on = sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+            assert (is_on and sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE)) == client
+        query = "SELECT setting FROM pg_settings WHERE name ~ '^tcp_' AND source = 'session' ORDER BY name"
+        assert [value for (value,) in await connection.run(query)] == on_server
+
+
+async def test_a_role_that_may_not_read_the_settings_connects(make, server):
+    await make().check()
+    server.query("CREATE USER hardened; GRANT SELECT ON cronstable_layout TO hardened")
+    server.query("REVOKE SELECT ON pg_settings FROM PUBLIC")
+    try:
+        assert await make(Database, username="hardened").read("SELECT 1") == [(1,)]
+    finally:
+        server.query("GRANT SELECT ON pg_settings TO PUBLIC")
 
 
 async def test_printed_sql_is_enough_for_a_role_without_rights(make, server):

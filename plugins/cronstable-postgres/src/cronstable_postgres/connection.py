@@ -36,6 +36,20 @@ SELECT pg_backend_pid(), pg_is_in_recovery(), current_setting('transaction_read_
     current_setting('synchronous_commit') IN ('off', 'local')
 """
 
+_KEEPALIVE: Final = {"keepalives_idle": "30", "keepalives_interval": "10", "keepalives_count": "3"}
+"""The system's default is two hours, and some firewalls forget a connection after two minutes."""
+
+# A server with unacknowledged data, such as a notification, sends no probes. tcp_user_timeout covers that case.
+# It also overrides tcp_keepalives_count, so it is left alone if an administrator has chosen a count.
+_END_DEAD_SESSION: Final = """
+WITH unset AS (SELECT name FROM pg_settings WHERE source = 'default')
+SELECT set_config(name, value, false) FROM unset JOIN (VALUES
+    ('tcp_keepalives_idle', '30'), ('tcp_keepalives_interval', '10'), ('tcp_keepalives_count', '3'),
+    ('tcp_user_timeout', '60000')
+) AS wanted (name, value) USING (name)
+WHERE name <> 'tcp_user_timeout' OR 'tcp_keepalives_count' IN (SELECT name FROM unset)
+"""
+
 
 class _Driver(AsyncConnection[TupleRow]):
     async def wait(self, gen: PQGen[T], interval: float = 60.0, *args: Any, **kwargs: Any) -> T:
@@ -146,13 +160,17 @@ def describe_error(error: Exception) -> str:
 def is_unverified_by_default(connection: Connection, settings: Settings) -> bool:
     """Return True if a connection to another machine uses libpq's default ``sslmode``, which verifies nothing."""
     info = connection.driver.info
-    mode = next(option.val for option in connection.driver.pgconn.info if option.keyword == b"sslmode")
+    mode = _get_option(connection.driver, b"sslmode")
     if mode != b"prefer" or "sslmode" in conninfo_to_dict(settings.url) or "PGSSLMODE" in os.environ:
         return False
     try:
         return not ip_address(info.host).is_loopback
     except ValueError:
         return info.host != "localhost" and not info.host.startswith(("/", "@"))
+
+
+def _get_option(driver: AsyncConnection[TupleRow], name: bytes) -> bytes | None:
+    return next(option.val for option in driver.pgconn.info if option.keyword == name)
 
 
 async def _build_conninfo(settings: Settings, host: Host) -> str:
@@ -174,6 +192,7 @@ async def _build_conninfo(settings: Settings, host: Host) -> str:
         if tls.cert is not None:
             options.update(sslcert=tls.cert, sslkey=tls.key)
     effective = _complete(make_conninfo("", **options))
+    options.update({key: value for key, value in _KEEPALIVE.items() if not effective.get(key)})
     # psycopg splits the list of hosts, and does not read the service file.
     if any("," in effective.get(key, "") for key in ("host", "hostaddr")):
         options.update({key: effective[key] for key in ("host", "hostaddr", "port") if effective.get(key)})
@@ -223,4 +242,7 @@ async def _prepare(driver: _Driver) -> Connection:
         options.append("synchronous_commit = on")
     if is_direct:
         await driver.execute("".join(f"SET {option};" for option in options))
+        if _get_option(driver, b"keepalives") != b"0":
+            with suppress(psycopg.errors.InsufficientPrivilege):  # A hardened server may hide pg_settings.
+                await driver.execute(_END_DEAD_SESSION)
     return Connection(driver, "" if is_direct else "".join(f"SET LOCAL {option};" for option in options))

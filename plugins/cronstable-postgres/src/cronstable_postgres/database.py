@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 MAX_CONNECTIONS: Final = 4
 PROBE_AFTER: Final[Seconds] = 1.0
 """With several hosts, a connection that was idle for this long is tested first. Its server may have gone silent."""
+PROBE_SINGLE_AFTER: Final[Seconds] = 30.0
+"""The same with one host. The server may have ended the session during an outage of the network."""
 
 _SIZE_REMEDIES: Final = {
     psycopg.errors.DiskFull: "free disk space on the PostgreSQL server, or VACUUM the cronstable_* tables",
@@ -104,8 +106,8 @@ class Database:
 
     async def _check(self, connection: Connection, used_at: float) -> bool:
         """Return False, and close the other connections too, if an idle connection's server has gone silent."""
-        is_recent = self._host.clock.now().boot - used_at < PROBE_AFTER
-        if is_recent or not connection.has_alternatives or await connection.answers():
+        trusted_for = PROBE_AFTER if connection.has_alternatives else PROBE_SINGLE_AFTER
+        if self._host.clock.now().boot - used_at < trusted_for or await connection.answers():
             return True
         await self.aclose()
         return False
