@@ -1,6 +1,9 @@
 """Tests what the contract kit does not cover, on a real Redis."""
 
+import socket
+
 import anyio
+import psutil
 import pytest
 from redis.asyncio.connection import BaseParser
 
@@ -129,6 +132,35 @@ async def test_settings_that_lose_data_are_reported_once(make_server, connect, o
         await store.check()
         await store.check()
         assert [text.partition(": set ")[2] for _, text in store.host.log_lines] == remedies
+
+
+@pytest.mark.parametrize(
+    ("default", "own", "warnings"),
+    [
+        ("reset", "+@all", 1),
+        ("off", "+@all", 0),
+        ("reset", "+@all -acl +acl|getuser", 1),
+        ("off", "+@all -acl +acl|getuser", 0),
+        ("reset", "+@all -acl", 0),
+    ],
+)
+async def test_a_default_user_without_rights_is_reported(make_server, connect, default, own, warnings):
+    with make_server({"appendonly": "yes"}) as server:
+        warnings *= server.call("INFO")["redis_version"].startswith(("6.", "7."))
+        server.call("ACL", "SETUSER", "cron", "on", ">right", "~*", *own.split())
+        server.call("ACL", "SETUSER", "default", default)
+        store = connect(server.url, username="cron", password={"value": "right"})
+        await store.check()
+        assert len(store.host.logged("user default off ~* +@all")) == warnings
+
+
+@pytest.mark.parametrize(("query", "timers"), [("", [30, 15]), ("?socket_keepalive=false", None)])
+async def test_a_connection_sends_probes_unless_the_url_forbids_it(server, connect, query, timers):
+    await connect(server.url + query).check()
+    [found] = [each for each in psutil.Process().net_connections() if each.raddr == ("127.0.0.1", server.port)]
+    with socket.fromfd(found.fd, found.family, found.type) as sock:
+        values = [sock.getsockopt(socket.IPPROTO_TCP, name) for name in (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL)]
+        assert (values if sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE) else None) == timers
 
 
 async def test_any_member_of_a_redis_cluster_leads_to_the_slot(server, make_server, free_ports, connect, monkeypatch):

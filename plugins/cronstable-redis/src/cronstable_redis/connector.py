@@ -7,6 +7,7 @@ version before you raise the bound.
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Awaitable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -33,6 +34,10 @@ T = TypeVar("T")
 
 CLOSE_TIMEOUT: Seconds = 0.2
 """Seconds to wait for an orderly close. A silent server never confirms it."""
+
+_TIMERS = {"TCP_KEEPIDLE": 30, "TCP_KEEPALIVE": 30, "TCP_KEEPINTVL": 15, "TCP_KEEPCNT": 4}
+_KEEPALIVE = {getattr(socket, name): value for name, value in _TIMERS.items() if hasattr(socket, name)}
+"""Some firewalls forget a connection after two idle minutes. Older versions of redis-py send no probes by default."""
 
 
 class Connector:
@@ -79,6 +84,8 @@ class Connector:
         credentials = _Credentials(self._host, login)
         await credentials.load()
         return {
+            "socket_keepalive": True,
+            "socket_keepalive_options": _KEEPALIVE,
             **self._settings.connection_options,
             "credential_provider": credentials if login.password else None,
             "protocol": 2,

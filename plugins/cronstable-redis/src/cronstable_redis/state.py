@@ -58,7 +58,7 @@ class RedisStateStore:
 
     async def open(self) -> StoreInfo:
         with _translate_errors(write=False):
-            warnings = await inspect_server(self._client, "the history")
+            warnings = await inspect_server(self._client, self._settings.login, self._hash, "the history")
         await self._read_status()
         if not self._has_warned:
             self._has_warned = True

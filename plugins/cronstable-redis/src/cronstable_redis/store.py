@@ -57,6 +57,7 @@ class RedisStore(CasStore):
         super().__init__(host, timing)
         self._hash, self._changes = f"{{{settings.name}}}:data", f"{{{settings.name}}}:changes"
         self._client = Client(host, settings, self._hash, timing.op_timeout)
+        self._login = settings.login
         self._tls_warning = describe_weak_tls(settings)
         self._inspected = False
 
@@ -99,6 +100,6 @@ class RedisStore(CasStore):
         if warning := self._tls_warning:
             self._tls_warning = None
             self.host.log.warning("cluster: %s", warning)
-        for warning in await inspect_server(self._client, "the lease and claims") or ():
+        for warning in await inspect_server(self._client, self._login, self._hash, "the lease and claims") or ():
             self.host.log.warning("cluster: %s", warning)
         self._inspected = True
