@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import Callable
 from typing import Any
 
 import anyio
 import pytest
-from cronstable_etcd.gateway import Refused
+from cronstable_etcd.gateway import Denied, Refused
 
 from cronstable.api import HttpResponse, StoreUnavailable
 from cronstable.testing.clock import run_virtual
@@ -248,6 +249,53 @@ def test_expired_token_is_replaced_on_any_call(
         )
         await read(a)
         assert paths(a) == ["authenticate", "txn", "txn", "authenticate", "txn"]
+
+    run_virtual(scenario)
+
+
+def delay_logins(node: Any, seconds: float, member: str = "") -> None:
+    async def delay(url: str, path: str, body: Any) -> None:
+        if path.endswith("authenticate") and member in url:
+            await anyio.sleep(seconds)
+
+    node.line.before = delay
+
+
+@pytest.mark.parametrize(("count", "password", "logins"), [(1, "secret", 1), (3, "secret", 2), (1, "wrong", 1)])
+def test_calls_share_a_slow_login_and_its_result(model: Any, node: Any, count: int, password: str, logins: int) -> None:
+    async def scenario() -> None:
+        a = node(secured(model), "a", members=count, password=password)
+        delay_logins(a, 3)
+        answers = await asyncio.gather(*(read(a) for _ in range(8)), return_exceptions=True)
+        assert {type(answer) for answer in answers} == {dict if password == "secret" else Denied}
+        assert (paths(a).count("authenticate"), a.line.model.now) == (logins, pytest.approx(3))
+
+    run_virtual(scenario)
+
+
+def test_a_login_outlasts_the_calls_that_give_up(model: Any, node: Any) -> None:
+    async def scenario() -> None:
+        a = node(secured(model), "a", password="secret")
+        delay_logins(a, 10)
+        with anyio.move_on_after(1):
+            await read(a)
+        with pytest.raises(StoreUnavailable, match="no answer to the login"):
+            await read(a)
+        await read(a)
+        assert paths(a) == ["authenticate", "txn"]
+
+    run_virtual(scenario)
+
+
+def test_a_login_at_a_silent_member_costs_one_request_timeout_and_ends_with_the_store(model: Any, node: Any) -> None:
+    async def scenario() -> None:
+        a, before = node(secured(model), "a", members=2, password="secret"), asyncio.all_tasks()
+        delay_logins(a, 3600, "member-1")
+        await read(a)
+        assert a.line.model.now == pytest.approx(1.8)
+        a.gateway.close()
+        await anyio.sleep(0.1)
+        assert asyncio.all_tasks() == before
 
     run_virtual(scenario)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from dataclasses import replace
 
 import anyio
@@ -47,6 +48,7 @@ class EtcdElection(LeaseBackend):
         self._tls = TlsLoader(settings.tls, host, "cluster.etcd")
         credentials = Credentials.of(settings.username, settings.password)
         gateway = Gateway(host, settings.endpoints, post_timeout=post_timeout, tls=self._tls, credentials=credentials)
+        self._gateway = gateway
         self._quota = QuotaCheck(gateway, host.clock)
         self._etcd = EtcdLeaseStore(host, gateway, settings.election, ttl=settings.ttl, watch=timing.watch)
         super().__init__(
@@ -75,7 +77,8 @@ class EtcdElection(LeaseBackend):
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(self._tls.poll_files)
             tasks.start_soon(self._poll_quota, host)
-            await super().run(host, task_status=task_status)
+            with closing(self._gateway):
+                await super().run(host, task_status=task_status)
             tasks.cancel_scope.cancel()
 
     async def _poll_quota(self, host: Host) -> None:

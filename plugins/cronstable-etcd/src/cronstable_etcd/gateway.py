@@ -11,11 +11,11 @@ from contextlib import aclosing, asynccontextmanager
 from email.utils import parsedate_to_datetime
 from typing import TYPE_CHECKING, Final
 
-import anyio
 from msgspec import Struct
 
 from cronstable.api import HttpStreams, InvalidSettings, Json, Seconds, SecretSource, StoreUnavailable, TlsLoader
 from cronstable_etcd import wire
+from cronstable_etcd.logins import Logins
 
 if TYPE_CHECKING:
     from cronstable.api import Host
@@ -50,6 +50,9 @@ NO_ROOM_REMEDIES: Final = {
 
 _TLS_REFUSAL = re.compile(r"ALERT_(BAD_CERT|CERT|UNKNOWN_CA|HANDSHAKE)|EOF|^ConnectError$")
 RESEND_INTERVAL: Seconds = 5.0
+LOGIN_TIMEOUT: Final[Seconds] = 20.0
+LOGIN_PATIENCE: Final = 3
+"""With no other member left to try, a call waits this many times longer for a login than for a request."""
 
 COMMON_NAME_ERROR: Final = "CommonName of client sending a request against gateway"
 UNKNOWN_ROUTE_ERROR: Final = "Not Found"
@@ -139,12 +142,16 @@ class Gateway:
         self._token: str | None = None
         self._auth_disabled = False
         self._no_resend_before = -math.inf
-        self._authenticating = anyio.Lock()
+        self._logins = Logins(self._authenticate)
 
     @property
     def endpoints(self) -> Sequence[str]:
         """The client URLs of the members."""
         return self._endpoints
+
+    def close(self) -> None:
+        """End the logins in progress. The host owns the connections."""
+        self._logins.cancel()
 
     async def call(self, path: str, body: Mapping[str, Json]) -> Mapping[str, Json]:
         """POST ``body`` to ``path`` and return the body of the answer."""
@@ -160,6 +167,7 @@ class Gateway:
             number = self._pick_member(failures)
             endpoint = self._endpoints[number]
             try:
+                await self._wait_for_login(endpoint, is_last=len(failures) == len(self._endpoints) - 1)
                 return await self._post_authenticated(endpoint, path, body)
             except NoRoom as error:
                 if failures or not may_retry:
@@ -244,14 +252,16 @@ class Gateway:
             except Refused as error:
                 raise StoreUnavailable(f"a watch was refused: {error}") from None
 
-    async def _post_authenticated(self, endpoint: str, path: str, body: Mapping[str, Json]) -> Reply:
+    async def _wait_for_login(self, endpoint: str, *, is_last: bool) -> None:
         if self._credentials is not None and self._token is None and not self._auth_disabled:
-            async with self._authenticating:
-                if self._token is None and not self._auth_disabled:
-                    await self._authenticate(endpoint, self._credentials)
+            timeout = self._post_timeout * (LOGIN_PATIENCE if is_last else 1)
+            if not await self._logins.wait(endpoint, timeout):
+                raise _MemberFailed(f"no answer to the login within {timeout:g} s")
+
+    async def _post_authenticated(self, endpoint: str, path: str, body: Mapping[str, Json]) -> Reply:
         token = self._token
         try:
-            return await self._post(endpoint, path, body)
+            return await self._post(endpoint, path, body, self._post_timeout)
         except Refused as error:
             if self._credentials is not None and _is_stale(error):
                 self._auth_disabled = False
@@ -261,14 +271,16 @@ class Gateway:
                 raise _BadToken(str(error)) from None
             raise
 
-    async def _authenticate(self, endpoint: str, credentials: Credentials) -> None:
+    async def _authenticate(self, endpoint: str) -> None:
+        credentials = self._credentials
+        assert credentials is not None
         try:
             password = await credentials.password.reveal(self._host)
         except InvalidSettings as error:
             raise StoreUnavailable(f"{self._where}.password: {error}") from None
         try:
             body: dict[str, Json] = {"name": credentials.username, "password": password}
-            token = (await self._post(endpoint, "/v3/auth/authenticate", body)).body.get("token")
+            token = (await self._post(endpoint, "/v3/auth/authenticate", body, LOGIN_TIMEOUT)).body.get("token")
         except Refused as error:
             if error.code == FAILED_PRECONDITION:
                 self._auth_disabled = True
@@ -280,18 +292,18 @@ class Gateway:
             raise _MemberFailed("it authenticated without giving a token")
         self._token = token
 
-    async def _post(self, endpoint: str, path: str, body: Mapping[str, Json]) -> Reply:
+    async def _post(self, endpoint: str, path: str, body: Mapping[str, Json], timeout: Seconds) -> Reply:
         try:
             answer = await self._host.http.request(
                 "POST",
                 endpoint + path,
                 headers=self._build_headers(),
                 content=json.dumps(body).encode(),
-                timeout=self._post_timeout,
+                timeout=timeout,
                 tls=self._get_tls_context(endpoint),
             )
         except TimeoutError:
-            raise _MemberFailed(f"no answer within {self._post_timeout:g} s") from None
+            raise _MemberFailed(f"no answer within {timeout:g} s") from None
         except OSError as error:
             text = self._explain(endpoint, error)
             raise _MemberFailed(text, hung_up=isinstance(error, ConnectionResetError)) from None

@@ -139,7 +139,8 @@ class EtcdStateStore:
         return StoreInfo("etcd", Topology.SHARED, f"{self._location} below {self._prefix}")
 
     async def aclose(self) -> None:
-        """Do nothing, because the host owns the connections."""
+        """See ``StateStore.aclose``."""
+        self._gateway.close()
 
     async def find_warning(self) -> str | None:
         """Return a warning if etcd is getting close to its quota."""
