@@ -20,6 +20,10 @@ if TYPE_CHECKING:
 
 ENDPOINTS = ("OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT")
 PROTOCOLS = ("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL", "OTEL_EXPORTER_OTLP_PROTOCOL")
+CREDENTIAL_PROVIDERS = (
+    "OTEL_PYTHON_EXPORTER_OTLP_HTTP_CREDENTIAL_PROVIDER",
+    "OTEL_PYTHON_EXPORTER_OTLP_HTTP_TRACES_CREDENTIAL_PROVIDER",
+)
 IMPORT_TIMEOUT: Seconds = 60.0
 FLUSH_TIMEOUT: Seconds = 5.0
 """How long a stopping daemon waits for spans to be exported."""
@@ -46,6 +50,7 @@ def create_tracer(environ: Mapping[str, str], log: logging.Logger) -> RunSpans |
         from opentelemetry.sdk.resources import SERVICE_NAME, OTELResourceDetector, Resource
         from opentelemetry.sdk.trace import TracerProvider
         from opentelemetry.sdk.trace.export import BatchSpanProcessor
+        from requests import Session
     except ImportError as error:
         text = "%s is set, and the extra cronstable[otel] is not installed: runs are not traced (no module %s)"
         log.warning(text, configured, error.name)
@@ -53,7 +58,11 @@ def create_tracer(environ: Mapping[str, str], log: logging.Logger) -> RunSpans |
     # Attributes given to the SDK override its variables, so look for the user's name in those first.
     name = environ.get("OTEL_SERVICE_NAME") or OTELResourceDetector().detect().attributes.get(SERVICE_NAME)
     provider = TracerProvider(resource=Resource.create({SERVICE_NAME: name or "cronstable"}), shutdown_on_exit=False)
-    provider.add_span_processor(BatchSpanProcessor(OTLPSpanExporter()))
+    # The exporter would keep its connection until the next run, and lose that span if a firewall has forgotten it.
+    session = Session()
+    session.headers["Connection"] = "close"
+    has_own_session = any(map(environ.get, CREDENTIAL_PROVIDERS))
+    provider.add_span_processor(BatchSpanProcessor(OTLPSpanExporter(session=None if has_own_session else session)))
     return RunSpans(provider, environ)
 
 

@@ -2,9 +2,12 @@
 
 import json
 import os
+import socket
+from functools import cache
+from urllib.parse import urlsplit
 
 import redis
-from celery import Celery, signals
+from celery import Celery, Task, signals
 from celery.exceptions import Ignore
 from celery.worker import state
 from celery.worker.control import control_command
@@ -69,3 +72,23 @@ def routed():
 @app.task(queue="by-task", serializer="yaml")
 def decorated():
     pass
+
+
+@cache
+def open_sockets():
+    plain, tuned = (socket.create_connection(("127.0.0.1", urlsplit(URL).port)) for _ in range(2))
+    tuned.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 77)
+    return plain, tuned
+
+
+class Connected(Task):
+    """Keeps connections in the publishing process, as a database driver does, and passes their settings to the task."""
+
+    def apply_async(self, args, kwargs, **options):
+        names = (socket.SOL_SOCKET, socket.SO_KEEPALIVE), (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE)
+        return super().apply_async([[sock.getsockopt(*name) for name in names] for sock in open_sockets()], **options)
+
+
+@app.task(base=Connected)
+def connected(*settings):
+    return settings

@@ -170,6 +170,12 @@ async def test_a_failure_has_a_plain_reason(harness, task, keys, reason):
     assert reason in (await run(harness.runner(task, **keys)))[0].failure
 
 
+async def test_the_connections_of_an_app_send_probes_between_tasks(harness):
+    for _ in range(2):
+        _, output = await run(harness.runner("connected", app="shop"))
+    assert json.loads(output["stdout"]) == [[1, 30], [1, 77]]
+
+
 async def test_a_stored_ignored_is_a_success(harness):
     assert await run(harness.runner("give_up", args=["IGNORED"])) == (RunEnd(), {"stdout": "the lock is taken"})
 

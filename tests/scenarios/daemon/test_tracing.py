@@ -24,7 +24,7 @@ def only(exporter: InMemorySpanExporter) -> ReadableSpan:
 @virtual
 async def test_a_daemon_traces_its_runs_and_exports_the_spans_when_it_stops(monkeypatch) -> None:
     exporter = InMemorySpanExporter()
-    module = SimpleNamespace(OTLPSpanExporter=lambda: exporter)
+    module = SimpleNamespace(OTLPSpanExporter=lambda session: exporter)
     monkeypatch.setitem(sys.modules, "opentelemetry.exporter.otlp.proto.http.trace_exporter", module)
     monkeypatch.setenv("OTEL_BSP_SCHEDULE_DELAY", "3600000")
     async with Fleet(JOB, lasts=5.0).running() as fleet:

@@ -117,7 +117,7 @@ def test_without_an_endpoint_there_are_no_spans(environ: dict[str, str]) -> None
 )
 def test_the_standard_switches_are_followed(monkeypatch, caplog, name, value, spans, has_context, is_warned) -> None:
     exporter, variables = InMemorySpanExporter(), {}
-    module = SimpleNamespace(OTLPSpanExporter=lambda: exporter)
+    module = SimpleNamespace(OTLPSpanExporter=lambda session: exporter)
     monkeypatch.setitem(sys.modules, "opentelemetry.exporter.otlp.proto.http.trace_exporter", module)
     if tracer := create_tracer({"OTEL_EXPORTER_OTLP_ENDPOINT": "unused", name: value}, LOG):
         tracer.on_starting(JOB, KEY, variables)
@@ -141,7 +141,7 @@ def test_an_endpoint_without_the_otel_extra_is_logged(
 )
 def test_the_user_s_service_name_and_attributes_win(monkeypatch, name, attributes, wanted) -> None:
     exporter = InMemorySpanExporter()
-    module = SimpleNamespace(OTLPSpanExporter=lambda: exporter)
+    module = SimpleNamespace(OTLPSpanExporter=lambda session: exporter)
     monkeypatch.setitem(sys.modules, "opentelemetry.exporter.otlp.proto.http.trace_exporter", module)
     monkeypatch.setenv("OTEL_SERVICE_NAME", name)
     monkeypatch.setenv("OTEL_RESOURCE_ATTRIBUTES", attributes)
@@ -151,3 +151,12 @@ def test_the_user_s_service_name_and_attributes_win(monkeypatch, name, attribute
     tracer.close()
     found = only(exporter).resource.attributes
     assert (found["service.name"], found["team"]) == (wanted, "a")
+
+
+def test_no_connection_stays_open_between_exports_unless_the_user_provides_the_session(monkeypatch):
+    sessions = []
+    module = SimpleNamespace(OTLPSpanExporter=lambda session: sessions.append(session) or InMemorySpanExporter())
+    monkeypatch.setitem(sys.modules, "opentelemetry.exporter.otlp.proto.http.trace_exporter", module)
+    for more in ({}, {"OTEL_PYTHON_EXPORTER_OTLP_HTTP_CREDENTIAL_PROVIDER": "own"}):
+        create_tracer({"OTEL_EXPORTER_OTLP_ENDPOINT": "unused", **more}, LOG).close()
+    assert [session and session.headers["connection"] for session in sessions] == ["close", None]

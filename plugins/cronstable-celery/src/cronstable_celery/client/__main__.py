@@ -13,6 +13,7 @@ from msgspec import json
 from cronstable_celery.client.apps import create_app
 from cronstable_celery.client.broker import Broker
 from cronstable_celery.client.errors import Failure
+from cronstable_celery.client.keepalive import keep_connections_alive
 from cronstable_celery.client.results import Results
 from cronstable_celery.client.session import Session
 from cronstable_celery.messages import LOAD_TIMEOUT, REPLY_TIMEOUT, Batch, Publish, Reply, Request, Target
@@ -43,6 +44,8 @@ def serve(requests: BinaryIO, replies: BinaryIO) -> None:
             signal.alarm(2 * REPLY_TIMEOUT)
             answer(*map(session.execute, group))
         session.end_batch(batch.more)
+        if not batch.more:
+            keep_connections_alive()
         signal.alarm(0)
 
 
