@@ -50,6 +50,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot use its state store"
           description: Writes are queued, and a restart would lose them. `cronstable status` has the cause.
+      - alert: CronstableLogStoreFails
+        expr: cronstable_log_store_failing == 1
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} cannot save logs"
+          description: Its folder or bucket fails, and the jobs go on. `cronstable status` has the cause.
       - alert: CronstableJobLate
         expr: max by (cluster, namespace, service, job, job_name, check) (cronstable_job_late) > 0
         for: 1m

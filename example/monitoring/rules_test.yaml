@@ -56,6 +56,7 @@ tests:
       - {series: 'cronstable_job_health{instance="a",job_name="backup",health="stuck"}', values: 1+0x10}
       - {series: 'cronstable_job_health{instance="b",job_name="backup",health="stuck"}', values: 1+0x10}
       - {series: 'cronstable_state_available{instance="a"}', values: 0+0x10}
+      - {series: 'cronstable_log_store_failing{instance="a"}', values: 1+0x10}
     promql_expr_test:
       - expr: count by (alertname, job_name) (ALERTS{alertstate="firing"})
         eval_time: 8m
@@ -65,3 +66,4 @@ tests:
           - {labels: '{alertname="CronstableJobUndone",job_name="bill"}', value: 1}
           - {labels: '{alertname="CronstableJobStuck",job_name="backup"}', value: 1}
           - {labels: '{alertname="CronstableStateStoreDown"}', value: 1}
+          - {labels: '{alertname="CronstableLogStoreFails"}', value: 1}

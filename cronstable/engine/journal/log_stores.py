@@ -20,7 +20,7 @@ from cronstable.engine.journal.active import ActiveRuns
 from cronstable.engine.journal.capture import LineBatch
 from cronstable.engine.journal.observer import RunObserver
 from cronstable.engine.journal.recent_output import RecentOutput
-from cronstable.model.clock import Seconds
+from cronstable.model.clock import Seconds, time_until_next_tick
 from cronstable.model.job import Job
 from cronstable.model.runs import Line, RunKey, RunRecord
 from cronstable.plugin.contract.host import Host
@@ -43,6 +43,7 @@ FAILING_READ_TIMEOUT: Final[Seconds] = 2.0
 """The limit of a read while the store has a problem. Another copy of the log may be at hand."""
 SAVE_TIME: Final[Seconds] = 30.0
 """How long after a run's end its last lines may still be on their way into a working store."""
+CHECK_INTERVAL: Final[Seconds] = 5.0
 RUNS_REMEMBERED: Final = 256
 MAX_PROBLEM: Final = 300
 
@@ -103,12 +104,9 @@ class LogStores(RunObserver):
         """Why logs are not being saved, or None."""
         if (lifetime := self._latest) is None:
             return None
-        try:
-            problem = "it has not started" if lifetime.store is None else lifetime.store.problem
-        except Exception as error:  # noqa: BLE001 - a plugin can raise anything
-            problem = _describe(error)
+        problem = "it has not started" if lifetime.store is None else _read_problem(lifetime.store)
         problem = (lifetime.error or problem) if lifetime.store is None else (problem or lifetime.error)
-        return problem and str(problem)[:MAX_PROBLEM]
+        return problem and problem[:MAX_PROBLEM]
 
     @property
     def place(self) -> str | None:
@@ -167,7 +165,10 @@ class LogStores(RunObserver):
                 async with cast(AbstractAsyncContextManager[LogStore], factory(lifetime.settings, self._host)) as store:
                     lifetime.store, lifetime.scope.deadline = store, math.inf
                     lifetime.settled.set()
-                    await lifetime.unused.wait()
+                    async with anyio.create_task_group() as tasks:
+                        tasks.start_soon(self._log_problems, store)
+                        await lifetime.unused.wait()
+                        tasks.cancel_scope.cancel()
             if lifetime.scope.cancelled_caught and lifetime.store is not None:
                 self._host.log.warning("logs: the store did not save the last lines within %g s", CLOSE_TIMEOUT)
         except (Exception, SystemExit) as error:  # noqa: BLE001 - a plugin can raise anything
@@ -177,6 +178,19 @@ class LogStores(RunObserver):
             lifetime.settled.set()
             lifetime.ended.set()
             self._lifetimes.remove(lifetime)
+
+    async def _log_problems(self, store: LogStore) -> None:
+        """Log each change of the store's problem, until cancelled. A store that flaps gets one warning a minute."""
+        clock, logged, quiet_until = self._host.clock, None, -math.inf
+        while True:
+            await clock.sleep(time_until_next_tick(CHECK_INTERVAL, clock.now()))
+            problem = _read_problem(store)
+            if logged and not problem:
+                logged = None
+                self._host.log.info("logs are being saved again")
+            elif problem and problem != logged and clock.now().boot >= quiet_until:
+                logged, quiet_until = problem, clock.now().boot + FAULT_TIME
+                self._host.log.warning("logs are not being saved: %s", problem)
 
     def _fail(self, lifetime: _StoreLifetime, error: str) -> None:
         if error != lifetime.error:
@@ -301,6 +315,13 @@ class LogStores(RunObserver):
         except Exception as error:  # noqa: BLE001 - a plugin can raise anything
             raise OSError(f"the log store cannot be read: {_describe(error)}") from None
         raise OSError("the log store does not answer")
+
+
+def _read_problem(store: LogStore) -> str | None:
+    try:
+        return str(store.problem or "")[:MAX_PROBLEM] or None
+    except Exception as error:  # noqa: BLE001 - a plugin can raise anything
+        return _describe(error)
 
 
 def _describe(error: BaseException) -> str:

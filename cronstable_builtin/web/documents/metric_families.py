@@ -42,6 +42,7 @@ JOB_SET: Final = _gauge("job_set_info", "Always 1, with the ID of the active job
 JOBS: Final = _gauge("jobs", "Configured jobs by whether they are enabled.", "state")
 RELOAD_OK: Final = _gauge("config_last_reload_successful", "1 when the configuration was valid at its last check.")
 RELOAD_AT: Final = _gauge("config_last_reload_success_timestamp_seconds", "When a configuration was last applied.")
+LOG_STORE_FAILING: Final = _gauge("log_store_failing", "1 while this node cannot save logs to its folder or bucket.")
 
 RUNS: Final = _counter("job_runs", "Finished runs and skipped occurrences.", "job_name", "status")
 DURATION: Final = _histogram("job_duration_seconds", "Duration of runs that ended on their own.", "job_name")

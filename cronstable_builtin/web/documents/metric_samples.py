@@ -160,6 +160,7 @@ def collect_daemon(snapshot: HostSnapshot) -> Iterator[Sample]:
     yield f.JOBS, ("disabled",), len(snapshot.jobs) - enabled
     yield f.RELOAD_OK, (), snapshot.reload.ok
     yield f.RELOAD_AT, (), snapshot.reload.last_success
+    yield f.LOG_STORE_FAILING, (), "log-store" in snapshot.output_faults
 
 
 def collect_work(snapshot: HostSnapshot) -> Iterator[Sample]:

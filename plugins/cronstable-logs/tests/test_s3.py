@@ -6,6 +6,8 @@ from contextlib import asynccontextmanager, contextmanager
 
 import pytest
 from anyio.from_thread import start_blocking_portal
+from botocore.config import Config
+from cronstable_logs.connection import _choose_s3_config
 
 from cronstable.testing.clock import until
 from cronstable.testing.log_contract import LogStoreContract
@@ -72,6 +74,14 @@ async def test_a_large_log_becomes_one_plain_object(server, open_node):
     rows = stored["Body"].read().splitlines()
     assert (len(rows), rows[0]) == (12_001, b"2027-01-15T08:00:00.000Z stdout 1 1")
     assert stored["ContentType"].startswith("text/plain")
+
+
+def test_the_checksum_options_go_only_to_a_botocore_that_knows_them(monkeypatch):
+    monkeypatch.setitem(Config.OPTION_DEFAULTS, "request_checksum_calculation", None)
+    assert Config(**_choose_s3_config()).request_checksum_calculation == "when_required"
+    older = {name: value for name, value in Config.OPTION_DEFAULTS.items() if "checksum" not in name}
+    monkeypatch.setattr(Config, "OPTION_DEFAULTS", older)
+    assert Config(**_choose_s3_config()).read_timeout == 30
 
 
 async def test_old_objects_go_and_foreign_ones_stay(server, open_node):

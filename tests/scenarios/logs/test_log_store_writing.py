@@ -6,6 +6,8 @@ import pytest
 from cronstable.api import Outcome, StartRun
 from cronstable.config import load
 from cronstable.engine.journal.log_stores import CLOSE_TIMEOUT, WRITE_TIMEOUT
+from cronstable_builtin.web.documents.metric_families import LOG_STORE_FAILING
+from cronstable_builtin.web.documents.metric_samples import collect_daemon
 from tests.daemons import DUE, Fleet, virtual
 from tests.log_stores import Places, add_plugin
 from tests.scenarios.runners import add_engine
@@ -132,6 +134,17 @@ async def test_a_broken_store_costs_no_run_and_is_named_until_it_works(call, fau
         await anyio.sleep(200)
         assert place.get_texts(await run(node)) == ["out", "err"]
         assert node.snapshot().output_faults == {}
+
+
+@virtual
+async def test_a_problem_that_the_store_reports_is_logged_once_and_has_a_metric():
+    async with Printing().running() as fleet:
+        node = await fleet.start()
+        for problem, seconds, counts in [("full", 90, [1, 0]), (None, 6, [1, 1]), ("full", 6, [2, 1])]:
+            fleet.places["shared"].problem = problem
+            await anyio.sleep(seconds)
+            assert [len(node.logged(text)) for text in ("not being saved: full", "saved again")] == counts
+            assert (LOG_STORE_FAILING, (), bool(problem)) in collect_daemon(node.snapshot())
 
 
 @virtual

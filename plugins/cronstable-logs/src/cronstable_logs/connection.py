@@ -81,7 +81,7 @@ class Connection:
             import fsspec
 
             if self._is_s3:
-                options["config_kwargs"] = _S3_CONFIG | options.get("config_kwargs", {})
+                options["config_kwargs"] = _choose_s3_config() | options.get("config_kwargs", {})
             files, root = fsspec.url_to_fs(self._remote.url, **options)
             if self._is_s3:
                 # Otherwise, the garbage collector would close the client, on whichever event loop it interrupts.
@@ -178,6 +178,13 @@ class Connection:
             if not files.async_impl:
                 with suppress(OSError):  # The folder has other files.
                     files.rmdir(posixpath.dirname(full))
+
+
+def _choose_s3_config() -> dict[str, object]:
+    """Return the options that the installed botocore knows. Before 1.36, it has neither checksums nor their options."""
+    from botocore.config import Config
+
+    return {name: value for name, value in _S3_CONFIG.items() if name in Config.OPTION_DEFAULTS}
 
 
 @contextmanager

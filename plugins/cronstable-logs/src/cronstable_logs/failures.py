@@ -15,7 +15,7 @@ _BY_CLASS: Final = {
     "EndpointConnectionError": "the server cannot be reached",
     "NoCredentialsError": "there are no credentials; set logs.accessKeyId and logs.secretAccessKey",
     "ImportError": "a package that the URL needs is not installed",
-    "TypeError": "the client refuses its arguments; check logs.options",
+    "TypeError": "the client refuses its arguments; check logs.options and the versions of its packages",
 }
 _BY_CODE: Final = {
     "NoSuchBucket": "the bucket does not exist",
