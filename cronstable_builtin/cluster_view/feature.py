@@ -109,7 +109,7 @@ class ClusterViewFeature:
         exchange = core.daemon_host.find_exchange
         share_call = partial(SharedCall, tasks=core.tasks, clock=core.clock, log=core.log)
         self._listening = Listening(core.clock, self.own_work.is_busy)
-        self._store_feed = StoreFeed(
+        self.store_feed = StoreFeed(
             state=core.state_client,
             replica=self.replica,
             clock=core.clock,
@@ -141,7 +141,7 @@ class ClusterViewFeature:
             description=self.self_description,
             replica=self.replica,
             channels=self._channels,
-            store=self._store_feed,
+            store=self.store_feed,
             peer_feed=self.peer_feed,
             notices=self.stop_notices,
             listening=self._listening,
@@ -154,7 +154,7 @@ class ClusterViewFeature:
             host=core.daemon_host,
             state=core.state_client,
             replica=self.replica,
-            feed=self._store_feed,
+            feed=self.store_feed,
             listening=self._listening,
             channels=self._channels,
             handlers=self.request_handlers,
@@ -182,7 +182,7 @@ class ClusterViewFeature:
             statuses=self.status_exchange,
             replica=self.replica,
             channels=self._channels,
-            store=self._store_feed,
+            store=self.store_feed,
             peer_feed=self.peer_feed,
             output=self._run_output,
             handlers=self.request_handlers,

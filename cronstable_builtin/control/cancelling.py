@@ -23,6 +23,7 @@ from cronstable_builtin.cluster_view.requests.handlers import RequestHandlers
 from cronstable_builtin.cluster_view.requests.messenger import Messenger
 from cronstable_builtin.cluster_view.rules.messages import describe_error
 from cronstable_builtin.cluster_view.runs.replica import Replica
+from cronstable_builtin.cluster_view.runs.store_feed import StoreFeed
 from cronstable_builtin.cluster_view.statuses.leader_calls import LeaderCalls
 from cronstable_builtin.control.cancellable_work import CancellableWork
 from cronstable_builtin.control.rules.cancelling import AskCancel, AskWork, CancelAnswers, Doubt, Work
@@ -35,7 +36,6 @@ UPDATE_DELAY: Final[Seconds] = 1.5 * MIN_INTERVAL
 NOT_CONNECTED: Final = (
     "this holds for this node only, because nothing connects the nodes; a shared `state` store is needed"
 )
-
 ONLY_LEADER: Final = "only this node and the leader were asked; the others need a shared `state` store"
 
 
@@ -50,6 +50,7 @@ class Cancelling:
     _work: CancellableWork
     _cluster_runs: ClusterRuns
     _replica: Replica
+    _store: StoreFeed
     _messenger: Messenger
     _requests: RequestHandlers
     _leader: LeaderCalls
@@ -79,7 +80,7 @@ class Cancelling:
 
     async def cancel(self, command: CancelRun, by: str) -> CommandOutcome:
         """Cancel here at once, and then on the other nodes. ``by`` is the caller's label."""
-        job, found = command.job, CancelAnswers()
+        job, found, is_unsure = command.job, CancelAnswers(), False
         is_per_node = self._own.is_per_node(job)
         found.add(await self._cancel_here(job, None, by))
         is_known = self._own.find_job(job) is not None
@@ -87,23 +88,39 @@ class Cancelling:
             if not found.confirmed:
                 await self._cluster_runs.refresh()
                 found.spared += self._replica.table.list_running_nodes(job) - {self._replica.node}
+                found.silent = self._list_silent(job)
         elif self._cluster_runs.get_coverage().source != "local":
             await self._cancel_elsewhere(command, by, found, may_spare=is_per_node is None and not command.all_nodes)
-            if self._leader.is_remote(job) or (found.gap == NOT_CONNECTED and self._can_ask_leader(job)):
+            if self._leader.is_remote(job) or (self._can_ask_leader(job) and self._may_miss_leaders_run(job, found)):
                 await self._cancel_on_leader(job, by, found)
+            covered = {*found.answered, *(doubt.node for doubt in found.doubts)}
+            found.silent = [node for node in self._list_silent(job) if node not in covered]
+            is_unsure = bool(found.doubts or found.silent) or found.gap not in (None, NOT_CONNECTED, ONLY_LEADER)
         if found.confirmed:
             return Done(sum(each.runs for each in found.confirmed), cancelled=found.to_report())
         if not (is_known or found.spared or any(doubt.has_run for doubt in found.doubts)):
             return NoSuchJob(job)
-        is_unsure = bool(found.doubts) or found.gap not in (None, NOT_CONNECTED, ONLY_LEADER)
-        return Refused(found.explain_refusal(self._replica.node), temporary=is_unsure)
+        return Refused(found.explain_refusal(self._replica.node, is_unsure=is_unsure), temporary=is_unsure)
+
+    def _list_silent(self, name: str) -> list[str]:
+        """Return the nodes that could have started the job without this node's knowledge."""
+        job, view, members = self._own.find_job(name), self._own.get_view(), self._cluster_runs.list_members()
+        nodes = [m.name for m in members if m.status == "silent" or self._replica.is_overdue(m.name)]
+        never_seen = [] if view is None else [peer.host for peer in view.peers if peer.node_name is None]
+        return [node for node in nodes if job is None or job.options.runs_on(node)] + never_seen
+
+    def _may_miss_leaders_run(self, job: str, found: CancelAnswers) -> bool:
+        """Return True if the leader may have a run that it could not publish."""
+        if found.gap == NOT_CONNECTED:
+            return True
+        return not (found.confirmed or found.doubts) and self._store.awaits_report(job)
 
     def _can_ask_leader(self, name: str) -> bool:
         """Return True if another node leads, and a call through the lease store may reach it."""
         return self._leader.is_connected and not self._leader.is_here(name)
 
     async def _cancel_elsewhere(self, command: CancelRun, by: str, found: CancelAnswers, *, may_spare: bool) -> None:
-        """Ask each busy node. If none confirms, look once more, because a new run may not be published yet.
+        """Ask each node that listens. If none confirms, look once more, because a new run may not be published yet.
 
         Stopping nodes are asked last. The end of their runs would start the attempts that wait for them.
         """
@@ -116,7 +133,8 @@ class Cancelling:
                     await self._clock.sleep(delay)
                 await self._cluster_runs.refresh()
                 for node in sorted(members.keys() - asked):
-                    if (update := self._replica.get_update(node)) is not None and update.busy:
+                    update = self._replica.get_update(node)
+                    if update is not None and (update.busy or self._messenger.is_listening(node)):
                         asked.add(node)
                         if update.sender.is_stopping:
                             stopping.append(node)
@@ -159,10 +177,14 @@ class Cancelling:
             if ids := (await self._leader.ask(AskWork(job), Work)).ids:
                 found.add(await self._leader.ask(AskCancel(job, ids, by), Cancelled))
         except OSError as error:
-            text = f"attempts of the job may still wait, because {describe_error(error)}"
+            text = f"attempts of the job may still wait or run, because {describe_error(error)}"
             found.doubts.append(Doubt(leader or "the leader", text, has_run=True))
             return
-        found.doubts = [doubt for doubt in found.doubts if doubt.node != leader]
+        if leader is not None and leader == self._leader.find_name():
+            found.answered.append(leader)
+            found.doubts = [doubt for doubt in found.doubts if doubt.node != leader]
+        elif leader is not None and all(doubt.node != leader for doubt in found.doubts):
+            found.doubts.append(Doubt(leader, f"{leader} has just lost the lease, and may have a run", has_run=False))
         found.gap = ONLY_LEADER if found.gap == NOT_CONNECTED else found.gap
 
     def _doubt_unasked(self, node: str) -> Doubt:

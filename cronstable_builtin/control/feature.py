@@ -108,6 +108,7 @@ def _build_cancelling(core: Components, view: ClusterViewFeature) -> Cancelling:
         work=work,
         cluster_runs=view.shared_runs,
         replica=view.replica,
+        store=view.store_feed,
         messenger=view.messenger,
         requests=view.request_handlers,
         leader=view.leader_calls,

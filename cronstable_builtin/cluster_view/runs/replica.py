@@ -253,6 +253,11 @@ class Replica:
         update = self.get_update(node)
         return update is not None and update.sender.is_stopping and self._clock.now().boot <= self._deadlines[node]
 
+    def is_overdue(self, node: str) -> bool:
+        """Return True if ``node`` still counts as up, but has missed an update."""
+        update = self.get_update(node)
+        return update is not None and self._clock.now().boot > self._deadlines[node] - update.valid_for / 2
+
     def list_last_running(self, job: str) -> set[str]:
         """Return the other nodes whose latest update has a run of ``job`` that has neither ended nor moved."""
         ended = {row.key.run_id for row in self.table.list_rows(job)}

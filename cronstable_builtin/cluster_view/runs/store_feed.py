@@ -123,6 +123,10 @@ class StoreFeed:
             due = min(due, earlier.due)
         self._expected[job] = _Expected(scheduled_at, due)
 
+    def awaits_report(self, job: str) -> bool:
+        """Return True if no node has said yet what became of the job's latest occurrence."""
+        return job in self._expected and not self._is_reported(job, self._expected[job])
+
     def write_last(self) -> None:
         """Queue the last update of a node that stops."""
         update = structs.replace(self._build_update(), stopped=True)

@@ -45,13 +45,14 @@ class CancelAnswers(Struct):
     """The nodes' answers to a cancellation so far.
 
     ``spared`` lists the nodes whose runs go on, because each node runs the job for itself. ``gap`` says why some nodes
-    may not have been asked.
+    may not have been asked. ``silent`` lists the nodes that are out of contact, and had no known run.
     """
 
     confirmed: list[Cancelled] = []
     doubts: list[Doubt] = []
     answered: list[str] = []
     spared: list[str] = []
+    silent: list[str] = []
     gap: str | None = None
 
     def add(self, cancelled: Cancelled) -> None:
@@ -62,20 +63,29 @@ class CancelAnswers(Struct):
     def to_report(self) -> CancelReport:
         """Return the findings in the order of the nodes' names."""
         doubts = sorted(self.doubts, key=lambda doubt: doubt.node)
-        notes = [*(doubt.text for doubt in doubts), _describe_spared(self.spared), self.gap]
+        notes = [
+            *(doubt.text for doubt in doubts),
+            _describe_spared(self.spared),
+            _describe_silent(self.silent),
+            self.gap,
+        ]
         return CancelReport(
             tuple(sorted(self.confirmed, key=lambda cancelled: cancelled.node)),
             tuple(doubt.node for doubt in doubts if doubt.has_run),
             "; ".join(filter(None, notes)) or None,
         )
 
-    def explain_refusal(self, own_node: str) -> str:
+    def explain_refusal(self, own_node: str, *, is_unsure: bool) -> str:
         """Return why nothing was cancelled. If a node has not answered, the text does not claim "not running"."""
         if (note := self.to_report().note) is None:
             return "the job is not running"
-        return (
-            f"no cancellation is confirmed: {note}" if self.doubts else f"the job is not running on {own_node}; {note}"
-        )
+        return f"no cancellation is confirmed: {note}" if is_unsure else f"the job is not running on {own_node}; {note}"
+
+
+def _describe_silent(nodes: Sequence[str]) -> str | None:
+    if not nodes:
+        return None
+    return f"{', '.join(nodes)} {'is' if len(nodes) == 1 else 'are'} out of contact, and may have a run of the job"
 
 
 def _describe_spared(nodes: Sequence[str]) -> str | None:

@@ -170,6 +170,32 @@ def test_a_node_that_is_cut_off_is_not_said_to_be_idle(after, known):
     play(scenario)
 
 
+@pytest.mark.parametrize(("after", "policy"), [(31, "PreferLeader"), (70, "PreferLeader"), (70, "EveryNode")])
+def test_a_node_that_was_idle_when_it_fell_silent_may_have_a_run(after, policy):
+    async def scenario(fleet, a, b, c):
+        a.cut_off = True
+        await anyio.sleep(after)
+        refused = await b.cancel()
+        assert refused.reason.endswith("a is out of contact, and may have a run of the job")
+        assert refused.temporary == ("not running" not in refused.reason) == (policy != "EveryNode")
+        assert await b.cancel("other") == NoSuchJob("other")
+        await b.start()
+        assert (await b.cancel()).cancelled.unconfirmed == ()
+
+    play(scenario, clusterPolicy=policy)
+
+
+@pytest.mark.parametrize("state", ["shared", None])
+@virtual
+async def test_a_leader_that_is_cut_off_before_it_can_publish_a_run_is_not_said_to_be_idle(state):
+    async with Fleet(define(schedule="* * * * *"), election="claims", state=state, lasts=math.inf).running() as fleet:
+        a, b = await fleet.start("a", wait=2), await fleet.start("b", wait=2)
+        fleet.script = lambda process: a.pause()
+        await fleet.wait_until(0.5)
+        assert [process.node for process in fleet.starts] == ["a"]
+        assert (await b.do(CancelRun("j0"))).reason.startswith("no cancellation is confirmed")
+
+
 def test_an_idle_node_is_asked_for_output_at_its_address():
     async def scenario(fleet, a, b, c):
         sender = {"name": "idle", "instance": "x", "version": "2.2.0", "address": "http://idle"}
