@@ -17,7 +17,7 @@ from cronstable_builtin.remote.client import ErrorResponse, NodeClient, NodeErro
 from cronstable_builtin.remote.node_options import EPILOG, node_options
 
 POLL_INTERVAL: Final[Seconds] = 0.2
-_CAUSES: Final = ("backend", "peer-untrusted", "peer-unreachable", "conflict", "stdout", "stderr")
+_CAUSES: Final = ("backend", "peer-untrusted", "peer-unreachable", "node-unreachable", "conflict", "stdout", "stderr")
 """The conditions that the command shows itself."""
 
 

@@ -434,6 +434,8 @@ def _format_nodes(nodes: Row, summary: Row) -> Cell:
         day = "" if since and now and since.date() == now.date() else "%Y-%m-%d "
         parts.append(f"{row.get('node')} silent{f' since {since:{day}%H:%M} UTC' if since else ''}")
     parts += [f"{name} drained" for name in drained] if isinstance(drained := nodes.get("drained"), list) else []
+    if any(row.get("reason") == "node-unreachable" for row in to_rows(summary.get("conditions"))):
+        return Cell(sanitize("; ".join(["a peer cannot reach this node", *parts])), BAD)
     return Cell(sanitize("; ".join(parts)), GOOD if nodes.get("up") == nodes.get("total") else BAD)
 
 

@@ -27,7 +27,7 @@ def set_up_cluster(shell, chat, free_ports, home):
         # node-a has to recognise itself by a poll. The others find their `listen` address in `peers`.
         "-ca node-a node-b node-c": "-ca node-a=localhost node-b=127.0.0.2 node-c=127.0.0.3",
         "https://chat.example.org": f"http://127.0.0.1:{chat.server_port}",
-        "0.0.0.0:8080": "127.0.0.1:${PORT}",
+        "*:8080": "127.0.0.1:${PORT}",
         "/var/lib/cronstable/state": "${HOME}/${NODE}/var/lib/state",
         "root:cronstable": f"{os.getuid()}:{os.getgid()}",
         "-g cronstable": f"-g {os.getgid()}",
@@ -43,7 +43,7 @@ def set_up_cluster(shell, chat, free_ports, home):
     for node, address in ADDRESSES.items():
         # The nodes share one machine, so each needs its own name, address and root directory.
         section = home / node / "home/cronstable.d/cluster.yaml"
-        text = section.read_text().replace("0.0.0.0", address).replace(":8443", f":{port}")
+        text = section.read_text().replace("*", address).replace(":8443", f":{port}")
         section.write_text(text.replace("/etc/", f"{home}/{node}/etc/") + f"  nodeName: {node}\n")
         shell.run(f"cd ~/{node}/home")
         reader.follow("Start", on=node)

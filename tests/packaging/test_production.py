@@ -35,7 +35,7 @@ def test_a_new_user_sets_up_a_cluster_and_operates_it(shell, database, chat, fre
     replacements = {
         "@db/": f"@127.0.0.1:{database.port}/",
         "https://chat.example.org": f"http://127.0.0.1:{chat.server_port}",
-        "0.0.0.0:8080": "127.0.0.1:${PORT}",
+        "*:8080": "127.0.0.1:${PORT}",
         "  postgres: &database": "  nodeName: ${NODE}\n  postgres: &database",
         "root:cronstable": f"{os.getuid()}:{os.getgid()}",
         "-g cronstable": f"-g {os.getgid()}",

@@ -42,7 +42,7 @@ class Recipe:
         self.last_night, self.night_before = (f"{last - timedelta(days=days):%FT%TZ}" for days in (0, 1))
         replacements = {
             "https://chat.example.org": f"http://127.0.0.1:{chat.server_port}",
-            "0.0.0.0:8080": "127.0.0.1:${PORT}",
+            "*:8080": "127.0.0.1:${PORT}",
             "root:cronstable": f"{os.getuid()}:{os.getgid()}",
             "-g cronstable": f"-g {os.getgid()}",
             'schedule: "30 2 * * *"': self._schedule,

@@ -8,6 +8,8 @@ from typing import Final
 from cronstable.api import ClusterView, HostSnapshot, PeerStatus, PeerView
 
 NAMED_PEERS: Final = 3
+_ANSWERING: Final = (PeerStatus.AGREED, PeerStatus.SYNCING, PeerStatus.DRIFTED)
+"""The ``last_error`` of a peer with such a status says that it cannot reach this node."""
 
 
 def describe_peers(snapshot: HostSnapshot) -> dict[str, str]:
@@ -24,6 +26,10 @@ def describe_peers(snapshot: HostSnapshot) -> dict[str, str]:
         )
     if unreachable := _list_unreachable(snapshot, view):
         messages["peer-unreachable"] = _format_peers(unreachable)
+    if one_way := [peer for peer in view.peers if peer.last_error and peer.status in _ANSWERING]:
+        names = ", ".join(peer.node_name or peer.host for peer in one_way[:NAMED_PEERS])
+        more = f" and {len(one_way) - NAMED_PEERS} more" if one_way[NAMED_PEERS:] else ""
+        messages["node-unreachable"] = f"{names}{more} {one_way[0].last_error}"
     if view.conflict:
         effect = ", so Leader jobs do not run on this node" if view.elect_leader else ""
         messages["conflict"] = f"the nodes conflict{effect}: {_format_conflict(view)}"

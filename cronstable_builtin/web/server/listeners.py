@@ -132,7 +132,7 @@ class Listeners:
             context = (self._tls or await self._load_tls(self._settings.tls)).context
         # Let asyncio resolve the host and bind. Copies of its sockets are then served with the connection limit.
         bound = await asyncio.get_running_loop().create_server(
-            asyncio.Protocol, listen.host, listen.port, start_serving=False
+            asyncio.Protocol, None if listen.host == "*" else listen.host, listen.port, start_serving=False
         )
         servers: list[asyncio.Server] = []
         with closing(bound), ExitStack() as on_error:

@@ -156,6 +156,7 @@ def test_a_node_whose_clock_is_behind_accepts_new_certificates(tmp_path):
 def test_the_section_lists_every_node_and_is_all_that_goes_to_stdout(tmp_path):
     first = run(tmp_path, "--production", "a", "b=b.internal,10.0.0.2")
     assert "ca.key belongs on no node" in first.stderr
+    assert 'listen: "*:8443"' in first.stdout, "a name may have only an IPv6 address"
     assert "the section has 2 nodes; use an odd number" in first.stderr
     shutil.copy(tmp_path / "a.pem", tmp_path / "a-old.pem")
     (tmp_path / "notes.pem").write_text("")

@@ -18,6 +18,7 @@ from types import MappingProxyType
 
 import anyio
 import anyio.lowlevel
+import psutil
 import pytest
 import trustme
 from cronstable_gossip import client as peer_client
@@ -137,6 +138,16 @@ async def open_pair(
     finally:
         await client_node.close()
         await server_node.close()
+
+
+async def test_a_connection_sends_probes_between_polls(pki: Pki) -> None:
+    async with open_pair(pki, pki.files("a"), pki.files("b")) as (server_node, _, client_node):
+        await client_node.poll(0, None, TIMEOUT)
+        address = ("127.0.0.1", server_node._listen.port)
+        [found] = [each for each in psutil.Process().net_connections() if each.raddr == address]
+        with socket.fromfd(found.fd, found.family, found.type) as sock:
+            assert sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+            assert sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE) < 60
 
 
 async def test_a_poll_returns_the_report_and_then_304(pki: Pki) -> None:

@@ -2,6 +2,8 @@
 
 import json
 
+from cronstable.api import CancelRun, Refused
+from cronstable.testing.clock import until
 from cronstable_builtin.web.documents.health import list_problems
 from cronstable_builtin.web.documents.peer_conditions import describe_peers
 from tests.daemons import virtual
@@ -47,6 +49,36 @@ async def test_an_unreachable_peer_is_named_if_it_was_never_seen_or_costs_the_qu
             a.get_decision("job", a.get_rows()[-1].key.scheduled_at).decision.reason.clause,
         ]
         assert "store" not in json.dumps(texts)
+
+
+@virtual
+async def test_a_node_that_its_peers_cannot_reach_names_its_port_until_they_can():
+    async with Gossip(JOB).running() as world:
+        world.network.silent |= {("b", "a"), ("c", "a")}
+        a, b, _ = await world.start_all()
+        await until(lambda: get_conditions(a).get("node-unreachable", "").startswith("b, c cannot reach"), within=60)
+        assert ":8443; open that port" in get_conditions(a)["node-unreachable"]
+        world.network.silent.clear()
+        await until(lambda: not get_conditions(a), within=60)
+        assert [len(a.logged(text)) for text in ("cannot reach this node", "reaches this node now")] == [2, 2]
+        assert not b.logged("cannot reach this node")
+
+
+@virtual
+async def test_cancel_names_a_peer_that_was_never_seen_or_is_cut_off_but_not_one_that_has_stopped():
+    async with Gossip(every("job", "@yearly")).running() as world:
+        a, _ = await world.start("a"), await world.start("b")
+        await world.wait_until(-25)
+        assert "confirmed: c:8443 is out of contact" in (await a.do(CancelRun("job"))).reason
+        c = await world.start("c")
+        await world.wait_until(-10)
+        await c.stop()
+        await world.wait_until(10)
+        assert await a.do(CancelRun("job")) == Refused("the job is not running")
+        world.network.silent |= {("a", "b"), ("b", "a")}
+        for _ in range(2):
+            assert (await a.do(CancelRun("job"))).reason.startswith("no cancellation is confirmed: b ")
+            await world.wait_until(60)
 
 
 @virtual

@@ -90,6 +90,7 @@ class GossipElection:
             context.elect_leader,
             section.drift_after,
             section.interval,
+            str(section.listen),
         )
         self._node = Node(me, [str(peer) for peer in section.peers], self._timing, now=host.clock.now().boot)
         self._transport = make_transport(me.instance_id)

@@ -33,6 +33,7 @@ class ChangeLog:
         self._decides = decides
         self._elects = elects
         self._status: dict[str, PeerStatus] = {}
+        self._one_way: set[str] = set()
         self._conflicts: set[str] = set()
         self._truncated = False
         self._warned_two_nodes = False
@@ -49,6 +50,7 @@ class ChangeLog:
             if self._status.get(peer.host, PeerStatus.UNKNOWN) is not peer.status:
                 self._status[peer.host] = peer.status
                 self._log_peer(peer)
+            self._log_way_back(peer)
         conflicts = set(describe_conflicts(peers, me, state)) if state.conflict else set()
         if new := conflicts - self._conflicts:
             rest = ", no Leader job runs here until it ends" if self._decides else ""
@@ -95,6 +97,17 @@ class ChangeLog:
                 self._prefix,
                 ", ".join(own),
             )
+
+    def _log_way_back(self, peer: Peer) -> None:
+        """Log when a peer that answers cannot reach this node, and when it can again."""
+        if peer.report is None:
+            return
+        if peer.last_error and peer.host not in self._one_way:
+            self._one_way.add(peer.host)
+            self._log.warning("%s: %s (%s) %s", self._prefix, peer.host, peer.node_name, peer.last_error)
+        elif peer.unaware_since is None and peer.host in self._one_way:
+            self._one_way.remove(peer.host)
+            self._log.info("%s: %s (%s) reaches this node now", self._prefix, peer.host, peer.node_name)
 
     def _log_peer(self, peer: Peer) -> None:
         level = _LEVELS.get(peer.status, logging.INFO)

@@ -7,6 +7,7 @@ closes an idle connection.
 from __future__ import annotations
 
 import asyncio
+import socket
 import ssl
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
@@ -25,6 +26,7 @@ from cronstable_gossip.wire import Untrusted
 MAX_REQUESTS: Final = 32
 """Maximum number of requests in progress to all peers together."""
 MAX_REQUESTS_PER_PEER: Final = 2
+_TIMERS: Final = {"TCP_KEEPIDLE": 45, "TCP_KEEPALIVE": 45, "TCP_KEEPINTVL": 15, "TCP_KEEPCNT": 4}
 
 
 class Response(Struct, frozen=True):
@@ -105,6 +107,16 @@ def _translate(error: Exception) -> OSError:
     return OSError("the answer is not valid HTTP, or its headers are too long")
 
 
+def _create_socket(address: aiohttp.AddrInfoType) -> socket.socket:
+    """Return a socket with keepalive. With a long ``interval``, a firewall would forget it between two polls."""
+    sock = socket.socket(*address[:3])
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for name, value in _TIMERS.items():
+        if hasattr(socket, name):
+            sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+    return sock
+
+
 class _WatchingConnector(aiohttp.TCPConnector):
     """A connection pool that attaches an ``_IdleWatcher`` to each connection between requests."""
 
@@ -112,7 +124,13 @@ class _WatchingConnector(aiohttp.TCPConnector):
         # A large `interleave` tries all addresses of a name in one pass. Otherwise aiohttp reports only the error of
         # the last address, and "connection refused" from there would make a running peer count as stopped.
         resolver = aiohttp.ThreadedResolver()
-        super().__init__(keepalive_timeout=keepalive, use_dns_cache=False, resolver=resolver, interleave=1024)
+        super().__init__(
+            keepalive_timeout=keepalive,
+            use_dns_cache=False,
+            resolver=resolver,
+            interleave=1024,
+            socket_factory=_create_socket,
+        )
         self._on_hangup = on_hangup
 
     async def connect(self, *args: Any, **options: Any) -> Connection:

@@ -9,7 +9,7 @@ from typing import Final
 from msgspec import Struct
 
 from cronstable.api import PeerStatus, elect_leader, quorum_size
-from cronstable_gossip.model import Claim, LocalNode, Member, Peer, Report
+from cronstable_gossip.model import Claim, LocalNode, Member, Peer, Report, lists_instance
 
 MAX_CANDIDATES: Final = 512
 """Maximum number of candidate names that a node advertises or learns from others. The lowest names are kept."""
@@ -157,11 +157,7 @@ def has_converged(peers: Iterable[Peer], me: LocalNode, convergence_deadline: fl
     if any(peer.status is PeerStatus.UNKNOWN for peer in peers):
         return False
     agreed = [(peer, peer.report) for peer in peers if peer.status is PeerStatus.AGREED and peer.report is not None]
-    return all(_lists_instance(report, me) or (peer.sent or 0.0) >= convergence_deadline for peer, report in agreed)
-
-
-def _lists_instance(report: Report, me: LocalNode) -> bool:
-    return report.members is None or any(member.instance_id == me.instance_id for member in report.members)
+    return all(lists_instance(report, me) or (peer.sent or 0.0) >= convergence_deadline for peer, report in agreed)
 
 
 def find_rivals(peers: Iterable[Peer]) -> list[Peer]:

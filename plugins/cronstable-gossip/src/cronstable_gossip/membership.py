@@ -48,6 +48,7 @@ from cronstable_gossip.model import (
     PollSuccess,
     Report,
     StatsSample,
+    check_way_back,
     observe,
 )
 
@@ -82,6 +83,11 @@ class Timing(Struct, frozen=True):
     def first_results_wait(self) -> Seconds:
         """The longest time for which the first poll result waits for the others."""
         return min(2.0, self.timeout / 4)
+
+    @property
+    def call_back_wait(self) -> Seconds:
+        """The time in which a peer polls a new caller. A poll from before the call may have to time out first."""
+        return self.timeout + 5.0
 
     @property
     def edit_wait(self) -> Seconds:
@@ -172,7 +178,7 @@ class Node:
             return False
         peers = list(self.peers)
         before = peers[index]
-        peers[index] = observe(before, outcome, self._me)
+        peers[index] = check_way_back(before, observe(before, outcome, self._me), self._me, self._timing.call_back_wait)
         if before.mismatch is None and peers[index].mismatch is not None:
             # A mismatch starts with its first answer, however long that poll took.
             peers[index] = replace(peers[index], mismatch=outcome.sent - now)
@@ -577,5 +583,5 @@ def _is_unchanged(before: Peer, after: Peer) -> bool:
     return (
         after.report is not None
         and after.report is before.report
-        and (after.status, after.is_self) == (before.status, before.is_self)
+        and (after.status, after.is_self, after.last_error) == (before.status, before.is_self, before.last_error)
     )

@@ -66,6 +66,7 @@ class LocalNode(Struct, frozen=True):
     elect_leader: bool
     drift_after: int = 3
     interval: Seconds = 30.0
+    listen: str = ""
 
     @property
     def drift_time(self) -> Seconds:
@@ -106,6 +107,7 @@ class Peer(Struct, frozen=True):
     ``summaries_at``: the boot time at which the countdowns in ``summaries`` started.
     ``may_lead``: it was a leader or candidate in its last report, or this node's choice when it became unreachable.
     ``refused``: the latest poll found its port closed.
+    ``unaware_since``: the boot time since which its reports have not listed this node, or None.
     """
 
     host: str
@@ -126,6 +128,7 @@ class Peer(Struct, frozen=True):
     summaries_at: float = 0.0
     truncated: bool = False
     stats: StatsSample | None = None
+    unaware_since: float | None = None
 
     @property
     def fresh(self) -> bool:
@@ -159,6 +162,26 @@ def observe(peer: Peer, outcome: PollSuccess | PollFailure, me: LocalNode) -> Pe
         summaries_at=outcome.sent if report.summaries is not peer.summaries else peer.summaries_at,
         truncated=report.truncated,
     )
+
+
+def lists_instance(report: Report, me: LocalNode) -> bool:
+    """Return whether a report shows that its node reaches this one. A report without a member list counts as yes."""
+    return report.members is None or any(member.instance_id == me.instance_id for member in report.members)
+
+
+def check_way_back(before: Peer, peer: Peer, me: LocalNode, patience: Seconds) -> Peer:
+    """Return a polled ``peer``, with an error if it has answered for ``patience`` without reaching this node."""
+    if peer.report is None or peer.sent is None or peer.is_self or lists_instance(peer.report, me):
+        return replace(peer, unaware_since=None)
+    if before.unaware_since is None or before.instance_id != peer.instance_id:
+        return replace(peer, unaware_since=peer.sent)
+    if peer.sent - before.unaware_since < patience:
+        return peer
+    error = (
+        f"cannot reach this node, which listens on {me.listen}; open that port in the firewall, and check this node's "
+        "address in `peers` and in its certificate"
+    )
+    return replace(peer, last_error=error)
 
 
 def _classify(peer: Peer, outcome: PollSuccess, me: LocalNode) -> tuple[PeerStatus, Seconds | None, bool]:

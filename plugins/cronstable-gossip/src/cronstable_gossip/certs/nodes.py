@@ -82,8 +82,9 @@ def find_peer_problems(members: Sequence[Node]) -> Iterator[str]:
 def format_section(members: Sequence[Node]) -> str:
     """Return the ``cluster`` section that all ``members`` share."""
     peers = [Address(node.all_hosts[0], PORT) for node in members]
-    # The wildcard `*` covers both address families.
-    listen = Address("*" if any(":" in peer.host for peer in peers) else "0.0.0.0", PORT)
+    # The wildcard `*` covers both address families. A name may resolve to either.
+    is_ipv4 = all(is_address(peer.host) and ":" not in peer.host for peer in peers)
+    listen = Address("0.0.0.0" if is_ipv4 else "*", PORT)
     return "\n".join(
         [
             "cluster:",
