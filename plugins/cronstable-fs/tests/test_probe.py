@@ -7,7 +7,8 @@ import os
 from typing import Any
 
 import pytest
-from cronstable_fs.probe import Findings, examine, find_mount
+from cronstable_fs.mounts import find_mount
+from cronstable_fs.probe import Findings, examine
 from cronstable_fs.settings import Topology
 
 LOCAL_TABLE = "/dev/vda / ext4 rw,relatime 0 0\n"

@@ -13,12 +13,16 @@ from cronstable.api import Seconds, StoreUnavailable
 from cronstable_fs import disk
 from cronstable_fs.layout import LockedPaths
 from cronstable_fs.locked_file import BUSY, Attempt, LockLostError, Section, TooLateError
+from cronstable_fs.mounts import check_shared
+from cronstable_fs.store_files import StoreFiles
 
 if TYPE_CHECKING:
     from cronstable.api import Host
 
 LOCK_POLL_INTERVAL: Final = 0.02
 """Seconds between tries for a busy lock. A healthy node holds the lock for a few milliseconds."""
+_BARE_MOUNT_POINT: Final = frozenset({errno.ENOENT, errno.EACCES, errno.EPERM, errno.EROFS})
+"""The errors of a directory on which nothing is mounted."""
 
 R = TypeVar("R")
 _Failure: TypeAlias = OSError | LockLostError | TooLateError
@@ -35,7 +39,8 @@ class Access:
 
     Missing ``directories`` are created, but a ``root`` that disappears is not recreated. Pass ``created`` if the caller
     does the initial creation. Each call may take ``op_timeout`` seconds. ``acquisitions`` counts the locks taken, and
-    ``waited`` the seconds spent waiting for them.
+    ``waited`` the seconds spent waiting for them. The operations must use ``fs``. With ``expects_share``, an error that
+    a missing mount can cause says so.
     """
 
     def __init__(
@@ -48,7 +53,9 @@ class Access:
         lane: str,
         platform: str,
         created: bool = False,
+        expects_share: bool = False,
     ) -> None:
+        self.fs = StoreFiles(host.fs, host.clock, root, platform)
         self.platform = platform
         self._host = host
         self._root = root
@@ -56,6 +63,7 @@ class Access:
         self._op_timeout = op_timeout
         self._lane = lane
         self._created = created
+        self._expects_share = expects_share
         self.acquisitions = 0
         self.waited: Seconds = 0.0
 
@@ -69,7 +77,7 @@ class Access:
         retries_left = disk.STALE_RETRIES
         while True:
             attempt = Attempt(self._host.clock, deadline)
-            section = Section(self._host.fs, paths, attempt, self._host.ids.token(), self.platform)
+            section = Section(self.fs, paths, attempt, self._host.ids.token(), self.platform)
             try:
                 result = await self._run_in_thread(partial(section.run, body), deadline)
             except TimeoutError:
@@ -112,11 +120,12 @@ class Access:
         if not isinstance(result, _Failed):
             return result
         error = result.error
-        detail = disk.describe(error) if isinstance(error, OSError) else type(error).__name__
+        detail = self._describe(error) if isinstance(error, OSError) else type(error).__name__
         raise self._build_error(operation, path, detail, attempt.written)
 
     def make_directories(self) -> None:
         """Create the store's directories, including the root. Blocks, and raises ``OSError``."""
+        self.fs.check_mount()
         for directory in self._directories:
             self._make_directory(directory)
         self._created = True
@@ -125,11 +134,11 @@ class Access:
         """Create a directory. Retry EEXIST and ESTALE, which stale caches cause when several hosts start at once."""
         for last in (False,) * (disk.STALE_RETRIES - 1) + (True,):
             try:
-                self._host.fs.makedirs(directory, 0o700)
+                self.fs.makedirs(directory, 0o700)
                 return
             except FileExistsError:
                 if last:
-                    self._host.fs.listdir(directory)
+                    self.fs.listdir(directory)
             except OSError as error:
                 if error.errno != errno.ESTALE or last:
                     raise
@@ -139,7 +148,7 @@ class Access:
 
         A missing root can mean an unmounted share. Recreating it would give each host a separate, local store.
         """
-        self._host.fs.listdir(self._root)
+        self.fs.listdir(self._root)
         self.make_directories()
 
     async def _recover(self, operation: str, path: str, error: _Failure, retries_left: int, written: bool) -> None:
@@ -152,13 +161,14 @@ class Access:
         elif error.errno == errno.ENOENT and retries_left >= 0:
             await self.run_unlocked(operation, path, self.restore_directories)
         elif error.errno != errno.ESTALE or retries_left < 0:
-            raise self._build_error(operation, path, disk.describe(error), written)
+            raise self._build_error(operation, path, self._describe(error), written)
 
     async def _run_in_thread(self, call: Callable[[], R], deadline: float) -> R | _Failed:
         """Run ``call`` in a thread and return its result or error. Raise ``TimeoutError`` at the deadline."""
 
         def catch_errors() -> R | _Failed:
             try:
+                self.fs.check_mount_if_due()
                 if not self._created:
                     self.make_directories()
                 return call()
@@ -181,10 +191,14 @@ class Access:
         finally:
             self.waited += clock.now().boot - since
 
+    def _describe(self, error: OSError) -> str:
+        if self._expects_share and error.errno in _BARE_MOUNT_POINT and (missing := check_shared(self.fs.mount)):
+            return f"{missing} {disk.describe(error)}"
+        return disk.describe(error)
+
     def _build_busy_error(self, operation: str, path: str, written: bool) -> StoreUnavailable:
-        detail = (
-            f"the lock was not free for {self._op_timeout:g} s: a node is frozen while holding it, or its mount hangs"
-        )
+        cause = "a node is dead or frozen while holding it, or its mount hangs"
+        detail = f"the lock was not free for {self._op_timeout:g} s: {cause}"
         return self._build_error(operation, path, detail, written)
 
     def _build_error(self, operation: str, path: str, detail: str, ambiguous: bool) -> StoreUnavailable:

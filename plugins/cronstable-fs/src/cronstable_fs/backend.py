@@ -48,6 +48,7 @@ class FilesystemElection(LeaseBackend):
             op_timeout=TIMEOUT_FRACTION * self._limits.op_timeout,
             platform=platform,
             use_process_locks=settings.topology is not Topology.SHARED,
+            expects_share=settings.topology is Topology.SHARED,
         )
         super().__init__(
             self._lease_file,

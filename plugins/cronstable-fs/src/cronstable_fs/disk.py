@@ -117,7 +117,7 @@ def sync_directory(fs: FileSystem, path: str, platform: str) -> None:
     """Sync the directory ``path``, if the platform and the file system support that."""
     if platform == "win32":
         return
-    fd = fs.open(path, os.O_RDONLY)
+    fd = fs.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
         fs.fsync(fd)
     except OSError as error:

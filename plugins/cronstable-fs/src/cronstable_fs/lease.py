@@ -46,7 +46,7 @@ class FilesystemLeaseStore:
 
     ``ttl`` applies to lease files that store none. ``op_timeout`` limits each call, including the wait for the lock,
     unless ``access`` is given. ``use_process_locks`` lets nodes on one machine detect a dead holder at once. Between
-    calls, only the highest fence is remembered of the file.
+    calls, only the highest fence is remembered of the file. ``Access`` explains ``expects_share``.
     """
 
     def __init__(
@@ -60,6 +60,7 @@ class FilesystemLeaseStore:
         platform: str = sys.platform,
         access: Access | None = None,
         use_process_locks: bool = False,
+        expects_share: bool = False,
     ) -> None:
         self._host = host
         self._layout = layout
@@ -68,10 +69,16 @@ class FilesystemLeaseStore:
         self._ttl = ttl
         directories = (layout.leases, layout.tmp, layout.reboot, layout.claims, layout.entries)
         self._access = access or Access(
-            host, layout.root, directories, op_timeout=op_timeout, lane=LANE, platform=platform
+            host,
+            layout.root,
+            directories,
+            op_timeout=op_timeout,
+            lane=LANE,
+            platform=platform,
+            expects_share=expects_share,
         )
-        self._reboot_marks = RebootMarkFiles(host.fs, layout)
-        self._claims = ClaimFiles(host.fs, layout, partial(host.log.warning, "cluster: %s"))
+        self._reboot_marks = RebootMarkFiles(self._access.fs, layout)
+        self._claims = ClaimFiles(self._access.fs, layout, partial(host.log.warning, "cluster: %s"))
         self._start_keys = StartKeyFiles(host, layout, platform)
         self._platform = platform
         self._process_locks = (
@@ -245,7 +252,7 @@ class FilesystemLeaseStore:
         self._host.log.debug("cluster: the lease of a holder that may be dead is left alone for now: %r", error)
 
     def _make_section(self, attempt: Attempt) -> Section:
-        return Section(self._host.fs, self._place, attempt, self._host.ids.token(), self._platform)
+        return Section(self._access.fs, self._place, attempt, self._host.ids.token(), self._platform)
 
     # -- RebootMarks
 
@@ -347,7 +354,7 @@ class FilesystemLeaseStore:
         return found.holder.token == grant.holder.token and found.fence == grant.fence
 
     def _read(self) -> bytes | None:
-        return disk.read_file(self._host.fs, self._layout.lease, record.MAX_BYTES)
+        return disk.read_file(self._access.fs, self._layout.lease, record.MAX_BYTES)
 
     def _decode(self, data: bytes | None) -> Seen | Vacant | Unreadable:
         found = record.decode(data, self._election, self._ttl)
@@ -377,7 +384,7 @@ class FilesystemLeaseStore:
     def _require_directories(self) -> None:
         """Raise if the root is missing, so that an unmounted share does not look like a vacant lease."""
         try:
-            self._host.fs.listdir(self._layout.leases)
+            self._access.fs.listdir(self._layout.leases)
         except FileNotFoundError:
             self._access.restore_directories()
 

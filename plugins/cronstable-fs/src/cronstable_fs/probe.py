@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
-import re
 from collections.abc import Iterator
 from typing import Final
 
@@ -14,7 +13,9 @@ from msgspec import Struct
 from cronstable.api import Clock, FileSystem, Seconds
 from cronstable_fs import disk
 from cronstable_fs.layout import Layout
+from cronstable_fs.mounts import Mount, check_mount_options, check_nfs_options, check_shared
 from cronstable_fs.settings import Topology
+from cronstable_fs.store_files import StoreFiles
 
 CLOCK_TOLERANCE: Final = 1.0
 """Seconds by which the file server's clock may differ from the local one without a warning."""
@@ -24,51 +25,11 @@ LEFTOVER_AGE: Final = 600.0
 SWEEP_LIMIT: Final = 1000
 MAX_IDENTITY_BYTES: Final = 200
 
-_NETWORK_TYPES: Final = frozenset(
-    {"nfs", "nfs3", "nfs4", "efs", "cifs", "smb3", "smbfs", "lustre", "glusterfs", "ceph", "cephfs", "sshfs"}
-)
-"""Types of file system that several hosts share. FUSE mounts have the prefix ``fuse.``."""
-
-_LOCAL_TYPES: Final = frozenset(
-    {"ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "tmpfs", "ramfs", "overlay", "vfat"}
-)
-_UNSTABLE_INODES: Final = frozenset({"vfat"})
-"""Types of file system whose inode numbers are not persistent."""
-_LOCAL_LOCK_OPTIONS: Final = {
-    "nfs": ("nolock", "local_lock=flock", "local_lock=all"),
-    "cifs": ("nobrl",),
-    "smb3": ("nobrl",),
-    "lustre": ("localflock",),
-    "gfs2": ("localflocks",),
-    "ocfs2": ("localflocks",),
-    "afs": ("flock=local",),
-}
-"""Mount options that keep locks on one host, by type of file system."""
-_LOCAL_LOCK_TYPES: Final = frozenset({"sshfs", "s3fs", "gcsfuse", "rclone"})
-"""Types of shared file system that never send locks to their server."""
 _NO_LOCKS: Final = frozenset({errno.ENOLCK, errno.ENOSYS, errno.EOPNOTSUPP, errno.ENOTSUP, errno.EINVAL})
 _NO_LINKS: Final = disk.NO_LINKS | {errno.EXDEV}
 """Errors that mean no usable hard links. EXDEV comes from file systems that link only within a directory."""
 
 _RECOVER_LOST_LOCKS: Final = "/sys/module/nfs/parameters/recover_lost_locks"
-
-
-class Mount(Struct, frozen=True):
-    """One line of the mount table."""
-
-    point: str
-    kind: str
-    options: tuple[str, ...]
-
-    @property
-    def is_network(self) -> bool:
-        """Whether this is a network file system."""
-        return self.kind.removeprefix("fuse.") in _NETWORK_TYPES
-
-    @property
-    def is_nfs(self) -> bool:
-        """Whether this is NFS."""
-        return self.kind.startswith("nfs") or self.kind == "efs"
 
 
 class Findings(Struct, frozen=True):
@@ -83,30 +44,8 @@ class Findings(Struct, frozen=True):
     identity: str | None = None
 
 
-def find_mount(table: str, path: str) -> Mount | None:
-    """Return the mount that contains ``path``, which must be absolute with symlinks resolved.
-
-    A later mount hides earlier ones at or below its mount point. The root is an exception, because early boot mounts
-    /proc and /run first and then moves them into it.
-    """
-    best: Mount | None = None
-    lines = (line.split(" ") for line in table.splitlines())
-    for _, point, kind, options, *_ in (fields for fields in lines if len(fields) >= 4):
-        mount = Mount(_unescape(point), kind, tuple(options.split(",")))
-        prefix = mount.point.rstrip("/") + "/"
-        inside = path == mount.point or path.startswith(prefix)
-        if inside and (best is None or mount.point != "/" or best.point == "/"):
-            best = mount
-    return best
-
-
-def _unescape(text: str) -> str:
-    """Decode the octal escapes that the mount table uses for whitespace and backslashes."""
-    return re.sub(r"\\([0-7]{3})", lambda match: chr(int(match[1], 8)), text)
-
-
 def examine(
-    fs: FileSystem,
+    system: FileSystem,
     clock: Clock,
     layout: Layout,
     unique: str,
@@ -119,16 +58,18 @@ def examine(
     ``known`` is the identity of the directory that this process used before. A different directory is refused and left
     untouched. An ``OSError`` is returned as a finding.
     """
+    fs = StoreFiles(system, clock, layout.leases, platform)
+    mount = fs.check_mount()
     if known is not None and (refusal := check_identity(fs, layout, known)) is not None:
         return Findings(refusal)
     identity = known
-    table = fs.mounts() if platform == "linux" else None
-    mount = find_mount(table, os.path.realpath(layout.leases)) if table is not None else None
     refusal = check_mount_options(mount, one_host=topology is Topology.SINGLE_NODE)
     if refusal is not None:
         return Findings(refusal)
-    warnings = list(_check_topology(topology, mount, table is not None, platform))
-    warnings.extend(_check_lock_recovery(fs, mount))
+    warnings = list(_check_topology(topology, mount, platform))
+    warnings.extend(_check_lock_recovery(system, mount))
+    if topology is not Topology.SINGLE_NODE and (warning := check_nfs_options(mount)):
+        warnings.append(warning)
     scratch = os.path.join(layout.leases, f".probe-{unique}")
     try:
         fs.makedirs(layout.leases, 0o700)
@@ -171,25 +112,6 @@ def identify(fs: FileSystem, layout: Layout, unique: str) -> str | None:
     return (found or b"").decode("utf-8", "replace").strip() or None
 
 
-def check_mount_options(mount: Mount | None, *, one_host: bool = False) -> str | None:
-    """Return an error message if the mount's type or options keep locks from reaching other hosts.
-
-    With ``one_host``, local locks are enough. NFS is refused even then, because a remount always repairs it.
-    """
-    if mount is None or (one_host and not mount.is_nfs):
-        return None
-    kind = "nfs" if mount.is_nfs else mount.kind.removeprefix("fuse.")
-    option = next((option for option in _LOCAL_LOCK_OPTIONS.get(kind, ()) if option in mount.options), None)
-    if option is None and kind not in _LOCAL_LOCK_TYPES:
-        return None
-    cause = f"has the option {option}" if option else "locks files only locally"
-    problem = f"mount at {mount.point} {cause}: its locks do not reach other hosts"
-    if mount.is_nfs:
-        return f"the NFS {problem}"
-    remedy = "mount it without that option" if option else "use another file system"
-    return f"the {kind} {problem}; {remedy}, or set topology: single-node if no other host uses the directory"
-
-
 def check_locks(fs: FileSystem, path: str) -> str | None:
     """Return an error message unless two locks on ``path`` exclude each other."""
     with disk.closing(fs, fs.open(path, os.O_RDWR)) as first, disk.closing(fs, fs.open(path, os.O_RDWR)) as second:
@@ -219,17 +141,17 @@ def check_links(fs: FileSystem, path: str, directory: str) -> str | None:
     return None
 
 
-def _check_topology(topology: Topology, mount: Mount | None, has_table: bool, platform: str) -> Iterator[str]:
+def _check_topology(topology: Topology, mount: Mount | None, platform: str) -> Iterator[str]:
     is_network = mount is not None and mount.is_network
     if topology is Topology.SHARED:
-        if not has_table:
+        if mount is None:
             lock_kind = "byte-range locks" if platform == "win32" else "file locks"
             yield (
                 "cross-host lock fidelity cannot be verified on this platform (no /proc/mounts); the election is safe "
                 f"only if the mount honours {lock_kind} across hosts"
             )
-        elif mount is not None and is_local(mount):
-            yield f"topology says shared, but {mount.point} is a local {mount.kind} file system: is the share mounted?"
+        elif missing := check_shared(mount):
+            yield f"{missing} Without it, this machine can elect its own leader, which runs every job a second time"
     elif is_network if topology is Topology.SINGLE_NODE else not is_network:
         kind = f" ({mount.kind} at {mount.point})" if mount is not None else ""
         yield (
@@ -273,13 +195,3 @@ def find_leftovers(fs: FileSystem, directory: str, now: float, age: Seconds = LE
         path = os.path.join(directory, name)
         if name.endswith(".tmp") and fs.mtime(path) < now - age:
             yield path
-
-
-def is_local(mount: Mount) -> bool:
-    """Return True if the file system is of a type that only this host can mount."""
-    return mount.kind in _LOCAL_TYPES
-
-
-def is_one_kernel(mount: Mount) -> bool:
-    """Return True if one kernel manages all locks of the mount and its inode numbers are stable."""
-    return is_local(mount) and mount.kind not in _UNSTABLE_INODES

@@ -17,7 +17,7 @@ from msgspec import Struct
 
 from cronstable.api import FileSystem
 from cronstable_fs import disk
-from cronstable_fs.probe import find_mount, is_one_kernel
+from cronstable_fs.mounts import is_one_kernel, read_mount
 
 BOOT_ID_PATH: Final = "/proc/sys/kernel/random/boot_id"
 """The file that identifies the running kernel. Containers on one machine share its value."""
@@ -223,8 +223,7 @@ class ProcessLocks:
 
     def _is_one_kernel(self) -> bool:
         """Return True if the directory is local. This is not cached, because a share may be mounted over it."""
-        table = self._fs.mounts()
-        mount = None if table is None else find_mount(table, os.path.realpath(self._directory))
+        mount = read_mount(self._fs, self._directory)
         return mount is not None and is_one_kernel(mount)
 
     def _locate(self, name: str) -> str:

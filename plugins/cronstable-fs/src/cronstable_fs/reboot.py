@@ -31,7 +31,7 @@ class RebootMarkFiles:
         self._layout = layout
 
     def list_jobs(self, job_set_id: str) -> frozenset[str]:
-        """Return the marked jobs of a job set. A cached listing may miss a new mark, but ``create`` detects it."""
+        """Return the marked jobs of a job set."""
         directory = self._layout.locate_marks(job_set_id)
         names: set[str] = set()
         for entry in self._list(directory):

@@ -23,7 +23,6 @@ class StartKeyFiles:
     """The idempotency keys of one election. Their directory is created by the first write."""
 
     def __init__(self, host: Host, layout: Layout, platform: str) -> None:
-        self._fs = host.fs
         self._tmp = layout.tmp
         # The state store may share the root, and its check reports an unknown directory there as damage.
         self._directory = f"{layout.entries}.start-keys"
@@ -31,6 +30,7 @@ class StartKeyFiles:
         self._access = Access(
             host, layout.root, directories, op_timeout=TIMEOUT, lane=LANE, platform=platform, created=True
         )
+        self._fs = self._access.fs
 
     async def read(self, shard: int) -> bytes:
         """See ``StartKeys.read_start_keys``."""

@@ -28,7 +28,8 @@ from cronstable_fs.checksum import Damaged
 from cronstable_fs.layout import Layout
 from cronstable_fs.lease import FilesystemLeaseStore
 from cronstable_fs.locked_file import Attempt
-from cronstable_fs.probe import Mount, check_locks, check_mount_options, find_mount, is_local, sweep
+from cronstable_fs.mounts import Mount, check_mount_options, check_nfs_options, check_shared
+from cronstable_fs.probe import check_locks, sweep
 from cronstable_fs.state_documents import DocumentFiles
 from cronstable_fs.state_inspect import Check, DamagedRecord, Inspection
 from cronstable_fs.state_layout import StateLayout
@@ -73,11 +74,12 @@ class FilesystemStateStore:
         self._platform = platform
         self._layout = layout = StateLayout.of(config.path, config.deployment)
         access = partial(Access, host, layout.root, layout.directories, op_timeout=op_timeout, platform=platform)
-        self._access = access(lane=LANE, created=True)
-        self._lease_access = access(lane=LEASE_LANE, created=True)
-        self._streams = StreamFiles(host.fs, layout, host.ids.token, platform)
+        expects_share = config.topology is settings.Topology.SHARED
+        self._access = access(lane=LANE, created=True, expects_share=expects_share)
+        self._lease_access = access(lane=LEASE_LANE, created=True, expects_share=expects_share)
+        self._streams = StreamFiles(self._access.fs, layout, host.ids.token, platform)
         self._log_error = partial(host.log.error, "state: %s")
-        self._documents = DocumentFiles(host.fs, layout, host.ids.token, platform, self._log_error)
+        self._documents = DocumentFiles(self._access.fs, layout, host.ids.token, platform, self._log_error)
         self._leases: dict[str, FilesystemLeaseStore] = {}
         self._mount: Mount | None = None
         self._topology: Topology | None = None
@@ -249,7 +251,7 @@ class FilesystemStateStore:
         """See ``HasReserve.read_reserve``."""
         if self._is_shared:
             return b""
-        read = partial(state_reserve.read, self._host.fs, self._layout.reserve)
+        read = partial(state_reserve.read, self._access.fs, self._layout.reserve)
         return await self._access.run_unlocked("read the reserve", self._layout.reserve, read)
 
     async def write_reserve(self, data: bytes) -> None:
@@ -257,7 +259,7 @@ class FilesystemStateStore:
         if self._is_shared:
             raise StoreUnavailable("a shared store has no reserve")
         path = self._layout.reserve
-        write = partial(state_reserve.write, self._host.fs, path, data, may_create=self._topology is not None)
+        write = partial(state_reserve.write, self._access.fs, path, data, may_create=self._topology is not None)
         await self._access.run_unlocked("write the reserve", path, write)
 
     @property
@@ -268,7 +270,7 @@ class FilesystemStateStore:
 
     async def inspect(self, *, repair: bool) -> AsyncIterator[Damage]:
         """See ``Inspectable.inspect``."""
-        inspection = Inspection(self._host.fs, self._layout, self._streams, self._host.ids.token)
+        inspection = Inspection(self._access.fs, self._layout, self._streams, self._host.ids.token)
         now = await self._access.run_unlocked("check the store", self._layout.root, self._read_server_time)
         checks = await self._access.run_unlocked("check the store", self._layout.root, inspection.list_checks)
         for operation, check in checks:
@@ -286,9 +288,8 @@ class FilesystemStateStore:
     # -- blocking
 
     def _open(self) -> tuple[Topology, str | None]:
-        layout, fs = self._layout, self._host.fs
-        table = fs.mounts() if self._platform == "linux" else None
-        mount = find_mount(table, os.path.realpath(layout.root)) if table is not None else None
+        layout, fs = self._layout, self._access.fs
+        mount = fs.check_mount()
         if self._mount is not None and mount is not None and mount.point != self._mount.point:
             # Recreating the store on the bare mount point would give an empty store that no other node sees.
             raise OSError(errno.ENODEV, f"it was on the mount {self._mount.point}, which is not mounted now")
@@ -309,18 +310,16 @@ class FilesystemStateStore:
         config = self._config.topology
         if config is settings.Topology.AUTO:
             shared = mount is not None and mount.is_network
-            return (Topology.SHARED if shared else Topology.SINGLE_NODE), check_mount_options(mount)
+            warning = check_mount_options(mount) or check_nfs_options(mount)
+            return (Topology.SHARED if shared else Topology.SINGLE_NODE), warning
         if config is settings.Topology.SINGLE_NODE:
             return Topology.SINGLE_NODE, None
-        if mount is not None and is_local(mount):
-            where = f"{mount.point} is a local {mount.kind} file system"
-            return Topology.SHARED, f"topology says shared, but {where}: is the share mounted?"
-        return Topology.SHARED, None
+        return Topology.SHARED, check_shared(mount) or check_nfs_options(mount)
 
     def _read_server_time(self) -> float:
         scratch = self._layout.locate_temporary(self._host.ids.token())
-        with disk.create_temporary(self._host.fs, scratch, b""):
-            return self._host.fs.mtime(scratch)
+        with disk.create_temporary(self._access.fs, scratch, b""):
+            return self._access.fs.mtime(scratch)
 
     async def _run_with_recovery(self, operation: str, call: Callable[[Attempt], R]) -> R:
         """Run ``call`` in a thread, recreating missing directories and retrying stale file handles.
