@@ -16,6 +16,7 @@ from msgspec import Struct
 
 from cronstable.model.clock import Clock, Seconds
 from cronstable.plugin.contract.system import Threads
+from cronstable.process.proc_stat import UNKNOWN_START, read_stat_fields
 
 SLICE: Final = 100
 """The number of processes that are read before other tasks get their turn. That takes about 2 ms."""
@@ -38,6 +39,12 @@ class ProcessInfo(Struct, frozen=True):
     session: int
     start: float
     is_running: bool
+
+    def is_same(self, other: ProcessInfo) -> bool:
+        """Return False if one of the two has reused the other's pid."""
+        if UNKNOWN_START in (self.start, other.start):
+            return self.session == other.session
+        return self.start == other.start
 
 
 class ProcessSource(Protocol):
@@ -66,10 +73,11 @@ class ProcSource:
 
     def describe(self, pid: int) -> ProcessInfo | None:
         try:
-            with open(f"{self._root}/{pid}/stat", "rb", buffering=0) as file:
-                fields = file.read(4096).rpartition(b")")[2].split()
+            fields = read_stat_fields(pid, self._root)
         except _UNREADABLE:
             return None
+        if len(fields) == 4:
+            return ProcessInfo(pid, int(fields[1]), int(fields[2]), int(fields[3]), UNKNOWN_START, is_running=True)
         if len(fields) < 20:
             return None
         # A process whose main thread has exited shows as a zombie, while its other threads go on.
@@ -211,7 +219,11 @@ class ProcessScanner:
         return processes
 
     async def _add_marks(self, found: ProcessList) -> None:
-        sessions = {(process.pid, process.start): process.session for process in found.detached}
+        sessions = {
+            (process.pid, process.start): process.session
+            for process in found.detached
+            if process.start != UNKNOWN_START
+        }
         marks = self._marks = {key: self._marks[key] for key in sessions if key in self._marks}
         if new := [key for key in sessions if key not in marks]:
             read = partial(self._read_marks, new, marks)

@@ -9,6 +9,7 @@ from typing import Protocol
 
 from msgspec import Struct
 
+from cronstable.process.proc_stat import UNKNOWN_START, read_stat_fields
 from cronstable.process.process_scan import ProcessScanner, ProcSource, make_run_mark
 from cronstable.process.process_tree import ProcessTree, SessionTree
 
@@ -62,7 +63,7 @@ class ProcTable:
             return None
         except OSError:
             return "" if Path(self._root, str(pid)).is_dir() else None
-        return f"{self._boot_id}:{process.start}"
+        return "" if process.start == UNKNOWN_START else f"{self._boot_id}:{process.start}"
 
     def open_tree(self, process: tuple[int, str], run_id: str) -> ProcessTree:
         pid, token = process
@@ -80,8 +81,8 @@ class ProcTable:
     def _read_orphan_variables(self, pid: int, node: str) -> dict[str, str]:
         """Return the environment of a process, or nothing unless it is an orphan of ``node``."""
         fields = read_stat(pid, self._root)
-        if len(fields) < 3 or int(fields[2]) != pid:
-            # The first process of a run leads its process group.
+        if len(fields) <= 4 or int(fields[2]) != pid:
+            # The first process of a run leads its process group. One that sleeps within an exec cannot be read.
             return {}
         variables = os.fsdecode(Path(self._root, str(pid), "environ").read_bytes()).split("\0")
         if f"CRONSTABLE_NODE={node}" not in variables:
@@ -102,8 +103,6 @@ def list_pids(root: str = "/proc") -> list[int]:
 def read_stat(pid: int, root: str = "/proc") -> list[bytes]:
     """Return the fields of /proc/PID/stat after the program name (state, parent, ...), or [] if it is unreadable."""
     try:
-        with open(f"{root}/{pid}/stat", "rb") as file:
-            # The program name is in parentheses and can itself contain parentheses.
-            return file.read().rpartition(b")")[2].split()
+        return read_stat_fields(pid, root)
     except OSError:
         return []

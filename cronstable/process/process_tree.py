@@ -9,6 +9,7 @@ from contextlib import suppress
 from typing import Final, Protocol
 
 from cronstable.model.clock import Clock, Seconds
+from cronstable.process.proc_stat import UNKNOWN_START
 from cronstable.process.process_scan import ProcessInfo, ProcessList, ProcessScanner
 
 FIRST_PAUSE: Final[Seconds] = 0.01
@@ -77,7 +78,7 @@ class SessionTree:
     async def search(self) -> list[int] | None:
         if (found := await self._scanner.scan()) is None:
             return None
-        if self._start is None and self._pid in found.processes:
+        if self._start in (None, UNKNOWN_START) and self._pid in found.processes:
             self._start = found.processes[self._pid].start
         sessions: set[int] = set()
         waiting = [*self._find_known_sessions(found), *self._find_marked_sessions(found)]
@@ -92,7 +93,7 @@ class SessionTree:
     def _find_known_sessions(self, found: ProcessList) -> set[int]:
         sessions = {self._pid} if self._is_child else set()
         for known in self._known.values():
-            if (process := found.processes.get(known.pid)) is not None and process.start == known.start:
+            if (process := found.processes.get(known.pid)) is not None and process.is_same(known):
                 sessions.add(process.session)
             if known.session not in found.processes:
                 # The session has lost its leader. If its id had been reused since the last search, it would have one.
@@ -115,7 +116,7 @@ class SessionTree:
             # The process may have moved to another group since the search, or its pid may have been reused.
             with suppress(OSError):
                 process = self._scanner.source.describe(known.pid)
-                if process is not None and process.start == known.start and process.group > 1:
+                if process is not None and process.is_same(known) and process.group > 1:
                     groups.append(process.group)
         for number in signals:
             for group in dict.fromkeys(groups):

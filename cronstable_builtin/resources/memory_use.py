@@ -13,7 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from msgspec import Struct
+from cronstable_builtin.resources.process_facts import read_parent, read_sizes
 
 _FORKED_WITHOUT_EXEC: Final = 0x40
 """Linux's ``PF_FORKNOEXEC``, in the flags of /proc/PID/stat."""
@@ -64,8 +64,10 @@ class RunProcesses:
         with suppress(psutil.Error):
             reapers.update(process.pid for process in psutil.Process().parents())
         for pid in new:
+            if (parent := read_parent(pid)) is None:
+                continue
+            self._parents[pid] = parent  # If the trace hangs, the next scan leaves this process out.
             with suppress(psutil.Error):
-                parent = self._parents[pid] = psutil.Process(pid).ppid()
                 if parent in reapers and pid not in runs and (run_id := _trace_orphan(pid, sessions, commands)):
                     self._owners[pid] = run_id
 
@@ -99,17 +101,9 @@ def _trace_orphan(pid: int, sessions: Mapping[int, int], commands: Mapping[str, 
     return run_id
 
 
-class _Sizes(Struct, frozen=True):
-    """The bytes of one process. ``anonymous`` is the resident size without files and shared mappings."""
-
-    virtual: int
-    resident: int
-    anonymous: int
-
-
 def exceeds(pids: Sequence[int], limit: int) -> bool:
     """Return True if the processes together use more than ``limit`` bytes."""
-    sizes = [size for pid in pids if (size := _read_sizes(pid)) is not None]
+    sizes = [size for pid in pids if (size := read_sizes(pid)) is not None]
     # The resident size is quick to read, but counts a page once for each process that shares it.
     if sum(size.resident for size in sizes) <= limit:
         return False
@@ -122,29 +116,20 @@ def exceeds(pids: Sequence[int], limit: int) -> bool:
     return sum(map(min, first, (_read_share(pid, pids) for pid in pids))) > limit
 
 
-def _read_sizes(pid: int) -> _Sizes | None:
-    import psutil
-
-    with suppress(psutil.Error):
-        info = psutil.Process(pid).memory_info()
-        return _Sizes(info.vms, info.rss, info.rss - getattr(info, "shared", 0))
-    return None
-
-
 def _read_share(pid: int, pids: Sequence[int]) -> int:
     """Return the bytes that a Linux process adds to the memory of the processes ``pids``, without mapped files.
 
     That is its proportional set size. If that cannot be read, it is its anonymous memory, and for a forked child only
     the part beyond its parent's. A child of vfork adds nothing until it executes its program.
     """
+    if (own := read_sizes(pid)) is None:
+        return 0
     try:
         fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
     except (FileNotFoundError, ProcessLookupError, PermissionError):
         return 0
-    if (own := _read_sizes(pid)) is None:
-        return 0
     is_forked, parent_pid = int(fields[6]) & _FORKED_WITHOUT_EXEC, int(fields[1])
-    parent = _read_sizes(parent_pid) if is_forked else None
+    parent = read_sizes(parent_pid) if is_forked else None
     if own == parent:
         # A child of vfork uses its parent's address space. A child of fork differs at least in its resident files.
         return 0

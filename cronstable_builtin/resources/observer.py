@@ -22,6 +22,7 @@ from cronstable.api import (
     RunRecord,
     Seconds,
 )
+from cronstable_builtin.resources.process_facts import list_tree, read_sizes
 
 SAMPLE_TIMEOUT: Seconds = 5.0
 
@@ -59,20 +60,17 @@ def sample_tree(pid: int) -> Usage | None:
     # Imported late, because most daemons never sample a job.
     import psutil
 
-    try:
-        root = psutil.Process(pid)
-        tree = [root, *root.children(recursive=True)]
-    except psutil.Error:
-        return None
     user = system = 0.0
     rss = found = 0
-    for process in tree:
+    for member in list_tree(pid):
+        if (sizes := read_sizes(member)) is None:
+            continue
         try:
-            with process.oneshot():
+            with (process := psutil.Process(member)).oneshot():
                 if process.status() == psutil.STATUS_ZOMBIE:
                     continue
                 times = process.cpu_times()
-                rss += process.memory_info().rss
+                rss += sizes.resident
         except psutil.Error:
             continue
         found += 1

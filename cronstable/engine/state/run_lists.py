@@ -217,11 +217,12 @@ class RunLists(RunObserver):
         for run_id in list(islice(self._runs, MAX_RUNS)):
             if output := self._archive.prepare_partial(run_id):
                 self._runs[run_id] = _with_output(self._runs[run_id], output, MAX_OUTPUT)
-        while self._unidentified:
-            run = self._runs[self._unidentified.pop()]
-            if run.process is not None:
-                pid = run.process[0]
-                self._runs[run.key.run_id] = replace(run, process=(pid, self._table.identify(pid) or ""))
+        for run_id in tuple(self._unidentified):
+            if (process := (run := self._runs[run_id]).process) is not None:
+                if (token := self._table.identify(process[0])) == "":
+                    continue  # It cannot be read now, so the next list tries again.
+                self._runs[run_id] = replace(run, process=(process[0], token or ""))
+            self._unidentified.remove(run_id)
         runs = list(islice(self._runs.values(), MAX_RUNS))
         share = MAX_OUTPUT // max(1, sum(bool(run.output) for run in runs))
         listed = (_with_output(run, run.output, share) for run in runs)

@@ -11,6 +11,7 @@ import pytest
 
 from cronstable_builtin.resources import memory_use
 from cronstable_builtin.resources.memory_use import RunProcesses, exceeds
+from cronstable_builtin.resources.process_facts import Sizes
 
 pytestmark = pytest.mark.integration
 
@@ -87,7 +88,7 @@ def test_a_child_of_vfork_does_not_count_its_parents_memory(tmp_path):
 def test_the_share_of_a_process_that_exits_is_not_counted_twice(monkeypatch):
     # The first pass reads the child before its exit, and the parent after it.
     shares = iter([30, 60, 0, 60])
-    monkeypatch.setattr(memory_use, "_read_sizes", lambda pid: memory_use._Sizes(60, 60, 60))
+    monkeypatch.setattr(memory_use, "read_sizes", lambda pid: Sizes(60, 60, 60))
     monkeypatch.setattr(memory_use, "_read_share", lambda pid, pids: next(shares))
     assert not exceeds([2, 1], 80)
 

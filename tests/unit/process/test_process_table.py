@@ -5,6 +5,7 @@ import resource
 
 import pytest
 
+from cronstable.process.process_scan import ProcSource
 from cronstable.process.process_table import Orphan, ProcTable, is_alive
 
 
@@ -40,3 +41,18 @@ def test_a_process_does_not_count_as_gone_at_the_limit_of_open_files():
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, usual)
     assert found == [True, False]
+
+
+@pytest.mark.parametrize(
+    ("state", "code", "is_read"), [("D", 0, False), ("S", 0, False), ("R", 0, True), ("D", 9, True)]
+)
+def test_the_stat_of_a_process_that_sleeps_within_an_exec_is_not_read(tmp_path, state, code, is_read):
+    (folder := tmp_path / str(os.getpid())).mkdir()
+    (folder / "stat").write_text(f"7 (a) {state} 1 {os.getpgid(0)} {os.getsid(0)} {'0 ' * 15}99")
+    before = ProcSource(str(tmp_path)).describe(os.getpid())
+    (folder / "statm").write_text(f"1 1 0 {code} 0 1 0")
+    (folder / "status").write_text(f"Name:\ta\nState:\t{state} (word)\nPPid:\t1\n")
+    process = ProcSource(str(tmp_path)).describe(os.getpid())
+    assert (process.start == 99) is is_read
+    assert (process.parent, process.group, process.is_running) == (1, before.group, True)
+    assert process.is_same(before)
