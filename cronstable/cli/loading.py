@@ -6,9 +6,12 @@ import os
 import socket
 import sys
 from collections.abc import Callable
+from functools import partial
 
 from cronstable.config import LoadResult, format_findings, load
+from cronstable.config.shares import load_in_time
 from cronstable.plugin.manager import Plugins, load_plugins
+from cronstable.plugin.share_reads import ShareReads
 from cronstable.system.clock import SystemClock
 
 
@@ -23,9 +26,12 @@ def load_plugins_and_warn(on_warning: Callable[[str], None]) -> Plugins:
 def create_loader(path: str, plugins: Plugins, *, offline: bool = False) -> Callable[[], LoadResult]:
     """Return a function that loads the configuration at ``path`` each time it is called."""
     clock = SystemClock()
-    return lambda: load(
-        path, plugins=plugins, environ=os.environ, hostname=socket.gethostname(), now=clock.now().wall, offline=offline
-    )
+
+    def read() -> LoadResult:
+        hostname, now = socket.gethostname(), clock.now().wall
+        return load(path, plugins=plugins, environ=os.environ, hostname=hostname, now=now, offline=offline)
+
+    return partial(load_in_time, read, ShareReads())
 
 
 def load_once(path: str, *, offline: bool = False) -> LoadResult:

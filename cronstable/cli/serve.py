@@ -17,6 +17,7 @@ from cronstable.cli.loading import create_loader, load_plugins_and_warn, print_f
 from cronstable.config import ClusterConfig, Config, LoadResult
 from cronstable.config.format import format_advisories
 from cronstable.config.model import StateConfig
+from cronstable.config.shares import load_at_start
 from cronstable.daemon.assembly import assemble
 from cronstable.daemon.dependencies import Dependencies, Supervisor
 from cronstable.daemon.features import import_features
@@ -78,7 +79,7 @@ def _serve(options: DaemonOptions, log: logging.Logger, output: Console, errors:
     supervisor = _connect_to_systemd(log)
     plugins = load_plugins_and_warn(log.warning)
     load = create_loader(options.path, plugins)
-    first = load()
+    first = load_at_start(load, log.warning)
     if first.config is None:
         print_findings(first, options.form)
         return 1

@@ -12,7 +12,7 @@ from msgspec import Struct, field
 from cronstable.config.document import YamlDocument
 from cronstable.config.interpolate import resolve_path
 from cronstable.config.limits import MAX_EXCLUSIONS
-from cronstable.config.model import Findings, prefix_paths
+from cronstable.config.model import UNREAD_HORIZON, Findings, prefix_paths
 from cronstable.config.validation.messages import find_close_match, quote
 from cronstable.cron.clock_changes import find_reached_wall, to_instant
 from cronstable.cron.exclusions import NamedCalendar
@@ -26,6 +26,7 @@ from cronstable.plugin.discovery import format_error
 from cronstable.plugin.errors import InvalidSettings, PluginError
 from cronstable.plugin.hints import CALENDAR_SOURCE
 from cronstable.plugin.manager import Plugins, load_factory
+from cronstable.plugin.share_reads import NO_ANSWER
 from cronstable.plugin.text_files import read_leniently
 
 SECTION: Final = "calendars"
@@ -122,7 +123,11 @@ class Calendars(Struct):
             problems = [replace(problem, severity=Severity.ADVISORY) for problem in dates.advisories]
         except InvalidSettings as error:
             problems = list(error.problems)
-            if not any(problem.severity is Severity.ERROR for problem in problems):
+            if problems and all(problem.message.endswith(NO_ANSWER) for problem in problems):
+                calendar = NamedCalendar(context.name, (), UNREAD_HORIZON)
+                hint = "the jobs with this calendar do not run until it is read; the daemon tries once a minute"
+                problems = [replace(problem, severity=Severity.ADVISORY, hint=hint) for problem in problems]
+            elif not any(problem.severity is Severity.ERROR for problem in problems):
                 problems.append(Problem((), "cannot be used"))
         except (Exception, SystemExit) as error:  # noqa: BLE001  # third-party code can raise anything
             hint = f"report it to the authors of {source.plugin.distribution}"

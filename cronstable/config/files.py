@@ -13,7 +13,7 @@ from cronstable.config.crontabs.reader import looks_like_crontab
 from cronstable.config.document import Map, YamlDocument, parse
 from cronstable.config.model import Findings
 from cronstable.model.finding import Finding, Severity
-from cronstable.plugin.text_files import MAX_CONFIG_BYTES, read_leniently, split_lines
+from cronstable.plugin.text_files import MAX_CONFIG_BYTES, read_without_timeout, split_lines
 
 _YAML_SUFFIXES: Final = (".yml", ".yaml")
 _FILE_PATTERNS: Final = ("*.yaml", "*.yml", "*.crontab", "*.cron", "crontab")
@@ -65,7 +65,7 @@ class Reader(Struct):
             return self._sources[key]
         self.watched[path] = None
         try:
-            text = read_leniently(path, MAX_CONFIG_BYTES)
+            text = read_without_timeout(path, MAX_CONFIG_BYTES)
         except OSError as error:
             self._report_unreadable(path, error)
             return None

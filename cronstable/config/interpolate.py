@@ -20,6 +20,7 @@ from cronstable.config.validation.shell_forms import check_shell_forms
 from cronstable.model.finding import KeyPath, Problem
 from cronstable.model.job import Json
 from cronstable.plugin.expanded_text import ExpandedText
+from cronstable.plugin.share_reads import check_in_time
 
 _REFERENCE: Final = re.compile(r"\$(?:\$|\{([A-Za-z_][A-Za-z0-9_]*)(:-([^}]*))?\})")
 _SHELL_KEYS: Final = frozenset({"command", "shell"})
@@ -29,7 +30,7 @@ _UNDECLARED: Final = Rule({}, {}, False)
 def resolve_path(directory: str, path: str) -> str:
     """Resolve a path against a file's directory, unless it exists only in the working directory."""
     candidate = os.path.join(directory, path)
-    if os.path.isabs(path) or (not os.path.exists(candidate) and os.path.exists(path)):
+    if os.path.isabs(path) or (not check_in_time(os.path.exists, candidate) and check_in_time(os.path.exists, path)):
         return path
     return candidate
 

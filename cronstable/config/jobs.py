@@ -13,7 +13,7 @@ from cronstable.config.calendars import Calendars, FreeDays
 from cronstable.config.document import Map, Seq, YamlDocument
 from cronstable.config.job_options import FileDefaults, JobSettings, OptionsBuilder
 from cronstable.config.merge import Layer, deep_merge, locate, locate_variable
-from cronstable.config.model import Findings, MachineProblem, excuse_disabled
+from cronstable.config.model import UNREAD_HORIZON, Findings, MachineProblem, excuse_disabled
 from cronstable.config.pasted import name_character
 from cronstable.config.schema import ComposedSchema
 from cronstable.config.validation.conversion import UNWRITTEN
@@ -165,7 +165,7 @@ class JobCollector(Struct):
         for names, uses in self._calendar_uses.items():
             usable = tuple(calendars.usable[name] for name in names if name in calendars.usable)
             unknown = {name: problem for name in names if (problem := calendars.check_reference(name)) is not None}
-            free_days = FreeDays(self.now)
+            free_days, are_read = FreeDays(self.now), all(each.horizon != UNREAD_HORIZON for each in usable)
             for name, options, layers in uses:
                 for missing, problem in unknown.items():
                     self._report_item(layers, missing, problem if options.enabled else excuse_disabled(problem))
@@ -175,7 +175,7 @@ class JobCollector(Struct):
                 self._jobs[name] = Job(
                     name, job.command, schedule, options, job.source, job.runner, job.runner_settings
                 )
-                if options.enabled and not free_days.has_one(schedule):
+                if options.enabled and are_read and not free_days.has_one(schedule):
                     for problem in _to_problems(schedule.review_calendars(self.now)):
                         self._report(layers, problem)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Mapping, Set
 from dataclasses import dataclass, replace
+from datetime import date
 from functools import cached_property
 from typing import Final
 
@@ -19,9 +20,14 @@ from cronstable.model.job_rules import NO_RULES, JobRules
 from cronstable.model.printable import format_count
 from cronstable.model.redaction import find_secret_sources
 from cronstable.plugin.descriptors import ElectionBackend, Section, StateStoreBackend
+from cronstable.plugin.share_reads import NO_ANSWER, ShareReads
 
 SKIPPED: Final = "skipped "
 """The beginning of each note about a check that offline validation leaves out."""
+UNREAD_HORIZON: Final = date(1970, 1, 1)
+"""The horizon of a calendar whose file has never answered. Any day may be excluded, so none counts as free."""
+_READ_AGAIN: Final = frozenset({"jobs", "defaults", "notify", "heartbeat"})
+"""The sections whose files are read for each run or message, so the daemon can start without them."""
 
 
 class ClusterConfig(Struct, frozen=True):
@@ -82,6 +88,11 @@ class Config(Struct, frozen=True, dict=True):
     file_keys: Mapping[str, Set[str]] = field(default_factory=dict)
     empty_files: Set[str] = frozenset()
 
+    def explain_unread_calendars(self) -> str | None:
+        """Say which calendars hold their jobs back because a file has never answered, or return None."""
+        names = ", ".join(calendar.name for calendar in self.calendars if calendar.horizon == UNREAD_HORIZON)
+        return f"the jobs with the calendar {names} do not run, because {NO_ANSWER}" if names else None
+
     @cached_property
     def secret_sources(self) -> list[Mapping[str, Json]]:
         """The secrets of the sections outside the jobs."""
@@ -97,11 +108,16 @@ def _list_tokens(web: Mapping[str, Json] | None) -> list[Json]:
 
 
 class LoadResult(Struct):
-    """The result of a load. ``config`` is None exactly if a finding is an error. ``watched`` is always set."""
+    """The result of a load. ``config`` is None exactly if a finding is an error. ``watched`` is always set.
+
+    ``unanswered`` has the paths that ``shares`` has stopped waiting for.
+    """
 
     config: Config | None
     findings: tuple[Finding, ...] = ()
     watched: tuple[str, ...] = ()
+    unanswered: tuple[str, ...] = ()
+    shares: ShareReads = field(default_factory=ShareReads)
 
 
 class LoadAborted(Exception):
@@ -156,7 +172,7 @@ class Findings(Struct):
             self._mark_unknown(file, problem.path)
             self.add_once(Problem(problem.path, SKIPPED + problem.subject, Severity.NOTE), file, line, column)
         elif not self.is_unknown(file, problem.path):
-            details = (problem.path, problem.message, problem.severity, problem.allowed, problem.hint)
+            details = (problem.path, problem.message, _choose_severity(problem), problem.allowed, problem.hint)
             self.add(Finding(file, line, column, *details, owner))
 
     def add_once(self, problem: Problem, file: str, line: int, column: int) -> None:
@@ -168,7 +184,8 @@ class Findings(Struct):
 
     def is_error(self, problem: Problem) -> bool:
         """Return True if the problem rejects the configuration."""
-        return problem.severity is Severity.ERROR and not (self.offline and isinstance(problem, MachineProblem))
+        is_skipped = self.offline and isinstance(problem, MachineProblem)
+        return _choose_severity(problem) is Severity.ERROR and not is_skipped
 
     def is_unknown(self, file: str, path: KeyPath) -> bool:
         """Return True if the value at ``path`` is unknown, or is a part or a container of an unknown value."""
@@ -193,6 +210,12 @@ class Findings(Struct):
         if (others := len(self._places.get(finding.message, ())) - 1) < 1:
             return finding
         return structs.replace(finding, message=f"{finding.message} (and in {format_count(others, 'other place')})")
+
+
+def _choose_severity(problem: Problem) -> Severity:
+    """A job's file on a share that hangs must not stop the other jobs. A plugin passes on only the error's text."""
+    is_excused = problem.message.endswith(NO_ANSWER) and not _READ_AGAIN.isdisjoint(problem.path[:1])
+    return Severity.ADVISORY if is_excused else problem.severity
 
 
 def excuse_disabled(problem: Problem) -> Problem:

@@ -16,6 +16,7 @@ from typing import Final, TypeAlias
 from msgspec import Struct
 
 from cronstable.config.files import list_directory
+from cronstable.plugin.share_reads import read_in_time
 
 _HASH_LIMIT: Final = 64 * 1024
 """Size in bytes up to which a file's content is hashed."""
@@ -43,9 +44,16 @@ FileSnapshot: TypeAlias = Mapping[str, FileState]
 
 def take_snapshot(paths: Iterable[str]) -> FileSnapshot:
     """Inspect the paths, and the configuration files in those that are directories. Blocks on file I/O."""
-    states = {path: _inspect_path(path) for path in paths}
+    states = {path: _inspect_in_time(path) for path in paths}
     entries = (entry for state in states.values() for entry in state.entries)
-    return states | {entry: _inspect_path(entry) for entry in entries if entry not in states}
+    return states | {entry: _inspect_in_time(entry) for entry in entries if entry not in states}
+
+
+def _inspect_in_time(path: str) -> FileState:
+    try:
+        return read_in_time(_inspect_path, path)
+    except OSError as error:
+        return FileState(error=error.errno)
 
 
 def _inspect_path(path: str) -> FileState:

@@ -262,7 +262,7 @@ class Daemon:
 
     async def _reconcile_cluster(self, config: Config) -> None:
         await self._cluster.reconcile(config.cluster, self._prepare_release)
-        self._reloader.postpone(self._cluster.postponed)
+        self._reloader.postpone(self._cluster.postponed or config.explain_unread_calendars())
 
     async def _prepare_release(self) -> None:
         """Stop claiming, and end the runs that must not outlive the lease."""

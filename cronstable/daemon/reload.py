@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Callable
-from functools import partial
 
 import anyio
 from attrs import define
@@ -48,7 +47,8 @@ class Reloader:
         self._config, self._watched = self._first.config, self._first.watched
         self._seen: FileSnapshot = {}  # at the last check
         self._applied: FileSnapshot = {}  # when the configuration in force was loaded
-        self._must_load = False  # even if no file has changed
+        self._must_load = bool(self._first.unanswered)  # even if no file has changed
+        self._unanswered = set(self._first.unanswered)  # at the last look
         self._is_unsettled = False  # the files were seen changing, and have not settled since
         self._refresh_at = self._plan_refresh(self._config)
         self._sleep = anyio.CancelScope()
@@ -57,6 +57,7 @@ class Reloader:
         self.health = ReloadHealth(ok=True, at=at, last_success=at)
         self._previous_success = at
         self._postponed: ReloadHealth | None = None
+        self.postpone(self._config.explain_unread_calendars())
 
     def postpone(self, why: str | None) -> None:
         """Report the last reload as only partly applied, or as complete if ``why`` is None.
@@ -187,7 +188,7 @@ class Reloader:
         now = self._clock.now()
         jobs, switch_times = rules.keep_old_zones(self._config.jobs, config.jobs, int(now.wall))
         self._config, self._watched, self._applied = replace(config, jobs=jobs), result.watched, self._seen
-        self._must_load, self._refresh_at = False, self._plan_refresh(config)
+        self._must_load, self._refresh_at = bool(result.unanswered), self._plan_refresh(config)
         if switch_times:
             self._refresh_at = min(self._refresh_at, now.boot + min(switch_times.values()) - now.wall)
             text = "new time zone rules would skip or repeat a run of %s; the old rules apply until that run is past"
@@ -219,9 +220,24 @@ class Reloader:
         )
 
     async def _look(self) -> FileSnapshot | None:
+        """Return the state of the files. A job's file on a share that hangs keeps its last state."""
         try:
-            return await self._threads.run(partial(take_snapshot, self._watched), timeout=STAT_DEADLINE, lane="config")
+            seen, unanswered = await self._threads.run(self._take_snapshot, timeout=STAT_DEADLINE, lane="config")
         except TimeoutError:
-            self._must_load = True
-            self._refuse(f"the configuration files could not be checked within {STAT_DEADLINE:g} s")
-            return None
+            why = f"the configuration files could not be checked within {STAT_DEADLINE:g} s"
+        except OSError as error:
+            why = f"the configuration files could not be checked: {error.strerror}"
+        else:
+            if new := [path for path in unanswered if path not in self._unanswered]:
+                self._log.warning("no answer from the mount of %s", rules.join_names(new))
+            self._unanswered = set(unanswered)
+            if not (needed := [path for path in unanswered if path in self._config.file_keys]):
+                return seen
+            why = f"no answer from the mount of {rules.join_names(needed)}"
+        self._must_load = True
+        self._refuse(why)
+        return None
+
+    def _take_snapshot(self) -> tuple[FileSnapshot, list[str]]:
+        with self._first.shares.limit() as unanswered:
+            return take_snapshot(self._watched), list(unanswered)

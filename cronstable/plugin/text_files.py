@@ -11,6 +11,8 @@ import stat
 from contextlib import suppress
 from typing import BinaryIO, Final
 
+from cronstable.plugin.share_reads import read_in_time
+
 MAX_CONFIG_BYTES: Final = 64 << 20
 """Maximum bytes of one YAML file or crontab. Ten thousand realistic jobs take a few MiB."""
 MAX_SMALL_FILE_BYTES: Final = 1 << 20
@@ -44,7 +46,12 @@ def read_secret_file(path: str) -> str:
 
 
 def read_leniently(path: str, limit: int = MAX_SMALL_FILE_BYTES) -> str:
-    """Open a file and return the result of ``read_stream``."""
+    """Open a file and return the result of ``read_stream``. While a configuration loads, a share has limited time."""
+    return read_in_time(read_without_timeout, path, limit)
+
+
+def read_without_timeout(path: str, limit: int) -> str:
+    """Work like ``read_leniently``, but wait for as long as a share takes."""
     try:
         with open(path, "rb", opener=_open) as file:
             return read_stream(file, limit)

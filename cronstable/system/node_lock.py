@@ -15,9 +15,9 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final, Protocol
 
-LOCAL_FILE_SYSTEMS: Final = frozenset(
-    ["ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "tmpfs", "ramfs", "overlay"]
-)
+from cronstable.plugin.mounts import LOCAL_FILE_SYSTEMS
+
+_LOCKABLE: Final = LOCAL_FILE_SYSTEMS | {"overlay"}
 """The file systems whose locks one kernel manages."""
 MAX_BYTES: Final = 4096
 
@@ -81,7 +81,7 @@ class NodeLockFile:
             parent = os.fstat(directory)
             if parent.st_uid != os.geteuid() or parent.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
                 raise OSError(f"other users can write to {self._path.parent}")
-            if not boot_id or self._find_file_system(directory) not in LOCAL_FILE_SYSTEMS:
+            if not boot_id or self._find_file_system(directory) not in _LOCKABLE:
                 raise OSError(f"{self._path.parent} is not known to be on a local file system")
             fd = os.open(self._path.name, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600, dir_fd=directory)
             on_failure.callback(os.close, fd)

@@ -25,6 +25,7 @@ from cronstable.config.zones import find_local_zone, find_unknown_tz, list_offse
 from cronstable.cron.expression import Schedule, ScheduleError
 from cronstable.model.finding import Problem, Severity
 from cronstable.model.job import Job, Json
+from cronstable.plugin.share_reads import check_in_time
 
 _SWITCH_HINT: Final = f"add {LIKE_CRON}=1 at the end of the file"
 
@@ -85,7 +86,7 @@ class CrontabJobs:
         home = line.variables.get("HOME")
         if like_cron and not home:
             home = self._options.environ.get("HOME") or os.path.expanduser("~")
-        if home and os.path.isdir(home) and os.access(home, os.X_OK):
+        if home and check_in_time(_can_enter, home):
             keys["workingDirectory"] = home
         elif home:
             message = f"HOME ({home}) is not a usable directory, so jobs start in the daemon's working directory"
@@ -144,3 +145,7 @@ class CrontabJobs:
             self._findings.add_once(problem, self._file, number, 1)
         else:
             self._findings.add_problem(problem, self._file, number, 1, "cronstable")
+
+
+def _can_enter(path: str) -> bool:
+    return os.path.isdir(path) and os.access(path, os.X_OK)

@@ -6,6 +6,7 @@ unescaped ``%`` ends the command. The rest is its standard input, in which each 
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
 import zlib
@@ -22,6 +23,7 @@ from cronstable.config.shell_text import is_builtin, refers_to_variable, remove_
 from cronstable.config.validation.accounts import find_account
 from cronstable.cron.delay import delay_expression
 from cronstable.model.finding import Severity
+from cronstable.plugin.share_reads import check_in_time
 from cronstable.plugin.text_files import has_bad_bytes, split_lines
 
 LIKE_CRON: Final = "CRONSTABLE_LIKE_CRON"
@@ -285,7 +287,9 @@ class CrontabReader(Struct):
     def _is_program(self, word: str) -> bool:
         if word not in self._programs:
             paths = {self.path, self._variables.get("PATH", self.path)}
-            self._programs[word] = is_builtin(word) or any(shutil.which(word, path=path) for path in paths)
+            lists = (os.get_exec_path(None if path is None else {"PATH": path}) for path in paths if path != "")
+            places = (f"{folder or '.'}/{word}" for folders in lists for folder in folders)
+            self._programs[word] = is_builtin(word) or any(check_in_time(shutil.which, place) for place in places)
         return self._programs[word]
 
     def _check_command(self, number: int, command: str) -> bool:
