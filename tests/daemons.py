@@ -122,7 +122,10 @@ class Process:
             self._ended.set()
 
     async def wait_started(self):
-        await anyio.sleep(self.spawning)
+        await anyio.sleep(self.spawning - (self.machine.clock.now().wall - self.when))
+
+    def describe_wait(self):
+        return None
 
     async def wait(self):
         await self._ended.wait()
@@ -229,7 +232,7 @@ class _Threads(InlineThreads):
         self._fleet = node.fleet
 
     async def run(self, call, *, timeout, lane="default"):
-        if lane == "spawn" and self._fleet.prepare:
+        if lane.startswith("spawn") and self._fleet.prepare:
             await anyio.sleep(self._fleet.prepare)
         return await super().run(call, timeout=timeout, lane=lane)
 
@@ -421,6 +424,9 @@ class Node:
         return Mock(status=200)
 
     # -- processes
+
+    def may_hang(self, spec):
+        return False
 
     def spawn(self, spec):
         fleet = self.fleet

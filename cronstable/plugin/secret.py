@@ -11,6 +11,7 @@ from cronstable.model.clock import Seconds
 from cronstable.model.finding import Problem
 from cronstable.model.job import Json
 from cronstable.plugin.errors import InvalidSettings
+from cronstable.plugin.mounts import FILE_LANE
 from cronstable.plugin.text_files import read_secret_file
 
 if TYPE_CHECKING:
@@ -48,10 +49,14 @@ class SecretSource:
         """
         if self.value is not None:
             return self._require_nonempty(self.value, "value")
+        if self.from_file is None:
+            return self._read()
+        lane = f"secrets{FILE_LANE}{self.from_file}"
         try:
-            return await host.threads.run(self._read, timeout=READ_TIMEOUT, lane="secrets")
+            return await host.threads.run(self._read, timeout=READ_TIMEOUT, lane=lane)
         except TimeoutError:
-            raise InvalidSettings([Problem(("fromFile",), f"reading it took longer than {READ_TIMEOUT:g} s")]) from None
+            problem = Problem(("fromFile",), f"reading {self.from_file} took longer than {READ_TIMEOUT:g} s")
+            raise InvalidSettings([problem]) from None
 
     async def reveal_optional(self, host: Host) -> str | None:
         """Return the secret as ``reveal`` does, or None if it is empty. Use it where empty means "off"."""

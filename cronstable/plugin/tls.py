@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final, NoReturn
 
 from cronstable.model.clock import Seconds
 from cronstable.plugin.errors import PluginError
+from cronstable.plugin.mounts import FILE_LANE
 from cronstable.plugin.reloading import Reloading
 from cronstable.plugin.tls_files import TlsFiles
 
@@ -43,7 +44,9 @@ class TlsLoader:
         self._where = f"{where}.tls"
         self._host = host
         self._next_check = 0.0
-        self._reloading = Reloading(host, self._where, self._build_context, lane=LANE)
+        paths = " or ".join(filter(None, (files.ca, files.cert, files.key)))
+        lane, source = LANE + FILE_LANE + paths, f"the disk of {paths}"
+        self._reloading = Reloading(host, self._where, self._build_context, lane=lane, source=source)
 
     @property
     def context(self) -> ssl.SSLContext | None:

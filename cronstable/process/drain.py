@@ -36,7 +36,7 @@ class PipeDrain:
 
     def take(self, pipe: int) -> bool:
         """Take over the reading end of a pipe. Return True if it still has a writer, whose output is now discarded."""
-        if not _has_writer(pipe):
+        if not has_writer(pipe):
             os.close(pipe)
             return False
         if self._send(pipe) or len(self._waiting) >= MAX_WAITING:
@@ -91,7 +91,8 @@ class _Channel:
         return True
 
 
-def _has_writer(pipe: int) -> bool:
+def has_writer(pipe: int) -> bool:
+    """Return True if some process has the writing end of a pipe."""
     poll = select.poll()
     poll.register(pipe, select.POLLIN)
     return not any(events & select.POLLHUP for _, events in poll.poll(0))

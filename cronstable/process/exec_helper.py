@@ -1,36 +1,45 @@
-"""A standalone script that switches user and executes a job: ``python -I -S exec_helper.py PLAN STATUS``.
+"""A standalone script that executes a job: ``python -I -S exec_helper.py PLAN STATUS``.
 
-``subprocess`` cannot switch users with vfork, and forking a large daemon is slow. This script costs about 10 ms.
+It does the steps that a child of vfork must not do: switching users, and opening a path that may hang. Forking a large
+daemon would be slower. This script costs about 10 ms. Importing json, signal or typing would double that.
 
-PLAN is a descriptor with an ``ExecPlan`` as JSON. The job's environment is passed there, so that variables such as
+PLAN is a descriptor with a marshalled ``ExecPlan``. The job's environment is passed there, so that variables such as
 LD_PRELOAD cannot affect this script while it is root. The script writes ``ok`` to the descriptor STATUS just before the
-exec, and an error message if any step fails.
+exec, and an error message if any step fails. It notes each path behind the plan before it opens the path.
 """
 
 from __future__ import annotations
 
-import json
+import marshal
 import os
-import signal
 import sys
-from typing import TypedDict
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    import signal
+    from collections.abc import Callable
+    from typing import TypedDict
+
+    class ExecPlan(TypedDict):
+        """The command to execute and the ids to switch to. A ``uid``, ``gid`` or ``cwd`` of None is left unchanged."""
+
+        argv: list[str]
+        env: dict[str, str]
+        cwd: str | None
+        uid: int | None
+        gid: int | None
+        groups: list[int]
+
+else:
+    import _signal as signal
 
 LAUNCH_FAILED = 127
 
 
-class ExecPlan(TypedDict):
-    """The command to execute and the ids to switch to. A ``uid`` or ``cwd`` of None is left unchanged."""
-
-    argv: list[str]
-    env: dict[str, str]
-    cwd: str | None
-    uid: int | None
-    gid: int
-    groups: list[int]
-
-
 def switch(plan: ExecPlan, step: list[str]) -> None:
-    """Set groups, gid, uid and directory, noting each step in ``step[0]``. Only root can set the first two."""
+    """Set groups, gid and uid, noting each step in ``step[0]``. Only root can set the first two."""
+    if plan["gid"] is None:
+        return
     step[0] = "set the groups of the job's user"
     try:
         os.setgroups(plan["groups"])
@@ -43,20 +52,18 @@ def switch(plan: ExecPlan, step: list[str]) -> None:
     if plan["uid"] is not None:
         step[0] = f"switch to uid {plan['uid']}"
         os.setuid(plan["uid"])
-    if plan["cwd"] is not None:
-        step[0] = f"enter the working directory {plan['cwd']!r} as the job's user"
-        os.chdir(plan["cwd"])
 
 
-def execute(argv: list[str], env: dict[str, str], directories: list[str]) -> None:
+def execute(argv: list[str], env: dict[str, str], directories: list[str], note: Callable[[str], None]) -> None:
     """Execute the first usable ``argv[0]`` in ``directories``. If none works, raise the most informative error."""
     best_error: OSError | None = None
-    for candidate in [argv[0]] if "/" in argv[0] else [f"{directory}/{argv[0]}" for directory in directories]:
+    for candidate in [argv[0]] if "/" in argv[0] else [os.path.join(directory, argv[0]) for directory in directories]:
+        note(candidate)
         try:
             os.execve(candidate, argv, env)
         except (FileNotFoundError, NotADirectoryError) as error:
             best_error = best_error or error
-        except PermissionError as error:
+        except OSError as error:
             # Prefer this error to "not found", but keep searching.
             best_error = error
     raise best_error or FileNotFoundError(2, "No such file or directory")
@@ -68,19 +75,33 @@ def main(plan_fd: int, status_fd: int) -> None:
     for signum in (signal.SIGPIPE, signal.SIGXFSZ):
         signal.signal(signum, signal.SIG_DFL)
     os.set_inheritable(status_fd, False)
-    with os.fdopen(plan_fd, "rb") as file:
-        file.seek(0)
-        plan: ExecPlan = json.load(file)
-    # This call imports a module, which the job's user may not be allowed to read. Make it before the switch.
-    directories = os.get_exec_path(plan["env"])
+    os.set_inheritable(plan_fd, False)
+    size = os.fstat(plan_fd).st_size
+    data = os.pread(plan_fd, size, 0)
+    # A daemon of 2.5 or earlier writes JSON. It starts this file between an upgrade and its restart.
+    plan: ExecPlan = (__import__("json") if data.startswith(b'{"') else marshal).loads(data)
+
+    def note(path: str) -> None:
+        try:
+            os.pwrite(plan_fd, os.fsencode(path) + b"\0", size)
+        except OSError:
+            return  # Only a message needs it.
+
+    directories = plan["env"].get("PATH", os.defpath).split(os.pathsep)
     step = [""]
     try:
         switch(plan, step)
+        if (cwd := plan["cwd"]) is not None:
+            step[0] = f"enter the working directory {cwd!r}" + ("" if plan["gid"] is None else " as the job's user")
+            note(cwd)
+            os.chdir(cwd)
         step[0] = f"execute {plan['argv'][0]!r}"
         os.write(status_fd, b"ok")
-        execute(plan["argv"], plan["env"], directories)
+        execute(plan["argv"], plan["env"], directories, note)
     except Exception as error:  # noqa: BLE001 - no error here may be mistaken for the job's exit code
         reason = getattr(error, "strerror", None) or str(error)
+        if isinstance(error, FileNotFoundError) and step[0].startswith("execute"):
+            reason += " (the command, or the interpreter in its first line)"
         os.write(status_fd, f"cannot {step[0]}: {reason}".encode("utf-8", "replace")[:4000])
 
 

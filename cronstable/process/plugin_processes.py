@@ -11,7 +11,7 @@ from cronstable.model.clock import Clock, Seconds
 from cronstable.plugin.contract.system import ProcessEnd
 from cronstable.process.os_text import to_os_variables
 from cronstable.process.process_tree import kill, terminate, wait_until_gone
-from cronstable.process.spawn import Process, Spawner, SpawnFailed, SpawnSpec, Stream
+from cronstable.process.spawn import Process, Spawner, SpawnFailed, SpawnSpec, Stream, abort_start
 
 OUTPUT_TAIL_BYTES = 4096
 """The number of trailing output bytes that are kept."""
@@ -43,7 +43,9 @@ class HostProcesses:
         except SpawnFailed as error:
             raise OSError(str(error)) from error
         try:
-            return await self._supervise(process, timeout)
+            deadline = anyio.current_time() + timeout
+            await _wait_started(process, timeout)
+            return await self._supervise(process, deadline - anyio.current_time())
         except BaseException:
             # The shield cannot hang, because _end_all has timeouts.
             with anyio.CancelScope(shield=True):
@@ -72,12 +74,24 @@ class HostProcesses:
 
     async def _end_all(self, process: Process) -> None:
         """Send SIGTERM and then SIGKILL to the program's processes, waiting a limited time after each."""
+        if process.describe_wait() is not None and await abort_start(process):
+            return
         tree = process.open_tree(None)
         for send, timeout in ((terminate, KILL_TIMEOUT), (kill, EXIT_TIMEOUT)):
             await send(tree)
             with anyio.move_on_after(timeout):
                 await wait_until_gone(tree, self._clock, is_killed=send is kill)
                 await process.wait()
+
+
+async def _wait_started(process: Process, timeout: Seconds) -> None:
+    try:
+        with anyio.move_on_after(timeout):
+            await process.wait_started()
+    except SpawnFailed as error:
+        raise OSError(str(error)) from error
+    if (awaited := process.describe_wait()) is not None:
+        raise OSError(f"no answer within {timeout:g} s from {awaited}")
 
 
 class _OutputTail:

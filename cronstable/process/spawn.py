@@ -9,20 +9,21 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
-import json
 import os
 import signal
 import sys
-import tempfile
 import threading
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Literal, Protocol, TypeAlias
 
+import anyio
 from msgspec import Struct
 
-from cronstable.process.drain import PipeDrain
-from cronstable.process.os_text import from_os_text, to_os_text
+from cronstable.process.drain import PipeDrain, has_writer
+from cronstable.process.exec_paths import ExecPaths
+from cronstable.process.os_text import to_os_text
+from cronstable.process.plan_file import PlanFile
 from cronstable.process.posix_spawn import start_process
 from cronstable.process.process_scan import ProcessScanner, make_pipe_mark, make_run_mark
 from cronstable.process.process_tree import ProcessTree, SessionTree
@@ -36,6 +37,11 @@ MAX_DRAIN_BYTES = 2 * 1024 * 1024
 """The most bytes read from a stream after ``end_output``. This empties a pipe but cuts off an endless writer."""
 POLL_INTERVAL = 0.05
 """Seconds between checks for the exit of a process that has neither a pidfd nor a thread."""
+ABORT_TIMEOUT = 1.0
+PATHS_MAX_AGE = 0.25
+"""Seconds for which the starts of a burst share one look at the mounts and at their programs."""
+_RUN_VARIABLES = ("CRONSTABLE_RUN_ID", "CRONSTABLE_OCCURRENCE_ID", "CRONSTABLE_JOB_NAME", "CRONSTABLE_NODE")
+"""The exec helper has these too, so that the next daemon finds a start that still waits."""
 
 PIDFD_OPEN: Callable[[int], int] | None = getattr(os, "pidfd_open", None)
 
@@ -72,6 +78,9 @@ class Process(Protocol):
     async def wait_started(self) -> None:
         """Wait until the exec helper has executed the command. Raise SpawnFailed if it could not."""
 
+    def describe_wait(self) -> str | None:
+        """Name the path that the exec helper waits for. Return None once the command runs or the helper is gone."""
+
     async def wait(self) -> int | None:
         """Wait for the exit code. Return -N after signal N, and None if other code reaped the process."""
 
@@ -94,8 +103,22 @@ class Process(Protocol):
         """
 
 
+async def abort_start(process: Process) -> bool:
+    """Kill a process whose command has not started. Return True if it is stuck in the kernel even so.
+
+    Such a process dies before it runs any code, so there is no need to wait for it.
+    """
+    process.open_tree(None).send(signal.SIGKILL)
+    with anyio.move_on_after(ABORT_TIMEOUT):
+        await process.wait()
+    return process.describe_wait() is not None
+
+
 class Spawner(Protocol):
     """Starts processes."""
+
+    def may_hang(self, spec: SpawnSpec) -> bool:
+        """Return True if the start may touch a share. It then goes through the exec helper."""
 
     def spawn(self, spec: SpawnSpec) -> Process:
         """Start a process without waiting for it. Raise SpawnFailed on failure."""
@@ -109,6 +132,8 @@ class PosixSpawner:
         self._pidfd_open = pidfd_open
         self._unreaped: dict[int, PosixProcess] = {}
         self._drain = PipeDrain(self._start_drain_helper)
+        self._paths: ExecPaths | None = None
+        self._paths_read_at = 0.0
 
     def get_owned_pids(self) -> frozenset[int]:
         """Return the pids that this spawner will reap itself."""
@@ -117,7 +142,7 @@ class PosixSpawner:
     def spawn(self, spec: SpawnSpec) -> PosixProcess:
         pipes: dict[Stream, tuple[int, int]] = {}
         status: tuple[int, int] | None = None
-        plan: int | None = None
+        plan: PlanFile | None = None
         try:
             if spec.capture_stdout:
                 pipes["stdout"] = os.pipe()
@@ -127,10 +152,12 @@ class PosixSpawner:
             extra: tuple[int, ...] = ()
             if spec.identity is not None:
                 _give_pipes(pipes.values(), spec.identity)
-                plan = _write_plan(spec, spec.identity)
+            if spec.identity is not None or self.may_hang(spec):
+                plan = PlanFile(spec.argv, env, cwd, spec.identity)
                 status = os.pipe()
-                cwd, extra = None, (plan, status[1])
-                argv, env = _make_helper_command("exec_helper.py", *extra)
+                cwd, extra = None, (plan.fd, status[1])
+                argv, own = _make_helper_command("exec_helper.py", *extra)
+                env = own | {name: env[name] for name in _RUN_VARIABLES if name in env}
             pid = start_process(
                 argv,
                 stdout=pipes["stdout"][1] if "stdout" in pipes else None,
@@ -142,17 +169,26 @@ class PosixSpawner:
         except Exception as error:
             for reading, _ in [*pipes.values(), *([status] if status else [])]:
                 os.close(reading)
+            if plan is not None:
+                plan.close()
             raise SpawnFailed(_explain_failure(error, spec)) from error
         finally:
             for _, writing in [*pipes.values(), *([status] if status else [])]:
                 os.close(writing)
-            if plan is not None:
-                os.close(plan)
         ends = {stream: reading for stream, (reading, _) in pipes.items()}
-        return self._watch(pid, ends, status[0] if status else None)
+        return self._watch(pid, ends, _HelperStart(status[0], plan) if status and plan else None)
 
-    def _watch(self, pid: int, ends: Mapping[Stream, int], status: int | None) -> PosixProcess:
-        process = self._unreaped[pid] = PosixProcess(pid, ends, status, self._unreaped, self._scanner, self._drain)
+    def may_hang(self, spec: SpawnSpec) -> bool:
+        now = asyncio.get_running_loop().time()
+        try:
+            if self._paths is None or now >= self._paths_read_at + PATHS_MAX_AGE:
+                self._paths, self._paths_read_at = ExecPaths(), now
+            return self._paths.may_hang(to_os_text(spec.argv[0]), spec.env, spec.cwd)
+        except (OSError, ValueError):
+            return True
+
+    def _watch(self, pid: int, ends: Mapping[Stream, int], start: _HelperStart | None) -> PosixProcess:
+        process = self._unreaped[pid] = PosixProcess(pid, ends, start, self._unreaped, self._scanner, self._drain)
         # The other starts of a burst come first. By then, a short command has exited and needs no watching.
         asyncio.get_running_loop().call_soon(process.watch, self._pidfd_open)
         return process
@@ -189,23 +225,6 @@ def clean_signal_state() -> None:
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
 
 
-def _write_plan(spec: SpawnSpec, identity: ProcessUser) -> int:
-    """Write the exec helper's plan to an anonymous file and return its close-on-exec descriptor."""
-    # The helper has no locale, so it encodes all text as UTF-8.
-    plan = {
-        "argv": list(spec.argv),
-        "env": {from_os_text(name): from_os_text(value) for name, value in spec.env.items()},
-        "cwd": spec.cwd,
-        "uid": identity.uid,
-        "gid": identity.gid,
-        "groups": list(identity.groups),
-    }
-    with tempfile.TemporaryFile() as file:
-        file.write(json.dumps(plan).encode())
-        file.flush()
-        return os.dup(file.fileno())
-
-
 def _explain_failure(error: Exception, spec: SpawnSpec) -> str:
     if not isinstance(error, OSError):
         return f"cannot start {spec.argv[0]!r}: {error} ({type(error).__name__})"
@@ -224,7 +243,7 @@ class PosixProcess:
         self,
         pid: int,
         ends: Mapping[Stream, int],
-        status: int | None,
+        start: _HelperStart | None,
         unreaped: dict[int, PosixProcess],
         scanner: ProcessScanner,
         drain: PipeDrain,
@@ -234,7 +253,7 @@ class PosixProcess:
         self._scanner = scanner
         self._loop = asyncio.get_running_loop()
         self._pipes = {stream: _Pipe(self._loop, fd) for stream, fd in ends.items()}
-        self._status = _Pipe(self._loop, status) if status is not None else None
+        self._start = start
         self._unreaped = unreaped
         self._exited = asyncio.Event()
         self._code: int | None = None
@@ -306,8 +325,8 @@ class PosixProcess:
         if self._released:
             return False
         self._released = True
-        if self._status is not None:
-            self._status.close()
+        if self._start is not None:
+            self._start.close()
         if self._exited.is_set():
             self._reap()
         has_writers = [self._drain.take(fd) for pipe in self._pipes.values() if (fd := pipe.detach()) is not None]
@@ -315,21 +334,14 @@ class PosixProcess:
 
     @property
     def direct(self) -> bool:
-        return self._status is None
+        return self._start is None
 
     async def wait_started(self) -> None:
-        if self._status is None:
-            return
-        answer = b""
-        while data := await self._status.read():
-            answer += data
-        self._status.close()
-        self._status = None
-        if answer == b"ok":
-            return
-        if answer:
-            raise SpawnFailed(answer.removeprefix(b"ok").decode("utf-8", "replace"))
-        raise SpawnFailed("the helper that switches users ended without an answer")
+        if self._start is not None:
+            await self._start.wait()
+
+    def describe_wait(self) -> str | None:
+        return None if self._start is None else self._start.describe_wait()
 
     async def read(self, stream: Stream) -> bytes:
         return await self._pipes[stream].read()
@@ -360,6 +372,35 @@ def _peek_exit_code(pid: int, flags: int) -> tuple[int | None, bool]:
     if result is None:
         return None, False
     return result.si_status if result.si_code == os.CLD_EXITED else -result.si_status, False
+
+
+class _HelperStart:
+    """Follows the exec helper until its status pipe ends, which it does at the exec or at the helper's exit."""
+
+    def __init__(self, status: int, plan: PlanFile) -> None:
+        self._status = _Pipe(asyncio.get_running_loop(), status)
+        self._plan: PlanFile | None = plan
+        self._answer = b""
+
+    async def wait(self) -> None:
+        """Raise SpawnFailed if the helper has failed. The call may be cancelled and repeated."""
+        while data := await self._status.read():
+            self._answer += data
+        self.close()
+        if self._answer != b"ok":
+            error = self._answer.removeprefix(b"ok").decode("utf-8", "replace")
+            raise SpawnFailed(error or "the helper that starts the command ended without an answer")
+
+    def describe_wait(self) -> str | None:
+        if self._plan is None or self._status.fd is None or not has_writer(self._status.fd):
+            return None
+        return self._plan.describe_wait()
+
+    def close(self) -> None:
+        self._status.close()
+        if self._plan is not None:
+            self._plan.close()
+            self._plan = None
 
 
 class _Pipe:

@@ -17,6 +17,7 @@ import anyio
 from msgspec import Struct
 
 from cronstable.model.clock import Seconds
+from cronstable.plugin.mounts import FILE_LANE
 
 T = TypeVar("T")
 
@@ -31,6 +32,8 @@ FIXED_LANES: Final = frozenset({"config", "definitions", "node-lock", "web"})
 PROMPT_REPLACEMENTS = 16
 """Hung threads per lane that are replaced at once. After that, the n-th replacement waits n seconds."""
 MAX_REPLACEMENTS = 256
+FILE_PAUSE: Seconds = 20.0
+"""In a file's lane, the n-th replacement waits n times n of these, because one share can hold hundreds of files."""
 
 
 def _find_unpatched(name: str) -> Any:
@@ -55,9 +58,10 @@ class _Lane:
     A thread whose call was abandoned may hang forever, for example on a dead connection, so it is replaced.
     """
 
-    def __init__(self, workers: int, linger: Seconds, max_replaced: int) -> None:
+    def __init__(self, workers: int, linger: Seconds, max_replaced: int, is_file: bool = False) -> None:
         self._workers = workers
         self._linger = linger
+        self._is_file = is_file
         self._max_replaced = max_replaced
         self._calls: SimpleQueue[_Call] = SimpleQueue()  # gevent replaces the class in ``queue``
         self._lock = allocate_lock()
@@ -87,7 +91,8 @@ class _Lane:
         """Stop counting one hung thread, if the limits allow it. Return True if a new thread may replace it."""
         hung = next((call for call in self._running if call.run is None), None)
         count = len(self._replaced)
-        too_soon = count >= PROMPT_REPLACEMENTS and now < self._replaced_at + count
+        pause = FILE_PAUSE * count**2 if self._is_file else count if count >= PROMPT_REPLACEMENTS else 0
+        too_soon = pause > 0 and now < self._replaced_at + pause
         if hung is None or too_soon or count >= self._max_replaced:
             return False
         self._running.remove(hung)
@@ -124,6 +129,16 @@ class _Lane:
             del call, run
 
 
+def _make_lane(name: str) -> _Lane:
+    if FILE_LANE in name:
+        return _Lane(WORKERS_PER_LANE, 0.0, MAX_REPLACEMENTS, is_file=True)
+    return _Lane(
+        1 if name in SINGLE_WORKER_LANES else WORKERS_PER_LANE,
+        0.0 if name in RARELY_USED_LANES else IDLE_EXIT,
+        0 if name in FIXED_LANES else MAX_REPLACEMENTS,
+    )
+
+
 class ThreadLanes:
     """Implements ``cronstable.api.Threads``."""
 
@@ -149,11 +164,7 @@ class ThreadLanes:
 
         entry = _Call(work)
         if lane not in self._lanes:
-            self._lanes[lane] = _Lane(
-                1 if lane in SINGLE_WORKER_LANES else WORKERS_PER_LANE,
-                0.0 if lane in RARELY_USED_LANES else IDLE_EXIT,
-                0 if lane in FIXED_LANES else MAX_REPLACEMENTS,
-            )
+            self._lanes[lane] = _make_lane(lane)
         self._lanes[lane].submit(entry, anyio.current_time())
         try:
             with anyio.fail_after(timeout):

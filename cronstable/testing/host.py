@@ -18,6 +18,7 @@ from cronstable.plugin.contract.commands import Actor, Command, CommandOutcome, 
 from cronstable.plugin.contract.election import ElectionContext
 from cronstable.plugin.contract.host import FleetReport, HostSnapshot, ReloadHealth
 from cronstable.plugin.contract.system import FileSystem, Http, HttpResponse, ProcessEnd, Processes, Threads
+from cronstable.plugin.mounts import FILE_LANE
 from cronstable.system.http import HttpxClient
 
 if TYPE_CHECKING:
@@ -64,7 +65,7 @@ class InlineThreads:
         self.hang: set[str] = set()
 
     async def run(self, call: Callable[[], T], *, timeout: Seconds, lane: str = "default") -> T:
-        if lane in self.hang:
+        if lane.partition(FILE_LANE)[0] in self.hang:
             await self._clock.sleep(timeout)
             raise TimeoutError(f"a call on lane {lane} hangs")
         if (threads := THREADS_OVERRIDE.get()) is not None:

@@ -16,6 +16,9 @@ from cronstable.model.clock import Seconds
 from cronstable.model.job import Job
 from cronstable.model.runs import INTERRUPTED, LiveRun, Resources, RunKey
 
+LATE_START: Seconds = 0.9
+"""A run that has no process after this time waits for something, such as a share."""
+
 
 class ActiveRun(Struct, eq=False):
     """A run between its admission and its final record. It counts for the overlap policy during all that time.
@@ -146,9 +149,11 @@ class ActiveRuns:
         return len(self.list_runs(job)) > self.ends.count(job)
 
     def is_waiting(self, job: str, run_id: str) -> bool:
-        """Return True if this run must wait for another run of its job."""
-        active = self.find(job, run_id)
-        return active is not None and bool(active.ahead)
+        """Return True if this run must wait for another run of its job, or for whatever delays that one's start."""
+        if (active := self.find(job, run_id)) is None:
+            return False
+        late = (other for other in self.list_runs(job) if other.run is None and other.at < active.at - LATE_START)
+        return bool(active.ahead) or next(late, None) is not None
 
     async def wait_idle(self) -> None:
         """Wait until no run is active."""

@@ -17,7 +17,7 @@ from cronstable.model.runs import MAX_LABEL, RunKey, Trigger
 from cronstable.plugin.contract.runner import Occurrence, StartRequest
 
 START_TIMEOUT: Final[Seconds] = 30.0
-"""How long an engine or the exec helper may take to start a run."""
+"""How long an engine may take to start a run."""
 FORCED_KILL_GRACE: Final[Seconds] = 1.0
 """The grace period between SIGTERM and SIGKILL in a forced shutdown."""
 DEPLOYMENT: Final = "default"

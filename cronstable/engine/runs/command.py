@@ -3,19 +3,23 @@
 from __future__ import annotations
 
 import logging
+import math
+import signal
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import nullcontext
 from functools import partial
 from types import MappingProxyType
 from typing import Final
 
 import anyio
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from cronstable.engine.journal.capture import LineSink
-from cronstable.engine.journal.request import FORCED_KILL_GRACE, START_TIMEOUT, RunRequest
+from cronstable.engine.journal.request import FORCED_KILL_GRACE, RunRequest
+from cronstable.engine.runs.helper_starts import HelperStarts
 from cronstable.engine.runs.masking import MaskedRelay, Secrets
-from cronstable.engine.runs.prepare import prepare
+from cronstable.engine.runs.prepare import needs_lookups, prepare
 from cronstable.engine.runs.process_group import SIGKILL_TIMEOUT, GroupRunner
 from cronstable.engine.runs.rules.outcome import describe_timeout
 from cronstable.engine.runs.supervisor import RunSupervisor, RunVerdict
@@ -24,11 +28,17 @@ from cronstable.model.runs import EXECUTION_TIMEOUT, LAUNCH_FAILED, LiveRun, Out
 from cronstable.plugin.contract.runner import RunEnd, StartRefused, StartRequest, WriteOutput
 from cronstable.plugin.contract.system import Threads
 from cronstable.process.process_tree import kill, terminate
-from cronstable.process.spawn import Process, Spawner, SpawnFailed, SpawnSpec, Stream
+from cronstable.process.spawn import Process, Spawner, SpawnFailed, SpawnSpec, Stream, abort_start
 from cronstable.process.standard_stream import StandardStream
 
 OUTPUT_GRACE: Final[Seconds] = 1.0
 """How long output from background children is still read after the command has exited."""
+QUICK_START: Final[Seconds] = 1.0
+"""How long a run waits for its command to start before it counts as active anyway, so that its guards apply."""
+SLOW_START: Final[Seconds] = 4.0
+"""How much longer it waits before the start counts as hung, and is logged."""
+START_TIMEOUT: Final[Seconds] = 300.0
+"""How long the start may take in a job without ``executionTimeout``. It outlasts the restart of an NFS server."""
 
 NICE: Final = MappingProxyType({"idle": 19, "below-normal": 10, "above-normal": -5, "high": -10})
 """The nice value of each ``priority``. ``normal`` inherits the daemon's value."""
@@ -47,6 +57,7 @@ class RunTools(Struct, frozen=True):
     log: logging.Logger
     environ: Mapping[str, str]
     streams: Sequence[StandardStream]
+    helper_starts: HelperStarts = field(default_factory=HelperStarts)
 
 
 class _CancelledBeforeSpawn(Exception):
@@ -68,6 +79,10 @@ async def run_command(
             raise _CancelledBeforeSpawn
         permit()
 
+    def fail_launch(error: str) -> RunVerdict:
+        tools.log.error("job %s: launch failed: %s", job.name, error)
+        return supervisor.judge(RunEnd(LAUNCH_FAILED), f"launch failed: {error}")
+
     runner = CommandRunner(request, tools, before_spawn, lambda pid, at: on_started(LiveRun(request.key, pid, at)))
     supervisor = RunSupervisor(
         runner, request, tools.clock, tools.sink, tools.secrets, tools.log, cancel_nowait=runner.cancel_nowait
@@ -77,12 +92,14 @@ async def run_command(
     except _CancelledBeforeSpawn:
         result = RunVerdict(Outcome.CANCELLED, None, cancellation.reason)
     except StartRefused as error:
-        tools.log.error("job %s: launch failed: %s", job.name, error)
-        result = supervisor.judge(RunEnd(LAUNCH_FAILED), f"launch failed: {error}")
+        result = fail_launch(str(error))
     else:
         end = None if end is _EXIT_CODE_LOST else end
-        if runner.was_signalled and supervisor.timed_out:
-            result = supervisor.judge(RunEnd(EXECUTION_TIMEOUT), describe_timeout(timeout or 0))
+        if runner.start_error is not None:
+            result = fail_launch(runner.start_error)
+        elif runner.was_signalled and supervisor.timed_out:
+            cause = "" if runner.awaited is None else f", with no answer from {runner.awaited}"
+            result = supervisor.judge(RunEnd(EXECUTION_TIMEOUT), describe_timeout(timeout or 0) + cause)
         elif runner.was_signalled:
             result = RunVerdict(Outcome.CANCELLED, None if end is None else end.exit_code, cancellation.reason)
         elif end is None:
@@ -115,7 +132,12 @@ class CommandRunner(GroupRunner):
         self._piped: list[Stream] = []
         self._relayed: dict[Stream, StandardStream] = {}
         self._masked: dict[Stream, MaskedRelay] = {}
+        self._is_starting = False
         self.started: Instant | None = None
+        self.awaited: str | None = None
+        """What the start was still waiting for when the run was ended."""
+        self.start_error: str | None = None
+        """Why a start has failed after ``spawn`` has returned."""
 
     async def start(self, request: StartRequest) -> str:
         """Spawn the command. Of the request, it needs only the variables."""
@@ -123,23 +145,80 @@ class CommandRunner(GroupRunner):
 
     async def spawn(self, variables: Mapping[str, str]) -> str:
         """Spawn the command, and return its pid as the handle."""
-        tools = self._tools
         try:
-            spec = await prepare(self._job, variables, environ=tools.environ, threads=tools.threads)
-            spec = self._choose_pipes(spec)
-            self._before_spawn()
-            self.started = tools.clock.now()
-            process = self._process = tools.spawner.spawn(spec)
+            spec = await self._prepare(variables)
+            slots = await self._take_slot(spec)
             try:
-                await _wait_started(process)
-                self._on_started(process.pid, self.started.wall)
-                self._renice(process)
-            except BaseException:
-                await self._clean_up(process)
-                raise
+                return await self._spawn_now(self._choose_pipes(spec))
+            finally:
+                if slots is not None:
+                    slots.release()
         except SpawnFailed as error:
             raise StartRefused(str(error)) from error
+
+    async def _spawn_now(self, spec: SpawnSpec) -> str:
+        self._before_spawn()
+        self.started = self._clock.now()
+        process = self._process = self._tools.spawner.spawn(spec)
+        try:
+            if not process.direct:
+                self._is_starting = True
+                with self._request.cancellation.scope():
+                    await self._wait_started(process, QUICK_START)
+            self._on_started(process.pid, self.started.wall)
+            self._renice(process)
+        except BaseException:
+            await self._clean_up(process)
+            raise
         return str(process.pid)
+
+    async def _take_slot(self, spec: SpawnSpec) -> anyio.Semaphore | None:
+        """Wait for the turn of a start through the exec helper. Return what the caller must release."""
+        starts, may_hang = self._tools.helper_starts, self._tools.spawner.may_hang(spec)
+        if not may_hang and spec.identity is None:
+            return None
+        slots = starts.on_shares if may_hang else starts.as_users
+        with self._request.cancellation.scope():
+            await slots.acquire()
+            return slots
+        raise _CancelledBeforeSpawn
+
+    async def _prepare(self, variables: Mapping[str, str]) -> SpawnSpec:
+        with self._request.cancellation.scope() if needs_lookups(self._job.options) else nullcontext():
+            return await prepare(self._job, variables, environ=self._tools.environ, threads=self._tools.threads)
+        raise _CancelledBeforeSpawn
+
+    async def _wait_started(self, process: Process, timeout: Seconds) -> str | None:
+        """Wait for the command's start. If it takes longer than ``timeout``, return what it waits for."""
+        with anyio.move_on_after(timeout):
+            await process.wait_started()
+            self._is_starting = False
+        return process.describe_wait()
+
+    async def _wait_for_slow_start(self, process: Process) -> None:
+        """Wait for as long as the job allows, because a share may only be slow. Raise ``SpawnFailed``."""
+        if (awaited := await self._wait_started(process, SLOW_START)) is None:
+            return
+        name, limit = self._job.name, START_TIMEOUT if self._job.options.execution_timeout is None else math.inf
+        with self._tools.helper_starts.count_hung(name, awaited):
+            self._log.warning("job %s: the start waits for an answer from %s (run %s)", name, awaited, self._run_id)
+            if (awaited := await self._wait_started(process, limit - QUICK_START - SLOW_START)) is not None:
+                raise SpawnFailed(f"no answer within {limit:g} s from {awaited}")
+
+    async def _settle_start(self, process: Process) -> bool:
+        """Wait until a slow start succeeds, fails or is cancelled. Return False if its process is left behind."""
+        try:
+            with self._until_cancelled():
+                await self._wait_for_slow_start(process)
+        except SpawnFailed as error:
+            self.start_error = str(error)
+        self.awaited = process.describe_wait()
+        if self.awaited is None:
+            return True
+        self._tree = process.open_tree(self._run_id)
+        if is_stuck := await abort_start(process):
+            self.ended = self._clock.now()
+        return not is_stuck
 
     def _choose_pipes(self, spec: SpawnSpec) -> SpawnSpec:
         """Give the command a pipe for each captured stream, and in place of a stream of the daemon that has a fault.
@@ -175,6 +254,8 @@ class CommandRunner(GroupRunner):
             return RunEnd(1, "this runner has started no process")
         streams, write = self._piped, partial(self._relay, write) if self._relayed else write
         try:
+            if self._is_starting and not await self._settle_start(process):
+                return RunEnd(-signal.SIGKILL)
             code = await (self._wait_and_copy(process, streams, write) if streams else self._wait(process))
         finally:
             for stream, masked in self._masked.items():
@@ -218,20 +299,12 @@ class CommandRunner(GroupRunner):
                     await kill(tree)
                     await self._wait_for_killed(process, tree)
         finally:
-            if process.release():
+            if process.release() and self.awaited is None:
                 self._tools.log.info(
                     "job %s: a background program is still running, and its further output is discarded (run %s)",
                     self._job.name,
                     self._run_id,
                 )
-
-
-async def _wait_started(process: Process) -> None:
-    if not process.direct:
-        with anyio.move_on_after(START_TIMEOUT) as limit:
-            await process.wait_started()
-        if limit.cancelled_caught:
-            raise SpawnFailed(f"the command did not start within {START_TIMEOUT:g} s")
 
 
 async def _copy(process: Process, stream: Stream, write: WriteOutput) -> None:

@@ -8,8 +8,9 @@ from typing import TypeVar
 
 from cronstable.config.envfile import read_env_file
 from cronstable.model.clock import Seconds
-from cronstable.model.job import Job
+from cronstable.model.job import Job, JobOptions
 from cronstable.plugin.contract.system import Threads
+from cronstable.plugin.mounts import FILE_LANE
 from cronstable.plugin.text_files import read_secret_file
 from cronstable.process.os_text import to_os_variables
 from cronstable.process.spawn import SpawnFailed, SpawnSpec
@@ -19,6 +20,12 @@ T = TypeVar("T")
 
 LOOKUP_TIMEOUT: Seconds = 10.0
 """The timeout of each file or account lookup before the spawn."""
+
+
+def needs_lookups(options: JobOptions) -> bool:
+    """Return True if ``prepare`` may have to wait."""
+    has_account = options.user is not None or options.group is not None
+    return has_account or bool(options.env_file or options.secret_files or options.working_directory)
 
 
 async def prepare(job: Job, variables: Mapping[str, str], *, environ: Mapping[str, str], threads: Threads) -> SpawnSpec:
@@ -72,7 +79,7 @@ async def _resolve_user(user: str | int | None, group: str | int | None, threads
 async def _read_env_file(path: str, threads: Threads) -> Mapping[str, str]:
     """Read an env file. It is read for each run, so a change needs no reload."""
     try:
-        return await _look_up(threads, lambda: read_env_file(path), f"env_file {path!r}")
+        return await _look_up(threads, lambda: read_env_file(path), f"env_file {path!r}", path)
     except (OSError, ValueError) as error:
         reason = getattr(error, "strerror", None) or str(error)
         raise SpawnFailed(f"env_file {path!r} cannot be used: {reason}") from error
@@ -82,7 +89,7 @@ async def _read_secret(name: str, path: str, threads: Threads) -> str:
     """Read the value of a variable. It is read for each run, so a rotated secret applies at once."""
     what = f"the file {path!r} of the variable {name}"
     try:
-        value = await _look_up(threads, lambda: read_secret_file(path), what)
+        value = await _look_up(threads, lambda: read_secret_file(path), what, path)
     except OSError as error:
         raise SpawnFailed(f"{what} cannot be read: {error.strerror}") from None
     if not value or "\0" in value:
@@ -92,14 +99,14 @@ async def _read_secret(name: str, path: str, threads: Threads) -> str:
 
 async def _check_directory(path: str, threads: Threads) -> None:
     try:
-        # Check in a thread first. On a hung mount, the chdir during the spawn would block the whole daemon.
-        await _look_up(threads, lambda: os.stat(path), f"the working directory {path!r}")
+        await _look_up(threads, lambda: os.stat(path), f"the working directory {path!r}", path)
     except OSError as error:
         raise SpawnFailed(f"cannot enter the working directory {path!r}: {error.strerror or error}") from error
 
 
-async def _look_up(threads: Threads, call: Callable[[], T], what: str) -> T:
+async def _look_up(threads: Threads, call: Callable[[], T], what: str, path: str | None = None) -> T:
+    lane = "spawn" if path is None else f"spawn{FILE_LANE}{path}"
     try:
-        return await threads.run(call, timeout=LOOKUP_TIMEOUT, lane="spawn")
+        return await threads.run(call, timeout=LOOKUP_TIMEOUT, lane=lane)
     except TimeoutError:
         raise SpawnFailed(f"{what} did not answer within {LOOKUP_TIMEOUT:g} s") from None

@@ -62,13 +62,18 @@ class GroupRunner:
         """Return None. Only a process's parent gets its result, so ``Survivors`` looks for orphans."""
         return None
 
+    def _until_cancelled(self) -> anyio.CancelScope:
+        """Return a scope that ``cancel`` ends, also if it was called before."""
+        self._waiting = anyio.CancelScope()
+        if self._kill_at is not None:
+            self._waiting.cancel()
+        return self._waiting
+
     async def _wait(self, process: Group) -> int | None:
         """Return the exit code. After ``cancel``, wait for all processes of the run."""
-        with anyio.CancelScope() as self._waiting:
-            if self._kill_at is not None:
-                self._waiting.cancel()
+        with self._until_cancelled() as waiting:
             await process.wait()
-        if self._waiting.cancelled_caught and (tree := process.open_tree(self._run_id)) is not None:
+        if waiting.cancelled_caught and (tree := process.open_tree(self._run_id)) is not None:
             self._tree = tree
             await self._end_all(process, tree)
         code = await process.wait()

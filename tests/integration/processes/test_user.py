@@ -180,10 +180,11 @@ async def test_a_helper_that_hangs_is_given_up(
     hanging.write_text("#!/bin/sh\nexec sleep 600\n")
     hanging.chmod(0o755)
     monkeypatch.setattr(sys, "executable", str(hanging))
-    monkeypatch.setattr("cronstable.engine.runs.command.START_TIMEOUT", 0.2)
+    for name in ("QUICK_START", "SLOW_START", "START_TIMEOUT"):
+        monkeypatch.setattr(f"cronstable.engine.runs.command.{name}", 0.1)
     with anyio.fail_after(20):
         record = await run("true", user="nobody")
-    assert "did not start within 0.2 s" in (record.fail_reason or "")
+    assert "no answer within 0.1 s from the helper" in (record.fail_reason or "")
     assert spawner.get_owned_pids() == frozenset()
 
 

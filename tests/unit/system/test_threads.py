@@ -11,6 +11,8 @@ from functools import partial
 import anyio
 import pytest
 
+from cronstable.plugin.mounts import FILE_LANE
+from cronstable.system import threads as threads_module
 from cronstable.system.threads import IDLE_EXIT, PROMPT_REPLACEMENTS, WORKERS_PER_LANE, ThreadLanes
 from cronstable.testing.clock import until
 
@@ -205,3 +207,17 @@ async def test_a_queued_call_is_freed_when_its_caller_times_out() -> None:
     # The last failure is remembered by the event loop until the next one.
     assert [ref() for ref in held[:-1]] == [None] * 4
     release.set()
+
+
+def test_a_file_that_hangs_for_an_hour_takes_few_threads_and_is_still_tried(monkeypatch):
+    lane, started = threads_module._make_lane(f"spawn{FILE_LANE}/share/env"), []
+
+    def start_and_hang(*_):
+        started.append(now)
+        lane._running.add(lane._calls.get())
+
+    monkeypatch.setattr(threads_module, "start_new_thread", start_and_hang)
+    for now in range(3600):
+        lane.submit(threads_module._Call(None), now)
+    assert len(started) == 10
+    assert started[-1] > 1800

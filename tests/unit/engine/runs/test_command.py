@@ -15,6 +15,7 @@ from cronstable.cron.expression import Schedule
 from cronstable.engine.journal.capture import LineBatch
 from cronstable.engine.journal.request import FORCED_KILL_GRACE, Cancellation, RunRequest
 from cronstable.engine.runs.command import RunTools
+from cronstable.engine.runs.helper_starts import HelperStarts
 from cronstable.model.clock import Seconds
 from cronstable.model.job import Job, JobOptions
 from cronstable.model.runs import EXECUTION_TIMEOUT, LAUNCH_FAILED, LiveRun, Outcome, RunKey, RunRecord
@@ -74,6 +75,7 @@ class FakeProcess:
         self.holds_pipe = False
         self.refusal: str | None = None
         self.direct = False
+        self.starts_after = 0.0
         self.denies_priority = False
         self.signals: list[tuple[float, int]] = []
         self.released = False
@@ -82,9 +84,15 @@ class FakeProcess:
         self._output_ended = anyio.Event()
 
     async def wait_started(self) -> None:
+        if self.starts_after:
+            await self.clock.sleep(self.began + self.starts_after - self.clock.now().boot)
         if self.refusal is not None:
             self._ended.set()
             raise SpawnFailed(self.refusal)
+
+    def describe_wait(self) -> str | None:
+        is_waiting = self.clock.now().boot < self.began + self.starts_after and not self._ended.is_set()
+        return "the program '/share/x'" if is_waiting else None
 
     async def wait(self) -> int | None:
         with anyio.move_on_after(max(0.0, self.began + self.lifetime - self.clock.now().boot)):
@@ -133,12 +141,17 @@ class RunHarness:
         self.clock = VirtualClock.of_loop()
         self.process = FakeProcess(self.clock)
         self.sink = Sink()
+        self.starts = HelperStarts()
+        self.hung = self.starts.hung
         self.threads = FakeThreads(self.clock)
         self.cancellation = Cancellation()
         self.failure: str | None = None
         self.specs: list[SpawnSpec] = []
         self.started: list[LiveRun] = []
         self.job = Job("job", "command", Schedule("* * * * *", ZoneInfo("UTC")), JobOptions(**options))
+
+    def may_hang(self, spec: SpawnSpec) -> bool:
+        return bool(self.process.starts_after)
 
     def spawn(self, spec: SpawnSpec) -> FakeProcess:
         self.specs.append(spec)
@@ -147,9 +160,8 @@ class RunHarness:
         return self.process
 
     async def run(self) -> RunRecord:
-        tools = RunTools(
-            self, self.clock, self.threads, self.sink, make_secrets(self.clock, self.threads), LOG, {"PATH": "/bin"}, ()
-        )
+        secrets = make_secrets(self.clock, self.threads)
+        tools = RunTools(self, self.clock, self.threads, self.sink, secrets, LOG, {"PATH": "/bin"}, (), self.starts)
         request = RunRequest(KEY, self.job, self.cancellation)
         return await run_command(request, tools, on_started=self.started.append)
 
@@ -444,3 +456,60 @@ def test_a_run_whose_task_is_cancelled_kills_its_group_first() -> None:
     signals, released = run_scenario(play)
     assert signals == [(2.0, signal.SIGTERM), (2.0, signal.SIGCONT), (3.0, signal.SIGKILL)]
     assert released
+
+
+@pytest.mark.parametrize(
+    ("starts_after", "timeout", "is_stuck", "code", "text"),
+    [
+        (200, None, False, 0, None),
+        (900, 3600, False, 0, None),
+        (900, None, False, 127, "could not start: no answer within 300 s from the program '/share/x'"),
+        (900, 20, False, EXECUTION_TIMEOUT, "timed out after 20 s, with no answer from the program '/share/x'"),
+        (900, 20, True, EXECUTION_TIMEOUT, "timed out after 20 s, with no answer from the program '/share/x'"),
+    ],
+)
+def test_a_slow_start_is_an_active_run_until_its_limit(caplog, starts_after, timeout, is_stuck, code, text):
+    async def play():
+        stage = RunHarness(execution_timeout=timeout)
+        stage.process.starts_after, stage.process.lifetime = starts_after, 1000
+        stage.process.ignores = {signal.SIGTERM, signal.SIGKILL} if is_stuck else set()
+
+        async def look():
+            await anyio.sleep(6)
+            assert stage.started
+            assert "waits for an answer from the program '/share/x'" in caplog.text
+
+        record = await stage.run_beside(look)
+        assert (record.exit_code, record.fail_text) == (code, text)
+        assert [number for _, number in stage.process.signals[:1]] == ([signal.SIGKILL] if code else [])
+        assert not code or record.duration <= (timeout or 300) + 2
+
+    run_scenario(play)
+
+
+@pytest.mark.parametrize(("hung", "text"), [(7, "it is missing"), (8, "8 earlier runs are still waiting")])
+def test_a_slow_start_can_still_fail_and_only_eight_wait(hung, text):
+    async def play():
+        stage = RunHarness()
+        stage.process.starts_after, stage.process.refusal, stage.hung["job"] = 8, "it is missing", hung
+        record = await stage.run()
+        assert (record.exit_code, stage.hung["job"]) == (127, hung)
+        assert record.fail_text.endswith(text)
+
+    run_scenario(play)
+
+
+def test_starts_on_a_share_leave_descriptors_for_the_others(monkeypatch):
+    async def play():
+        monkeypatch.setattr("os.sysconf", lambda name: 64)
+        *stages, local = (RunHarness() for _ in range(7))
+        async with anyio.create_task_group() as tasks:
+            for stage in stages:
+                stage.starts, stage.process.starts_after = local.starts, 9
+                tasks.start_soon(stage.run)
+            tasks.start_soon(local.run)
+            await anyio.sleep(0.5)
+            assert [len(stage.specs) for stage in (*stages, local)] == [1, 1, 0, 0, 0, 0, 1]
+        assert [bool(stage.process.signals) for stage in stages] == [False] * 4 + [True] * 2
+
+    run_scenario(play)

@@ -1,0 +1,83 @@
+"""Finds out whether starting a program would touch a share. It reads only local files."""
+
+from __future__ import annotations
+
+import os
+import re
+import stat
+import struct
+from collections.abc import Mapping
+from typing import Final
+
+from cronstable.plugin.mounts import Mounts
+
+_HEAD_BYTES: Final = 4096
+_MAX_INTERPRETERS: Final = 6
+_PT_INTERP: Final = 3
+_ELF_LAYOUTS: Final = {b"\x7fELF\1": ("=28xI10xHH", "=II8xI"), b"\x7fELF\2": ("=32xQ14xHH", "=I4xQ16xQ")}
+"""For 32 and 64 bits: the offset, size and count of the segments' headers; a segment's type, offset and size."""
+
+
+class ExecPaths:
+    """Checks the paths that the kernel opens for a start. It caches its answers, so keep it only briefly."""
+
+    def __init__(self) -> None:
+        self._mounts = Mounts()
+        self._known: dict[tuple[str, str], str | None] = {}
+
+    def may_hang(self, program: str, env: Mapping[str, str], cwd: str | None) -> bool:
+        """Return False if the directory, each place of the program in ``PATH``, and its interpreters are local."""
+        if cwd is not None and self._mounts.find_share(cwd) is not None:
+            return True
+        if "/" in program:
+            return self.find_unsafe(program, cwd) is not None
+        folders = env.get("PATH", os.defpath).split(os.pathsep)
+        return any(self.find_unsafe(os.path.join(folder, program), cwd) is not None for folder in folders)
+
+    def find_unsafe(self, program: str, cwd: str | None) -> str | None:
+        """Return the first path behind a program that is on a share or cannot be checked, or None."""
+        if (key := (program, cwd or "")) not in self._known:
+            self._known[key] = self._follow(*key)
+        return self._known[key]
+
+    def _follow(self, program: str, cwd: str) -> str | None:
+        for _ in range(_MAX_INTERPRETERS):
+            path = os.path.join(cwd, program)
+            if (shared := self._mounts.find_share(path)) is not None:
+                return shared.path
+            try:
+                if (interpreter := _read_interpreter(path)) is None:
+                    return None
+            except (OSError, ValueError, OverflowError, struct.error):
+                return path
+            program = os.fsdecode(interpreter)
+        return program
+
+
+def _read_interpreter(path: str) -> bytes | None:
+    """Return the program in a script's first line or a binary's loader. Return None if the kernel opens no other."""
+    try:
+        mode = os.stat(path).st_mode
+    except (OSError, ValueError):
+        return None  # The start fails with the same error.
+    if not stat.S_ISREG(mode) or not mode & 0o111:
+        return None
+    # Another process's lease on the file would block a plain open.
+    fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
+    try:
+        head = os.read(fd, _HEAD_BYTES)
+        if script := re.match(rb"#![ \t]*([^ \t\n\0]+)", head):
+            return script[1]
+        return _read_loader(fd, head) if head[:5] in _ELF_LAYOUTS else None
+    finally:
+        os.close(fd)
+
+
+def _read_loader(fd: int, head: bytes) -> bytes | None:
+    table, segment = _ELF_LAYOUTS[head[:5]]
+    first, step, count = struct.unpack_from(table, head)
+    for number in range(count):
+        kind, offset, size = struct.unpack_from(segment, head, first + number * step)
+        if kind == _PT_INTERP:
+            return os.pread(fd, min(size, _HEAD_BYTES), offset).partition(b"\0")[0]
+    return None
