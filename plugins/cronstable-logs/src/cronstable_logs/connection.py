@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from datetime import datetime
 from functools import partial
+from importlib import import_module
 from typing import Any, Final
 
 import anyio
@@ -182,9 +183,8 @@ class Connection:
 
 def _choose_s3_config() -> dict[str, object]:
     """Return the options that the installed botocore knows. Before 1.36, it has neither checksums nor their options."""
-    from botocore.config import Config
-
-    return {name: value for name, value in _S3_CONFIG.items() if name in Config.OPTION_DEFAULTS}
+    known = import_module("botocore.config").Config.OPTION_DEFAULTS
+    return {name: value for name, value in _S3_CONFIG.items() if name in known}
 
 
 @contextmanager
