@@ -135,6 +135,9 @@ def test_the_document_is_valid_openapi(site):
 
 
 def test_generated_requests_get_only_described_responses(site):
+    # A new leader answers a rerun with 503 until it knows what has run.
+    site.wait_until(lambda: site.http.get("/jobs/a/runs").json()["runs"][1:], "a scheduled run")
+    site.wait_until(lambda: site.http.post("/jobs/a/rerun", json={}).status_code != 503, "the leader's first reads")
     schema = schemathesis.openapi.from_dict(site.document)
     tried: list[str] = []
     limits = settings(
