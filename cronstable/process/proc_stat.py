@@ -1,7 +1,7 @@
 """Reads /proc/PID/stat without waiting for a process that hangs.
 
-An exec closes descriptors, and closing a file on a share waits for the server. Meanwhile, reading that process's
-``stat`` blocks. Reading its ``statm`` or ``status`` does not.
+An exec closes descriptors, and closing a file on a share waits for the server. On many kernels, reading that process's
+``stat`` blocks meanwhile. Reading its ``statm`` or ``status`` does not.
 """
 
 from __future__ import annotations
