@@ -53,7 +53,7 @@ class NfsLab(Lab):
         """Mount the share at /mnt/shared, and wait until its locks work."""
         host.sh(f"""
             {USE_TOOLS}
-            mount.nfs nas:/{"mnt" if version == "3" else ""} /mnt/shared -n -o nosharecache,vers={version}
+            mount.nfs nas:/{"mnt" if version.startswith("3") else ""} /mnt/shared -n -o nosharecache,vers={version}
             {AS_USER} flock {SHARE}/.ready true
         """)
 

@@ -52,6 +52,8 @@ def test_a_job_runs_through_the_power_cut_of_a_follower_and_of_the_leader(lab, s
     gap = min(start.at for start in watch_ticks(lab, PERIOD) if start.node == survivor.name) - died
     print(f"after the leader's power cut, the next start came after {gap:.1f} s")
     assert gap < TAKEOVER + SLACK
+    if isinstance(lab, NfsLab):
+        assert [state for state in lab.list_states(survivor) if "type: deleg" in state and ".ready" not in state] == []
     expect_each_tick_once(lab)
 
 

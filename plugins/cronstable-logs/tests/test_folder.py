@@ -283,3 +283,33 @@ async def test_one_log_that_cannot_be_read_does_not_hide_the_others(open_node, t
         assert await node.store.count_lines(whole) == 1
         with pytest.raises(OSError, match="too many levels"):
             await node.store.count_lines(broken)
+
+
+def test_a_reader_on_nfs_sees_a_new_log_and_its_new_lines(tmp_path, monkeypatch):
+    """The stand-in keeps a missing name until its parent is opened, and a size until the file is opened."""
+    missing, statuses, real_open, real_stat, real_listdir = set(), {}, os.open, os.stat, os.listdir
+
+    def open_and_revalidate(path, flags):
+        statuses.pop(path, None)
+        missing.difference_update([name for name in missing if os.path.dirname(name) == path])
+        return real_open(path, flags)
+
+    def list_cached(path):
+        if path in missing or not os.access(path, os.F_OK):
+            missing.add(path)
+            raise FileNotFoundError(path)
+        return real_listdir(path)
+
+    def list_sizes():
+        with monkeypatch.context() as patch:
+            patch.setattr(os, "open", open_and_revalidate)
+            patch.setattr(os, "listdir", list_cached)
+            patch.setattr(os, "stat", lambda path: statuses.setdefault(path, real_stat(path)))
+            folder = Folder(lambda: str(tmp_path))
+            return (name := folder.find("job", "run")) and [part.size for part in folder.list_parts(name)]
+
+    assert list_sizes() is None
+    (tmp_path / "job").mkdir()
+    for text in "one\n", "one\ntwo\n":
+        (tmp_path / FILE).write_text(text)
+        assert list_sizes() == [len(text)]

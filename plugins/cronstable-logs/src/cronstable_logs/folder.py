@@ -21,6 +21,7 @@ MAX_RESERVE: Final = 256 << 20
 """Logs leave this much of a disk free, or a twentieth of a small one. The jobs and the state store may need it."""
 MIN_FILE_SIZE: Final = 4096
 """The space that a small file takes on most disks."""
+_READ: Final = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
 _PLACE: Final = ".place"
 _PART: Final = re.compile(r"(\d{12,})\.log")
 
@@ -50,7 +51,7 @@ class Folder:
                 raise StoreFailure(errno.ENOSPC, "the disk is full, or nearly so")
 
     def read(self, path: str, start: int, end: int) -> bytes:
-        descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+        descriptor = os.open(path, _READ)
         try:
             return os.pread(descriptor, end - start, start)
         finally:
@@ -60,7 +61,7 @@ class Folder:
         # The end of a run moves the parts into the file. In this order, a line is in at least one of them.
         parts = _list_part_files(self.get_path(name, PARTS))
         with suppress(FileNotFoundError):
-            parts.insert(0, Part(0, path := self.get_path(name), os.stat(path).st_size))
+            parts.insert(0, Part(0, path := self.get_path(name), _read_size(path)))
         return parts
 
     def is_complete(self, name: LogName) -> bool:
@@ -90,7 +91,7 @@ class Folder:
     def _check_complete(self, name: LogName) -> bool | None:
         """Return whether a log is complete, or None if it is gone, as after its upload."""
         try:
-            size = os.stat(path := self.get_path(name)).st_size
+            size = _read_size(path := self.get_path(name))
             return rows.has_end(self.read(path, max(0, size - 100), size))
         except FileNotFoundError:
             return None
@@ -151,7 +152,7 @@ class Folder:
 
     def _list_names(self, folder: str) -> list[str]:
         try:
-            return os.listdir(os.path.join(self._open_root(), folder))
+            return _list_folder(os.path.join(self._open_root(), folder))
         except FileNotFoundError:
             return []
 
@@ -164,13 +165,28 @@ def make_folder(path: str) -> None:
     os.makedirs(path, FOLDER_MODE, exist_ok=True)
 
 
+def _list_folder(path: str) -> list[str]:
+    """List a folder that another node may just have made. NFS caches a missing name until its parent is opened."""
+    os.close(os.open(os.path.dirname(path), os.O_RDONLY | os.O_DIRECTORY))
+    return os.listdir(path)
+
+
+def _read_size(path: str) -> int:
+    """Return the size of a file that another node may be writing. NFS caches the size until the file is opened."""
+    descriptor = os.open(path, _READ)
+    try:
+        return os.fstat(descriptor).st_size
+    finally:
+        os.close(descriptor)
+
+
 def _list_part_files(folder: str) -> list[Part]:
     parts = []
     with suppress(FileNotFoundError, NotADirectoryError):
-        for name in sorted(os.listdir(folder)):
+        for name in sorted(_list_folder(folder)):
             if found := _PART.fullmatch(name):
                 with suppress(FileNotFoundError):
-                    parts.append(Part(int(found[1]), path := os.path.join(folder, name), os.stat(path).st_size))
+                    parts.append(Part(int(found[1]), path := os.path.join(folder, name), _read_size(path)))
     return parts
 
 
