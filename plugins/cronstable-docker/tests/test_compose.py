@@ -107,3 +107,11 @@ async def test_a_service_is_its_replica_with_the_lowest_number(docker, node):
         docker.add_container(f"many-web-{number}", labels | {"com.docker.compose.container-number": number})
     result = await node.run(service="web", project="many", command=["cat", "/etc/hostname"])
     assert result == (RunEnd(), {"stdout": b"many-web-2\n"})
+
+
+async def test_a_container_that_only_inherits_the_labels_of_its_image_is_no_replica(docker, node):
+    labels = "LABEL com.docker.compose.project=blog com.docker.compose.service=app"
+    call(docker, "import", "--change", labels, "-", "blog-app", stdin=ENGINES["build_layer"]())
+    call(docker, "run", "-d", "--name", "a-stray", "--network", "none", "blog-app", "/bin/sleep", "9999")
+    _, output = await node.run(service="app", project="blog", command=["cat", "/etc/hostname"])
+    assert output["stdout"].decode().strip() == docker.inspect("blog-app-1")["Config"]["Hostname"]

@@ -176,6 +176,29 @@ async def test_a_run_gets_sigterm_first(engine, node, form):
     assert (end, output["stdout"]) == (RunEnd(5), b"bye\n")
 
 
+@pytest.mark.parametrize("form", [NEW, NEW | {"init": True}, RUNNING], ids=["new", "init", "running"])
+async def test_a_cancel_reaches_the_program_and_no_later_step_starts(engine, node, form):
+    program = 'trap "touch /shared/cleaned; exit" TERM; sh -c "touch /shared/ready; exec sleep 700" & wait'
+    runner = node.runner(**share(engine, form), command=f"sh -c '{program}'; touch /shared/mailed")
+    handle = await runner.start(node.request())
+    await node.wait_for((engine.shared / "ready").exists)
+    await runner.cancel(handle, 600)
+    await node.follow(runner, handle)
+    assert sorted(path.name for path in engine.shared.iterdir()) == ["cleaned", "ready"]
+
+
+@pytest.mark.parametrize("code", [0, 3])
+async def test_a_container_that_someone_stops_is_no_success_even_after_its_removal(engine, node, code):
+    command = f"trap 'exit {code}' TERM; sh -c 'touch /shared/ready; exec sleep 700' & wait"
+    runner = node.runner(**share(engine, NEW), command=command)
+    handle = await runner.start(node.request())
+    await node.wait_for((engine.shared / "ready").exists)
+    for action in (("POST", f"/containers/{handle}/stop?t=100"), ("DELETE", f"/containers/{handle}")):
+        engine.api.request(*action).raise_for_status()
+        end, _ = await node.follow(runner, handle)
+        assert (end.exit_code, end.interrupted, "stopped from outside" in end.failure) == (code, not code, True)
+
+
 async def test_an_exec_without_a_shell_runs_and_does_not_count_as_ended(engine, node):
     engine.add_container("bare")
     assert await node.run(container="bare", command=["rm", "/bin/sh"]) == (RunEnd(), {})

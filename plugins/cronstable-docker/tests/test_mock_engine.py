@@ -3,6 +3,7 @@
 import base64
 import json
 import os
+import socket
 import ssl
 import tempfile
 from dataclasses import replace
@@ -50,6 +51,7 @@ class Docker:
     def __init__(self):
         self.containers, self.execs, self.networks, self.events = {}, {}, [], []
         self.has_image, self.calls, self.faults, self.started = True, [], {}, []
+        self.started_at, self.has_live_restore = "2027-01-15T09:00:00Z", False
 
     def add(self, name, labels, status="running", health=None, created=None, **config):
         state = {"Status": status, "ExitCode": 0, "OOMKilled": False, "FinishedAt": NEVER}
@@ -136,6 +138,12 @@ class Docker:
     def list_networks(self, call):
         return web.json_response(self.networks)
 
+    def networks_bridge(self, call):
+        return web.json_response({"Created": self.started_at})
+
+    def list_info(self, call):
+        return web.json_response({"LiveRestoreEnabled": self.has_live_restore})
+
     def networks_connect(self, call):
         return web.Response()
 
@@ -220,7 +228,7 @@ async def test_composes_keys_become_the_fields_of_the_api(docker, open_node):
         },
     }
     assert [call.target for call in docker.list_calls("networks_connect")] == ["outer"]
-    assert (second["Entrypoint"], second["Cmd"]) == (["/bin/sh", "-c"], ["a | b"])
+    assert (second["Entrypoint"][:2], second["Cmd"]) == (["/bin/sh", "-c"], ["a | b"])
     assert [body["HostConfig"]["NetworkMode"] for body in (second, third)] == ["shop_default", f"container:{db}"]
 
 
@@ -552,3 +560,24 @@ async def test_a_container_is_removed_after_its_record_and_an_orphan_after_a_day
     await node.wait_for(lambda: skip_until(lambda: handle not in docker.containers))
     assert docker.containers.keys() == {"running", "recent", "foreign", "application"}
     assert {call.query["v"] for call in docker.list_calls("containers_delete")} == {"1"}
+
+
+@pytest.mark.parametrize(
+    ("hour", "has_live_restore", "interrupted"), [(8, False, True), (8, True, False), (10, False, False)]
+)
+async def test_exit_code_0_proves_nothing_if_the_engine_has_restarted_since(
+    docker, node, hour, has_live_restore, interrupted
+):
+    docker.has_live_restore = has_live_restore
+    docker.add("run", {}, "exited")["State"]["FinishedAt"] = f"2027-01-15T{hour:02}:00:00Z"
+    end, _ = await node.follow(node.runner(image="box"), "run")
+    assert end.interrupted == interrupted
+
+
+async def test_a_connection_over_tcp_is_probed_before_a_firewall_forgets_it(docker, node, monkeypatch):
+    options = []
+    monkeypatch.setattr(socket.socket, "setsockopt", lambda self, *option: options.append((self, *option[1:])))
+    await web.TCPSite(docker.server, "127.0.0.1", 0).start()
+    await node.follow(node.runner(image="box", host=f"tcp://127.0.0.1:{docker.server.addresses[-1][1]}"), "run")
+    probed = [one for one, name, seconds in options if name == socket.TCP_KEEPIDLE and seconds < 120]
+    assert (probed[0], socket.SO_KEEPALIVE, 1) in options

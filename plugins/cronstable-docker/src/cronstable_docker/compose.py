@@ -9,14 +9,15 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Final
 
 from cronstable.api import StartRefused
-from cronstable_docker.client import Engine
-from cronstable_docker.objects import JOB_LABEL, Container, Item, Volumes
+from cronstable_docker.client import Engine, Refusal
+from cronstable_docker.objects import JOB_LABEL, Container, Image, Item, Volumes
 from cronstable_docker.settings import Volume
 
 PROJECT: Final = "com.docker.compose.project"
 SERVICE: Final = "com.docker.compose.service"
 NUMBER: Final = "com.docker.compose.container-number"
 VERSION: Final = "com.docker.compose.version"
+CONFIG_HASH: Final = "com.docker.compose.config-hash"
 ONE_OFF: Final = "com.docker.compose.oneoff"
 _HEALTH_RANKS: Final = {"starting": 1, "unhealthy": 2}
 _ENGINE_NETWORKS: Final = frozenset({"bridge", "host", "none", "podman"})
@@ -66,7 +67,22 @@ class Project:
     async def _list_containers(self, label: str = PROJECT) -> list[Item]:
         """Return the project's replicas that have a label, or those of all projects if it is unknown."""
         items = await self._engine.list_containers(label)
-        return [item for item in items if _is_replica(item) and self._is_own(item)]
+        return [item for item in items if self._is_own(item) and await self._is_replica(item)]
+
+    async def _is_replica(self, item: Item) -> bool:
+        """A container of ``compose run`` is no replica. Neither is one that only inherits the labels of its image."""
+        if item.get_label(JOB_LABEL) is not None or (item.get_label(ONE_OFF) or "").lower() == "true":
+            return False
+        if item.get_label(CONFIG_HASH) or item.get_label(NUMBER):
+            return True
+        return not item.get_label(VERSION) and not (item.image_id and await self._may_inherit_service(item))
+
+    async def _may_inherit_service(self, item: Item) -> bool:
+        try:
+            config = (await self._engine.fetch(f"/images/{item.image_id}/json", Image)).config
+        except Refusal:
+            return True
+        return config is not None and (config.labels or {}).get(SERVICE) == item.get_label(SERVICE)
 
     def _is_own(self, item: Item) -> bool:
         return self._label in (None, (item.get_label(PROJECT) or "").lower())
@@ -129,12 +145,6 @@ class Project:
         if len(rivals := sorted(set(candidates) & set(labelled))) > 1:
             raise StartRefused(f"the {kind} {name} may be {' or '.join(rivals)}; write one of these names")
         return next(iter(candidates), None)
-
-
-def _is_replica(item: Item) -> bool:
-    """A container of ``compose run`` is no replica. Neither is one that only inherits the labels of Compose's image."""
-    is_inherited = item.get_label(JOB_LABEL) is not None or (item.get_label(VERSION) and not item.get_label(NUMBER))
-    return not is_inherited and (item.get_label(ONE_OFF) or "").lower() != "true"
 
 
 def _list_projects(items: list[Item]) -> list[str]:

@@ -5,6 +5,7 @@ Docker sends each line of a log as an HTTP chunk. aiohttp decodes chunks in C, a
 
 from __future__ import annotations
 
+import socket
 import ssl
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
@@ -18,6 +19,8 @@ from cronstable.api import RunnerUnavailable, Seconds
 from cronstable_docker.address import Address
 
 CONNECT_TIMEOUT: Final[Seconds] = 4.0
+KEEPALIVE: Final = {"TCP_KEEPIDLE": 30, "TCP_KEEPINTVL": 15, "TCP_KEEPCNT": 120}
+"""Some firewalls forget a connection after two idle minutes. An exec's only stream must outlast a long outage."""
 
 
 class NotSent(RunnerUnavailable):
@@ -58,8 +61,8 @@ async def send(
     address: Address, context: ssl.SSLContext | None, method: str, target: str, headers: Mapping[str, str], body: bytes
 ) -> AsyncIterator[Response]:
     """Send a request, with TLS if there is a context. Raise ``NotSent`` or ``ConnectionBroke``."""
-    connector = aiohttp.UnixConnector(address.socket) if address.socket else aiohttp.TCPConnector(ssl=context or True)
-    session = aiohttp.ClientSession(connector=connector, timeout=aiohttp.ClientTimeout(connect=CONNECT_TIMEOUT))
+    timeout = aiohttp.ClientTimeout(connect=CONNECT_TIMEOUT)
+    session = aiohttp.ClientSession(connector=_create_connector(address, context), timeout=timeout)
     url = URL(address.url + target, encoded=True)
     try:
         with _explain_errors(address):
@@ -71,6 +74,21 @@ async def send(
     finally:
         with anyio.move_on_after(CONNECT_TIMEOUT, shield=True):
             await session.close()
+
+
+def _create_connector(address: Address, context: ssl.SSLContext | None) -> aiohttp.BaseConnector:
+    if address.socket:
+        return aiohttp.UnixConnector(address.socket)
+    return aiohttp.TCPConnector(ssl=context or True, socket_factory=_create_socket)
+
+
+def _create_socket(target: aiohttp.AddrInfoType) -> socket.socket:
+    created = socket.socket(*target[:3])
+    created.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for name, value in KEEPALIVE.items():
+        if hasattr(socket, name):
+            created.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+    return created
 
 
 @contextmanager

@@ -20,6 +20,7 @@ from cronstable_docker.ends import (
 )
 from cronstable_docker.logs import ContainerLog
 from cronstable_docker.objects import Container
+from cronstable_docker.outside_stops import add_outside_stop
 from cronstable_docker.shared import Shared
 from cronstable_docker.stops import Stop
 
@@ -71,8 +72,8 @@ class ContainerRun:
             if found.state.has_ended:
                 await log.copy_rest(found)
                 end = describe_container(found, is_podman=self._engine.is_podman)
-                duration = None if self._stop is not None and self._stop.has_signalled else found.state.duration
-                return replace(end, duration=duration, missing_output=log.gap)
+                duration = None if self._has_signalled else found.state.duration
+                return await self._add_cause(replace(end, duration=duration, missing_output=log.gap), found)
             if not found.state.is_new:
                 await log.copy_live(found, self._has_ended)
             elif clock.now().boot >= give_up_at and self._handle.is_own:
@@ -81,6 +82,15 @@ class ContainerRun:
             await clock.sleep(delay)
             delay = min(delay * 2, MAX_POLL_INTERVAL)
         return await self._recall() or await self._describe_absence()
+
+    @property
+    def _has_signalled(self) -> bool:
+        return self._stop is not None and self._stop.has_signalled
+
+    async def _add_cause(self, end: RunEnd, found: Container | None) -> RunEnd:
+        if self._has_signalled:
+            return end
+        return await add_outside_stop(end, self._engine, self._handle.container, self._handle.since, found)
 
     async def _inspect(self) -> Container | None:
         """Return the container, or None if it is gone or has begun another run."""
@@ -92,7 +102,8 @@ class ContainerRun:
         if (exit_code := await self._engine.recall_exit_code(self._handle.container, self._handle.since)) is None:
             return None
         fate = "removed" if self._handle.is_own else "removed or started again"
-        return RunEnd(exit_code, missing_output=f"the container was {fate} before its log was read to the end")
+        gap = f"the container was {fate} before its log was read to the end"
+        return await self._add_cause(RunEnd(exit_code, missing_output=gap), None)
 
     async def _describe_absence(self) -> RunEnd:
         if await self._engine.inspect(self._handle.container) is None:

@@ -101,6 +101,7 @@ class Item(Struct, rename="pascal"):
     id: str = ""
     name: str = ""
     state: str = ""
+    image_id: str = field(default="", name="ImageID")
     labels: dict[str, str] | None = None
     mounts: list[Mount] | None = None
     network_settings: NetworkSettings | None = None
@@ -116,6 +117,24 @@ class Item(Struct, rename="pascal"):
     def list_networks(self) -> list[str]:
         """Return the names of a container's networks."""
         return [*(self.network_settings.networks or ())] if self.network_settings else []
+
+
+class Network(Struct, rename="pascal"):
+    """An inspected network."""
+
+    created: str = ""
+
+
+class Image(Struct, rename="pascal"):
+    """An inspected image."""
+
+    config: Config | None = None
+
+
+class Info(Struct, rename="pascal"):
+    """The settings of an engine."""
+
+    live_restore_enabled: bool = False
 
 
 class Volumes(Struct, rename="pascal"):

@@ -77,6 +77,11 @@ class Settings(Struct, frozen=True, kw_only=True):
         """Whether the job runs a command in a running container."""
         return self.image is None and self.command is not None
 
+    @property
+    def is_script(self) -> bool:
+        """Whether a new container runs nothing but a shell command."""
+        return self.entrypoint == SHELL and len(self.command or ()) == 1
+
     def __repr__(self) -> str:
         if self.image:
             return f"Docker image {self.image}"
