@@ -26,7 +26,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help venv lint format typecheck quick test test-slow test-release mutants pytest bench years endurance test-kubernetes test-install test-image test-hosts dist snapshot snapshot-excused clean
+.PHONY: help venv lint format typecheck quick test test-slow test-release mutants pytest bench years endurance test-kubernetes test-pods bench-pods test-install test-image test-hosts dist snapshot snapshot-excused clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 20
@@ -127,26 +127,38 @@ endurance-seeds: $(READY)
 endurance-repeats: $(READY)
 	for i in $$(seq $(REPEATS)); do $(BIN)/python -m pytest -q -x tests/live || exit 1; done
 
-# The directory whose bin/ holds kube-apiserver, kube-controller-manager, kubectl and helm. It is filled on first use.
+# The directory whose bin/ holds the programs of Kubernetes and helm. It is filled on first use.
 KUBERNETES ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/cronstable/kubernetes
 CONDA ?= micromamba
+# Runs a command on a private node with real pods.
+ON_NODE = $(BIN)/python plugins/cronstable-k8s/tests/node/run.py $(KUBERNETES)
 
-$(KUBERNETES)/bin/kube-apiserver:
+$(KUBERNETES)/bin/kubelet:
 	@command -v $(CONDA) >/dev/null || { echo "$(CONDA) is not installed: install it, or use CONDA=conda"; exit 1; }
 	$(CONDA) create --yes --quiet --prefix $(KUBERNETES) --override-channels --channel conda-forge \
-	  kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm
+	  kubernetes-server=1.34 kubernetes-node=1.34 kubernetes-client=1.34 kubernetes-helm
+
+$(KUBERNETES)/runtime/.ready: | $(KUBERNETES)/bin/kubelet
+	plugins/cronstable-k8s/tests/node/install $(KUBERNETES)
+
+test-pods: $(READY) $(KUBERNETES)/runtime/.ready ## run the part of test-kubernetes with real pods (needs root on Debian 12, and cgroup v1)
+	$(ON_NODE) $(LONG_PYTEST) -c pyproject.toml plugins/cronstable-k8s/tests/jobs/test_pods.py tests/packaging/test_on_kubernetes.py $(PYTEST_ARGS)
+
+bench-pods: $(READY) $(KUBERNETES)/runtime/.ready ## compare the cost of a real pod's output with that of a command's
+	@$(ON_NODE) $(BIN)/python benchmarks/pod_output.py
 
 # With KUBECONFIG set, the tests use that cluster. They create and delete Leases named contract-* and test-*.
-test-kubernetes: $(READY) ## run the tests that need a real apiserver; KUBECONFIG=... selects your own
+test-kubernetes: $(READY) ## run the tests that need a real apiserver or real pods; KUBECONFIG=... selects your own apiserver
 ifdef KUBECONFIG
 	CRONSTABLE_KUBECONFIG="$(KUBECONFIG)" $(BIN)/python -m pytest -m kubernetes plugins/cronstable-k8s $(PYTEST_ARGS)
 else
 	@command -v etcd >/dev/null || { echo "etcd is not installed: apt-get install etcd-server"; exit 1; }
-	$(MAKE) $(KUBERNETES)/bin/kube-apiserver
+	$(MAKE) $(KUBERNETES)/bin/kubelet
 	export PATH="$(KUBERNETES)/bin:$$PATH" CRONSTABLE_KUBE_APISERVER="$(KUBERNETES)/bin/kube-apiserver" && \
 	$(BIN)/python -m pytest -m kubernetes plugins/cronstable-k8s $(PYTEST_ARGS) && \
 	$(BIN)/python -m pytest tests/packaging/test_chart.py tests/live/test_*kubernetes*.py $(PYTEST_ARGS) && \
 	$(BIN)/python -m pytest tests/compatibility -k kubernetes $(PYTEST_ARGS)
+	$(MAKE) test-pods
 endif
 
 dist: ## build wheels and source archives into dist/, install them and run a job

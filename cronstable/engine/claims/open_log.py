@@ -162,6 +162,10 @@ class OpenLog(TermView):
         """Return True if the handover note of a living process lists the run as active."""
         return any(run_id in note.active for note in self.session.handover.list_live_notes(boot))
 
+    def runs_elsewhere(self, job: str, boot: float) -> bool:
+        """Return True if the handover note of a living process has a run that blocks the job."""
+        return self.session.handover.runs_elsewhere(job, boot)
+
     def is_abandoned(self, run_id: str) -> bool:
         """Return True if no live process has listed the run for one ttl of this term."""
         return self.session.handover.is_abandoned(run_id)

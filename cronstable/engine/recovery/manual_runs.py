@@ -109,7 +109,7 @@ class ManualRuns(RunObserver):
             job = self._current.jobs.get(run.key.job)
             if job is None or job.options.concurrency_policy not in EXCLUSIVE:
                 continue
-            if PREFIX + run.key.run_id not in self._entries and not log.session.handover.runs_elsewhere(job.name, boot):
+            if PREFIX + run.key.run_id not in self._entries and not log.runs_elsewhere(job.name, boot):
                 held.add(job.name)
         return frozenset(held)
 

@@ -43,6 +43,7 @@ rbac:
 service:
   type: ClusterIP
   port: 8080
+# Needs the Prometheus Operator.
 serviceMonitor:
   enabled: false
   interval: 30s
@@ -60,7 +61,7 @@ priorityClassName: ""
 podAnnotations: {}
 podLabels: {}
 
-# How long a stopping pod waits for its runs. Kubernetes kills it 30 s later.
+# How long a stopping pod waits for its commands before it ends them. Kubernetes kills the pod 30 s later.
 shutdownGraceSeconds: 110
 
 startupProbe:

@@ -21,12 +21,12 @@ from urllib.parse import unquote_to_bytes
 import anyio
 from msgspec import Struct
 
-from cronstable.api import Host, HttpResponse, HttpStream, PluginError, Reloading, Seconds
+from cronstable.api import Host, HttpByteStream, HttpResponse, HttpStream, PluginError, Reloading, Seconds
 from cronstable_k8s import access
 from cronstable_k8s.access import FILE_POLL_INTERVAL, Watch
 from cronstable_k8s.kubeconfig import Material, Target, strip_login
 from cronstable_k8s.settings import KubernetesSettings
-from cronstable_k8s.transport import UNAUTHORIZED, build_headers
+from cronstable_k8s.transport import UNAUTHORIZED, build_headers, list_socket_options, split_lines
 
 PACKAGE: Final = "kubernetes"
 INSTALL_COMMAND: Final = "pip install 'cronstable[kubernetes]>=2.1'"
@@ -120,6 +120,7 @@ def make(settings: KubernetesSettings, watch: Watch) -> LoadedClient:
     except Exception as error:  # noqa: BLE001 - the package has no common exception type
         raise PluginError(f"{settings.section}: the client library found no credentials: {_summarize(error)}") from None
     _set_tls_context(pool, configuration)
+    pool.connection_pool_kw["socket_options"] = list_socket_options()
     return LoadedClient(pool, configuration, token, target.impersonation)
 
 
@@ -194,7 +195,8 @@ class LibraryTransport:
             stack.callback(self._stream_lanes.remove, lane)
             answer = await self._host.threads.run(open_stream, timeout=timeout + THREAD_GRACE, lane=lane)
             stack.push_async_callback(self._close, answer, lane)
-            yield HttpStream(answer.status, _lower(answer.headers), self._read_lines(answer, duration + timeout, lane))
+            pieces = self._read_pieces(answer, duration + timeout, lane)
+            yield HttpByteStream(answer.status, _lower(answer.headers), split_lines(pieces), pieces)
 
     async def _close(self, answer: _Response, lane: str) -> None:
         # Closing waits for a blocked read. urllib3 can interrupt that read since version 2.3.
@@ -203,8 +205,8 @@ class LibraryTransport:
         with anyio.CancelScope(shield=True), suppress(OSError):
             await self._host.threads.run(answer.close, timeout=THREAD_GRACE, lane=lane)
 
-    async def _read_lines(self, answer: _Response, timeout: Seconds, lane: str) -> AsyncIterator[bytes]:
-        chunks, rest = iter(answer.stream(65536)), b""
+    async def _read_pieces(self, answer: _Response, timeout: Seconds, lane: str) -> AsyncIterator[bytes]:
+        chunks = iter(answer.stream(65536))
 
         def read_chunk() -> bytes:
             try:
@@ -213,11 +215,7 @@ class LibraryTransport:
                 raise ConnectionResetError(f"the stream broke: {_summarize(error)}") from None
 
         while chunk := await self._host.threads.run(read_chunk, timeout=timeout + THREAD_GRACE, lane=lane):
-            *lines, rest = (rest + chunk).split(b"\n")
-            for line in lines:
-                yield line
-        if rest:
-            yield rest
+            yield chunk
 
     def _call(self, method: str, path: str, content: bytes, timeout: tuple[Seconds, Seconds]) -> _Response:
         """Send a blocking request through the pool. The package's own methods retry, and differ between versions."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import Final, Protocol
@@ -10,6 +11,25 @@ from cronstable.api import Host, HttpResponse, HttpStream, HttpStreams, Seconds
 from cronstable_k8s.access import Access
 
 UNAUTHORIZED: Final = 401
+KEEPALIVE: Final = {"TCP_KEEPIDLE": 30, "TCP_KEEPINTVL": 15, "TCP_KEEPCNT": 4}
+"""Some firewalls forget a connection after two idle minutes."""
+
+
+def list_socket_options() -> list[tuple[int, int, int]]:
+    """Return the arguments of each ``setsockopt`` call, for connections outside the host's HTTP client."""
+    timers = [(socket.IPPROTO_TCP, getattr(socket, name), n) for name, n in KEEPALIVE.items() if hasattr(socket, name)]
+    return [(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1), (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1), *timers]
+
+
+async def split_lines(pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    """Yield the lines of an answer, without their endings."""
+    rest = b""
+    async for piece in pieces:
+        *lines, rest = (rest + piece).split(b"\n")
+        for line in lines:
+            yield line
+    if rest:
+        yield rest
 
 
 def build_headers(method: str) -> dict[str, str]:
@@ -34,11 +54,12 @@ class Transport(Protocol):
 
 
 class HttpTransport:
-    """A ``Transport`` over ``host.http``, with credentials that may rotate."""
+    """A ``Transport`` over ``host.http``, with credentials that may rotate. ``streams`` replaces it for streams."""
 
-    def __init__(self, host: Host, access: Access) -> None:
+    def __init__(self, host: Host, access: Access, streams: HttpStreams | None = None) -> None:
         self._host = host
         self._access = access
+        self._streams = streams
 
     async def request(self, method: str, path: str, content: bytes = b"", *, timeout: Seconds) -> HttpResponse:
         """Send one request. After a 401, retry once if another token is available."""
@@ -56,7 +77,7 @@ class HttpTransport:
     @asynccontextmanager
     async def stream(self, path: str, *, timeout: Seconds, duration: Seconds) -> AsyncIterator[HttpStream]:
         """See ``Transport.stream``."""
-        http = self._host.http
+        http = self._streams or self._host.http
         if not isinstance(http, HttpStreams):
             raise OSError("this host's HTTP client has no streams")
         url, headers, tls = self._access.target.server + path, self._build_headers("GET"), self._access.context

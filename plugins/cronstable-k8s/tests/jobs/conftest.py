@@ -17,9 +17,10 @@ import yaml
 from cronstable_k8s import cronstable_runners
 from cronstable_k8s.access import PodEnvironment
 from cronstable_k8s.jobs.clusters import open_clusters
+from cronstable_k8s.jobs.log_streams import open_log_streams
 from cronstable_k8s.jobs.runner import JobRunner
 
-from cronstable.api import HttpByteStream, HttpResponse, HttpStream, Occurrence, StartRequest
+from cronstable.api import HttpByteStream, HttpResponse, JobOptions, Occurrence, StartRequest
 from cronstable.config import load
 from cronstable.plugin.manager import load_plugins
 from cronstable.system.clock import SystemClock
@@ -60,14 +61,14 @@ class MemoryHttp:
             yield json.dumps(body).encode()
 
         async with aclosing(encode() if isinstance(body, dict) else body) as lines:
-            yield HttpStream(status, {}, lines)
+            yield HttpByteStream(status, {}, lines, lines)
 
 
 class FaultyHttp:
     """Records requests and open streams. ``intercept(method, url, headers)`` may answer in the server's place."""
 
-    def __init__(self, http, clock):
-        self._http, self._clock = http, clock
+    def __init__(self, http, clock, logs=None):
+        self._http, self._logs, self._clock = http, logs or http, clock
         self.requests, self.streams = [], []
         self.down = False
         self.intercept = lambda method, url, headers: None
@@ -92,12 +93,12 @@ class FaultyHttp:
         self._check()
         self.streams.append(url)
         try:
-            async with self._http.stream(method, url, **options) as stream, aclosing(read(stream.lines)) as lines:
-                if not isinstance(stream, HttpByteStream):
-                    yield HttpStream(stream.status, stream.headers, lines)
-                    return
-                async with aclosing(read(stream.pieces)) as pieces:
-                    yield HttpByteStream(stream.status, stream.headers, lines, pieces)
+            async with (
+                (self._logs if "/log?" in url else self._http).stream(method, url, **options) as stream,
+                aclosing(read(stream.lines)) as lines,
+                aclosing(read(stream.pieces)) as pieces,
+            ):
+                yield HttpByteStream(stream.status, stream.headers, lines, pieces)
         finally:
             self.streams.remove(url)
 
@@ -107,11 +108,14 @@ class Run:
 
     def __init__(self, runner, handle):
         self.runner, self.handle, self.end = runner, handle, None
-        self.output = {"stdout": b"", "stderr": b""}
+        self.output, self.writes = {"stdout": bytearray(), "stderr": bytearray()}, 0
+        self.delay = 0  # of each write
 
     async def follow(self):
         async def write(stream, data):
             self.output[stream] += data
+            self.writes += 1
+            await anyio.sleep(self.delay)
 
         self.end = await self.runner.follow(self.handle, write)
 
@@ -131,9 +135,10 @@ class World:
         settings = self.backend.parse({"image": "app:1", "namespace": self.namespace, **section})
         return JobRunner(settings, self.host, self.clusters)
 
-    async def start(self, job="job", variables=(), **section):
+    async def start(self, job="job", variables=(), options=None, **section):
         runner = self.runner(**section)
-        return self.follow(await runner.start(StartRequest(Occurrence(job, job, 0, 0), dict(variables))), runner)
+        request = StartRequest(Occurrence(job, job, 0, 0), dict(variables), options=options or JobOptions())
+        return self.follow(await runner.start(request), runner)
 
     def follow(self, handle, runner=None):
         run = Run(runner or self.runner(), handle)
@@ -184,6 +189,34 @@ class World:
             self.kubelet.remove_deleted(self.namespace)
 
 
+class PodWorld(World):
+    """A ``World`` with real pods. By default, each waits for a script that ``finish`` leaves on the node."""
+
+    def runner(self, **section):
+        container = {"name": "main", "volumeMounts": [{"name": "ends", "mountPath": "/ends"}]}
+        volume = {"name": "ends", "hostPath": {"path": f"/run/{self.namespace}", "type": "DirectoryOrCreate"}}
+        defaults = {
+            "image": "busybox:1",
+            "command": "until [ -e /ends/$(hostname) ]; do sleep 0.2; done; . /ends/$(hostname)",
+            "podTemplate": {"spec": {"containers": [container], "volumes": [volume]}},
+        }
+        return super().runner(**defaults | section)
+
+    async def finish(self, handle, exit_code, output):
+        script = anyio.Path("/run", self.namespace, "new")
+        await script.parent.mkdir(exist_ok=True)
+        await script.write_text(f"printf '{output.decode()}'; exit {exit_code}")
+        await script.rename(script.with_name((await self.find_pod(handle))["metadata"]["name"]))
+        await self.until(lambda: handle.split("/")[1] not in self.list_unfinished())
+
+    async def remove_deleted_pods(self):
+        """The kubelet does that. The pods that a test leaves go with its namespace."""
+        try:
+            await anyio.sleep_forever()
+        finally:
+            self.call("DELETE", self.core)
+
+
 @asynccontextmanager
 async def open_world(plane, directory, edit_role=("", "")):
     namespace, manifests = next(NAMESPACES), list(yaml.safe_load_all(ROLE.replace(*edit_role)))
@@ -198,11 +231,13 @@ async def open_world(plane, directory, edit_role=("", "")):
             plane.call("POST", "/api/v1/namespaces", {"metadata": {"name": namespace}})
             server, kubeconfig, http = plane, plane.create_account(namespace, manifests), HttpxClient()
             stack.push_async_callback(http.close)
-            host = FakeHost(SystemClock(), http=FaultyHttp(http, SystemClock()))
+            logs = await stack.enter_async_context(open_log_streams())
+            host = FakeHost(SystemClock(), http=FaultyHttp(http, SystemClock(), logs))
             host.threads = ThreadLanes()
         pod = PodEnvironment({"KUBECONFIG": str(kubeconfig)}, str(directory))
-        async with open_clusters(host, pod) as clusters, anyio.create_task_group() as tasks:
-            world = World(server, namespace, kubeconfig, host, clusters, tasks)
+        async with open_clusters(host, pod, host.http) as clusters, anyio.create_task_group() as tasks:
+            kind = PodWorld if plane is not None and plane.has_pods else World
+            world = kind(server, namespace, kubeconfig, host, clusters, tasks)
             tasks.start_soon(world.remove_deleted_pods)
             yield world
             tasks.cancel_scope.cancel()
@@ -214,6 +249,14 @@ def real_plane(tmp_path_factory, free_ports):
         pytest.skip("kube-apiserver is not installed: make test-kubernetes")
     start = runpy.run_path(str(HERE / "control_plane.py"))["open_control_plane"]
     with start(tmp_path_factory.mktemp("plane"), BINARY, free_ports(4)) as plane:
+        yield plane
+
+
+@pytest.fixture(scope="session")
+def node_plane():
+    if not (directory := os.environ.get("CRONSTABLE_KUBE_NODE")):
+        pytest.skip("there is no node with real pods: make test-kubernetes")
+    with runpy.run_path(str(HERE / "control_plane.py"))["open_node"](Path(directory)) as plane:
         yield plane
 
 

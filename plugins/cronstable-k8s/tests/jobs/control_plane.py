@@ -1,5 +1,6 @@
 """Starts a real apiserver and controller manager, with one node whose kubelet the test plays."""
 
+import json
 import runpy
 import ssl
 import threading
@@ -28,13 +29,33 @@ class LogHandler(BaseHTTPRequestHandler):
                 if line is None:
                     threading.Event().wait(0.1)
                 else:
-                    self.wfile.write(line + b"\n")
+                    self.wfile.write(line)
+
+
+class Node:
+    """The cluster that ``../node/run.py`` has started. Its kubelet is real."""
+
+    def __init__(self, directory):
+        self.directory, self._admin = directory, (directory / "kubeconfig").read_text()
+        self.url = json.loads(self._admin)["clusters"][0]["cluster"]["server"]
+
+    def kubeconfig(self, token):
+        path = self.directory / f"{token[-40:]}.yaml"
+        path.write_text(self._admin.replace("admin-token", token))
+        return path
+
+
+def connect(cluster):
+    trust = ssl.create_default_context(cafile=cluster.directory / "ca.pem")
+    headers = {"authorization": "Bearer admin-token"}
+    return httpx.Client(base_url=cluster.url, verify=trust, headers=headers, trust_env=False, timeout=30)
 
 
 class ControlPlane:
     def __init__(self, cluster, client):
         self.cluster, self._client = cluster, client
         self.kubelet = Kubelet(self.call, time.time)
+        self.has_pods = isinstance(cluster, Node)
 
     def call(self, method, path, body=None):
         """Send a request as an administrator."""
@@ -58,6 +79,14 @@ class ControlPlane:
 
 
 @contextmanager
+def open_node(directory):
+    """Yield the ``ControlPlane`` of a node with real pods."""
+    node = Node(directory)
+    with connect(node) as client:
+        yield ControlPlane(node, client)
+
+
+@contextmanager
 def open_control_plane(directory, binary, ports):
     """Yield a ``ControlPlane``. It needs four ports."""
     with ExitStack() as stack:
@@ -67,12 +96,7 @@ def open_control_plane(directory, binary, ports):
         cluster.start_apiserver(disabled_admission="")
         cluster.wait_ready()
         cluster.start_controllers()
-        trust, headers = (
-            ssl.create_default_context(cafile=directory / "ca.pem"),
-            {"authorization": "Bearer admin-token"},
-        )
-        client = httpx.Client(base_url=cluster.url, verify=trust, headers=headers, trust_env=False, timeout=30)
-        plane = ControlPlane(cluster, stack.enter_context(client))
+        plane = ControlPlane(cluster, stack.enter_context(connect(cluster)))
 
         logs = stack.enter_context(ThreadingHTTPServer(("127.0.0.1", ports[3]), LogHandler))
         tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)

@@ -19,6 +19,7 @@ import anyio
 
 Kubelet = runpy.run_path(str(Path(__file__).with_name("kubelet.py")))["Kubelet"]
 PATH = re.compile(r"/api(?:s/batch)?/v1/namespaces/([^/]+)/(\w+)/?([^/]*)/?(\w*)")
+EVICTED = {"type": "DisruptionTarget", "status": "True", "reason": "EvictionByEvictionAPI"}
 
 
 def fail(code, reason, message):
@@ -35,6 +36,20 @@ def matches(item, query):
     key, _, value = query.get("labelSelector", "").partition("=")
     labels = item["metadata"].get("labels", {})
     return not key or (key in labels and value in ("", labels[key]))
+
+
+def find_phase(pod, has_policy):
+    """Without a failure policy, the controller counts a pod as failed as soon as it is being deleted."""
+    grace = pod["metadata"].get("deletionGracePeriodSeconds")
+    is_awaited = has_policy and (grace or pod["status"]["phase"] == "Succeeded")
+    return pod["status"]["phase"] if grace is None or is_awaited else "Failed"
+
+
+def explain_failure(pod, has_policy):
+    for container in pod["status"].get("containerStatuses", ()) if has_policy else ():
+        if code := container["state"].get("terminated", {}).get("exitCode"):
+            return {"reason": "PodFailurePolicy", "message": f"Container failed with exit code {code} matching FailJob"}
+    return {"reason": "BackoffLimitExceeded"}
 
 
 def write_kubeconfig(path, cluster, **user):
@@ -89,6 +104,9 @@ class JobServer:
         item = objects[name]
         if verb == "delete":
             self._delete(kind, item, body or {})
+        elif part == "eviction":
+            item["status"]["conditions"] = [EVICTED]
+            self._delete(kind, item, {})
         elif verb != "get":
             self._store(kind, merge(item, {"spec": {"nodeName": "node"}} if part == "binding" else body))
         if verb != "get":
@@ -101,7 +119,8 @@ class JobServer:
             return fail(422, "Invalid", f'metadata.name: Invalid value: "{name}"')
         if name in self._objects[space, kind]:
             return fail(409, "AlreadyExists", f'{kind} "{name}" already exists')
-        self._store(kind, merge(item, {"metadata": {"namespace": space}, "status": {}}), "ADDED")
+        metadata = {"namespace": space, "creationTimestamp": self.kubelet.format_now()}
+        self._store(kind, merge(item, {"metadata": metadata, "status": {}}), "ADDED")
         self._control(space, name)
         return 201, item
 
@@ -135,7 +154,8 @@ class JobServer:
         job, pods = self._objects[space, "jobs"].get(name), self._pods_of[space, name]
         if job is not None and job["status"].get("conditions"):
             return
-        phases = ["Failed" if "deletionTimestamp" in pod["metadata"] else pod["status"]["phase"] for pod in pods]
+        has_policy = job is not None and "podFailurePolicy" in job["spec"]
+        phases = [find_phase(pod, has_policy) for pod in pods]
         status = {"succeeded": phases.count("Succeeded"), "failed": phases.count("Failed")}
         if job is None or job["spec"].get("activeDeadlineSeconds") == 0:
             for pod in pods:
@@ -145,7 +165,7 @@ class JobServer:
         elif status["succeeded"]:
             status["conditions"] = [{"type": "Complete", "status": "True"}]
         elif status["failed"] > job["spec"].get("backoffLimit", 6):
-            status["conditions"] = [{"type": "Failed", "status": "True", "reason": "BackoffLimitExceeded"}]
+            status["conditions"] = [{"type": "Failed", "status": "True", **explain_failure(pods[-1], has_policy)}]
         elif status["failed"] < len(pods) or self._create_pod(space, name, job["spec"]["template"]):
             status["active"] = 1
         if job is not None:
@@ -197,7 +217,7 @@ async def serve(port, kubeconfig, seconds):
             await response.prepare(request)
             async with aclosing(body):
                 async for line in body:
-                    await response.write(line + b"\n")
+                    await response.write(line if request.path.endswith("/log") else line + b"\n")
         return response
 
     server, runner = JobServer(time.time), web.ServerRunner(web.Server(answer))

@@ -126,7 +126,7 @@ def test_a_sidecar_is_no_progress(play, state, details, reason):
     async def _(world):
         run = await world.start(startTimeout=3, podTemplate=WITH_SIDECAR)
         set_sidecar(world, await world.find_pod(), state, details)
-        assert await world.wait_for_end(run) == RunEnd(1, f"not started within 3 s: {reason}")
+        assert (await world.wait_for_end(run)).failure == f"not started within 3 s: {reason}"
 
 
 @only_stand_in
@@ -206,7 +206,7 @@ def test_a_job_without_a_pod_names_the_cause(play, cause):
 def test_a_pod_that_recovers_is_logged_once_and_has_no_time_limit(play):
     @play
     async def _(world):
-        run, pod = await world.start(startTimeout=100), await world.find_pod()
+        run, pod = await world.start(startTimeout=100, command="true"), await world.find_pod()
         world.kubelet.set_status(pod, "Pending", [waiting("ErrImagePull")])
         await world.sleep(90)
         with world.outage():
@@ -323,7 +323,7 @@ def test_a_broken_log_continues_without_gaps_or_repeats(play):
     [
         ((" watch,", ""), 3, b"one\n", "[]"),
         (("pods/log", "other"), 3, b"", 'cannot get resource "pods/log"'),
-        (("[pods]", "[other]"), 1, b"", 'cannot list resource "pods"'),
+        (("[pods]", "[other]"), 3, b"", 'cannot list resource "pods"'),
         (("get, list, watch", "get"), 3, b"one\n", 'cannot list resource "jobs"'),
     ],
 )

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import ssl
-from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import aclosing, asynccontextmanager
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from typing import Final, TypeVar
 from urllib.parse import urlencode
 
 import anyio
 import msgspec
 
-from cronstable.api import Clock, HttpByteStream, HttpResponse, RunnerUnavailable, Seconds
+from cronstable.api import Clock, HttpByteStream, HttpResponse, HttpStream, RunnerUnavailable, Seconds
 from cronstable_k8s.answers import decode_status, find_missing_permission, parse_retry_after
 from cronstable_k8s.transport import Transport
 
@@ -19,10 +19,9 @@ T = TypeVar("T")
 
 TIMEOUT: Final[Seconds] = 15.0
 STREAM_DURATION: Final = 120
-"""The seconds after which a stream is opened again. A connection that died silently is noticed by then."""
+"""The seconds after which a watch or a silent log is opened again. A dead connection is noticed by then."""
 MAX_REQUESTS: Final = 4
 """The limit for each of creations, other requests and reads of logs. None of them waits for another kind."""
-LONGEST_LINE: Final = 1 << 20
 MAX_LOG_STREAMS: Final = 32
 TRIES: Final = 6
 PAGE_SIZE: Final = 250
@@ -87,10 +86,10 @@ def describe_error(error: OSError) -> str:
 
 
 class Client:
-    """Streams have a transport of their own, because a pool with many open connections slows every request."""
+    """Streams have transports of their own, because a pool with many open connections slows every request."""
 
-    def __init__(self, clock: Clock, requests: Transport, streams: Transport) -> None:
-        self._clock, self._requests, self._streams = clock, requests, streams
+    def __init__(self, clock: Clock, requests: Transport, watches: Transport, logs: Transport) -> None:
+        self._clock, self._requests, self._watches, self._logs = clock, requests, watches, logs
         self._others = anyio.Semaphore(MAX_REQUESTS)
         self.creations = anyio.Semaphore(MAX_REQUESTS)
         self.log_reads = anyio.Semaphore(MAX_REQUESTS)
@@ -134,30 +133,23 @@ class Client:
             query["continue"] = str(page.metadata["continue"])
 
     @asynccontextmanager
-    async def stream(self, path: str, **query: str) -> AsyncIterator[AsyncIterator[bytes]]:
-        """Stream the lines of an answer. Failures raise ``OSError``. A very long line of a log loses its middle."""
-        url = f"{path}?{urlencode(query)}"
-        async with self._streams.stream(url, timeout=TIMEOUT, duration=STREAM_DURATION) as stream:
-            if stream.status >= 300:
+    async def stream(self, path: str, **query: object) -> AsyncIterator[AsyncIterator[bytes]]:
+        """Stream the lines of a watch. Failures raise ``OSError``."""
+        async with _open(self._watches, f"{path}?{urlencode(query)}") as stream:
+            yield stream.lines
+
+    @asynccontextmanager
+    async def stream_log(self, path: str, **query: object) -> AsyncIterator[AsyncIterator[bytes]]:
+        """Stream the pieces of a log as they arrive. Failures raise ``OSError``."""
+        async with _open(self._logs, f"{path}?{urlencode(query)}") as stream:
+            assert isinstance(stream, HttpByteStream)
+            yield stream.pieces
+
+
+@asynccontextmanager
+async def _open(transport: Transport, url: str) -> AsyncIterator[HttpStream]:
+    async with transport.stream(url, timeout=TIMEOUT, duration=STREAM_DURATION) as stream:
+        if stream.status >= 300:
+            with anyio.fail_after(TIMEOUT):
                 check(HttpResponse(stream.status, stream.headers, b"".join([line async for line in stream.lines])))
-            if path.endswith("/log") and isinstance(stream, HttpByteStream):
-                async with aclosing(split_log(stream.pieces)) as lines:
-                    yield lines
-            else:
-                yield stream.lines
-
-
-async def split_log(pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
-    """Yield the lines of a log. The host's own lines would end at the first one of over 1 MiB."""
-    rest = b""
-    try:
-        async for piece in pieces:
-            *lines, rest = (rest + piece).split(b"\n")
-            for line in lines:
-                yield line
-            if len(rest) > LONGEST_LINE:
-                rest = rest[: LONGEST_LINE // 4] + b" [.... left out ...] " + rest[-LONGEST_LINE // 4 :]
-    except ValueError:
-        raise ConnectionResetError("the log cannot be unpacked") from None
-    if rest:
-        yield rest
+        yield stream

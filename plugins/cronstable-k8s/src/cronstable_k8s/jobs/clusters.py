@@ -11,10 +11,11 @@ from typing import Final
 import anyio
 from anyio.abc import TaskGroup
 
-from cronstable.api import Host, PluginError, RunnerUnavailable
+from cronstable.api import Host, HttpStreams, PluginError, RunnerUnavailable
 from cronstable_k8s import official_client
 from cronstable_k8s.access import Access, PodEnvironment
 from cronstable_k8s.jobs.client import Client
+from cronstable_k8s.jobs.log_streams import open_log_streams
 from cronstable_k8s.jobs.namespace import Namespace
 from cronstable_k8s.settings import KubernetesSettings
 from cronstable_k8s.transport import HttpTransport
@@ -23,18 +24,20 @@ DEPLOYMENT_VARIABLE: Final = "CRONSTABLE_K8S_DEPLOYMENT_ID"
 
 
 @asynccontextmanager
-async def open_clusters(host: Host, pod: PodEnvironment | None = None) -> AsyncIterator[Clusters]:
-    """Provide what all runs of a daemon share."""
-    async with anyio.create_task_group() as tasks:
-        yield Clusters(host, tasks, pod or PodEnvironment())
+async def open_clusters(
+    host: Host, pod: PodEnvironment | None = None, logs: HttpStreams | None = None
+) -> AsyncIterator[Clusters]:
+    """Provide what all runs of a daemon share. ``logs`` replaces the HTTP client for logs."""
+    async with open_log_streams() as own, anyio.create_task_group() as tasks:
+        yield Clusters(host, tasks, pod or PodEnvironment(), logs or own)
         tasks.cancel_scope.cancel()
 
 
 class Clusters:
     """One client per kubeconfig, with its namespaces. ``deployment`` is the default ``deploymentId``."""
 
-    def __init__(self, host: Host, tasks: TaskGroup, pod: PodEnvironment) -> None:
-        self._host, self._tasks, self._pod = host, tasks, pod
+    def __init__(self, host: Host, tasks: TaskGroup, pod: PodEnvironment, logs: HttpStreams) -> None:
+        self._host, self._tasks, self._pod, self._logs = host, tasks, pod, logs
         self.deployment = pod.environ.get(DEPLOYMENT_VARIABLE, "")
         self._kubeconfig = next(filter(None, pod.environ.get("KUBECONFIG", "").split(os.pathsep)), None)
         self._connecting: defaultdict[str | None, anyio.Lock] = defaultdict(anyio.Lock)
@@ -76,10 +79,11 @@ class Clusters:
                 )
             transport = await official_client.connect(host, settings, f"cronstable-k8s-jobs-{kubeconfig}")
             self._tasks.start_soon(transport.poll_files)
-            return Client(host.clock, transport, transport), namespace
+            return Client(host.clock, transport, transport, transport), namespace
         # Each access has its own TLS context, and the host keeps one pool per context.
         await requests.load()
         await streams.load()
         self._tasks.start_soon(requests.poll_files)
         self._tasks.start_soon(streams.poll_files)
-        return Client(host.clock, HttpTransport(host, requests), HttpTransport(host, streams)), namespace
+        logs = HttpTransport(host, streams, self._logs)
+        return Client(host.clock, HttpTransport(host, requests), HttpTransport(host, streams), logs), namespace

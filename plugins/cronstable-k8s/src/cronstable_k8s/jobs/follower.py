@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from typing import Final
 
 import anyio
 from anyio.abc import TaskGroup
 
 from cronstable.api import Host, RunEnd, Seconds, WriteOutput
+from cronstable_k8s.jobs.log_gaps import NO_POD
 from cronstable_k8s.jobs.logs import ContainerLog
 from cronstable_k8s.jobs.mirror import POLL_INTERVAL
 from cronstable_k8s.jobs.namespace import Namespace
@@ -16,11 +18,14 @@ from cronstable_k8s.jobs.objects import Job, Pod
 from cronstable_k8s.jobs.verdicts import (
     CANCELLED,
     PAST_DEADLINE,
+    TIMED_OUT,
     Verdict,
     find_obstacle,
     has_ended,
+    has_unseen_end,
     is_refused_for_good,
     judge_end,
+    measure_duration,
 )
 
 CHECK_INTERVAL: Final[Seconds] = 10.0
@@ -54,7 +59,8 @@ class Follower:
                 end = await self._wait_for_end(copying)
             for log in self._logs.values():
                 log.end()
-        return end
+        gaps = (log.gap for log in self._logs.values() if log.gap)
+        return replace(end, missing_output=next(gaps, end.missing_output))
 
     def _on_job(self, job: Job) -> None:
         if job.metadata.name == self._name:
@@ -62,8 +68,13 @@ class Follower:
             self._changed.set()
 
     def _on_pod(self, pod: Pod) -> None:
-        self._seen_pods[pod.metadata.name] = pod
+        self._remember(pod)
         self._changed.set()
+
+    def _remember(self, pod: Pod) -> None:
+        """Keep the state in which a pod has ended. A drain also evicts finished pods, which changes no result."""
+        if (known := self._seen_pods.get(pod.metadata.name)) is None or not known.finished:
+            self._seen_pods[pod.metadata.name] = pod
 
     async def _wait_for_end(self, copying: TaskGroup) -> RunEnd:
         while True:
@@ -89,7 +100,8 @@ class Follower:
         ):
             # The watch of the pods may be behind that of the Jobs.
             pods = await self._namespace.read_pods(self._name)
-        self._seen_pods.update((pod.metadata.name, pod) for pod in pods)
+        for pod in pods:
+            self._remember(pod)
         self._copy_logs(pods, copying)
         if has_ended(job, pods):
             return await self._conclude(job)
@@ -113,23 +125,27 @@ class Follower:
             for container in pod.containers:
                 key = (pod.metadata.name, container.name)
                 if key not in self._logs and container.has_started:
-                    prefix = f"[{container.name}] " if len(pod.containers) > 1 else ""
-                    log = self._logs[key] = ContainerLog(self._namespace, *key, prefix, self._write, self._host.clock)
+                    log = self._logs[key] = ContainerLog(self._namespace, pod, container, self._write, self._host.clock)
                     copying.start_soon(log.copy, [earlier for earlier in self._logs.values() if earlier.ended])
+                if key in self._logs:
+                    self._logs[key].container = container
                 # A container that has failed may be restarted.
                 end = container.state.terminated
                 if key in self._logs and (is_gone or pod.finished or (end and not end.exit_code)):
                     self._logs[key].end()
 
     async def _conclude(self, job: Job | None) -> RunEnd:
-        verdict = judge_end(job, _sort_by_age(self._seen_pods.values()))
+        pods = _sort_by_age(self._seen_pods.values())
+        is_unseen = job is not None and not job.metadata.annotations.stopped and has_unseen_end(job, pods)
+        verdict = judge_end(job, pods, await self._namespace.count_stopped_pods(self._name) if is_unseen else 0)
+        end = RunEnd(verdict.exit_code, missing_output=NO_POD if is_unseen else None, interrupted=verdict.interrupted)
         if verdict.text is None:
-            return RunEnd(verdict.exit_code)
+            return replace(end, duration=None if job is None else measure_duration(job, pods))
         failure = await self._namespace.explain(self._name, verdict)
-        if self._obstacle is not None and failure in (CANCELLED, PAST_DEADLINE):
+        if self._obstacle is not None and (failure in (CANCELLED, PAST_DEADLINE) or end.exit_code == TIMED_OUT):
             # The report of a timeout would otherwise hide that nothing ran.
             await self._write("stderr", f"{await self._namespace.explain(self._name, self._obstacle)}\n".encode())
-        return RunEnd(verdict.exit_code, failure)
+        return replace(end, failure=failure)
 
     async def _check_progress(self, job: Job | None, pods: Sequence[Pod]) -> RunEnd | None:
         namespace, now = self._namespace, self._host.clock.now().boot

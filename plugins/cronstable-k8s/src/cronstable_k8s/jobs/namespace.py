@@ -87,6 +87,18 @@ class Namespace:
             return f"{text}: {quote_safely(message, whole)}"
         return text
 
+    async def count_stopped_pods(self, job: str) -> int:
+        """Return how many of a Job's pods the kubelet has stopped at work. These events outlast the pods."""
+        try:
+            events, _ = await self.client.list_all(self._events_path, Event, fieldSelector="reason=Killing")
+        except Forbidden as error:
+            self.warn(f"cannot list events: {error}")
+            return 0
+        stopped = (event.involved_object for event in events if event.message.startswith("Stopping container"))
+        # A sidecar is stopped after a success too.
+        pods = {one.name for one in stopped if one.field_path.startswith("spec.containers")}
+        return sum(name.startswith(f"{job}-") for name in pods)
+
     async def find_warning(self, name: str) -> str:
         """Return the message of an object's last warning, or an empty text. It may hold secrets."""
         async with self._reading_events:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from datetime import datetime
 from typing import Final
 
 from msgspec import Struct
@@ -13,6 +14,18 @@ DIGEST: Final = "cronstable.io/digest"
 """The annotation that identifies the settings from which the Job was built."""
 STOPPED: Final = "cronstable.io/stopped"
 """The annotation that says why a daemon stopped the Job."""
+TIMEOUT: Final = "cronstable.io/timeout"
+"""The annotation that holds ``executionTimeout``, if the Job's deadline comes from it."""
+MARKED: Final = "cronstable.io/marked-log"
+"""The annotation of a pod that names the container whose log begins with a known line."""
+
+
+def parse_time(text: str | None) -> float | None:
+    """Parse a time of Kubernetes. Return None if there is none."""
+    try:
+        return datetime.fromisoformat(text or "").timestamp()
+    except ValueError:
+        return None
 
 
 class _Part(Struct, frozen=True, rename="camel", gc=False):
@@ -23,9 +36,13 @@ class _Labels(_Part, frozen=True, rename={"run": RUN}):
     run: str = ""
 
 
-class _Annotations(_Part, frozen=True, rename={"digest": DIGEST, "stopped": STOPPED}):
+class _Annotations(
+    _Part, frozen=True, rename={"digest": DIGEST, "stopped": STOPPED, "timeout": TIMEOUT, "marked": MARKED}
+):
     digest: str = ""
     stopped: str = ""
+    timeout: str = ""
+    marked: str = ""
 
 
 class _Metadata(_Part, frozen=True):
@@ -77,6 +94,8 @@ class _Detail(_Part, frozen=True):
     reason: str = ""
     message: str = ""
     exit_code: int = 0
+    started_at: str | None = None
+    finished_at: str | None = None
 
 
 class _State(_Part, frozen=True):
@@ -91,13 +110,16 @@ class Container(_Part, frozen=True):
     name: str
     image: str = ""
     started: bool | None = None
+    restart_count: int = 0
     state: _State = _State()
     last_state: _State = _State()
 
     @property
     def has_started(self) -> bool:
         """True if the container runs or has run."""
-        return bool(self.state.running or self.state.terminated or self.last_state.terminated)
+        # The kubelet makes up an end for a container whose pod is deleted before its start.
+        has_ended = self.state.terminated and self.state.terminated.reason != "ContainerStatusUnknown"
+        return bool(self.state.running or has_ended or self.last_state.terminated)
 
 
 class _PodStatus(_Status, frozen=True):
@@ -141,8 +163,13 @@ class Pod(_Part, frozen=True):
         return tuple(one for one in self.status.init_container_statuses if one.name in names)
 
 
+class _Reference(_Part, frozen=True):
+    name: str = ""
+    field_path: str = ""
+
+
 class Event(_Part, frozen=True):
     """An event about an object."""
 
-    involved_object: _Metadata
+    involved_object: _Reference
     message: str = ""

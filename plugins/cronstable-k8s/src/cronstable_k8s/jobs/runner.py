@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
@@ -49,6 +50,7 @@ class JobRunner:
         self._settings, self._host, self._clusters = settings, host, clusters
         self._deployment = clusters.deployment if settings.deployment is None else settings.deployment
         self._known: dict[str, Job] = {}
+        self._is_cancelled = False
 
     async def start(self, request: StartRequest) -> str:
         """Create the attempt's Job, or accept the one that an earlier call or another leader created."""
@@ -61,7 +63,7 @@ class JobRunner:
         if problems := list(check_params(template, request.params)):
             # The manifest's file has changed since the configuration was checked.
             raise StartRefused(describe_problem(InvalidSettings(problems)))
-        build = partial(build_job, template, name, request)
+        build = partial(build_job, template, name, request, is_script=self._settings.is_script)
         answer = await self._create(namespace, build, deadline)
         job = decode(answer.content, Job) if answer.status == 201 else await _find_existing(namespace, build(), answer)
         return self._remember(namespace, job)
@@ -91,10 +93,13 @@ class JobRunner:
         space, _, name = handle.partition("/")
         namespace = await self._open(space)
         job = self._known.pop(handle, None) or (await namespace.read_job(name) if name else None)
-        return await Follower(namespace, name, self._settings.start_timeout, write, self._host).follow(job)
+        end = await Follower(namespace, name, self._settings.start_timeout, write, self._host).follow(job)
+        # Kubernetes has only whole seconds. They are needed only to show that a timeout came after the end.
+        return end if self._is_cancelled else replace(end, duration=None)
 
     async def cancel(self, handle: str, grace: Seconds) -> None:
         """End the pods and fail the Job."""
+        self._is_cancelled = True
         space, _, name = handle.partition("/")
         namespace = await self._open(space)
         job = await namespace.read_job(name)

@@ -42,6 +42,7 @@ class JobSettings(Struct, frozen=True):
     deployment: str | None
     start_timeout: Seconds | None
     file_section: Mapping[str, Any] | None
+    is_script: bool  # `command` is a string
 
     def __repr__(self) -> str:
         return f"Kubernetes Job {self.image}" + (f" in {self.namespace}" if self.namespace else "")
@@ -70,6 +71,7 @@ def parse(section: Mapping[str, Any]) -> JobSettings:
         deployment=section.get("deploymentId"),
         start_timeout=section.get("startTimeout"),
         file_section=section if "fromFile" in section else None,
+        is_script=isinstance(section.get("command"), str),
     )
 
 

@@ -4,17 +4,22 @@ from __future__ import annotations
 
 import hashlib
 import json
+import math
 import re
 from datetime import UTC, datetime
 from typing import Final
 
-from cronstable.api import Occurrence, StartRequest
+from cronstable.api import JobOptions, Occurrence, StartRequest
 from cronstable_k8s.jobs.manifests import Object, list_containers
-from cronstable_k8s.jobs.objects import DIGEST, JOB, RUN
+from cronstable_k8s.jobs.objects import DIGEST, JOB, MARKED, RUN, TIMEOUT
 from cronstable_k8s.jobs.settings import escape_references
+from cronstable_k8s.jobs.shell import wrap_command
 
 MIN_SECRET_LENGTH: Final = 6
 MAX_QUOTE_LENGTH: Final = 1000
+DEADLINE_MARGIN: Final = 10
+"""The seconds by which a Job's deadline follows ``executionTimeout``. The daemon comes first, with ``killTimeout``."""
+_PROGRAM: Final = re.compile(r'exec: \\?"([\w./+-]+)\\?": ')
 _PER_RUN: Final = ("CRONSTABLE_", "TRACEPARENT", "TRACESTATE")
 
 
@@ -28,10 +33,11 @@ def name_job(occurrence: Occurrence, deployment: str) -> str:
     return f"{_to_label(occurrence.job, 24)}-{when}-{_hash(deployment, occurrence.id)}-{occurrence.attempt}"
 
 
-def build_job(template: str, name: str, request: StartRequest) -> Object:
+def build_job(template: str, name: str, request: StartRequest, *, is_script: bool = False) -> Object:
     """Return the Job to create. Every container gets the run's variables, unless it sets them itself.
 
     A parameter replaces the container's own value, because the caller's choice must not be ignored.
+    The digest covers only the template, so that the daemons of all versions accept the same Job.
     """
     job: Object = {"apiVersion": "batch/v1", "kind": "Job", **json.loads(template)}
     for container in list_containers(job):
@@ -49,19 +55,48 @@ def build_job(template: str, name: str, request: StartRequest) -> Object:
     environment = sorted(pair for pair in request.variables.items() if not pair[0].startswith(_PER_RUN))
     metadata.setdefault("annotations", {}).update({JOB: request.occurrence.job, DIGEST: _hash(template, environment)})
     metadata["name"] = name
+    _add_deadline(job, request.options.execution_timeout)
+    _add_failure_policy(job["spec"])
+    if is_script:
+        _wrap_script(job["spec"]["template"], request.options)
     return job
 
 
+def _add_deadline(job: Object, timeout: float | None) -> None:
+    if timeout is not None and timeout < 2**30 and "activeDeadlineSeconds" not in job["spec"]:
+        job["spec"]["activeDeadlineSeconds"] = math.ceil(timeout) + DEADLINE_MARGIN
+        job["metadata"]["annotations"][TIMEOUT] = f"{timeout:g}"
+
+
+def _add_failure_policy(spec: Object) -> None:
+    """Have the controller wait for the exit code of an evicted pod, and keep it in the Job, which outlasts the pod."""
+    if not (spec.get("backoffLimit") or spec.keys() & {"backoffLimitPerIndex", "podReplacementPolicy"}):
+        rule = {"action": "FailJob", "onExitCodes": {"operator": "NotIn", "values": [0]}}
+        spec.setdefault("podFailurePolicy", {"rules": [rule]})
+
+
+def _wrap_script(pod: Object, options: JobOptions) -> None:
+    # A daemon of 2.5 would take the mark for output.
+    container, is_marked = pod["spec"]["containers"][0], not options.fails_when.produces_stdout
+    container["command"] = wrap_command(container["command"], is_marked=is_marked)
+    if is_marked:
+        pod["metadata"].setdefault("annotations", {})[MARKED] = container["name"]
+
+
 def quote_safely(message: str, job: Object) -> str:
-    """Shorten a message from Kubernetes to one line, and mask the Job's variables and arguments in it."""
+    """Shorten a message from Kubernetes to one line, and mask the Job's variables and arguments in it.
+
+    The name of a program that cannot be executed stays, if it is one plain word.
+    """
     values = set()
     for container in list_containers(job):
         values |= {one.get("value", "") for one in container.get("env", ()) if not one["name"].startswith(_PER_RUN)}
         values |= {*container.get("command", ()), *container.get("args", ())}
     values |= {json.dumps(value, ensure_ascii=False)[1:-1] for value in values}
-    for value in sorted(values, key=len, reverse=True):
-        if len(value) >= MIN_SECRET_LENGTH:
-            message = message.replace(value, "[redacted]")
+    programs = set(_PROGRAM.findall(message))
+    texts = sorted(programs | {value for value in values if len(value) >= MIN_SECRET_LENGTH}, key=len, reverse=True)
+    if found := [re.escape(text) for text in texts if text in message]:
+        message = re.sub("|".join(found), lambda match: match[0] if match[0] in programs else "[redacted]", message)
     return " ".join(message.split())[:MAX_QUOTE_LENGTH]
 
 

@@ -7,12 +7,17 @@ from collections.abc import Sequence
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
-from cronstable_k8s.jobs.objects import Container, Job, Pod
+from cronstable_k8s.jobs.objects import Condition, Container, Job, Pod, parse_time
 
 CANCELLED: Final = "the Job was cancelled"
 PAST_DEADLINE: Final = "the Job took longer than its activeDeadlineSeconds (DeadlineExceeded)"
+TIMED_OUT: Final = -100
+"""The exit code that the host records for a timeout."""
 
+_GONE: Final = "the pod was evicted or deleted"
+_EXIT_CODE: Final = re.compile(r"failed with exit code (\d+) matching")
 _NORMAL_WAITS: Final = ("", "ContainerCreating", "PodInitializing", "CrashLoopBackOff")
 _PERMANENT_WAITS: Final = ("InvalidImageName", "ErrImageNeverPull")
 _POD_SECURITY: Final = "is forbidden: violates PodSecurity"
@@ -38,6 +43,7 @@ class Verdict(Struct, frozen=True):
     exit_code: int = 1
     see_events: str = ""
     permanent: bool = False
+    interrupted: bool = False
 
 
 def has_ended(job: Job | None, pods: Sequence[Pod]) -> bool:
@@ -49,25 +55,79 @@ def has_ended(job: Job | None, pods: Sequence[Pod]) -> bool:
     return bool(job.metadata.annotations.stopped) and not job.status.active + job.status.terminating
 
 
-def judge_end(job: Job | None, pods: Sequence[Pod]) -> Verdict:
-    """Describe the end of a run. ``pods`` includes deleted ones, oldest first."""
+def has_unseen_end(job: Job, pods: Sequence[Pod]) -> bool:
+    """Return True if the Job counts a pod whose end is not among ``pods``."""
+    return sum(pod.finished for pod in pods) < job.status.succeeded + job.status.failed
+
+
+def judge_end(job: Job | None, pods: Sequence[Pod], stopped_pods: int) -> Verdict:
+    """Describe the end of a run. ``pods`` includes deleted ones, oldest first.
+
+    ``stopped_pods`` is the number that the events show as stopped at work. It is needed only for an unseen end.
+    """
     if job is None:
         return Verdict("the Job was deleted before its result was read")
     if job.status.find("Complete"):
-        return Verdict(None, exit_code=0)
-    failed = job.status.find("Failed")
-    if failed is None or job.metadata.annotations.stopped:
-        return Verdict(job.metadata.annotations.stopped)
+        return _judge_completion(job, pods, stopped_pods)
+    failed, annotations = job.status.find("Failed"), job.metadata.annotations
+    if failed is None or annotations.stopped:
+        return Verdict(annotations.stopped)
+    if failed.reason == "DeadlineExceeded" and annotations.timeout:
+        return Verdict(f"executionTimeout of {annotations.timeout} s expired; Kubernetes ended the Job", "", TIMED_OUT)
     if failed.reason == "DeadlineExceeded":
         return Verdict(PAST_DEADLINE)
+    return _judge_failure(failed, pods, stopped_pods)
+
+
+def _judge_completion(job: Job, pods: Sequence[Pod], stopped_pods: int) -> Verdict:
+    """Kubernetes also counts a pod as a success that has answered its eviction with exit code 0."""
+    causes = [cause for pod in pods if pod.status.phase != "Failed" and (cause := _find_disruption(pod))]
+    causes += [Verdict(_GONE)] if stopped_pods > job.status.failed or job.metadata.annotations.stopped else []
+    undisturbed = sum(pod.status.phase == "Succeeded" and not _find_disruption(pod) for pod in pods)
+    # A success policy completes a Job by deleting its other pods.
+    is_early = any(condition.reason == "SuccessPolicy" for condition in job.status.conditions)
+    if not causes or is_early or undisturbed >= job.status.succeeded:
+        return Verdict(None, exit_code=0)
+    return Verdict(reason) if (reason := job.metadata.annotations.stopped) else _interrupt(causes[0])
+
+
+def _judge_failure(failed: Condition, pods: Sequence[Pod], stopped_pods: int) -> Verdict:
+    code = int(match[1]) if (match := _EXIT_CODE.search(failed.message)) else None
     # When one pod fails the Job, the controller deletes the others. Their exit codes are not the cause.
     kept_last = sorted(pods, key=lambda pod: pod.metadata.deletion_timestamp is None)
     for pod in reversed(kept_last):
-        if pod.status.phase != "Succeeded" and (verdict := _judge_pod(pod)):
-            return verdict
+        if verdict := _judge_pod(pod):
+            return verdict if pod.finished or code is None else replace(verdict, exit_code=code)
     if any(pod.status.phase == "Failed" for pod in pods):
         return Verdict("the pod failed without an exit code")
-    return Verdict(f"the Job failed ({failed.reason}), and its pod is gone or cannot be read", failed.message)
+    if stopped_pods:
+        return Verdict(_GONE, "", code) if code else Verdict(f"{_GONE}, and its exit code is unknown", interrupted=True)
+    return Verdict(
+        f"the Job failed ({failed.reason}), and its pod is gone or cannot be read", failed.message, code or 1
+    )
+
+
+def _interrupt(cause: Verdict) -> Verdict:
+    return Verdict(f"{cause.text}, so its exit code 0 does not prove a success", cause.quote, 0, interrupted=True)
+
+
+def _find_disruption(pod: Pod) -> Verdict | None:
+    """Return what has ended a pod from outside."""
+    status = pod.status
+    if status.reason == "Evicted":
+        return Verdict("the pod was evicted from its node (Evicted)", status.message)
+    if disruption := status.find("DisruptionTarget"):
+        return Verdict(f"the pod was evicted from its node ({disruption.reason})", disruption.message)
+    if status.reason:
+        return Verdict(f"the node ended or rejected the pod ({status.reason})", status.message)
+    # With restartPolicy OnFailure, the controller itself deletes a pod that has failed too often.
+    has_failed_before = status.phase != "Succeeded" and any(one.last_state.terminated for one in pod.containers)
+    return Verdict("the pod was deleted") if pod.metadata.deletion_timestamp and not has_failed_before else None
+
+
+def _has_exited_with_zero(pod: Pod) -> bool:
+    ends = [container.state.terminated for container in pod.status.container_statuses]
+    return bool(ends) and all(end is not None and not end.exit_code for end in ends)
 
 
 def _judge_pod(pod: Pod) -> Verdict | None:
@@ -80,23 +140,26 @@ def _judge_pod(pod: Pod) -> Verdict | None:
         if end is not None and end.exit_code
     ]
     code = ends[0][1].exit_code if ends else 1
-    if status.reason == "Evicted":
-        return Verdict("the pod was evicted from its node (Evicted)", status.message, code)
-    if disruption := status.find("DisruptionTarget"):
-        return Verdict(f"the pod was evicted from its node ({disruption.reason})", disruption.message, code)
-    if status.reason:
-        return Verdict(f"the node ended or rejected the pod ({status.reason})", status.message, code)
+    if cause := _find_disruption(pod):
+        is_in_doubt = _has_exited_with_zero(pod) and status.reason != "DeadlineExceeded"
+        return _interrupt(cause) if is_in_doubt else replace(cause, exit_code=code)
+    if status.phase == "Succeeded":
+        return None
     for container, end in ends:
         if end.reason == "OOMKilled":
             return Verdict(f"container {container.name} ran out of memory (OOMKilled)", "", end.exit_code)
         if end.reason in ("StartError", "ContainerCannotRun"):
             return Verdict(f"container {container.name} could not start ({end.reason})", end.message, end.exit_code)
-    # With restartPolicy OnFailure, the controller itself deletes a pod that has failed too often.
-    if pod.metadata.deletion_timestamp and not any(one.last_state.terminated for one in pod.containers):
-        return Verdict("the pod was deleted", "", code)
     if ends and ends[0][0] in status.init_container_statuses:
         return Verdict(f"init container {ends[0][0].name} exited with code {code}", "", code)
     return Verdict(None, "", code) if ends else None
+
+
+def measure_duration(job: Job, pods: Sequence[Pod]) -> float | None:
+    """Return the whole seconds from a Job's creation to the end of its last container, if they are known."""
+    ends = (parse_time(end.finished_at) for pod in pods for one in pod.containers if (end := one.state.terminated))
+    last, created = max(filter(None, ends), default=None), parse_time(job.metadata.creation_timestamp)
+    return None if last is None or created is None else max(0.0, last - created)
 
 
 def find_obstacle(job: Job | None, pods: Sequence[Pod]) -> Verdict | None:
