@@ -10,6 +10,7 @@ from attrs import define
 
 from cronstable.config.current import Current
 from cronstable.election.manager import ClusterManager
+from cronstable.election.quorum_loss import explain_quorum_loss
 from cronstable.engine.reporting.reports import Reports
 from cronstable.engine.reporting.rules.outages import CHECK_INTERVAL, Outage
 from cronstable.engine.state.client import StateClient
@@ -98,6 +99,8 @@ class ClusterEvents:
         self._checks += 1
         if self._checks * CHECK_INTERVAL > LEADERLESS_AFTER and not self._is_announced:
             cause = NEVER_JOINED if not is_quorate else "it is drained" if self._cluster.is_drained else ""
+            if view is not None and not is_quorate and (detail := explain_quorum_loss(view)):
+                cause = f"{cause}; {detail}"
             self._host.log.warning("cluster: this node sees no leader, so Leader jobs may not be running")
             self._announce_loss(QuorumLoss(current.node, now.wall, cause, current.hostname, is_quorate))
 

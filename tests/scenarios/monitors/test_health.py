@@ -163,6 +163,7 @@ async def test_a_node_that_sees_no_leader_says_so_once(trouble):
         await anyio.sleep(120)
         (message,) = site.messages
         assert isinstance(message, QuorumLoss)
+        assert ("the filesystem store" in message.detail) == (trouble != "drained")
         assert site.subjects == [
             "no node leads" if trouble == "drained" else "node a has lost contact with the cluster"
         ]

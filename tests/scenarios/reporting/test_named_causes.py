@@ -86,10 +86,12 @@ def test_a_lost_quorum_without_a_store_names_the_peers():
         PeerView("a:1", PeerStatus.SELF),
         PeerView("b:1", PeerStatus.UNREACHABLE, last_error="connection refused"),
         PeerView("c:1", PeerStatus.DRIFTED, "c"),
+        PeerView("d:1", PeerStatus.AGREED, "d", last_error="cannot reach this node"),
+        PeerView("e:1", PeerStatus.AGREED, "e"),
     )
-    view = ClusterView("gossip", "a", "", cluster_size=3, quorum=2, peers=peers)
+    view = ClusterView("gossip", "a", "", cluster_size=5, quorum=3, peers=peers)
     assert explain_quorum_loss(view) == (
-        "fewer than 2 of 3 nodes agree; b:1 is unreachable: connection refused; c is drifted"
+        "fewer than 3 of 5 nodes agree; b:1 is unreachable: connection refused; c is drifted; d: cannot reach this node"
     )
 
 
